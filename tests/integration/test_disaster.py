@@ -198,9 +198,9 @@ def test_a_store_is_looked_at_while_its_manager_writes(served: RealNode) -> None
     load = Load(served)
     load.start()
     try:
-        for _ in range(3):
+        while load.is_alive() and len(load.made) < 5:
             done = served.swarmd("store check")
             assert 0 == done.returncode, done.stdout + done.stderr
     finally:
         load.stop()
-    assert load.made
+    assert len(load.made) >= 5
