@@ -65,7 +65,14 @@ def _memory(one: Daemon, when: str = "") -> Iterator[Figure]:
 
 def _has_template(parent: int) -> bool:
     """Whether the node's start still is in memory."""
-    return any("workers.template" in one.cmdline() for one in psutil.Process(parent).children())
+    commands = (
+        one.as_dict(["cmdline"], ad_value=())["cmdline"]
+        for one in psutil.Process(parent).children()
+    )
+    try:
+        return any("workers.template" in command for command in commands)
+    except psutil.NoSuchProcess:  # it ends just now
+        return True
 
 
 def _spec(name: str, replicas: int) -> api.ServiceSpec:
