@@ -315,7 +315,11 @@ class Store:
                 return
             self.room = self.room.grown(group.tx.size)
             self._apply(group)
+        # Callers wake before watchers, so that no answer waits for the components' work.
         group.settle()
+        for transaction in group.transactions:
+            self._history.add(transaction)
+            self._watchers.publish(transaction)
 
     def _apply(self, group: Group) -> None:
         for (kind, object_id), one in group.tx.objects.items():
@@ -324,6 +328,3 @@ class Store:
             elif object_id in self._tables[kind].objects:  # not so if it was made in this group
                 self._tables[kind].remove(object_id)
         self._version = group.version
-        for transaction in group.transactions:
-            self._history.add(transaction)
-            self._watchers.publish(transaction)
