@@ -13,22 +13,29 @@ from workers.manager.dispatcher.attention import Attention
 DEFAULT_PERIOD_SECONDS: Final = 5.0
 LEAST_PERIOD_SECONDS: Final = 0.25  # of a shorter one all nodes would be down, and all busy
 _JITTER_SECONDS: Final = 0.5
+_TICK_SECONDS: Final = 0.1
 GRACE_PERIODS: Final = 3
 _TURN_SECONDS: Final = 0.5
 UNKNOWN_GRACE_PERIODS: Final = 6  # after a change of leader agents have to find the new one first
 
 
-def period(cluster: api.Cluster, random: Random) -> float:
+def period(cluster: api.Cluster, random: Random, now: float) -> float:
     """Within which a node is to send its next heartbeat, as the cluster has it now."""
     asked = times.seconds(cluster.spec.dispatcher.heartbeat_period)
     seconds = max(asked, LEAST_PERIOD_SECONDS) if asked > 0 else DEFAULT_PERIOD_SECONDS
-    return jittered(seconds, random)
+    return jittered(seconds, random, now)
 
 
-def jittered(period_seconds: float, random: Random) -> float:
-    """A period for one node, a little off, so that their heartbeats do not fall together."""
+def jittered(period_seconds: float, random: Random, now: float) -> float:
+    """A period for one node: a little off, so that nodes spread out, and ending on a tick.
+
+    Waking up costs an idle manager more than the heartbeat that wakes it. Those that arrive on the
+    same tick share that cost.
+    """
     jitter = min(_JITTER_SECONDS, period_seconds / 2)
-    return period_seconds + random.uniform(-jitter, jitter)
+    tick = min(_TICK_SECONDS, jitter)
+    seconds = period_seconds + random.uniform(tick - jitter, jitter)
+    return seconds - (now + seconds) % tick
 
 
 class Deadlines:

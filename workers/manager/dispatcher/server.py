@@ -278,7 +278,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self._heartbeats.set(node_id, GRACE_PERIODS * told_period)
 
     def _period(self) -> float:
-        return period(self._cluster(), self._random)
+        return period(self._cluster(), self._random, self._clock.monotonic())
 
     def _cluster(self) -> api.Cluster:
         return next(iter(self._store.view().clusters.find()), api.Cluster())
