@@ -1,7 +1,7 @@
 """The CA and NodeCA services: certificate requests, and what became of them."""
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from random import Random
 from typing import Any, Final
 
@@ -10,6 +10,7 @@ from swarmd.api.enums import enum_name
 from swarmd.api.nodes import why_too_old
 from swarmd.api.protos.ca_pb2_grpc import CAServicer, NodeCAServicer
 from swarmd.errors import (
+    AlreadyExistsError,
     FailedPreconditionError,
     InvalidArgumentError,
     NotFoundError,
@@ -136,7 +137,7 @@ class CAServer(CAServicer, NodeCAServicer):
         if known is not None:
             log.info("node rejoined under its former ID", extra=fields(node=known.id))
             return await self._renew(known.id, request.csr)
-        made = [_new_node(new_id(self._random), role, request, cluster) for _ in range(_TRIES)]
+        made = (_new_node(new_id(self._random), role, request, cluster) for _ in range(_TRIES))
         node = await self._store.update(lambda tx: _create_one(tx, made))
         log.info("node joined", extra=fields(node=node.id, role=enum_name(api.NodeRole, role)))
         return node
@@ -181,10 +182,12 @@ class CAServer(CAServicer, NodeCAServicer):
         return node
 
 
-def _create_one(tx: WriteTx, nodes: Sequence[api.Node]) -> api.Node:
+def _create_one(tx: WriteTx, nodes: Iterable[api.Node]) -> api.Node:
     """The first of them whose id nobody has; raises AlreadyExistsError when each is taken."""
-    free = [node for node in nodes if tx.nodes.get(node.id) is None]
-    return tx.nodes.create(free[0] if free else nodes[0])
+    for node in nodes:
+        if tx.nodes.get(node.id) is None:
+            return tx.nodes.create(node)
+    raise AlreadyExistsError("found no free node ID: try again")
 
 
 def _check(request: api.IssueNodeCertificateRequest) -> None:

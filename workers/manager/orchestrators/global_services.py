@@ -44,6 +44,7 @@ class GlobalServices(Loop):
     ) -> None:
         super().__init__(store, clock, random)
         self._updates = updates
+        self._global: dict[str, None] = {}  # so that a node that joins costs no look at the others
         self._to_restart: dict[str, None] = {}
         self._services: dict[str, None] = {}  # to look at on all nodes
         self._nodes: dict[str, None] = {}  # to look at for all services
@@ -61,14 +62,17 @@ class GlobalServices(Loop):
         unfinished = await recovery.unfinished(tx, services.is_global)
         self._to_restart.update(dict.fromkeys(task.id for task in unfinished))
         mine = [service.id for service in tx.services.find() if services.is_global(service)]
-        self._services.update(dict.fromkeys(mine))
+        self._global = dict.fromkeys(mine)
+        self._services.update(self._global)
 
     def note(self, event: Event) -> None:
         if not isinstance(event, Created | Updated | Deleted):
             return
         one = event.object
         if isinstance(one, api.Service):
-            self._services[one.id] = None
+            self._services[one.id] = self._global[one.id] = None
+            if isinstance(event, Deleted):
+                del self._global[one.id]
         elif isinstance(one, api.Task) and isinstance(event, Deleted):
             self._services[one.service_id] = None
         elif isinstance(one, api.Task):
@@ -103,7 +107,7 @@ class GlobalServices(Loop):
         if not node_ids:
             return  # every service is looked at below
         tx = self.store.view()
-        found = [service for service in tx.services.find() if services.is_global(service)]
+        found = list(filter(None, map(tx.services.get, self._global)))
         changes: list[Change] = []
         for node in filter(None, map(tx.nodes.get, node_ids)):
             changes += plan_node(tx, node, found, self.clock.now(), self.random)
