@@ -5,7 +5,7 @@
     daemon.py      the real daemon that is measured, in a directory of its own
     join.py        python -m bench.join: one node and many joining, the remote port, a secret
     engine_api.py  python -m bench.engine_api: Docker's Engine API, ours beside Docker Engine's own
-    router.py      what the remote port costs, against plain grpcio; measured by join.py
+    port.py        what the remote port costs, against plain grpcio; measured by join.py
     fleet/         python -m bench.fleet: many tasks on many simulated nodes
     growth.py      python -m bench.growth: more nodes, more tasks; plot.py draws it
     beside.py      python -m bench.beside: the same fleet drives Docker Engine's manager, in turn

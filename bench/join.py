@@ -13,7 +13,7 @@ from pathlib import Path
 
 import click
 
-from bench import router
+from bench import port
 from bench.daemon import Daemon, daemon, wait
 from bench.figures import Figure, show
 from bench.fleet import Fleet
@@ -44,7 +44,7 @@ def measure(nodes: int, runs: int) -> Iterator[Figure]:
         with daemon() as manager:
             manager.start()
             yield from asyncio.run(_join_many(manager, nodes, trusting=trusting))
-    yield from router.measure()
+    yield from port.measure()
 
 
 def _join_one(manager: Daemon) -> float:

@@ -46,8 +46,9 @@ def set_up(process: str, level: str, form: str = "text") -> None:
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(LEVELS[level])
-    # What gRPC says of its own loop at this level is no help to anybody.
-    logging.getLogger("grpc").setLevel(logging.INFO)
+    # At debug level gRPC tells of its own loop, and hpack of every header: no help to anybody.
+    for library in ("grpc", "hpack"):
+        logging.getLogger(library).setLevel(logging.INFO)
     logging.captureWarnings(capture=True)
 
 

@@ -1,25 +1,25 @@
 """How gRPC is served and dialled here; and the path of one call.
 
-    client ── TLS ──▶ router: a TLS port, TCP or the control socket
-                        tls_session: handshake ('verify a certificate if given'), then plain bytes
-                        │  private unix sockets; each connection is known by its bound name
-                        ▼
-                      server: the port and the sockets; inner: the grpc.aio servers behind
-                        handlers: one for each method of every service
-                          authorize   may this caller call this method? by the option in the protos
-                          open_calls  those of a node that is removed meanwhile end at once
-                          forward     a manager that follows passes it on to the leader
-                          limits      an answer that its client could not take is refused
-                          soundness   refuses bytes that are not a valid message
-                          errors      what a handler raises becomes a status with its sentence
-                            the servicer's own method
+    client ──▶ server: the remote port and the control socket
+                 ports         accepts connections, and closes those that may not stay
+                 tls_session   handshake ('verify a certificate if given'), then plain bytes
+                 http2         frames to streams
+                 calls         a task for each stream: messages, deadline; headers: what gRPC's say
+                 handlers      one for each method of every service
+                   authorize   may this caller call this method? by the option in the protos
+                   open_calls  those of a node that is removed meanwhile end at once
+                   forward     a manager that follows passes it on to the leader
+                   limits      an answer that its client could not take is refused
+                   errors      what a handler raises becomes a status with its sentence
+                     the servicer's own method
 
-TLS ends in the router, as grpcio can require a client's certificate or ignore it, but has no
-'verify if given', which SwarmKit's clients need. It costs what a router of bytes costs, and gives
-one listener, the caller's real address and new certificates without closing the port.
+grpcio makes every outgoing call, but does not serve. It can require a client's certificate or
+ignore it, where SwarmKit's clients need 'verify if given'; and an empty call costs it more than a
+whole heartbeat costs Go's manager. Here a heartbeat is one read, one task and one write.
 
     sockets    bind the two kinds of port, or say why not
-    room       how many connections there may be, and which are closed first
+    room       how many connections there may be, and how much each may send
+    ration     callers without a certificate share a part of the loop's time
     wakeups    every event of grpcio that is there, in one turn of a busy loop
     channel    dial a manager; channel_options: sizes, keepalive, reconnects
     control_socket

@@ -22,6 +22,7 @@ from google.protobuf.descriptor import MethodDescriptor
 
 from swarmd.api.protos import plugin_pb2
 from swarmd.errors import NotFoundError, PermissionDeniedError, SwarmError, UnavailableError
+from swarmd.rpc.calls import Call
 from swarmd.rpc.forward import Metadata, forwarded_peer
 from swarmd.security.identity import MANAGER, WORKER, Caller, Identity, Peer
 
@@ -58,20 +59,23 @@ def rule_of(method: MethodDescriptor) -> Rule:
 
 
 class CallContext:
-    """grpcio's context of one call, and its caller; everything else is grpcio's own."""
+    """What a servicer knows of a call: its caller, and two methods by grpcio's names."""
 
-    __slots__ = ("_authorizer", "_context", "_rule", "answered_here", "caller")
+    __slots__ = ("_authorizer", "_call", "_rule", "answered_here", "caller")
 
-    def __init__(self, context: Any, caller: Caller, rule: Rule, authorizer: "Authorizer") -> None:
-        self._context = context
+    def __init__(self, call: Call, caller: Caller, rule: Rule, authorizer: "Authorizer") -> None:
+        self._call = call
         self._rule = rule
         self._authorizer = authorizer
         self.caller = caller
         self.answered_here = False
         """Not passed on to the leader, which judges the call by fresher data."""
 
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._context, name)
+    def invocation_metadata(self) -> Metadata:
+        return self._call.metadata
+
+    def time_remaining(self) -> float | None:
+        return self._call.time_remaining()
 
     def check(self) -> None:
         """Raises once its caller may not go on; to be asked again for as long as it lasts."""

@@ -1,12 +1,7 @@
 """SwarmError to gRPC status and back, in one place."""
 
-import asyncio
-import contextlib
-import traceback
-from collections.abc import Iterator
-from typing import Any, Final, NoReturn
+from typing import Final
 
-import grpc
 from grpc import aio
 
 from swarmd.errors import (
@@ -29,7 +24,7 @@ from swarmd.logs import fields, get_logger
 
 log = get_logger(__name__)
 
-_CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
+MANAGER_ENDED: Final = "the manager ended meanwhile: look whether it happened, and try again"
 _CLASSES: Final[dict[Status, type[SwarmError]]] = {
     Status.INVALID_ARGUMENT: InvalidArgumentError,
     Status.NOT_FOUND: NotFoundError,
@@ -50,48 +45,17 @@ _OUT_OF_SEQUENCE: Final = str(OutOfSequenceError())
 _NOT_LEADER: Final = str(NotLeaderError())
 
 
-async def abort(context: Any, method: str, error: Exception) -> NoReturn:
-    """End the call with what `error` says; called from the handler that raised it.
+def to_status(method: str, error: Exception) -> tuple[Status, str]:
+    """What the caller is told of an error that a handler raised.
 
     An error that is no SwarmError is our own mistake: the caller gets INTERNAL and one sentence,
     the log gets the traceback.
     """
-    if isinstance(error, aio.AbortError):
-        raise error
     if isinstance(error, SwarmError):
-        _let_go(error)
-        with to_client():
-            await context.abort(_CODES[int(error.status)], str(error))
-    else:
-        log.error("call failed", extra=fields(method=method), exc_info=error)
-        _let_go(error)
-        kind = type(error).__name__
-        sentence = f"internal error in {method.lstrip('/')} ({kind}); the manager's log has details"
-        with to_client():
-            await context.abort(grpc.StatusCode.INTERNAL, sentence)
-    raise AssertionError("abort returned")  # pragma: no cover
-
-
-def _let_go(error: BaseException | None) -> None:
-    """Forget what the frames knew that the error came through, the request first of all.
-
-    grpcio keeps call and error in a circle, which Python's collector may find a gigabyte later.
-    """
-    while error is not None:
-        traceback.clear_frames(error.__traceback__)
-        error = error.__cause__ or error.__context__
-
-
-@contextlib.contextmanager
-def to_client() -> Iterator[None]:
-    """Sending to a client that has gone ends the call, and is not an error.
-
-    grpcio may find that out by the write, before it cancels the call.
-    """
-    try:
-        yield
-    except aio.InternalError as error:
-        raise asyncio.CancelledError from error
+        return error.status, str(error)
+    log.error("call failed", extra=fields(method=method), exc_info=error)
+    where = f"{method.lstrip('/')} ({type(error).__name__})"
+    return Status.INTERNAL, f"internal error in {where}; the manager's log has details"
 
 
 def from_rpc_error(error: aio.AioRpcError) -> SwarmError:
@@ -102,9 +66,7 @@ def from_rpc_error(error: aio.AioRpcError) -> SwarmError:
     if status is Status.UNAVAILABLE and sentence == _NOT_LEADER:
         return NotLeaderError()
     if status is Status.UNAVAILABLE and any(words in sentence for words in _CUT_SHORT):
-        return UnavailableError(
-            "the manager ended meanwhile: look whether it happened, and try again"
-        )
+        return UnavailableError(MANAGER_ENDED)
     if status is Status.UNKNOWN and sentence.endswith(_OUT_OF_SEQUENCE):
         return OutOfSequenceError()
     kind = _CLASSES.get(status, SwarmError)

@@ -37,7 +37,7 @@ FORCE: Final = (f"{_OURS}force", "true")
 """Goes with a call that is to be done whatever is at stake, where without it that is refused."""
 _MEET: Final = "swarmd.v1.Quorum.Meet"
 PATIENCE_SECONDS: Final = 8.0  # of a call, while nobody leads: longer than a leader is chosen
-Metadata = Sequence[tuple[str, str]]
+Metadata = Sequence[tuple[str, Any]]
 
 
 class Leader(Protocol):

@@ -1,13 +1,12 @@
-"""One gRPC handler for each method of the wire: it authorizes calls and reports errors."""
+"""One handler for each method of the wire: it authorizes a call, and finds who answers it."""
 
 import contextlib
 import importlib
 import inspect
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from typing import Any, Final
 
-import grpc
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 from google.protobuf.message_factory import GetMessageClass
 from grpc import aio
@@ -15,7 +14,7 @@ from grpc import aio
 from swarmd.clock import Clock
 from swarmd.errors import NotLeaderError, SwarmError, UnavailableError, UnimplementedError
 from swarmd.rpc.authorize import Authorizer, CallContext, rule_of
-from swarmd.rpc.errors import abort, to_client
+from swarmd.rpc.calls import Call
 from swarmd.rpc.forward import (
     PATIENCE_SECONDS,
     Leader,
@@ -27,8 +26,7 @@ from swarmd.rpc.forward import (
 )
 from swarmd.rpc.limits import Crowd, check_size
 from swarmd.rpc.open_calls import OpenCalls
-from swarmd.rpc.soundness import each_sound, reader, sound
-from swarmd.security.identity import WORKER, Peer
+from swarmd.security.identity import WORKER
 
 _GENERATED: Final = "swarmd.api.protos."
 _SERVED: Final = (  # the proto files whose services a manager answers for
@@ -38,14 +36,13 @@ _SERVED: Final = (  # the proto files whose services a manager answers for
 )
 
 Behaviour = Callable[[Any, Any], Any]
-FindPeer = Callable[[str], Peer]
+_Handler = Callable[[Call], Awaitable[None]]
 
 
-class Handlers(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # generic in the stubs alone
+class Handlers:
     """What the server knows to answer: every method of every service of the protos.
 
-    `servicers` derive generated `…Servicer` classes, one or several each. `find_peer` gives the
-    far end of a connection by grpcio's name for it; raises PermissionDeniedError for a stranger.
+    `servicers` derive generated `…Servicer` classes, one or several each.
     `leader` is where calls go that this manager, which follows, cannot answer.
     `closed` makes the error of all other methods, where they are not served for a while only.
     """
@@ -55,7 +52,6 @@ class Handlers(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # generic in 
         servicers: Iterable[object],
         authorizer: Authorizer,
         open_calls: OpenCalls,
-        find_peer: FindPeer,
         clock: Clock,
         *,
         closed: Callable[[], SwarmError] | None = None,
@@ -66,7 +62,6 @@ class Handlers(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # generic in 
         self._leader = leader
         self._authorizer = authorizer
         self._open_calls = open_calls
-        self._find_peer = find_peer
         self._crowd = Crowd()
         owners = dict(_owners(servicers))
         self._handlers = {
@@ -75,65 +70,57 @@ class Handlers(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # generic in 
             for method in service.methods
         }
 
-    def service(self, handler_call_details: Any) -> Any:
-        found = self._handlers.get(handler_call_details.method)
-        return found or _unknown(handler_call_details.method)
+    async def answer(self, call: Call) -> None:
+        """Serve the call to its end, or raise what its caller is to be told."""
+        handler = self._handlers.get(call.method)
+        if handler is None:
+            name = call.method.lstrip("/")
+            raise UnimplementedError(f"{name} is not a method that this manager knows")
+        await handler(call)
 
-    def _handler(self, method: MethodDescriptor, servicer: object | None) -> Any:
+    def _handler(self, method: MethodDescriptor, servicer: object | None) -> _Handler:
         behaviour = _written(method, servicer) or _not_there(path(method), self._closed)
-        guarded = self._guard(method, behaviour)
-        takes, gives = method.client_streaming, method.server_streaming
-        make = getattr(
-            grpc,
-            f"{'stream' if takes else 'unary'}_{'stream' if gives else 'unary'}_rpc_method_handler",
+        rule, kind, takes_many = (
+            rule_of(method),
+            GetMessageClass(method.input_type),
+            method.client_streaming,
         )
-        return make(
-            guarded,
-            request_deserializer=reader(GetMessageClass(method.input_type)),
-            response_serializer=GetMessageClass(method.output_type).SerializeToString
-            if gives
-            else None,  # written before, to see how large it is
-        )
-
-    def _guard(self, method: MethodDescriptor, behaviour: Behaviour) -> Behaviour:
-        name, rule = path(method), rule_of(method)
-        take = each_sound if method.client_streaming else sound
+        gives_many = inspect.isasyncgenfunction(behaviour)
         is_of_nodes = rule.insecure or WORKER in rule.roles
         place = contextlib.nullcontext() if is_of_nodes else self._crowd
 
-        def enter(context: Any) -> CallContext:
-            peer = self._find_peer(context.peer())
-            metadata = context.invocation_metadata() or ()
-            caller = self._authorizer.authorize(rule, peer, metadata)
-            return CallContext(context, caller, rule, self._authorizer)
+        async def handle(call: Call) -> None:
+            caller = self._authorizer.authorize(rule, call.peer, call.metadata)
+            context = CallContext(call, caller, rule, self._authorizer)
+            with self._open_calls.holding(context):
+                request = call.requests(kind) if takes_many else await call.request(kind)
+                if gives_many:
+                    await self._stream(method, behaviour, request, context, call)
+                    return
+                with place:
+                    reply = (
+                        await self._reply(method, behaviour, request, context)
+                    ).SerializeToString()
+                    check_size(len(reply), call.metadata)
+                    await call.finish(reply)
 
-        async def call(request: Any, context: Any) -> Any:
-            try:
-                entered, request = enter(context), take(request)
-                with self._open_calls.holding(entered), place:
-                    reply = await self._answer(method, behaviour, request, entered)
-                return reply if method.server_streaming else _written_down(reply, context)
-            except Exception as error:  # noqa: BLE001 - abort tells the caller, and logs
-                request = None  # this frame outlives the call
-                await abort(context, name, error)
+        return handle
 
-        async def stream(request: Any, context: Any) -> None:
-            # Written, not yielded: a cancelled call is cancelled in here, also during a write.
-            try:
-                entered, request = enter(context), take(request)
-                with self._open_calls.holding(entered):
-                    way = await self._way(method, entered)
-                    answer = partial(pass_on, method, way) if way is not None else behaviour
-                    async with contextlib.aclosing(answer(request, entered)) as replies:
-                        async for reply in replies:
-                            entered.check()
-                            with to_client():
-                                await context.write(reply)
-            except Exception as error:  # noqa: BLE001 - abort tells the caller, and logs
-                request = None  # this frame outlives the call
-                await abort(context, name, error)
-
-        return stream if inspect.isasyncgenfunction(behaviour) else call
+    async def _stream(
+        self,
+        method: MethodDescriptor,
+        behaviour: Behaviour,
+        request: Any,
+        context: CallContext,
+        call: Call,
+    ) -> None:
+        way = await self._way(method, context)
+        answer = behaviour if way is None else partial(pass_on, method, way)
+        async with contextlib.aclosing(answer(request, context)) as replies:
+            async for reply in replies:
+                context.check()
+                await call.write(reply.SerializeToString())
+        await call.finish()
 
     async def _way(
         self, method: MethodDescriptor, context: CallContext, within: float = PATIENCE_SECONDS
@@ -144,13 +131,13 @@ class Handlers(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # generic in 
         """
         way = None
         if self._leader is not None and not self._leader.is_here and goes_to_leader(method):
-            passed_on = is_passed_on(context.invocation_metadata() or ())
+            passed_on = is_passed_on(context.invocation_metadata())
             way = await self._leader.find(within=within, passed_on=passed_on)
         context.answered_here = way is None
         context.check()
         return way
 
-    async def _answer(
+    async def _reply(
         self, method: MethodDescriptor, behaviour: Behaviour, request: Any, context: CallContext
     ) -> Any:
         """This manager's answer or the leader's; asked once more where that can do no harm."""
@@ -165,20 +152,13 @@ class Handlers(grpc.GenericRpcHandler):  # type: ignore[type-arg]  # generic in 
                 nothing_happened = isinstance(error, NotLeaderError) or is_read(method)
                 if self._leader is None or method.client_streaming or not nothing_happened:
                     raise
-                if is_passed_on(context.invocation_metadata() or ()):
+                if is_passed_on(context.invocation_metadata()):
                     raise  # the manager that passed it on asks again
                 if self._clock.monotonic() >= until:
                     if isinstance(error, NotLeaderError):  # whose sentence names nobody
                         await self._leader.find(within=0.0, passed_on=False)
                     raise
             await self._leader.pause()
-
-
-def _written_down(reply: Any, context: Any) -> bytes:
-    """The answer's bytes; raises ResourceExhaustedError for more than the client takes."""
-    data: bytes = reply.SerializeToString()
-    check_size(len(data), context.invocation_metadata() or ())
-    return data
 
 
 def services() -> Iterator[ServiceDescriptor]:
@@ -219,11 +199,3 @@ def _not_there(name: str, closed: Callable[[], SwarmError] | None) -> Behaviour:
         raise UnimplementedError(f"{name.lstrip('/')} is not implemented by this manager yet")
 
     return refuse
-
-
-def _unknown(name: str) -> Any:
-    async def refuse(requests: Any, context: Any) -> Any:  # noqa: ARG001
-        error = UnimplementedError(f"{name.lstrip('/')} is not a method that this manager knows")
-        await abort(context, name, error)
-
-    return grpc.stream_stream_rpc_method_handler(refuse)

@@ -10,19 +10,15 @@ import struct
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from swarmd.rpc.http2 import frames
+
 _SECONDS: Final = 30.0
-_LONGEST_FRAME: Final = 1 << 14  # that every server takes
-_FIRST_WINDOW: Final = (1 << 16) - 1
-_LARGEST: Final = (1 << 31) - 1
-
-_DATA, _HEADERS, _SETTINGS, _PING, _WINDOW = 0, 1, 4, 6, 8
-_ACK = _END_STREAM = 1
-_END_HEADERS: Final = 4
-_PADDED_OR_WEIGHED: Final = 0x28
-
-_PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 # No table of headers, so that each comes in full; no pushes; windows of any size.
-_OURS: Final = struct.pack(">HIHIHI", 1, 0, 2, 0, 4, _LARGEST)
+_OURS: Final = {
+    frames.HEADER_TABLE_SIZE: 0,
+    frames.ENABLE_PUSH: 0,
+    frames.INITIAL_WINDOW_SIZE: frames.LARGEST,
+}
 _SOUND: Final = b"\x0bgrpc-status\x010"
 
 
@@ -40,7 +36,7 @@ class QuickReader:
 
     def ask(self, method: str, request: bytes, metadata: Iterable[tuple[str, str]]) -> list[bytes]:
         """The messages of the answer; raises NoQuickAnswerError."""
-        if len(request) + 5 > _FIRST_WINDOW:
+        if len(request) + 5 > frames.FIRST_WINDOW:
             raise NoQuickAnswerError
         try:
             self._server = server = self._server or _connect(self._path)
@@ -60,18 +56,22 @@ class QuickReader:
             head = _exactly(server, 9)
             size, kind, flags = int.from_bytes(head[:3]), head[3], head[4]
             payload = _exactly(server, size)
-            if kind in (_SETTINGS, _PING):
-                if not flags & _ACK:
-                    server.sendall(_frame(kind, _ACK, 0, payload if kind == _PING else b""))
-            elif kind == _WINDOW:
+            if kind in (frames.SETTINGS, frames.PING):
+                if not flags & frames.ACK:
+                    server.sendall(
+                        frames.frame(kind, frames.ACK, 0, payload if kind == frames.PING else b"")
+                    )
+            elif kind == frames.WINDOW_UPDATE:
                 pass
-            elif int.from_bytes(head[5:]) != self._stream or flags & _PADDED_OR_WEIGHED:
+            elif int.from_bytes(head[5:]) != self._stream or flags & (
+                frames.PADDED | frames.HAS_PRIORITY
+            ):
                 raise EOFError
-            elif kind == _DATA:
+            elif kind == frames.DATA:
                 yield payload
-            elif kind != _HEADERS or not flags & _END_HEADERS:
+            elif kind != frames.HEADERS or not flags & frames.END_HEADERS:
                 raise EOFError
-            elif flags & _END_STREAM:
+            elif flags & frames.END_STREAM:
                 if _SOUND not in payload:
                     raise EOFError
                 return
@@ -79,11 +79,11 @@ class QuickReader:
 
 def _connect(path: str) -> socket.socket:
     server = socket.socket(socket.AF_UNIX)
-    window = struct.pack(">I", _LARGEST - _FIRST_WINDOW)
+    window = frames.window_update(0, frames.LARGEST - frames.FIRST_WINDOW)
     try:
         server.settimeout(_SECONDS)
         server.connect(path)
-        server.sendall(_PREFACE + _frame(_SETTINGS, 0, 0, _OURS) + _frame(_WINDOW, 0, 0, window))
+        server.sendall(frames.PREFACE + frames.settings(_OURS) + window)
     except BaseException:
         server.close()
         raise
@@ -103,24 +103,9 @@ def _question(
         ("grpc-timeout", f"{_SECONDS:.0f}S"),
         *metadata,
     )
-    block = b"".join(b"\0" + _text(name) + _text(value) for name, value in headers)
-    yield _frame(_HEADERS, _END_HEADERS, stream, block)
-    message = struct.pack(">BI", 0, len(request)) + request
-    for begin in range(0, len(message), _LONGEST_FRAME):
-        part = message[begin : begin + _LONGEST_FRAME]
-        last = begin + _LONGEST_FRAME >= len(message)
-        yield _frame(_DATA, _END_STREAM if last else 0, stream, part)
-
-
-def _frame(kind: int, flags: int, stream: int, payload: bytes) -> bytes:
-    return len(payload).to_bytes(3) + struct.pack(">BBI", kind, flags, stream) + payload
-
-
-def _text(value: str) -> bytes:
-    """As a header has it; none of ours is as long as 127 bytes, where lengths get longer too."""
-    data = value.encode("ascii")
-    assert len(data) < 127  # noqa: PLR2004
-    return bytes((len(data),)) + data
+    yield frames.frame(frames.HEADERS, frames.END_HEADERS, stream, frames.header_block(headers))
+    yield from frames.data(stream, struct.pack(">BI", 0, len(request)) + request)
+    yield frames.frame(frames.DATA, frames.END_STREAM, stream)
 
 
 def _messages(data: bytes) -> Iterator[bytes]:

@@ -1,8 +1,4 @@
-"""One client's TLS connection, joined to a plain one of the server behind it.
-
-    handshake ──▶ joined ──▶ bytes both ways ──▶ either side ends: both close
-
-Each side slows the other down: what one cannot take yet is not read from the other.
+"""One client's socket: the TLS handshake, then plain bytes to and from its HTTP/2 connection.
 
 A client of the control socket may leave TLS out: permission to open the file is all the proof that
 there is, either way, and a short command takes a sixth longer with it.
@@ -11,26 +7,35 @@ there is, either way, and a short command takes a sixth longer with it.
 import asyncio
 import contextlib
 import ssl
+from collections.abc import Callable
 from typing import Final, Protocol
 
+from swarmd.logs import fields, get_logger
 from swarmd.rpc.hand_over import PREFACE
+from swarmd.rpc.http2.connection import Connection
+from swarmd.rpc.http2.frames import ProtocolError
+from swarmd.rpc.http2.stream import Headers, Stream
+from swarmd.rpc.ration import Ration
+from swarmd.rpc.room import Allowance
 from swarmd.rpc.sockets import plain_host
 from swarmd.security.identity import Peer
 from swarmd.security.tls import end_shown, identity_shown
 
+log = get_logger(__name__)
+
 # One buffer for all connections: what is read into it is used before the loop runs on.
 _BUFFER: Final = memoryview(bytearray(256 * 1024))
-_CHUNK: Final = 64 * 1024
+_RECORD: Final = 16 * 1024  # the most that TLS puts into one
 _HELLO_LIMIT: Final = 64 * 1024  # more than any handshake with a client's certificate takes
 _HTTP2: Final = b"PRI * HTTP/2.0\r\n"  # begins it, where no TLS is around it
 _LINGER_SECONDS: Final = 5.0  # for a client that does not read what was written before the close
 
 
 class Owner(Protocol):
-    """What a session tells the router."""
+    """What a session tells its port."""
 
-    def settled(self, session: "TlsSession", failure: str) -> None:
-        """The handshake is over: `failure` says why it did not work, or is empty. Once only."""
+    def established(self, session: "TlsSession") -> None:
+        """The handshake is done: the session waits for `serve`."""
 
     def prefaced(self, session: "TlsSession") -> None:
         """The client spoke hand_over's preface in the place of TLS."""
@@ -51,9 +56,12 @@ class TlsSession(asyncio.BufferedProtocol):
         self._owner = owner
         self._local = local
         self._handshake_bytes = 0
-        self._settled = False
         self._closed = False
-        self._server: asyncio.Transport | None = None
+        self._http2: Connection | None = None
+        self._ration: Ration | None = None
+        self._linger: asyncio.TimerHandle | None = None
+        self.silence = 0
+        """Counted up by the owner, and reset by anything that the client sends."""
         self.remote_addr = self._reached_host = ""
 
     def peer(self, now: float) -> Peer:
@@ -63,41 +71,45 @@ class TlsSession(asyncio.BufferedProtocol):
         shown = identity_shown(self._tls, now)
         return Peer(shown, self.remote_addr, self._local, self._reached_host, end_shown(self._tls))
 
-    def join(self, server: asyncio.Transport) -> None:
-        """Pass on what came meanwhile, and from now on everything, both ways."""
-        self._server = server
-        self.transport.resume_reading()
-        self._to_server()
+    def serve(
+        self, accept: Callable[[Stream, Headers], None], allowed: Allowance, ration: Ration | None
+    ) -> None:
+        """Speak HTTP/2 from now on; with a ration, the client's bytes wait for their turn."""
+        self._http2 = Connection(
+            self._send, accept, most_streams=allowed.calls, window=allowed.window_bytes
+        )
+        self._ration = ration
+        self._arrived()
 
-    def send(self, data: memoryview) -> None:
-        """Encrypt what the server wrote."""
-        while data and not self._closed:
-            data = data[self._tls.write(data) :]
-        self._flush()
+    def ping(self) -> None:
+        if self._http2 is not None:
+            self._http2.ping()
+
+    def go_away(self) -> None:
+        if self._http2 is not None:
+            self._http2.go_away()
 
     def close(self) -> None:
-        """End both sides; what was written to the client before still goes out."""
+        """End the connection and its calls; what was written before still goes out."""
         if self._closed:
             return
-        self._closed = True
         with contextlib.suppress(ssl.SSLError):  # it wants an answer, which nobody waits for
             self._tls.unwrap()
         self._flush()
         self.transport.close()
-        asyncio.get_running_loop().call_later(_LINGER_SECONDS, self.transport.abort)
-        if self._server is not None:
-            self._server.close()
+        self._linger = asyncio.get_running_loop().call_later(_LINGER_SECONDS, self.transport.abort)
+        self._end()
 
-    def drop(self, failure: str) -> None:
-        """End a handshake that did not work."""
-        self._settle(failure)
+    def drop(self, reason: str) -> None:
+        """Close, and say why in the debug log."""
+        event = "handshake failed" if self._http2 is None else "closed a connection"
+        log.debug(event, extra=fields(client=self.remote_addr, reason=reason))
         self.close()
 
     def leave(self) -> None:
         """Close our end without a word: somebody else has the connection now."""
-        self._closed = True
-        self._settle("it was handed over")
         self.transport.abort()
+        self._end()
 
     # What the event loop calls.
 
@@ -111,39 +123,39 @@ class TlsSession(asyncio.BufferedProtocol):
         self._reached_host = plain_host(own[0]) if isinstance(own, tuple) else ""
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002
-        return _BUFFER
+        is_trusted = self._http2 is not None and self._ration is None
+        return _BUFFER if is_trusted else _BUFFER[:_RECORD]
 
     def buffer_updated(self, nbytes: int) -> None:
-        if self._closed:
-            return
-        if (
-            not self._handshake_bytes
-            and nbytes == len(PREFACE)
-            and bytes(_BUFFER[:nbytes]) == PREFACE
-        ):
-            self._owner.prefaced(self)
-            return
-        if self._local and not self._settled and bytes(_BUFFER[:nbytes]).startswith(_HTTP2):
-            self._tls = _NoTls(self._incoming, self._outgoing)
+        self.silence = 0
         self._incoming.write(_BUFFER[:nbytes])
-        if not self._settled:
+        if self._http2 is not None:
+            self._arrived()
+        elif not self._handshake_bytes and bytes(_BUFFER[:nbytes]) == PREFACE:
+            self._owner.prefaced(self)
+        else:
+            if self._local and bytes(_BUFFER[:nbytes]).startswith(_HTTP2):
+                self._tls = _NoTls(self._incoming, self._outgoing)
             self._handshake(nbytes)
-        elif self._server is not None:
-            self._to_server()
 
     def pause_writing(self) -> None:
-        if self._server is not None:
-            self._server.pause_reading()
+        if self._http2 is not None:
+            self._http2.pause()
 
     def resume_writing(self) -> None:
-        if self._server is not None:
-            self._server.resume_reading()
+        if self._http2 is not None:
+            self._http2.resume()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
-        self._settle("the client went away")
+        if self._linger is not None:
+            self._linger.cancel()
+        self._end()
+
+    def _end(self) -> None:
         self._closed = True
-        if self._server is not None:
-            self._server.close()
+        http2, self._http2 = self._http2, None
+        if http2 is not None:
+            http2.close()
         self._owner.closed(self)
 
     def _handshake(self, nbytes: int) -> None:
@@ -159,28 +171,53 @@ class TlsSession(asyncio.BufferedProtocol):
             self._flush()  # the alert says to the client what this says to the log
             self.drop(error.reason or str(error))
         else:
-            self._flush()
-            self.transport.pause_reading()  # until there is a server to pass on to
-            self._settle("")
+            self._owner.established(self)
 
-    def _settle(self, failure: str) -> None:
-        if not self._settled:
-            self._settled = True
-            self._owner.settled(self, failure)
+    def _arrived(self) -> None:
+        if self._ration is None:
+            self._receive()
+        else:
+            self.transport.pause_reading()
+            self._ration.add(self._receive_in_turn)
 
-    def _to_server(self) -> None:
-        assert self._server is not None
+    def _receive_in_turn(self) -> None:
+        if not self._closed:
+            self.transport.resume_reading()
+            self._receive()
+
+    def _receive(self) -> None:
+        assert self._http2 is not None
+        plain, is_last = self._decrypt()
         try:
-            while data := self._tls.read(_CHUNK):
-                self._server.write(data)
+            self._http2.receive(plain)
+        except ProtocolError as error:
+            self.drop(str(error))
+        if is_last:
             self.close()
-        except ssl.SSLWantReadError:
-            self._flush()
-        except ssl.SSLError:  # the client's end of it, sound or not
-            self.close()
+
+    def _decrypt(self) -> tuple[bytes, bool]:
+        """All whole records, and whether the client has ended TLS, soundly or not."""
+        parts, is_last = [], False
+        try:
+            while self._incoming.pending and not is_last:
+                parts.append(self._tls.read(_RECORD))
+                is_last = not parts[-1]
+        except ssl.SSLError as error:
+            is_last = not isinstance(error, ssl.SSLWantReadError)
+        return b"".join(parts), is_last
+
+    def _send(self, data: bytes) -> None:
+        if self.transport.is_closing():
+            return
+        try:
+            while data:
+                data = data[self._tls.write(data) :]
+        except ssl.SSLError:  # a bad record of the client's has ended the session
+            self.transport.abort()
+        self._flush()
 
     def _flush(self) -> None:
-        if self._outgoing.pending:
+        if self._outgoing.pending and not self.transport.is_closing():
             self.transport.write(self._outgoing.read())
 
 
@@ -188,36 +225,8 @@ class _NoTls:
     """What a session asks of its TLS, of bytes that stay as they are."""
 
     def __init__(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO) -> None:
-        self._incoming = incoming
-        self.write = outgoing.write
-
-    def read(self, most: int) -> bytes:
-        if not self._incoming.pending:
-            raise ssl.SSLWantReadError
-        return self._incoming.read(most)
+        self.read, self.write = incoming.read, outgoing.write
 
     def do_handshake(self) -> None: ...
 
     def unwrap(self) -> None: ...
-
-
-class ServerSide(asyncio.BufferedProtocol):
-    """The plain connection to the server, on behalf of a session."""
-
-    def __init__(self, session: TlsSession) -> None:
-        self._session = session
-
-    def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002
-        return _BUFFER
-
-    def buffer_updated(self, nbytes: int) -> None:
-        self._session.send(_BUFFER[:nbytes])
-
-    def pause_writing(self) -> None:
-        self._session.transport.pause_reading()
-
-    def resume_writing(self) -> None:
-        self._session.transport.resume_reading()
-
-    def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
-        self._session.close()

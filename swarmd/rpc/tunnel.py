@@ -3,8 +3,8 @@
     gRPC ── plain, a private unix socket ──▶ tunnel ── TLS ──▶ the manager
 
 SwarmKit's managers, Docker's too, forget to offer HTTP/2 on new connections once they renewed their
-own certificate; Go's clients of that time did not mind. Certificates are verified as ever. It is
-the router turned round, for one connection: when either end closes, both do.
+own certificate; Go's clients of that time did not mind. Certificates are verified as ever. A tunnel
+carries one connection: when either end closes, both do.
 """
 
 import asyncio

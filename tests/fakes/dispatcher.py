@@ -165,7 +165,6 @@ async def serving(
         [servicer],
         Authorizer(certificates.identity),
         certificates=certificates,
-        directory=directory,
         clock=SystemClock(),
         random=random.Random(0),
     )

@@ -16,7 +16,7 @@ from swarmd.api.protos.watch_pb2_grpc import WatchStub
 from swarmd.clock import SystemClock
 from swarmd.errors import FailedPreconditionError
 from swarmd.rpc.channel import dial_control
-from swarmd.rpc.server import RECEIVE_LIMIT
+from swarmd.rpc.room import RECEIVE_LIMIT
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
 from tests.fakes.open_manager import OpenManager, open_manager

@@ -89,7 +89,6 @@ async def swarm_at(clock: SystemClock) -> AsyncIterator[Swarm]:
                 [CAServer(store, signer, CHANCE), QuorumServicer(book)],
                 Authorizer(own.identity),
                 certificates=own,
-                directory=Path(name),
                 clock=CLOCK,
                 random=CHANCE,
             )

@@ -15,7 +15,7 @@ from workers.manager.condition.server import ConditionApi
 from workers.manager.control.pages import PagesServicer
 from workers.manager.control.server import ControlServicer
 from workers.manager.discovery.server import DiscoveryApi
-from workers.manager.dispatcher.attention import Hear
+from workers.manager.dispatcher.attention import take_arrived_calls
 from workers.manager.dispatcher.server import Dispatcher
 from workers.manager.journal.server import JournalApi
 from workers.manager.leadership import Component
@@ -41,11 +41,10 @@ class Services:
         address: Callable[[], str],
         reached_port: int,
         refusal: Callable[[], str],
-        hear: Hear,
     ) -> None:
         self.signer = signer = Signer(store, clock, random, partial(external_ca, own=own))
         self.dispatcher = Dispatcher(
-            store, clock, random, node_id, reached_port=reached_port, hear=hear
+            store, clock, random, node_id, reached_port=reached_port, hear=take_arrived_calls
         )
         self.status = ManagerStatus(store, node_id, own, clock, address=address, refusal=refusal)
         self.discovery = DiscoveryApi(store, clock)

@@ -80,7 +80,6 @@ async def _serve_until_unlocked(link: ParentLink, path: Path, clock: Clock, rand
         [unlocking],
         Authorizer(_NOBODY),
         certificates=await asyncio.to_thread(_throwaway, clock.now()),
-        directory=StateDir(link.config.state_dir).root / "run",
         clock=clock,
         random=random,
         closed=lambda: FailedPreconditionError(_CLOSED),

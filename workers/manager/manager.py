@@ -64,10 +64,6 @@ class Manager:
         state_dir = StateDir(self._config.state_dir)
         address, port = self._part.address, port_of(self._listener)
         near = listens_everywhere(self._config)
-
-        async def hear() -> None:
-            await server.hear()  # which is made of these services
-
         services = Services(
             self._store,
             self._clock,
@@ -77,14 +73,12 @@ class Manager:
             address=lambda: address.text,
             reached_port=port if near else 0,
             refusal=self._part.refusal,
-            hear=hear,
         )
         certificates = await asyncio.to_thread(NodeCertificates.load, state_dir)
         server = make_server(
             (*services.all, self._part.servicer, self._part.health),
             Authorizer(self._identity, partial(standing, self._store), self._leads),
             certificates=certificates,
-            directory=state_dir.root / "run",
             clock=self._clock,
             random=self._random,
             leader=self._part.leader,

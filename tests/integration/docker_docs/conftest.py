@@ -105,7 +105,6 @@ async def _serve(swarm: Swarm, ready: threading.Event) -> None:
             [control, PagesServicer(control)],
             Authorizer(ME.identity),
             certificates=ME,
-            directory=swarm.socket.parent / "run",
             clock=clock,
             random=random.Random(1),
         )

@@ -22,8 +22,8 @@ def probe():
 
 
 @pytest.fixture
-def make(directory, probe) -> Callable[[], Server]:
-    return lambda: make_server_of(probe, directory / "run")
+def make(probe) -> Callable[[], Server]:
+    return lambda: make_server_of(probe)
 
 
 @pytest.fixture

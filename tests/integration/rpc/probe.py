@@ -5,7 +5,6 @@ import contextlib
 import random
 import time
 from collections.abc import AsyncIterator
-from pathlib import Path
 from typing import Any
 
 import grpc
@@ -80,13 +79,12 @@ def standing(node_id: str) -> Standing:
     return Standing.REMOVED if node_id == "removed" else Standing.AS_CERTIFIED
 
 
-def make_server_of(probe: Probe, directory: Path) -> Server:
+def make_server_of(probe: Probe) -> Server:
     """A server of that servicer, not listening yet; the node `removed` was removed."""
     return make_server(
         [probe],
         Authorizer(ME.identity, standing),
         certificates=ME,
-        directory=directory,
         clock=SystemClock(),
         random=random.Random(1),
     )

@@ -16,6 +16,7 @@ from tests.integration.rpc.probe import (
     root_of,
     running,
 )
+from workers.manager.dispatcher.attention import take_arrived_calls
 
 CALLS = 200
 CALLER = """
@@ -54,11 +55,11 @@ async def busy_turns_until(done: asyncio.Event) -> int:
     return turns
 
 
-async def test_calls_of_many_connections_take_a_turn_for_several(directory: Path) -> None:
+async def test_calls_of_many_connections_take_a_turn_for_several() -> None:
     """grpcio by itself takes four turns for each of them."""
     take_all(asyncio.get_running_loop())
     probe = Probe()
-    server = make_server_of(probe, directory / "run")
+    server = make_server_of(probe)
     port = server.listen_remote("127.0.0.1:0")
     async with running(server):
         program = await caller(f"127.0.0.1:{port}")
@@ -85,6 +86,6 @@ async def test_every_call_that_came_is_taken_when_the_server_has_heard(
         async with asyncio.timeout(30):
             while len(probe.callers) < before + CALLS // 2:  # noqa: ASYNC110 - the rest waits behind
                 await asyncio.sleep(0)
-            await server.hear()
+            await take_arrived_calls()
         assert before + CALLS == len(probe.callers)
         await asyncio.gather(*calls)

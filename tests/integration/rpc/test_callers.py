@@ -1,7 +1,6 @@
 """Real TLS on real sockets: every method for every kind of caller, and what a call goes through."""
 
 import asyncio
-import stat
 import time
 
 import grpc
@@ -22,7 +21,7 @@ from swarmd.rpc.channel import dial_control, dial_manager, fetch_root
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.handlers import path
 from swarmd.rpc.limits import ANY_SIZE
-from swarmd.rpc.server import RECEIVE_LIMIT
+from swarmd.rpc.room import RECEIVE_LIMIT
 from swarmd.security.identity import MANAGER, WORKER, Caller
 from swarmd.security.root_ca import LEAST_EXPIRY_SECONDS, RootCA, digest
 from tests.integration.rpc.probe import (
@@ -164,7 +163,7 @@ async def test_a_stop_ends_calls_within_its_grace(make, control, probe):
         await probe.waits.wait()
         task.cancel()
         await asyncio.gather(task, return_exceptions=True)
-        with pytest.raises((aio.AioRpcError, asyncio.CancelledError)):
+        with pytest.raises(aio.AioRpcError, match="the manager ended meanwhile"):
             await call
         await channel.close()
     assert not control.exists()
@@ -180,14 +179,11 @@ async def test_a_stopped_server_leaves_its_port_and_socket_free(make, control):
             await root_of(channel)
 
 
-async def test_nobody_reaches_the_inner_socket_without_tls(server, directory):
-    inner = directory / "run" / "rpc-0.sock"
-    assert 0o600 == stat.S_IMODE(inner.stat().st_mode)
-    assert 0o700 == stat.S_IMODE(inner.parent.stat().st_mode)
-    async with aio.insecure_channel(f"unix:{inner}") as channel:
+async def test_nobody_is_served_on_the_remote_port_without_tls(remote, probe):
+    async with aio.insecure_channel(remote) as channel:
         with pytest.raises(aio.AioRpcError) as caught:
             await root_of(channel)
-    assert grpc.StatusCode.PERMISSION_DENIED == caught.value.code()
+    assert (grpc.StatusCode.UNAVAILABLE, []) == (caught.value.code(), probe.callers)
 
 
 async def test_a_joining_node_trusts_the_root_that_its_token_names(remote, probe):

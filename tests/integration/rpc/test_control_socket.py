@@ -18,7 +18,6 @@ from swarmd.rpc.server import make_server
 from tests.integration.rpc.probe import (
     ME,
     root_of,
-    running,
 )
 
 
@@ -50,7 +49,6 @@ async def test_a_second_server_on_a_live_control_socket_cannot_boot(server, cont
         [],
         Authorizer(ME.identity),
         certificates=ME,
-        directory=control.parent / "other",
         clock=SystemClock(),
         random=random.Random(1),
     )
@@ -59,20 +57,3 @@ async def test_a_second_server_on_a_live_control_socket_cannot_boot(server, cont
     await other.close()
     async with await dial_control(control) as channel:
         assert 100 == len(await root_of(channel))
-
-
-async def test_a_deep_directory_is_not_too_deep_for_the_inner_socket(directory, probe):
-    deep = directory / ("d" * 100) / ("e" * 100)
-    deep.mkdir(parents=True)
-    server = make_server(
-        [probe],
-        Authorizer(ME.identity),
-        certificates=ME,
-        directory=deep / "run",
-        clock=SystemClock(),
-        random=random.Random(1),
-    )
-    server.listen_control(directory / "c.sock")
-    async with running(server), await dial_control(directory / "c.sock") as channel:
-        assert 100 == len(await root_of(channel))
-    assert [] == list((deep / "run").iterdir())

@@ -39,7 +39,6 @@ async def control(directory: Path) -> AsyncIterator[Path]:
             [servicer, PagesServicer(servicer)],
             Authorizer(ME.identity),
             certificates=ME,
-            directory=directory / "run",
             clock=clock,
             random=random.Random(1),
         )

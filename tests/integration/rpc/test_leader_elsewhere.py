@@ -46,7 +46,6 @@ async def test_it_is_asked_again_until_it_has_waited_for_a_leader_long_enough(di
         [deposed],
         Authorizer(ME.identity),
         certificates=ME,
-        directory=directory / "run",
         clock=clock,
         random=random.Random(1),
         leader=deposed,  # type: ignore[arg-type]

@@ -12,7 +12,7 @@ from swarmd.rpc.channel import dial_control, dial_manager
 from swarmd.rpc.limits import Crowd
 from tests.integration.rpc.probe import CALLERS, root_of, running
 
-MANY = 2_000  # past 1,000 that wait, grpcio of itself cancels some
+MANY = 2_000
 FEW = 20
 
 

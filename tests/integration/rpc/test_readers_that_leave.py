@@ -3,16 +3,11 @@
 import asyncio
 import logging
 from collections.abc import AsyncIterator
-from pathlib import Path
 from typing import Any
-
-import pytest
-from grpc._cython.cygrpc import ExecuteBatchError
 
 from swarmd import api
 from swarmd.api.protos.watch_pb2_grpc import WatchServicer, WatchStub
 from swarmd.rpc.channel import dial_manager
-from swarmd.rpc.errors import to_client
 from swarmd.rpc.wakeups import take_all
 from tests.integration.rpc.probe import CALLERS, make_server_of, running
 
@@ -32,11 +27,11 @@ class Talkative(WatchServicer):
 
 
 async def test_readers_that_leave_a_talkative_stream_write_nothing_into_the_log(
-    directory: Path, caplog: Any
+    caplog: Any,
 ) -> None:
     take_all(asyncio.get_running_loop())  # as managers do
     talkative = Talkative()
-    server = make_server_of(talkative, directory / "run")
+    server = make_server_of(talkative)
     port = server.listen_remote("127.0.0.1:0")
     async with running(server):
         for _ in range(20):
@@ -45,11 +40,6 @@ async def test_readers_that_leave_a_talkative_stream_write_nothing_into_the_log(
                 for _ in range(300):
                     await call.read()
         async with asyncio.timeout(60):
-            while talkative.left < 20:  # noqa: ASYNC110 - grpcio says nothing of it
+            while talkative.left < 20:  # noqa: ASYNC110 - the server says nothing of it
                 await asyncio.sleep(0.01)
     assert [] == [one.getMessage() for one in caplog.records if one.levelno >= logging.WARNING]
-
-
-async def test_a_write_that_finds_the_client_gone_ends_the_call_as_its_cancelling_does() -> None:
-    with pytest.raises(asyncio.CancelledError), to_client():
-        raise ExecuteBatchError("Failed grpc_call_start_batch")

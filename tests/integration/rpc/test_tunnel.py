@@ -21,7 +21,7 @@ WORKER = CALLERS["worker"]
 @pytest.fixture
 def silent(server, remote):
     """That manager's address."""
-    server._router.remote.set_alpn_protocols(["another"])
+    server._ports.remote.set_alpn_protocols(["another"])
     return remote
 
 
@@ -77,7 +77,7 @@ async def test_a_manager_of_another_root_is_not_trusted(server, silent, tunnels,
 async def test_a_server_that_is_no_manager_is_not_trusted(server, silent, tunnels, probe):
     await ask_in_vain(tunnels, silent)
     server.use(WORKER)
-    server._router.remote.set_alpn_protocols(["another"])
+    server._ports.remote.set_alpn_protocols(["another"])
     assert "certificate verify failed" in str(await ask_in_vain(tunnels, silent))
     assert [] == probe.callers
 
@@ -113,14 +113,14 @@ async def test_the_end_of_a_channel_ends_its_connection(server, silent, tunnels)
     await ask_in_vain(tunnels, silent)
     async with opened(tunnels, silent) as channel:
         await ask(channel)
-        (session,) = server._router._sessions
+        (session,) = server._ports._peers
     async with asyncio.timeout(60):
-        while session in server._router._sessions:  # noqa: ASYNC110  no event tells
+        while session in server._ports._peers:  # noqa: ASYNC110  no event tells
             await asyncio.sleep(0.01)
 
 
 async def test_its_control_socket_is_reached_too(server, control, probe):
-    server._router.local.set_alpn_protocols(["another"])
+    server._ports.local.set_alpn_protocols(["another"])
     async with await dial_control(control) as channel:
         assert b"x" * 100 == await ask(channel)
     assert probe.callers[-1].local

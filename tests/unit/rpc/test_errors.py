@@ -22,22 +22,12 @@ from swarmd.errors import (
     UnavailableError,
     UnimplementedError,
 )
-from swarmd.rpc.errors import abort, from_rpc_error
+from swarmd.rpc.errors import from_rpc_error, to_status
 
 
-class AbortedError(Exception):
-    """What grpcio raises out of abort."""
-
-
-class Context:
-    async def abort(self, code, details):
-        raise AbortedError(code, details)
-
-
-async def told(error):
-    with pytest.raises(AbortedError) as caught:
-        await abort(Context(), "/p.S/M", error)
-    return caught.value.args
+def told(error):
+    status, sentence = to_status("/p.S/M", error)
+    return grpc.StatusCode[status.name], sentence
 
 
 def over_the_wire(code, details):
@@ -61,30 +51,25 @@ def over_the_wire(code, details):
     ],
     ids=lambda error: type(error).__name__,
 )
-async def test_an_error_arrives_as_it_was_raised(error):
-    arrived = over_the_wire(*await told(error))
+def test_an_error_arrives_as_it_was_raised(error):
+    arrived = over_the_wire(*told(error))
     assert (type(error), str(error)) == (type(arrived), str(arrived))
 
 
-async def test_an_error_without_a_class_of_its_own_keeps_its_status():
-    arrived = over_the_wire(*await told(CorruptStateError("x is corrupt")))
+def test_an_error_without_a_class_of_its_own_keeps_its_status():
+    arrived = over_the_wire(*told(CorruptStateError("x is corrupt")))
     assert (Status.DATA_LOSS, "x is corrupt") == (arrived.status, str(arrived))
     assert Status.UNKNOWN == SwarmError.status
 
 
-async def test_an_unknown_exception_is_internal_and_logged_once_with_its_traceback(caplog):
+def test_an_unknown_exception_is_internal_and_logged_once_with_its_traceback(caplog):
     with caplog.at_level(logging.ERROR):
-        code, sentence = await told(KeyError("secret"))
+        code, sentence = told(KeyError("secret"))
     assert grpc.StatusCode.INTERNAL == code
     assert "p.S/M" in sentence
     assert "secret" not in sentence
     (record,) = caplog.records
     assert KeyError is record.exc_info[0]
-
-
-async def test_an_abort_of_the_handlers_own_passes():
-    with pytest.raises(aio.AbortError):
-        await abort(Context(), "/p.S/M", aio.AbortError())
 
 
 def test_an_error_without_a_sentence_says_its_code():

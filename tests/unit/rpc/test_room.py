@@ -9,12 +9,11 @@ from swarmd.rpc.room import Room
 
 @given(st.integers(64, 1 << 20))
 def test_strangers_and_handshakes_leave_half_of_it_to_nodes(descriptors: int) -> None:
-    assert 2 * 3 * Room(descriptors).share <= descriptors / 2 + 6
+    assert 2 * Room(descriptors).share <= descriptors / 2
 
 
 @pytest.mark.parametrize("descriptors", [256, 1024, 20_000])
 def test_the_last_descriptors_are_for_the_control_socket(descriptors: int) -> None:
     room = Room(descriptors)
-    assert room.takes(descriptors // 2, handshakes=0)
-    assert not room.takes(descriptors - 32, handshakes=0)
-    assert not room.takes(descriptors // 2, handshakes=descriptors // 4)
+    assert room.takes(descriptors // 2)
+    assert not room.takes(descriptors - 32)

@@ -9,7 +9,7 @@ from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, Status, SwarmError
 from swarmd.store import Store
 
-Context = Any  # grpcio's, or the wrapper with the caller that swarmd.rpc puts around it
+Context = Any  # swarmd.rpc's CallContext
 
 
 class Members(Protocol):

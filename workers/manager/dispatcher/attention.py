@@ -5,16 +5,16 @@ this time: it stands still while the event loop is late, and no node is judged b
 have arrived are handled.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final
 
 from swarmd.clock import Clock
-from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 
 LOOK_SECONDS: Final = 0.5
 LATE_SECONDS: Final = 0.5  # less is what a busy host does to anybody
-_RETRY_SECONDS: Final = 1.0
+_TURNS_TO_A_HANDLER: Final = 3  # to end this one, to read the sockets, to run the calls' tasks
 
 log = get_logger(__name__)
 Hear = Callable[[], Awaitable[None]]
@@ -22,6 +22,12 @@ Hear = Callable[[], Awaitable[None]]
 
 async def no_calls_wait() -> None:
     """For a dispatcher whose calls come from the process itself."""
+
+
+async def take_arrived_calls() -> None:
+    """For a dispatcher behind a server, which reads every connection in each turn of the loop."""
+    for _ in range(_TURNS_TO_A_HANDLER):
+        await asyncio.sleep(0)
 
 
 class Attention:
@@ -46,11 +52,7 @@ class Attention:
     async def catch_up(self) -> bool:
         """Take each call that waits; False where that took long, and nobody is to be judged."""
         begun = self._clock.monotonic()
-        try:
-            await self._hear()
-        except SwarmError as error:
-            self._miss(_RETRY_SECONDS, str(error))
-            return False
+        await self._hear()
         took = self._clock.monotonic() - begun
         # Twice: an agent whose call timed out meanwhile pauses before the next one.
         return not self._miss(2 * took, "calls had to wait")

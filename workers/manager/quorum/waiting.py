@@ -50,7 +50,6 @@ class Waiting:
             [QuorumServicer(self._book), HealthServicer()],
             Authorizer(certificates.identity),
             certificates=certificates,
-            directory=self._state_dir.root / "run",
             clock=self._clock,
             random=self._random,
             closed=lambda: UnavailableError(self._absent.sentence()),

@@ -5,10 +5,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from swarmd.errors import UnavailableError
-from tests.fakes.clock import FakeClock
 from tests.unit.manager.dispatcher.agents import DOWN, READY, Cluster, turn
-from workers.manager.dispatcher.attention import Attention
 
 
 @pytest.fixture
@@ -76,16 +73,6 @@ async def test_node_gets_more_time_while_calls_wait_long(cluster: Cluster) -> No
     assert READY == state(cluster)
     await cluster.pass_time(10)
     await cluster.wait(lambda: state(cluster) == DOWN)
-
-
-async def test_nobody_is_judged_while_it_cannot_be_known_what_waits() -> None:
-    async def hear() -> None:
-        raise UnavailableError("the server stops")
-
-    clock = FakeClock()
-    attention = Attention(clock, hear)
-    assert not await attention.catch_up()
-    assert -1.0 == attention.now()
 
 
 @pytest.mark.parametrize("call", ["Assignments", "Tasks", "UpdateTaskStatus"])

@@ -1,4 +1,4 @@
-"""The router against plain grpcio: handshakes a second, calls a second, latency, bytes a second.
+"""Our server against grpcio's: handshakes a second, calls a second, latency, bytes a second.
 
 Each server runs in a process of its own, on loopback, under mutual TLS with real certificates, with
 the same servicer behind it. Plain grpcio is what could be if every client had a certificate.
@@ -7,17 +7,13 @@ the same servicer behind it. Plain grpcio is what could be if every client had a
 import asyncio
 import multiprocessing
 import random
-import signal
 import ssl
 import statistics
-import sys
-import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import astuple, dataclass
 from multiprocessing.connection import Connection
-from pathlib import Path
 from typing import Any
 
 import grpc
@@ -65,20 +61,19 @@ class Measured:
 def measure() -> Iterator[Figure]:
     """Both run at once and are measured in turn, as a loaded machine is fair to neither."""
     root = RootCA.create(time.time())
-    ours, client = (_certified(root, role) for role in (MANAGER, WORKER))
-    with _process(_serve_routed, ours) as routed_port, _process(_serve_plain, ours) as plain_port:
+    manager, client = (_certified(root, role) for role in (MANAGER, WORKER))
+    with _process(_serve_ours, manager) as ours_port, _process(_serve_plain, manager) as plain_port:
         rounds = [
-            [asyncio.run(_measure(port, client)) for port in (routed_port, plain_port)]
+            [asyncio.run(_measure(port, client)) for port in (ours_port, plain_port)]
             for _ in range(_ROUNDS)
         ]
-    routed, plain = (_median(each) for each in zip(*rounds, strict=True))
-    for name, one in (("router", routed), ("plain grpcio", plain)):
+    ours, plain = (_median(each) for each in zip(*rounds, strict=True))
+    for name, one in (("ours", ours), ("plain grpcio", plain)):
         yield Figure(f"{name}: handshakes, with a certificate", one.handshakes, "1/s")
         yield Figure(f"{name}: calls, {_CALLS_AT_ONCE} at once", one.calls, "1/s")
         yield Figure(f"{name}: a call, p50", 1000 * one.latency, "ms")
         yield Figure(f"{name}: a call, p99", 1000 * one.worst, "ms")
         yield Figure(f"{name}: a stream of 1 MiB messages", one.stream / _MEBIBYTE, "MiB/s")
-    yield Figure("the router adds to a call, p50", 1000 * (routed.latency - plain.latency), "ms")
 
 
 def _median(several: Iterable[Measured]) -> Measured:
@@ -101,18 +96,16 @@ class _Answers(DispatcherServicer):
             yield message
 
 
-async def _serve_routed(certificates: NodeCertificates, tell: Callable[[int], None]) -> None:
-    with tempfile.TemporaryDirectory(prefix="swb") as directory:
-        server = make_server(
-            [_Answers()],  # type: ignore[abstract]  # the two calls are all
-            Authorizer(certificates.identity),
-            certificates=certificates,
-            directory=Path(directory),
-            clock=SystemClock(),
-            random=random.Random(0),
-        )
-        tell(server.listen_remote("127.0.0.1:0"))
-        await server.run()
+async def _serve_ours(certificates: NodeCertificates, tell: Callable[[int], None]) -> None:
+    server = make_server(
+        [_Answers()],  # type: ignore[abstract]  # the two calls are all
+        Authorizer(certificates.identity),
+        certificates=certificates,
+        clock=SystemClock(),
+        random=random.Random(0),
+    )
+    tell(server.listen_remote("127.0.0.1:0"))
+    await server.run()
 
 
 async def _serve_plain(certificates: NodeCertificates, tell: Callable[[int], None]) -> None:
@@ -134,7 +127,6 @@ _Serve = Callable[[NodeCertificates, Callable[[int], None]], Awaitable[None]]
 
 
 def _child(serve: _Serve, certificates: NodeCertificates, ready: "Connection[int, int]") -> None:
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # else its directory would stay
     asyncio.run(serve(certificates, ready.send))  # type: ignore[arg-type]
 
 

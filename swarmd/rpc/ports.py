@@ -1,35 +1,31 @@
-"""TLS ports in front of plain servers: each client's handshake, then its bytes, both ways.
-
-A connection to the server is bound to a name of its own first, which grpcio shows in `peer()`; by
-that name `find_peer` knows what the client proved, and where it really is. The server's socket lies
-in a private directory, and a connection without such a name is refused.
+"""Accepts the clients of TLS ports, and closes the connections that may not stay.
 
 Clients that are silent, slow or send garbage cost little: at most `MOST_HANDSHAKES` are under way
 at once, each for `HANDSHAKE_SECONDS`; when all places are taken, the longest under way makes room.
 So does the oldest of those that showed no certificate, where there are too many of them (room);
-they have a server of their own, which takes little from each.
+each may send little, and together they have a ration of the loop's time.
 
-A connection ends with the certificate that it was opened with.
+A connection ends with the certificate that it was opened with, or when a ping goes unanswered.
 """
 
 import asyncio
 import contextlib
 import errno
-import itertools
 import socket
 import ssl
-from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Final
 
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
-from swarmd.errors import PermissionDeniedError
 from swarmd.logs import fields, get_logger
+from swarmd.rpc.calls import Calls
 from swarmd.rpc.hand_over import hand_over
-from swarmd.rpc.room import Room
-from swarmd.rpc.tls_session import ServerSide, TlsSession
+from swarmd.rpc.ration import Ration
+from swarmd.rpc.room import Room, allowance
+from swarmd.rpc.tls_session import TlsSession
 from swarmd.security.identity import Peer
 
 log = get_logger(__name__)
@@ -37,21 +33,22 @@ log = get_logger(__name__)
 MOST_HANDSHAKES: Final = 256
 MOST_STRANGERS: Final = 512  # nodes that join are some for a moment
 HANDSHAKE_SECONDS: Final = 10.0
-_LOOK_SECONDS: Final = 1.0
+_SWEEP_SECONDS: Final = 1.0
+# Silence is counted in sweeps, so that a loop that stood still holds that against no client.
+_SWEEPS_TO_PING: Final = 30
+_SWEEPS_TO_CLOSE: Final = 50
 _PATIENCE_SECONDS: Final = 1.0  # a sound client needs far less, even when the loop is busy
 
 
-class Router:
-    """Runs any number of TLS ports onto the servers that listen at these paths, in turn.
+class Ports:
+    """Runs any number of TLS ports, whose clients make `calls`.
 
-    Callers without a certificate on a remote port get to those at `strangers_paths`.
     `remote` and `local` are the TLS contexts of new connections; replace them at any time.
     """
 
     def __init__(
         self,
-        server_paths: Sequence[Path],
-        strangers_paths: Sequence[Path],
+        calls: Calls,
         *,
         remote: ssl.SSLContext,
         local: ssl.SSLContext,
@@ -61,25 +58,15 @@ class Router:
     ) -> None:
         self.remote, self.local = remote, local
         self._door = door  # of the etcd worker, where there is one
-        self._server_paths = itertools.cycle(server_paths)
-        self._strangers_paths = itertools.cycle(strangers_paths)
+        self._calls = calls
         self._clock = clock
         self._random = random
-        self._peers: dict[str, Peer] = {}
-        self._names: dict[TlsSession, str] = {}
         self._handshakes: dict[TlsSession, float] = {}  # when each began; the oldest first
-        self._sessions: set[TlsSession] = set()
+        self._peers: dict[TlsSession, Peer] = {}  # past their handshake
         self._strangers: dict[TlsSession, None] = {}  # the oldest first
         self._room = Room.here()
-        self._joins: set[asyncio.Task[None]] = set()
+        self._ration = Ration()
         self._settled = asyncio.Event()
-
-    def find_peer(self, name: str) -> Peer:
-        """The far end of the connection that grpcio calls so; PermissionDeniedError if none."""
-        peer = self._peers.get(name)
-        if peer is None:
-            raise PermissionDeniedError("permission denied: this connection did not come by TLS")
-        return peer
 
     async def run(self, listener: socket.socket, *, local: bool) -> None:
         """Take the clients of one bound, listening socket until cancelled."""
@@ -97,41 +84,46 @@ class Router:
                 )
                 await self._clock.sleep(delay)
 
-    async def end_expired(self) -> None:
-        """Close each connection when its certificate ends, until cancelled.
+    async def sweep(self) -> None:
+        """Close connections whose certificate has ended or whose client is gone, until cancelled.
 
         It looks at the wall clock again and again: that may jump, and a host may sleep.
         """
         while True:
             now = self._clock.now()
-            for session, name in list(self._names.items()):
-                if self._peers[name].proved_until < now:
-                    log.debug(
-                        "closed a connection: the client's certificate has expired",
-                        extra=fields(client=session.remote_addr),
-                    )
-                    session.close()
-            await self._clock.sleep(_LOOK_SECONDS)
+            for session, peer in list(self._peers.items()):
+                session.silence += 1
+                if peer.proved_until < now:
+                    session.drop("the client's certificate has expired")
+                elif session.silence == _SWEEPS_TO_PING:
+                    session.ping()
+                elif session.silence == _SWEEPS_TO_CLOSE:
+                    session.drop("the client does not answer a ping")
+            await self._clock.sleep(_SWEEP_SECONDS)
 
-    async def close(self) -> None:
-        """End every connection; call when no `run` is under way any more."""
-        for session in list(self._sessions):
+    async def close(self, grace_seconds: float) -> None:
+        """End every connection, once its calls had this long; no `run` may be under way."""
+        for session in list(self._handshakes):
             session.drop("the server stops")
-        for task in self._joins:
-            task.cancel()
-        await asyncio.gather(*self._joins, return_exceptions=True)
+        for session in self._peers:
+            session.go_away()
+        try:
+            await self._calls.close(grace_seconds)
+        finally:
+            for session in list(self._peers):
+                session.close()
 
     # What a session tells.
 
-    def settled(self, session: TlsSession, failure: str) -> None:
-        self._handshakes.pop(session, None)
-        self._settled.set()
-        if failure:
-            log.debug("handshake failed", extra=fields(client=session.remote_addr, reason=failure))
-            return
-        task = asyncio.get_running_loop().create_task(self._join(session))
-        self._joins.add(task)
-        task.add_done_callback(self._joins.discard)
+    def established(self, session: TlsSession) -> None:
+        self._end_handshake(session)
+        peer = self._peers[session] = session.peer(self._clock.now())
+        if peer.is_stranger:
+            self._strangers[session] = None
+            if len(self._strangers) > min(MOST_STRANGERS, self._room.share):
+                next(iter(self._strangers)).drop("there are too many without a certificate")
+        ration = self._ration if peer.is_stranger else None
+        session.serve(partial(self._calls.start, peer), allowance(peer), ration)
 
     def prefaced(self, session: TlsSession) -> None:
         try:
@@ -139,13 +131,17 @@ class Router:
                 raise FileNotFoundError("this manager keeps the store alone")
             hand_over(session.transport.get_extra_info("socket").fileno(), self._door)
         except OSError as error:
-            log.debug("cannot reach the server behind the port", extra=fields(reason=error))
+            log.debug("cannot hand a connection to the etcd worker", extra=fields(reason=error))
         session.leave()
 
     def closed(self, session: TlsSession) -> None:
-        self._sessions.discard(session)
+        self._end_handshake(session)
         self._strangers.pop(session, None)
-        self._peers.pop(self._names.pop(session, ""), None)
+        self._peers.pop(session, None)
+
+    def _end_handshake(self, session: TlsSession) -> None:
+        self._handshakes.pop(session, None)
+        self._settled.set()
 
     async def _accept(self, listener: socket.socket) -> socket.socket:
         client, _ = await asyncio.get_running_loop().sock_accept(listener)
@@ -155,7 +151,7 @@ class Router:
 
     async def _begin(self, client: socket.socket, *, local: bool) -> None:
         loop = asyncio.get_running_loop()
-        if not local and not self._room.takes(client.fileno(), len(self._handshakes)):
+        if not local and not self._room.takes(client.fileno()):
             client.close()
             if self._strangers:
                 next(iter(self._strangers)).drop("closed to make room for others")
@@ -171,7 +167,6 @@ class Router:
             self._handshakes.pop(session, None)
             client.close()
             raise
-        self._sessions.add(session)
         loop.call_later(HANDSHAKE_SECONDS, self._time_out, session)
 
     def _time_out(self, session: TlsSession) -> None:
@@ -189,37 +184,3 @@ class Router:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(patience):
                     await self._settled.wait()
-
-    async def _join(self, session: TlsSession) -> None:
-        peer = session.peer(self._clock.now())
-        if peer.is_stranger:
-            self._strangers[session] = None
-            if len(self._strangers) > min(MOST_STRANGERS, self._room.share):
-                next(iter(self._strangers)).drop("there are too many without a certificate")
-        path = next(self._strangers_paths if peer.is_stranger else self._server_paths)
-        try:
-            server = await self._connect(path)
-        except OSError as error:
-            log.warning("the server behind the port does not answer", extra=fields(reason=error))
-            session.close()
-            return
-        if session not in self._sessions:  # gone meanwhile
-            server.close()
-            return
-        name = f"unix-abstract:{server.getsockname()[1:].decode()}"
-        self._names[session], self._peers[name] = name, peer
-        transport, _ = await asyncio.get_running_loop().create_unix_connection(
-            lambda: ServerSide(session), sock=server
-        )
-        session.join(transport)
-
-    async def _connect(self, path: Path) -> socket.socket:
-        server = socket.socket(socket.AF_UNIX)
-        try:
-            server.setblocking(False)
-            server.bind("")  # the kernel chooses a name that nobody else has
-            server.connect(str(path))
-        except BaseException:
-            server.close()
-            raise
-        return server

@@ -1,0 +1,84 @@
+"""HTTP/2's frames and numbers. swarmctl's lists import this, so it imports next to nothing."""
+
+import struct
+from collections.abc import Iterable, Mapping
+from typing import Final
+
+PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+HEAD: Final = struct.Struct(">IBI")
+"""Length and type in one number, flags, stream id."""
+SETTING: Final = struct.Struct(">HI")
+LONGEST: Final = 1 << 14  # a payload that every peer has to take
+FIRST_WINDOW: Final = (1 << 16) - 1
+LARGEST: Final = (1 << 31) - 1  # of windows and stream ids
+
+# Plain numbers: an enum's member takes ten times as long to look up, for every frame.
+DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS = range(5)
+PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(5, 10)
+# Flags.
+ACK = END_STREAM = 0x01
+END_HEADERS, PADDED, HAS_PRIORITY = 0x04, 0x08, 0x20
+# Settings.
+HEADER_TABLE_SIZE, ENABLE_PUSH, MAX_CONCURRENT_STREAMS, INITIAL_WINDOW_SIZE = range(1, 5)
+# Error codes.
+NO_ERROR, PROTOCOL_ERROR, FLOW_CONTROL_ERROR, STREAM_CLOSED, FRAME_SIZE_ERROR = 0, 1, 3, 5, 6
+REFUSED_STREAM, CANCEL, COMPRESSION_ERROR, ENHANCE_YOUR_CALM = 7, 8, 9, 11
+
+_PRIORITY_BYTES: Final = 5
+_SEVEN_BITS: Final = 0x7F
+
+
+class ProtocolError(Exception):
+    """The peer broke the protocol or a limit; its connection ends with this code."""
+
+    def __init__(self, reason: str, code: int = PROTOCOL_ERROR) -> None:
+        super().__init__(reason)
+        self.code = code
+
+
+def frame(kind: int, flags: int, stream_id: int, payload: bytes | memoryview = b"") -> bytes:
+    return HEAD.pack(len(payload) << 8 | kind, flags, stream_id) + payload
+
+
+def data(stream_id: int, body: bytes | memoryview) -> list[bytes]:
+    """As many DATA frames as the body needs."""
+    starts = range(0, len(body), LONGEST)
+    return [frame(DATA, 0, stream_id, body[start : start + LONGEST]) for start in starts]
+
+
+def settings(values: Mapping[int, int]) -> bytes:
+    return frame(SETTINGS, 0, 0, b"".join(SETTING.pack(*pair) for pair in values.items()))
+
+
+def window_update(stream_id: int, size: int) -> bytes:
+    return frame(WINDOW_UPDATE, 0, stream_id, size.to_bytes(4))
+
+
+def reset(stream_id: int, code: int) -> bytes:
+    return frame(RST_STREAM, 0, stream_id, code.to_bytes(4))
+
+
+def content(flags: int, payload: bytes) -> bytes:
+    """The payload of DATA or HEADERS without padding and priority; raises ProtocolError."""
+    start, end = _PRIORITY_BYTES if flags & HAS_PRIORITY else 0, len(payload)
+    if flags & PADDED:
+        start, end = start + 1, end - int.from_bytes(payload[:1])
+    if start > end:
+        raise ProtocolError("a frame is shorter than its padding")
+    return payload[start:end]
+
+
+def header_block(headers: Iterable[tuple[str, str]]) -> bytes:
+    """ASCII headers as HPACK literals. They use no table, so one block fits every connection."""
+    return b"".join(b"\0" + _literal(name) + _literal(value) for name, value in headers)
+
+
+def _literal(text: str) -> bytes:
+    """The length in groups of seven bits (RFC 7541, 5.1), then the text."""
+    length, rest = [min(len(text), _SEVEN_BITS)], len(text) - _SEVEN_BITS
+    while rest > _SEVEN_BITS:
+        length.append(0x80 | rest & _SEVEN_BITS)
+        rest >>= 7
+    if rest >= 0:
+        length.append(rest)
+    return bytes(length) + text.encode("ascii")

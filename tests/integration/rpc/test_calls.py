@@ -1,0 +1,64 @@
+"""What gRPC promises beyond a plain call: compression, deadlines, keepalive."""
+
+import asyncio
+import contextlib
+
+import grpc
+import pytest
+from grpc import aio
+from h2 import events
+from h2.connection import H2Connection
+
+from swarmd import api
+from swarmd.api.protos.control_pb2_grpc import ControlStub
+from swarmd.rpc import ports
+from swarmd.rpc.channel import dial_manager
+from swarmd.rpc.room import RECEIVE_LIMIT
+from tests.integration.rpc.probe import CALLERS
+
+
+@pytest.mark.parametrize("compression", [grpc.Compression.Gzip, grpc.Compression.Deflate])
+@pytest.mark.parametrize(
+    ("size", "code"), [(100_000, "NOT_FOUND"), (RECEIVE_LIMIT, "RESOURCE_EXHAUSTED")]
+)
+async def test_a_compressed_request_counts_at_its_full_size(remote, compression, size, code):
+    request = api.GetNodeRequest(node_id="x" * size)
+    async with dial_manager(remote, CALLERS["manager"]) as channel:
+        with pytest.raises(aio.AioRpcError) as caught:
+            await ControlStub(channel).GetNode(request, compression=compression)
+    assert code == caught.value.code().name
+
+
+async def test_a_connection_takes_more_than_its_first_window(remote):
+    request = api.ListNodesRequest(filters={"id_prefixes": ["x" * (3 << 20)]})
+    async with dial_manager(remote, CALLERS["manager"]) as channel:
+        for _ in range(10):
+            assert not (await ControlStub(channel).ListNodes(request, timeout=60)).nodes
+
+
+async def told_to_a_client_that_hangs(control, *headers):
+    """It begins a call and says no more; all that it is sent, until the call or the socket ends."""
+    client, seen = H2Connection(), []
+    client.initiate_connection()
+    call = [(":method", "POST"), (":scheme", "http"), (":authority", "localhost")]
+    call += [(":path", "/docker.swarmkit.v1.Control/GetNode"), ("content-type", "application/grpc")]
+    client.send_headers(1, [*call, *headers])
+    reader, writer = await asyncio.open_unix_connection(control)
+    with contextlib.closing(writer):
+        writer.write(client.data_to_send())
+        async with asyncio.timeout(60):
+            while client.open_outbound_streams and (data := await reader.read(1 << 16)):
+                seen += client.receive_data(data)
+    return {type(event): event for event in seen}
+
+
+async def test_a_call_ends_at_its_deadline_though_its_client_does_not_end_it(server, control):
+    seen = await told_to_a_client_that_hangs(control, ("grpc-timeout", "20m"))
+    assert (b"grpc-status", b"4") in seen[events.ResponseReceived].headers
+
+
+async def test_a_silent_client_is_pinged_and_then_dropped(server, control, monkeypatch):
+    monkeypatch.setattr(ports, "_SWEEP_SECONDS", 0.005)
+    seen = await told_to_a_client_that_hangs(control)
+    assert events.PingReceived in seen
+    assert events.ResponseReceived not in seen
