@@ -33,6 +33,7 @@ log = get_logger(__name__)
 MOST_HANDSHAKES: Final = 256
 MOST_STRANGERS: Final = 512  # nodes that join are some for a moment
 HANDSHAKE_SECONDS: Final = 10.0
+_ACCEPTS_A_TURN: Final = 32
 _SWEEP_SECONDS: Final = 1.0
 # Silence is counted in sweeps, so that a loop that stood still holds that against no client.
 _SWEEPS_TO_PING: Final = 30
@@ -74,8 +75,7 @@ class Ports:
         while True:
             await self._wait_for_room()
             try:
-                client = await self._accept(listener)
-                await self._begin(client, local=local)
+                await self._begin_all(await self._accept(listener), local=local)
                 backoff.reset()
             except OSError as error:  # out of descriptors, or the client is gone already
                 delay = backoff.next()
@@ -115,6 +115,10 @@ class Ports:
 
     # What a session tells.
 
+    def connected(self, session: TlsSession) -> None:
+        self._handshakes[session] = self._clock.monotonic()
+        asyncio.get_running_loop().call_later(HANDSHAKE_SECONDS, self._time_out, session)
+
     def established(self, session: TlsSession) -> None:
         self._end_handshake(session)
         peer = self._peers[session] = session.peer(self._clock.now())
@@ -143,11 +147,29 @@ class Ports:
         self._handshakes.pop(session, None)
         self._settled.set()
 
-    async def _accept(self, listener: socket.socket) -> socket.socket:
-        client, _ = await asyncio.get_running_loop().sock_accept(listener)
-        if client.family != socket.AF_UNIX:
-            client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        return client
+    async def _accept(self, listener: socket.socket) -> list[socket.socket]:
+        """The next client and some behind it: alone, each would cost three turns of the loop."""
+        clients = [(await asyncio.get_running_loop().sock_accept(listener))[0]]
+        most = min(_ACCEPTS_A_TURN, self._free_places)
+        with contextlib.suppress(
+            OSError
+        ):  # nobody else waits, or the next round says what is wrong
+            while len(clients) < most and self._room.takes(clients[-1].fileno()):
+                clients.append(listener.accept()[0])
+        return clients
+
+    async def _begin_all(self, clients: list[socket.socket], *, local: bool) -> None:
+        async def begin_next() -> None:
+            await self._begin(clients.pop(0), local=local)
+
+        try:
+            errors = await asyncio.gather(*(begin_next() for _ in clients), return_exceptions=True)
+        finally:
+            for client in clients:  # left over where the server stops just now
+                client.close()
+        for error in errors:
+            if error is not None:
+                raise error
 
     async def _begin(self, client: socket.socket, *, local: bool) -> None:
         loop = asyncio.get_running_loop()
@@ -160,21 +182,24 @@ class Ports:
                 f"no room for connections with {self._room.descriptors} open files (ulimit -n)",
             )
         session = TlsSession(self.local if local else self.remote, self, local=local)
-        self._handshakes[session] = self._clock.monotonic()
         try:
+            if not local:
+                client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             await loop.connect_accepted_socket(lambda: session, client)
         except BaseException:
-            self._handshakes.pop(session, None)
             client.close()
             raise
-        loop.call_later(HANDSHAKE_SECONDS, self._time_out, session)
 
     def _time_out(self, session: TlsSession) -> None:
         if session in self._handshakes:
             session.drop("no handshake in time")
 
+    @property
+    def _free_places(self) -> int:
+        return min(MOST_HANDSHAKES, self._room.share) - len(self._handshakes)
+
     async def _wait_for_room(self) -> None:
-        while len(self._handshakes) >= min(MOST_HANDSHAKES, self._room.share):
+        while self._free_places <= 0:
             oldest, since = next(iter(self._handshakes.items()))
             patience = since + _PATIENCE_SECONDS - self._clock.monotonic()
             if patience <= 0:

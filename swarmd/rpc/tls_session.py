@@ -34,6 +34,9 @@ _LINGER_SECONDS: Final = 5.0  # for a client that does not read what was written
 class Owner(Protocol):
     """What a session tells its port."""
 
+    def connected(self, session: "TlsSession") -> None:
+        """The handshake may begin."""
+
     def established(self, session: "TlsSession") -> None:
         """The handshake is done: the session waits for `serve`."""
 
@@ -121,6 +124,7 @@ class TlsSession(asyncio.BufferedProtocol):
             self.remote_addr = f"{plain_host(address[0])}:{address[1]}"
         own = transport.get_extra_info("sockname")
         self._reached_host = plain_host(own[0]) if isinstance(own, tuple) else ""
+        self._owner.connected(self)
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002
         is_trusted = self._http2 is not None and self._ration is None
