@@ -5,24 +5,35 @@ say() {
 }
 die() { printf '%s\n' "$*" >&2; exit 1; }
 
-# need_package COMMAND PACKAGE: run COMMAND; where it fails, install PACKAGE as root, or name the command to run.
-need_package() {
-  eval "$1" >/dev/null 2>&1 && return
+# need_packages COMMAND PACKAGE…: run each COMMAND; install the PACKAGE of those that fail as root, or name the command to run.
+need_packages() {
+  local missing=()
+  while [ $# -gt 0 ]; do
+    eval "$1" >/dev/null 2>&1 || missing+=("$2")
+    shift 2
+  done
+  [ ${#missing[@]} -gt 0 ] || return 0
   if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
-    say "installing $2"
-    { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$2"; } >&2 ||
-      die "could not install $2"
+    say "installing ${missing[*]}"
+    { apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}"; } >&2 ||
+      die "could not install ${missing[*]}"
   else
-    die "$2 is missing. Run: sudo apt-get install -y $2"
+    die "${missing[*]} is missing. Run: sudo apt-get install -y ${missing[*]}"
   fi
+}
+
+# The system's Python, which every user may run and the system keeps; one's own may lie in a home directory.
+# Debian's is also built with optimizations that pyenv leaves out, and needs a quarter less time.
+system_python() {
+  if /usr/bin/python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then echo /usr/bin/python3; else echo python3; fi
 }
 
 # make_venv DIRECTORY [PYTHON]: made anew where its own Python does not work any more, as after a release upgrade.
 make_venv() {
   local python=${2-python3}
-  need_package "command -v $python" python3
+  need_packages "command -v $python" python3
   "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' || die "swarmd needs Python 3.11 or newer"
-  need_package "$python -c 'import ensurepip, venv'" python3-venv
+  need_packages "$python -c 'import ensurepip, venv'" python3-venv
   "$1/bin/python" -m pip --version >/dev/null 2>&1 || "$python" -m venv --clear "$1"
 }
 
