@@ -59,7 +59,7 @@ def rule_of(method: MethodDescriptor) -> Rule:
 
 
 class CallContext:
-    """What a servicer knows of a call: its caller, and two methods by grpcio's names."""
+    """What a servicer knows of a call: its caller, and three methods by grpcio's names."""
 
     __slots__ = ("_authorizer", "_call", "_rule", "answered_here", "caller")
 
@@ -73,6 +73,9 @@ class CallContext:
 
     def invocation_metadata(self) -> Metadata:
         return self._call.metadata
+
+    def set_trailing_metadata(self, metadata: Metadata) -> None:
+        self._call.trailing_metadata = metadata
 
     def time_remaining(self) -> float | None:
         return self._call.time_remaining()

@@ -3,7 +3,7 @@
 import asyncio
 import struct
 import zlib
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from functools import partial
 from typing import Final, TypeVar
 
@@ -18,6 +18,7 @@ from swarmd.errors import (
 )
 from swarmd.rpc import headers
 from swarmd.rpc.errors import MANAGER_ENDED, to_status
+from swarmd.rpc.http2.frames import header_block
 from swarmd.rpc.http2.stream import Headers, Stream
 from swarmd.rpc.room import allowance
 from swarmd.security.identity import Peer
@@ -34,6 +35,8 @@ class Call:
         self.method, seconds, self._encoding, self.metadata = request
         self.peer = peer
         self.deadline = None if seconds is None else asyncio.get_running_loop().time() + seconds
+        self.trailing_metadata: Iterable[tuple[str, str]] = ()
+        """Goes with the status of a call that ends well."""
         self._stream = stream
         self._headers = headers.RESPONSE  # until they are sent
 
@@ -63,7 +66,7 @@ class Call:
 
     async def finish(self, message: bytes | None = None) -> None:
         """End well. Headers, message and status leave in one packet where they fit."""
-        self._send(message, headers.OK)
+        self._send(message, headers.OK + header_block(self.trailing_metadata))
         await self._stream.drain()
 
     def fail(self, status: Status, sentence: str) -> None:

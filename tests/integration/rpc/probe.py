@@ -66,6 +66,7 @@ class Probe(CAServicer, ControlServicer, WatchServicer):
 
     async def ListNodes(self, request: Any, context: Any) -> Any:  # noqa: N802
         self.waits.set()
+        context.set_trailing_metadata((("last", "word"),))
         if request.filters.names:
             await asyncio.Event().wait()
         return api.ListNodesResponse()

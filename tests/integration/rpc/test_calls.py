@@ -29,6 +29,12 @@ async def test_a_compressed_request_counts_at_its_full_size(remote, compression,
     assert code == caught.value.code().name
 
 
+async def test_trailing_metadata_arrives_with_the_status(remote):
+    async with dial_manager(remote, CALLERS["manager"]) as channel:
+        call = ControlStub(channel).ListNodes(api.ListNodesRequest())
+        assert [("last", "word")] == list(await call.trailing_metadata())
+
+
 async def test_a_connection_takes_more_than_its_first_window(remote):
     request = api.ListNodesRequest(filters={"id_prefixes": ["x" * (3 << 20)]})
     async with dial_manager(remote, CALLERS["manager"]) as channel:
