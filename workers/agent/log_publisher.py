@@ -22,6 +22,7 @@ from swarmd.errors import SwarmError, UnavailableError, UnimplementedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
 from workers.agent.executors.errors import GoneError, RejectedError
+from workers.agent.session import first_error
 
 log = get_logger(__name__)
 
@@ -91,8 +92,8 @@ class LogPublisher:
                 finally:
                     for task in list(running.values()):
                         task.cancel()
-        except* aio.AioRpcError as errors:
-            raise from_rpc_error(_first(errors)) from None
+        except ExceptionGroup as errors:
+            raise _ended(errors) from None
         finally:
             call.cancel()
         raise UnavailableError("the manager ended the stream of subscriptions")
@@ -159,7 +160,7 @@ class _Publication:
             await call.done_writing()
             with suppress(aio.AioRpcError):  # all was said: how the stream ends tells nothing
                 await call
-        except* (aio.AioRpcError, asyncio.InvalidStateError) as errors:
+        except (ExceptionGroup, aio.AioRpcError, asyncio.InvalidStateError) as errors:
             raise _ended(errors) from None
         finally:
             call.cancel()
@@ -232,13 +233,15 @@ def _raise_if_cancelled() -> None:
         raise asyncio.CancelledError
 
 
-def _ended(errors: BaseExceptionGroup[Any]) -> SwarmError:
-    first = _first(errors)
+def _ended(error: Exception) -> Exception:
+    """A stream's end as a SwarmError; anything else as it is.
+
+    Not by `except*`: Debian 12's Python 3.11.2 wraps what that raises in another group.
+    """
+    ends, others = ExceptionGroup("", [error]).split((aio.AioRpcError, asyncio.InvalidStateError))
+    if ends is None or others is not None:
+        return error
+    first = first_error(ends)
     if isinstance(first, aio.AioRpcError):
         return from_rpc_error(first)
     return UnavailableError("the manager ended the stream")
-
-
-def _first(errors: BaseExceptionGroup[Any]) -> Any:
-    one: BaseException = errors.exceptions[0]
-    return _first(one) if isinstance(one, BaseExceptionGroup) else one
