@@ -97,7 +97,8 @@ def test_a_port_that_another_program_has_is_left_to_it_and_named(net: MeshLan):
         wait(lambda: f"(process {pid})" in first.log.read_text(), "its name", 20)
         assert "HTTP" in net.http(net.client, first)
     wait(lambda: "free again" in first.log.read_text(), "the end of it", 20)
-    assert net.client.address == net.ask(net.client, first, count=1)[0][1]
+    # The line is written when the port is seen to be free; the rules follow.
+    wait(lambda: net.client.address == net.ask(net.client, first, count=1)[0][1], "an answer")
 
 
 def test_who_sends_without_end_is_led_to_a_living_task(net: MeshLan):

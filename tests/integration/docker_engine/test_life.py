@@ -1,6 +1,7 @@
 """Tasks as containers of a real engine: their life, from image to removal."""
 
 import asyncio
+import contextlib
 import time
 
 import pytest
@@ -66,7 +67,14 @@ async def test_an_exit_status_is_told(engine: DockerEngine) -> None:
 
 async def test_out_of_memory_is_named(engine: DockerEngine) -> None:
     limits = {"resources": {"limits": {"memory_bytes": 16 << 20}}}
-    error = await exit_of(await engine.started("tail", "/dev/zero", spec=limits))
+    # A busy engine misses the kernel's notice if the container is gone first: so this one stays.
+    controller = await engine.started("sh", "-c", "tail /dev/zero; sleep 1000", spec=limits)
+    with contextlib.closing(engine.daemon.client()) as client:
+        filters = {"container": controller._name, "event": "oom"}
+        with contextlib.closing(client.events(since=1, filters=filters)) as events:
+            await asyncio.wait_for(asyncio.to_thread(next, events), 60)
+        client.kill(controller._name)
+    error = await exit_of(controller)
     wanted = "task: non-zero exit (137): out of memory: it reached its memory limit"
     assert (137, wanted) == (error.code, str(error))
 

@@ -111,6 +111,7 @@ class Cluster:
                 getattr(tx, table).create(each)
 
         await self.store.update(change)
+        await asyncio.sleep(0)  # the dispatcher hears of a change after its writer
 
     async def edit(self, table: str, object_id: str, edit: Callable[[Any], object]) -> None:
         def change(tx: WriteTx) -> None:
