@@ -2,6 +2,8 @@
 
 import asyncio
 import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Protocol
 
 
@@ -29,6 +31,25 @@ class SystemClock:
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
+
+
+@asynccontextmanager
+async def time_limit(seconds: float | None) -> AsyncIterator[None]:
+    """`asyncio.timeout` that also works while a cancelled task cleans up.
+
+    There, Debian 12's Python 3.11.2 raises CancelledError in the place of TimeoutError, and what
+    was to happen after the timeout, such as a kill, is skipped. 3.11.3 mends that.
+    """
+    task = asyncio.current_task()
+    assert task is not None
+    cancels, limit = task.cancelling(), asyncio.timeout(seconds)  # noqa: TID251
+    try:
+        async with limit:
+            yield
+    except asyncio.CancelledError as error:
+        if limit.expired() and task.cancelling() <= cancels:
+            raise TimeoutError from error
+        raise
 
 
 async def wait_event(event: asyncio.Event, clock: Clock, seconds: float | None) -> None:

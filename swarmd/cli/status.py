@@ -33,6 +33,7 @@ from swarmd.cli import supervisord as sv
 from swarmd.cli.node_report import NodeReport, former_node
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.tasks_here import TaskHere, by_service, last_line
+from swarmd.clock import time_limit
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.rpc.channel import dial_control
 from swarmd.state_dir import StateDir, supervisord_socket
@@ -285,7 +286,7 @@ def _leadership(facts: dict[str, Any]) -> dict[str, Any]:
 
 async def _own_node(path: Path, node_id: str) -> tuple[api.Node, list[str], list[str]]:
     """The node as its manager knows it; of the cluster, held services, and what else is wrong."""
-    async with asyncio.timeout(_API_SECONDS), await dial_control(path) as channel:
+    async with time_limit(_API_SECONDS), await dial_control(path) as channel:
         control: Any = ControlStub(channel)
         node = (await control.GetNode(api.GetNodeRequest(node_id=node_id))).node
         held = [line async for line in _held(channel, control)]

@@ -10,6 +10,7 @@ import grpc
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.cli.node_report import NodeReport
+from swarmd.clock import time_limit
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.channel import dial_control
 from swarmd.state_dir import StateDir
@@ -38,7 +39,7 @@ def step_down(place: StateDir, node_id: str, deadline: float) -> None:
 
 
 async def _ask(path: Path, node_id: str) -> None:
-    async with asyncio.timeout(_CALL_SECONDS), await dial_control(path) as channel:
+    async with time_limit(_CALL_SECONDS), await dial_control(path) as channel:
         control: Any = ControlStub(channel)
         node = (await control.GetNode(api.GetNodeRequest(node_id=node_id))).node
         node.spec.desired_role = api.NodeRole.WORKER

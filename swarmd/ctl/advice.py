@@ -1,6 +1,5 @@
 """What to tell of a service that is not as it was asked to be: the reason, and what helps."""
 
-import asyncio
 import contextlib
 import re
 from collections import defaultdict
@@ -14,6 +13,7 @@ from swarmd.api import tasks as task_questions
 from swarmd.api.placement_keys import unmet
 from swarmd.api.protos.explain_pb2 import ExplainServiceRequest, NodeVerdict, Placement
 from swarmd.api.words import counted
+from swarmd.clock import time_limit
 from swarmd.ctl.connection import Control
 from swarmd.ctl.judge import Progress
 from swarmd.ctl.output import ago
@@ -166,7 +166,7 @@ async def _last_output(control: Control, task: api.Task) -> list[str]:
     )
     data = bytearray()
     with contextlib.suppress(aio.AioRpcError, TimeoutError):
-        async with asyncio.timeout(_SECONDS):
+        async with time_limit(_SECONDS):
             async for reply in control.logs.SubscribeLogs(request):
                 data += b"".join(one.data for one in reply.messages)
     return last_lines(data.decode(errors="replace").splitlines())

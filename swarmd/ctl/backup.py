@@ -12,6 +12,7 @@ from typing import Any, BinaryIO, Final, TypeVar
 import click
 
 from swarmd.api.protos.backup_pb2 import BackupInfo, BackupPart, TakeBackupRequest
+from swarmd.clock import time_limit
 from swarmd.ctl.aliases import SwarmCommand
 from swarmd.ctl.connection import Control, with_control
 from swarmd.errors import UnavailableError
@@ -145,7 +146,7 @@ async def _timely(stream: Any) -> AsyncIterator[BackupPart]:
     parts = aiter(stream)
     while True:
         try:
-            async with asyncio.timeout(_SILENCE_SECONDS):
+            async with time_limit(_SILENCE_SECONDS):
                 part = await anext(parts, None)
         except TimeoutError as error:
             message = f"the manager sent nothing for {_SILENCE_SECONDS:g} s: nothing was written"

@@ -51,9 +51,8 @@ def _settings(ctx: click.Context) -> Settings:
 
 
 async def _names(settings: Settings, kind: str) -> list[str]:
-    import asyncio  # noqa: PLC0415
-
+    from swarmd.clock import time_limit  # noqa: PLC0415
     from swarmd.rpc.control_socket import dial_control  # noqa: PLC0415
 
-    async with asyncio.timeout(_SECONDS), await dial_control(settings.socket) as channel:
+    async with time_limit(_SECONDS), await dial_control(settings.socket) as channel:
         return [name_of(one) for one in await list_all(Control(channel, settings), kind)]

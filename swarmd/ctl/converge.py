@@ -19,6 +19,7 @@ from swarmd import api
 from swarmd.api import breakers, defaults, nodes, runs
 from swarmd.api import services as questions
 from swarmd.api.enums import ANY_ACTION
+from swarmd.clock import time_limit
 from swarmd.ctl.advice import why_it_failed, why_it_waits
 from swarmd.ctl.connection import Control
 from swarmd.ctl.held import breakers_of
@@ -51,7 +52,7 @@ async def converge(
     display = Display(quiet=quiet)
     waits = [_Wait(control, one, display, goes_back) for one in service_ids]
     try:
-        async with asyncio.timeout(most_seconds):
+        async with time_limit(most_seconds):
             await asyncio.gather(*(one.run() for one in waits))
     except TimeoutError:
         display.close()

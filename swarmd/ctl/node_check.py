@@ -22,6 +22,7 @@ from swarmd import api
 from swarmd.api import tasks
 from swarmd.api.networks import CARRIER, NODES, OVERLAY, carried_by
 from swarmd.api.nodes import is_ready
+from swarmd.clock import time_limit
 from swarmd.ctl.aliases import SwarmCommand
 from swarmd.ctl.connection import Control, with_control
 from swarmd.ctl.resolve import list_all, name_of, tasks_of
@@ -194,7 +195,7 @@ async def _listen(
         api.SubscribeLogsRequest(selector=selector, options=options)
     )
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
+        async with time_limit(seconds):
             async for reply in stream:
                 for message in reply.messages:
                     if message.context.node_id in found:

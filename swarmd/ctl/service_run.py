@@ -7,6 +7,7 @@ import click
 from swarmd import api
 from swarmd.api import runs, schedules, services
 from swarmd.api.schedules import Overlap, Schedule
+from swarmd.clock import time_limit
 from swarmd.ctl.aliases import SwarmCommand
 from swarmd.ctl.complete import completion_of
 from swarmd.ctl.connection import Control, with_control
@@ -70,7 +71,7 @@ async def _wait(control: Control, begun: api.Service, most_seconds: float | None
     """Until that run has ended; says how it did."""
     name, number = begun.spec.annotations.name, services.job_iteration(begun)
     try:
-        async with asyncio.timeout(most_seconds), changes(control, [begun.id]) as changed:
+        async with time_limit(most_seconds), changes(control, [begun.id]) as changed:
             while True:
                 changed.clear()
                 request = api.GetServiceRequest(service_id=begun.id)

@@ -14,6 +14,7 @@ from swarmd import api
 from swarmd.api import images, nodes
 from swarmd.api.labels import STACK
 from swarmd.api.words import counted
+from swarmd.clock import time_limit
 from swarmd.ctl.advice import closed_ports, no_node_yet
 from swarmd.ctl.aliases import AliasedGroup, Late
 from swarmd.ctl.complete import files
@@ -299,7 +300,7 @@ async def _wait_ended(control: Control, service_ids: list[str], most_seconds: fl
     left: list[api.Task] = []
     announced = False
     try:
-        async with asyncio.timeout(most_seconds), changes(control, service_ids) as changed:
+        async with time_limit(most_seconds), changes(control, service_ids) as changed:
             while True:
                 changed.clear()
                 found = await tasks_of(control, service_ids=service_ids)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from swarmd import logs
+from swarmd.clock import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, ExitStatus, SwarmError
 from swarmd.node.node import Means, Node
@@ -84,7 +85,7 @@ async def _notify_ready(node: Node) -> None:
     It may wait for its unlock key, or for a manager that is down.
     """
     try:
-        async with asyncio.timeout(PATIENCE_SECONDS):
+        async with time_limit(PATIENCE_SECONDS):
             await node.ready.wait()
     except TimeoutError:
         notify(READY="1", STATUS="not ready yet: `swarmd status` says why")

@@ -19,7 +19,7 @@ from random import Random
 from typing import Final
 
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.calls import Calls
 from swarmd.rpc.hand_over import hand_over
@@ -207,5 +207,5 @@ class Ports:
                 continue
             self._settled.clear()
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(patience):
+                async with time_limit(patience):
                     await self._settled.wait()

@@ -17,6 +17,7 @@ from typing import Final
 
 from grpc import aio
 
+from swarmd.clock import time_limit
 from swarmd.errors import NoHttp2Error, UnavailableError
 from swarmd.rpc.channel_options import OPTIONS
 from swarmd.security.identity import MANAGER
@@ -75,7 +76,7 @@ async def _connected(address: str, context: ssl.SSLContext) -> AsyncIterator[_St
     """
     host, _, port = address.rpartition(":")
     try:
-        async with asyncio.timeout(_CONNECT_SECONDS):
+        async with time_limit(_CONNECT_SECONDS):
             if "/" in address:
                 reader, writer = await asyncio.open_unix_connection(
                     address, ssl=context, server_hostname=MANAGER

@@ -18,6 +18,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from swarmd import logs
+from swarmd.clock import time_limit
 from swarmd.supervision.template_process import Started, code_on_disk, start
 
 log = logs.get_logger(__name__)
@@ -72,7 +73,7 @@ class Template:
             try:
                 link = self._open()
                 link.send(json.dumps({"module": module}).encode())
-                async with asyncio.timeout(_IMPORT_SECONDS):
+                async with time_limit(_IMPORT_SECONDS):
                     _read(await asyncio.get_running_loop().sock_recv(link, _LONGEST_ANSWER))
             except OSError as error:
                 self._give_up(error)

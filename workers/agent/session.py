@@ -16,7 +16,7 @@ from grpc import aio
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.errors import FailedPreconditionError, SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.errors import from_rpc_error
@@ -57,7 +57,7 @@ class Session:
         )
         self._call, self._messages = call, _read(call)
         try:
-            async with asyncio.timeout(RPC_SECONDS):
+            async with time_limit(RPC_SECONDS):
                 first = await anext(self._messages)
         except TimeoutError as error:
             call.cancel()

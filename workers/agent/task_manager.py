@@ -12,7 +12,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import said, tasks, times
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
 from workers.agent import task_steps
 from workers.agent.executors import Controller, PublishesPorts
@@ -274,7 +274,7 @@ class TaskManager:
         if self._controller is None or self._status.state < api.TaskState.STARTING:
             return None
         try:
-            async with asyncio.timeout(_ENGINE_ANSWERS_SECONDS):
+            async with time_limit(_ENGINE_ANSWERS_SECONDS):
                 found = await self._controller.container_status()
         except Exception as error:  # noqa: BLE001  whatever an engine says: this is by the way
             log.debug("no container status", extra=self._fields(reason=error))
@@ -291,7 +291,7 @@ class TaskManager:
         if not isinstance(self._controller, PublishesPorts):
             return None
         try:
-            async with asyncio.timeout(_ENGINE_ANSWERS_SECONDS):
+            async with time_limit(_ENGINE_ANSWERS_SECONDS):
                 return await self._controller.port_status()
         except Exception as error:  # noqa: BLE001  whatever an engine says: this is by the way
             log.debug("no port status", extra=self._fields(reason=error))
@@ -356,7 +356,7 @@ class TaskManager:
         if self._controller is None:
             return
         try:
-            async with asyncio.timeout(_ENGINE_ANSWERS_SECONDS):
+            async with time_limit(_ENGINE_ANSWERS_SECONDS):
                 await self._controller.close()
         except Exception as error:  # noqa: BLE001  as above
             log.warning("cannot release a task", extra=self._fields(reason=error))

@@ -11,6 +11,7 @@ import os
 from pathlib import Path
 from typing import Final
 
+from swarmd.clock import time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store.etcd import EtcdClient
@@ -43,7 +44,7 @@ class LeaseGuard:
     async def wait_none(self) -> None:
         """Return once no manager leads here, or after a grace: a leader that ends comes first."""
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_GRACE_SECONDS):
+            async with time_limit(_GRACE_SECONDS):
                 await self._none.wait()
 
     async def _take(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -14,7 +14,7 @@ import humanize
 import psutil
 
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store.etcd import EtcdClient
@@ -146,7 +146,7 @@ class Member:
             return
         process.send_signal(signal.SIGTERM)
         try:
-            async with asyncio.timeout(_STOP_SECONDS):
+            async with time_limit(_STOP_SECONDS):
                 await process.wait()
         except TimeoutError:
             log.warning("etcd did not stop in time: killing it", extra=fields(pid=process.pid))

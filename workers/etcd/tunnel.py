@@ -14,7 +14,7 @@ from random import Random
 from typing import Final
 
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.hand_over import ACCEPTED, PREFACE, give_up_soon
@@ -102,7 +102,7 @@ class Tunnels:
         failure: Exception = OSError("its address is not known")
         for address in sorted(self._ways.get(name, ()), key=lambda one: one != led):
             try:
-                async with asyncio.timeout(_CONNECT_SECONDS):
+                async with time_limit(_CONNECT_SECONDS):
                     far = await connect(address, name, self._certificates)
             except (OSError, EOFError, ValueError, OverflowError, SwarmError) as error:
                 failure = error

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping
 from ipaddress import ip_address
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.config import NodeConfig
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.sockets import default_route_host, join_host_port, source_host, split_host_port
@@ -138,7 +138,7 @@ async def takes_connections(addr: str) -> bool:
     """Whether a manager's port does, now: what it says there, its own health tells."""
     host, port = split_host_port(addr)
     try:
-        async with asyncio.timeout(_REACH_SECONDS):
+        async with time_limit(_REACH_SECONDS):
             _, writer = await asyncio.open_connection(host, int(port))
     except (OSError, ValueError, OverflowError):
         return False

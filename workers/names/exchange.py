@@ -6,6 +6,7 @@ import socket
 import struct
 from typing import Final
 
+from swarmd.clock import time_limit
 from workers.names.messages import LARGEST
 
 LENGTH: Final = struct.Struct("!H")
@@ -21,7 +22,7 @@ async def by_udp(server: str, port: int, asked: bytes, seconds: float) -> bytes:
     with socket.socket(family, socket.SOCK_DGRAM) as asking:
         asking.setblocking(False)
         asking.connect((server, port))  # so that nobody else can answer
-        async with asyncio.timeout(seconds):
+        async with time_limit(seconds):
             await loop.sock_sendall(asking, asked)
             while True:
                 found = await loop.sock_recv(asking, LARGEST)
@@ -31,7 +32,7 @@ async def by_udp(server: str, port: int, asked: bytes, seconds: float) -> bytes:
 
 async def by_tcp(server: str, port: int, asked: bytes, seconds: float) -> bytes:
     """Raises TimeoutError, and OSError where it cannot be asked."""
-    async with asyncio.timeout(seconds):
+    async with time_limit(seconds):
         reader, writer = await asyncio.open_connection(server, port)
         try:
             writer.write(LENGTH.pack(len(asked)) + asked)

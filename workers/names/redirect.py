@@ -15,7 +15,7 @@ from typing import Final
 
 from swarmd.askers import LOOPBACK
 from swarmd.chosen_ports import Chosen
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 
@@ -106,7 +106,7 @@ class Redirect:
         """Return when something is to be done."""
         while not self._changed.is_set():
             try:
-                async with asyncio.timeout(_LOOK_SECONDS):
+                async with time_limit(_LOOK_SECONDS):
                     await self._changed.wait()
             except TimeoutError:
                 if not self._shown or await self._show() != self._shown:

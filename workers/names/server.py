@@ -11,6 +11,7 @@ import struct
 from collections.abc import Awaitable, Callable
 from typing import Final, Self
 
+from swarmd.clock import time_limit
 from swarmd.logs import fields, get_logger
 from workers.names.exchange import LENGTH
 from workers.names.messages import LARGEST
@@ -95,14 +96,14 @@ class Server:
     async def _answer_all(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         client, asked = writer.get_extra_info("peername"), writer.get_extra_info("sockname")
         while True:
-            async with asyncio.timeout(_IDLE_SECONDS):
+            async with time_limit(_IDLE_SECONDS):
                 (length,) = LENGTH.unpack(await reader.readexactly(LENGTH.size))
                 packet = await reader.readexactly(length)
             found = await self._answer(packet, client[0], asked[0], True)
             if not found:
                 return
             writer.write(LENGTH.pack(len(found)) + found)
-            async with asyncio.timeout(_IDLE_SECONDS):
+            async with time_limit(_IDLE_SECONDS):
                 await writer.drain()
 
 

@@ -17,6 +17,7 @@ from typing import Any, Final, Self
 import grpc
 from grpc import aio
 
+from swarmd.clock import time_limit
 from swarmd.errors import SwarmError
 from swarmd.security.identity import WORKER, Caller
 
@@ -146,7 +147,7 @@ class Channel:
             metadata: Any = (),  # noqa: ARG001  of no use in a simulation
         ) -> Any:
             try:
-                async with asyncio.timeout(timeout):
+                async with time_limit(timeout):
                     return await self._exchange(name, request)
             except TimeoutError:
                 raise _rpc_error(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time") from None

@@ -9,6 +9,7 @@ from urllib.parse import parse_qsl
 import h11
 
 from swarmd import logs
+from swarmd.clock import time_limit
 from workers.web.http import (
     App,
     ClientLeftError,
@@ -91,7 +92,7 @@ class Connection:
             if self._http.they_are_waiting_for_100_continue:
                 await self._send(h11.InformationalResponse(status_code=100, headers=[]))
             try:
-                async with asyncio.timeout(_SILENCE_SECONDS):
+                async with time_limit(_SILENCE_SECONDS):
                     event = await self._next_event()
             except TimeoutError as error:
                 reason = f"nothing more of the request's body came for {_SILENCE_SECONDS:g} s"
@@ -163,7 +164,7 @@ class Connection:
         Without that, the client could not write on, and would never read the answer.
         """
         try:
-            async with asyncio.timeout(_REST_SECONDS):
+            async with time_limit(_REST_SECONDS):
                 while self._http.their_state is h11.SEND_BODY:
                     await self._next_event()
         except (TimeoutError, h11.RemoteProtocolError):

@@ -3,7 +3,6 @@
 The managers keep changes of late: so `since` finds them also when this worker is new.
 """
 
-import asyncio
 import json
 import re
 import time
@@ -14,6 +13,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
 from swarmd.api.enums import ANY_ACTION
+from swarmd.clock import time_limit
 from swarmd.docker_json.tables import Shape
 from swarmd.docker_json.words import (
     AVAILABILITIES,
@@ -116,7 +116,7 @@ async def _within(feed: Any, since: int, until: int) -> AsyncIterator[Shape]:
     now, openings = since, 2 if since else 1
     left = max(until / _NANO - time.time(), _REPLAY_SECONDS) if until else None
     try:
-        async with asyncio.timeout(left):
+        async with time_limit(left):
             async for message in feed:
                 openings -= not message.events
                 if not openings and 0 < until <= time.time_ns():

@@ -6,6 +6,7 @@ from collections import deque
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from swarmd.clock import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.ipc.messages import MANAGER, WORKER
@@ -93,7 +94,7 @@ class Host:
         self._open.append(dialled)
         await self._close_all_but(_KEPT)  # the last calls of a manager that stops may still run
         try:
-            async with asyncio.timeout(_CONNECT_SECONDS):
+            async with time_limit(_CONNECT_SECONDS):
                 await channel.channel_ready()
         except TimeoutError:
             reason = f"it does not answer within {_CONNECT_SECONDS:g} s"

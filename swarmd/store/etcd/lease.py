@@ -12,7 +12,7 @@ from typing import Final
 
 from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.store.etcd.client import EtcdClient
@@ -105,7 +105,7 @@ class EtcdLease:
             self._keeper = None
             self._see("")
             with contextlib.suppress(SwarmError, TimeoutError):  # it ends by itself, a bit later
-                async with asyncio.timeout(_GIVE_BACK_SECONDS):
+                async with time_limit(_GIVE_BACK_SECONDS):
                     await self._client.revoke(lease)
 
     def _see(self, leader: str) -> None:
@@ -160,7 +160,7 @@ class EtcdLease:
             if found is None:
                 return
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_LOOK_SECONDS):
+                async with time_limit(_LOOK_SECONDS):
                     await self._wait_gone(revision)
                     self._see("")
                     return

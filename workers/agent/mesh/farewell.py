@@ -1,12 +1,11 @@
 """When nobody comes by name any more to a task that is to stop."""
 
-import asyncio
 import contextlib
 from typing import Final
 
 from swarmd import api
 from swarmd.api import networks
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from workers.agent.discovery import Discovery
 
 _TOLD_SECONDS: Final = 1.0
@@ -20,7 +19,7 @@ async def forgotten(task: api.Task, discovery: Discovery, clock: Clock) -> None:
     if not any(_is_named(one.network) for one in task.networks):
         return
     with contextlib.suppress(TimeoutError):  # no manager is there to tell
-        async with asyncio.timeout(_TOLD_SECONDS):
+        async with time_limit(_TOLD_SECONDS):
             async for _ in discovery.changes():
                 if task.id not in discovery.tasks:
                     break

@@ -11,7 +11,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.engines import EngineKind, engine_of
-from swarmd.clock import Clock, wait_event
+from swarmd.clock import Clock, time_limit, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from workers.agent import task_steps
@@ -108,7 +108,7 @@ class Mesh(Door):
 
     async def _settle(self, task: api.Task, address: str) -> None:
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(_CLOSED_SECONDS):
+            async with time_limit(_CLOSED_SECONDS):
                 await self._wait_done(self._wanted)
                 pid = next((pid for one, pid in self._processes() if one.id == task.id), 0)
                 await settle(address, pid, self._clock)

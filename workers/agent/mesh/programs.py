@@ -4,6 +4,7 @@ import asyncio
 import json
 from typing import Any, Final
 
+from swarmd.clock import time_limit
 from swarmd.errors import SwarmError
 
 _SECONDS: Final = 20.0
@@ -32,7 +33,7 @@ async def _run(command: tuple[str, ...], text: str) -> tuple[int, str]:
     except OSError as error:
         raise ProgramError(f"cannot run {command[0]}: {error.strerror}") from error
     try:
-        async with asyncio.timeout(_SECONDS):
+        async with time_limit(_SECONDS):
             output, complaint = await process.communicate(text.encode())
     except TimeoutError as error:
         raise ProgramError(f"{' '.join(command)} took more than {_SECONDS:.0f} s") from error

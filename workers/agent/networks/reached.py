@@ -8,6 +8,7 @@ from typing import Final
 
 from swarmd.api import addresses
 from swarmd.api.protos.discovery_pb2 import FoundNode
+from swarmd.clock import time_limit
 
 _SECONDS: Final = 2.0
 
@@ -34,7 +35,7 @@ async def _looked_up(name: str) -> str:
     """Its address, or nothing."""
     loop = asyncio.get_running_loop()
     try:
-        async with asyncio.timeout(_SECONDS):
+        async with time_limit(_SECONDS):
             answers = await loop.getaddrinfo(name, None, family=socket.AF_INET)
     except (OSError, TimeoutError, UnicodeError):
         return ""

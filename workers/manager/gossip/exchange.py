@@ -6,6 +6,7 @@ import secrets
 from collections.abc import Sequence
 from typing import Final
 
+from swarmd.clock import time_limit
 from workers.manager.gossip import messages
 from workers.manager.gossip.messages import HEAD, NONCE_BYTES, Members
 
@@ -18,7 +19,7 @@ async def exchange(host: str, message: bytes, keys: Sequence[bytes]) -> Members:
 
     Raises OSError where nothing answers in time, ValueError for an answer that makes no sense.
     """
-    async with asyncio.timeout(_SECONDS):
+    async with time_limit(_SECONDS):
         reader, writer = await asyncio.open_connection(host, PORT)
         with contextlib.closing(writer):
             writer.write(messages.seal(message, keys[0], secrets.token_bytes(NONCE_BYTES)))

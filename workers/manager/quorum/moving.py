@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.etcd_program import find_etcd
 from swarmd.ipc.messages import Quorum, Up
@@ -86,7 +86,7 @@ class Moving:
 
     async def _wait_for(self, client: EtcdClient) -> None:
         try:
-            async with asyncio.timeout(_ETCD_SECONDS):
+            async with time_limit(_ETCD_SECONDS):
                 while True:
                     try:
                         await client.get(b"any")

@@ -11,7 +11,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import defaults, tasks
 from swarmd.askers import Askers
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
 from workers.agent.asking import asker_of
 from workers.agent.executors import Dependencies
@@ -234,7 +234,7 @@ class DockerController:
         if not self._engine.was_signalled(self._task.id):
             return False
         try:
-            async with asyncio.timeout(_RESTARTS_WITHIN):
+            async with time_limit(_RESTARTS_WITHIN):
                 await self._wait(lambda s: not s.has_ended)
         except TimeoutError:
             return False

@@ -25,7 +25,7 @@ from docker.utils import kwargs_from_env
 from requests import HTTPError, Response
 
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
 from workers.agent.executors.docker import lifetime, state, stream
 from workers.agent.executors.docker.container import TASK_ID_LABEL, TASK_LABEL
@@ -98,7 +98,7 @@ class Engine:
     async def connected(self) -> None:
         """Return when the engine answers; raises TemporaryError when it does not."""
         try:
-            async with asyncio.timeout(_CONNECT_SECONDS):
+            async with time_limit(_CONNECT_SECONDS):
                 await self._tried.wait()
         except TimeoutError:
             self._reason = "no answer in time"

@@ -9,7 +9,7 @@ from typing import Final
 from swarmd import api
 from swarmd.askers import Askers
 from swarmd.chosen_ports import ChosenPorts
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
 from swarmd.state_dir import (
@@ -121,7 +121,7 @@ class SupervisorExecutor:
             return
         client = SupervisorClient(self._chosen)
         try:
-            async with asyncio.timeout(_END_SECONDS):
+            async with time_limit(_END_SECONDS):
                 await client.call("swarmd.endIfIdle")
         except (ExecutorError, TimeoutError) as error:
             log.debug("did not stop the tasks' supervisord", extra=fields(reason=str(error)))

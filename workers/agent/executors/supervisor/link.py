@@ -15,7 +15,7 @@ from typing import Final
 
 from swarmd.api import tasks
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
 from workers.agent.executors.errors import GoneError, TemporaryError
 from workers.agent.executors.supervisor.messages import (
@@ -84,7 +84,7 @@ class Link:
 
     async def _wait_connected(self) -> None:
         try:
-            async with asyncio.timeout(_CONNECT_SECONDS):
+            async with time_limit(_CONNECT_SECONDS):
                 await self._connected.wait()
         except TimeoutError as error:
             raise TemporaryError("no supervisord for tasks answers") from error

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 import workers
+from swarmd.clock import time_limit
 from swarmd.spelling import supervisor_value
 from swarmd.state_dir import make_socket_directory, replace_file
 from workers.agent.executors.errors import TemporaryError
@@ -66,7 +67,7 @@ async def start(directory: Path) -> None:
     except (OSError, ValueError) as error:
         raise TemporaryError(f"supervisord did not start: {error}") from error
     try:
-        async with asyncio.timeout(_START_SECONDS):
+        async with time_limit(_START_SECONDS):
             status, said = await execute("-c", str(config))
     except TimeoutError as error:
         raise TemporaryError("supervisord did not become a daemon in time") from error
