@@ -52,6 +52,16 @@ async def time_limit(seconds: float | None) -> AsyncIterator[None]:
         raise
 
 
+async def wait_readable(descriptor: int) -> None:
+    """Return once there is something to read or accept. Nothing is lost if this is cancelled."""
+    loop, readable = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(descriptor, readable.set)
+    try:
+        await readable.wait()
+    finally:
+        loop.remove_reader(descriptor)
+
+
 async def wait_event(event: asyncio.Event, clock: Clock, seconds: float | None) -> None:
     """Return once the event is set, or after `seconds`; None waits for the event alone."""
     if seconds is None or event.is_set():

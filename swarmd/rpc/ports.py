@@ -19,7 +19,7 @@ from random import Random
 from typing import Final
 
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock, time_limit, wait_readable
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.calls import Calls
 from swarmd.rpc.hand_over import hand_over
@@ -73,11 +73,14 @@ class Ports:
         """Take the clients of one bound, listening socket until cancelled."""
         backoff = Backoff(0.05, 2.0, self._random)
         while True:
+            await wait_readable(listener.fileno())
             await self._wait_for_room()
             try:
-                await self._begin_all(await self._accept(listener), local=local)
+                await self._begin_all(self._accept(listener), local=local)
                 backoff.reset()
-            except OSError as error:  # out of descriptors, or the client is gone already
+            except (BlockingIOError, ConnectionAbortedError):
+                pass  # the client is gone already
+            except OSError as error:  # out of descriptors
                 delay = backoff.next()
                 log.warning(
                     "cannot accept a connection", extra=fields(reason=error, retry_seconds=delay)
@@ -147,9 +150,9 @@ class Ports:
         self._handshakes.pop(session, None)
         self._settled.set()
 
-    async def _accept(self, listener: socket.socket) -> list[socket.socket]:
+    def _accept(self, listener: socket.socket) -> list[socket.socket]:
         """The next client and some behind it: alone, each would cost three turns of the loop."""
-        clients = [(await asyncio.get_running_loop().sock_accept(listener))[0]]
+        clients = [listener.accept()[0]]
         most = min(_ACCEPTS_A_TURN, self._free_places)
         with contextlib.suppress(
             OSError

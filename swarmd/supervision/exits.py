@@ -1,12 +1,13 @@
 """The ends of processes: to wait for one, and to name it."""
 
-import asyncio
 import contextlib
 import os
 import re
 import select
 import signal
 from typing import Final
+
+from swarmd.clock import wait_readable
 
 
 async def wait_gone(pid: int) -> None:
@@ -19,13 +20,9 @@ async def wait_gone(pid: int) -> None:
         descriptor = os.pidfd_open(pid)
     except ProcessLookupError:
         return
-    gone = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    loop.add_reader(descriptor, gone.set)
     try:
-        await gone.wait()
+        await wait_readable(descriptor)
     finally:
-        loop.remove_reader(descriptor)
         os.close(descriptor)
 
 
