@@ -95,9 +95,9 @@ def test_a_port_that_another_program_has_is_left_to_it_and_named(net: MeshLan):
     first = net.nodes[0]
     with net.running(first, "-m", "http.server", "8080") as pid:
         wait(lambda: f"(process {pid})" in first.log.read_text(), "its name", 20)
-        assert "HTTP" in net.http(net.client, first)
+        # Each line is written when the agent has looked; the rules follow.
+        wait(lambda: "HTTP" in net.http(net.client, first), "its answer")
     wait(lambda: "free again" in first.log.read_text(), "the end of it", 20)
-    # The line is written when the port is seen to be free; the rules follow.
     wait(lambda: net.client.address == net.ask(net.client, first, count=1)[0][1], "an answer")
 
 

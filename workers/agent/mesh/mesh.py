@@ -209,15 +209,16 @@ class Mesh(Door):
             entrances=entrances,
             taken=self._taken,
         )
+        if peers != self._peers or self._is_upkeep:
+            await ways.lay(wanted)
+            self._peers = peers
+        self._is_upkeep = False
+        rules.look()
         if rules.lost:
             log.warning(
                 "published ports were taken out of the kernel: putting them back",
                 extra=fields(by=rules.lost),
             )
-        if peers != self._peers or self._is_upkeep:
-            await ways.lay(wanted)
-            self._peers = peers
-        self._is_upkeep = False
         await rules.set(ruleset.table(wanted))
         self.why_not, self._stands = "", True
         before, self._there = self._there, entrances

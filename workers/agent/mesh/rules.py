@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from swarmd.clock import wait_readable
 from workers.agent.mesh import tables
 from workers.agent.mesh.netlink import FAMILY_LENGTH, NETFILTER, attributes, messages
 from workers.agent.mesh.programs import ProgramError, run_known
@@ -32,6 +33,7 @@ class Rules:
         self._there: Table | None = None
         self._changes = _listening()
         self._touched = False
+        self._writing = asyncio.Lock()  # until nft has ended, its changes look like a stranger's
         self.lost = ""
 
     async def set(self, wanted: Table) -> bool:
@@ -40,14 +42,14 @@ class Rules:
         there = None if self.lost else self._there
         text = tables.whole(wanted) if there is None else tables.changes(there, wanted)
         if text:
-            self._there = None
+            self._there, self.lost = None, ""
             try:
                 await self._run(text)
             except ProgramError:
                 if there is None:
                     raise
                 await self._run(tables.whole(wanted))  # it was not as we knew it
-            self._there, self.lost = wanted, ""
+            self._there = wanted
         return bool(text)
 
     async def remove(self) -> None:
@@ -56,28 +58,31 @@ class Rules:
 
     async def wait_lost(self) -> None:
         """Return once somebody else changed the table."""
-        loop = asyncio.get_running_loop()
         while not self.lost:
-            readable = loop.create_future()
-            loop.add_reader(self._changes, _wake, readable)
-            try:
-                await readable
-            finally:
-                loop.remove_reader(self._changes)
-            self.look()
+            await wait_readable(self._changes.fileno())
+            async with self._writing:
+                self.look()
 
     def close(self) -> None:
         self._changes.close()
 
     def look(self, own: int = 0) -> None:
         """Read what was told; `own` is the process that changed it for us."""
-        for program in self._strangers(own):
-            self.lost = program
+        try:
+            for program in self._strangers(own):
+                self.lost = program
+        except OSError as error:
+            if error.errno != errno.ENOBUFS:
+                raise
+            self.look(own)  # what did fit is still to be read
+            self._touched = False
+            if not own:
+                self.lost = "a program with more changes than could be told"
 
     async def _run(self, text: str) -> None:
-        self.look()
-        pid = await run_known("nft", "-f", "-", text=text)
-        self.look(pid)
+        async with self._writing:
+            self.look()
+            self.look(await run_known("nft", "-f", "-", text=text))
 
     def _strangers(self, own: int) -> Iterator[str]:
         """Who changed our table, of all transactions that we were told of."""
@@ -97,20 +102,11 @@ class Rules:
                         yield f"{program} (process {pid})"
         except BlockingIOError:
             return
-        except OSError as error:
-            if error.errno != errno.ENOBUFS:
-                raise
-            yield "a program with more changes than could be told"
 
 
 def _is_own(pid: int, program: str, own: int) -> bool:
     """In a container the kernel knows our processes by other ids than we do."""
     return bool(own) and (pid == own or (program == "nft" and not _SEES_ALL_PROCESSES))
-
-
-def _wake(future: "asyncio.Future[None]") -> None:
-    if not future.done():
-        future.set_result(None)
 
 
 def _listening() -> socket.socket:
