@@ -1,5 +1,6 @@
 """What every test stands on."""
 
+import gc
 import os
 import signal
 from operator import itemgetter
@@ -32,7 +33,14 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 _HERE = Path(__file__).parent
 _TOGETHER = ("faults/quorum", "simulation")  # folders whose files share a cluster, or its runs
-_FIRST = ("faults/quorum", "faults/test_three_managers.py", "simulation")  # the longest
+# Long ones begin, so that no process is left alone with one at the end.
+_FIRST = (
+    "faults/quorum",
+    "faults/test_three_managers.py",
+    "integration/test_two_nodes.py",
+    "simulation",
+)
+_DONE_BY = {"faults": 0.8, "interop": 0.7}  # of the run: their files take longer than the others
 
 
 class ByCluster(LoadFileScheduling):
@@ -49,6 +57,11 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Any) -> ByCluster:
     return ByCluster(config, log)
 
 
+def pytest_collection_finish() -> None:
+    """Modules and tests stay to the end: the garbage collector need not keep walking them."""
+    gc.freeze()
+
+
 def _unit(file: str) -> str:
     """What a file's tests stay together with: its folder, or they are by themselves."""
     return next((folder for folder in _TOGETHER if file.startswith(f"{folder}/")), file)
@@ -61,8 +74,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         unit = _unit(item.path.relative_to(_HERE).as_posix())
         rooms.setdefault(unit.partition("/")[0], {}).setdefault(unit, []).append(item)
     placed = [
-        (unit not in _FIRST, number / len(units), unit, found)
-        for units in rooms.values()
+        (unit not in _FIRST, _DONE_BY.get(room, 1) * number / len(units), unit, found)
+        for room, units in rooms.items()
         for number, (unit, found) in enumerate(units.items())
     ]
     items[:] = [item for *_, found in sorted(placed, key=itemgetter(0, 1, 2)) for item in found]
