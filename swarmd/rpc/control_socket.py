@@ -9,7 +9,7 @@ import pwd
 import socket
 import ssl
 import stat
-from contextlib import AbstractAsyncContextManager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from pathlib import Path
 from typing import Final
 
@@ -34,7 +34,20 @@ async def dial_control(path: Path | str) -> AbstractAsyncContextManager[aio.Chan
 
         return control_tunnel(str(path), shown)
     credentials = grpc.ssl_channel_credentials(shown)
-    return aio.secure_channel(grpc_target(path), credentials, options=OPTIONS)
+    async with AsyncExitStack() as unless_returned:
+        channel = aio.secure_channel(grpc_target(path), credentials, options=OPTIONS)
+        unless_returned.push_async_exit(channel)
+        if await _connects(channel) or (await asyncio.to_thread(_control, str(path)))[0] == shown:
+            unless_returned.pop_all()
+            return channel  # if it failed, its first call says why
+    return await dial_control(path)  # the manager renewed its certificate since we looked
+
+
+async def _connects(channel: aio.Channel) -> bool:
+    states = grpc.ChannelConnectivity
+    while (state := channel.get_state(try_to_connect=True)) in (states.IDLE, states.CONNECTING):
+        await channel.wait_for_state_change(state)
+    return state is states.READY
 
 
 def node_behind(path: Path | str) -> str:

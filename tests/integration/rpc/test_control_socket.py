@@ -1,4 +1,4 @@
-"""The control socket: dead, taken, or too deep; each is told in one line."""
+"""The control socket: one that is dead or taken is told in one line."""
 
 import asyncio
 import contextlib
@@ -12,13 +12,17 @@ from swarmd.errors import (
     CannotBootError,
     UnavailableError,
 )
+from swarmd.rpc import control_socket
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.server import make_server
 from tests.integration.rpc.probe import (
     ME,
+    NOW,
+    ROOT,
     root_of,
 )
+from tests.unit.security.builders import node_of
 
 
 @pytest.mark.parametrize("kind", ["missing", "stale", "mute", "plain file"])
@@ -55,5 +59,20 @@ async def test_a_second_server_on_a_live_control_socket_cannot_boot(server, cont
     with pytest.raises(CannotBootError, match="in use"):
         other.listen_control(control)
     await other.close()
+    async with await dial_control(control) as channel:
+        assert 100 == len(await root_of(channel))
+
+
+async def test_a_certificate_that_is_renewed_while_a_client_dials_is_no_error(
+    server, control, monkeypatch
+):
+    look, renewed = control_socket._control, node_of(ROOT, NOW)
+
+    def look_then_renew(path):
+        seen = look(path)
+        server.use(renewed)
+        return seen
+
+    monkeypatch.setattr(control_socket, "_control", look_then_renew)
     async with await dial_control(control) as channel:
         assert 100 == len(await root_of(channel))
