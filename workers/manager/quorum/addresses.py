@@ -159,10 +159,15 @@ class MeetOthers:
         if self._book.file is not None:
             ways = self._book.file.all_ways()
             expected |= {at: name for name in ways if name != own_id for at in ways[name]}
-        wanted = sorted(at for at in expected if self._heard.get(at) != own)
+        self._heard = {at: heard for at, heard in self._heard.items() if heard == own}
+        before = self._book.members
+        # Two managers that moved at once find each other only through a third, which may not know
+        # better yet. So everybody is asked again for as long as one is missing.
+        missing = any(at not in self._heard for name, at in before.items() if name != own_id)
+        wanted = sorted(at for at in expected if missing or at not in self._heard)
         if not own or not wanted:
             return
-        for at in wanted:  # an answer may be lost: then nobody knows which one it has
+        for at in wanted:  # its manager may have left it
             self._heard.pop(at, None)
         answers = await asyncio.gather(*(meet(at, own, certificates) for at in wanted))
         there: dict[str, str] = {}
@@ -173,9 +178,14 @@ class MeetOthers:
                 there[answer.node_id or expected[at]] = at
                 hearsay |= answer.members
         # Other managers' word counts only for those that do not answer at their last address.
-        known = {name for name, at in self._book.members.items() if self._heard.get(at) == own}
+        known = {name for name, at in before.items() if at in self._heard}
         fresh = {name: at for name, at in hearsay.items() if name not in known}
-        await self._book.learn({**fresh, **there, own_id: own})
+        # A round waits seconds for a dead address: what a manager said meanwhile is newer.
+        now = self._book.members
+        news = {
+            name: at for name, at in (fresh | there).items() if now.get(name) == before.get(name)
+        }
+        await self._book.learn({**news, own_id: own})
 
 
 async def meet(

@@ -16,6 +16,7 @@ from workers.manager.quorum import addresses
 from workers.manager.quorum.addresses import AddressBook, MeetOthers
 
 HERE, THERE, OTHER = "10.0.0.1:4242", "10.0.0.81:4242", "10.0.0.2:4242"
+LEFT, MOVED_TO = "10.0.0.3:4242", "10.0.0.83:4242"
 
 
 @pytest.fixture
@@ -24,7 +25,7 @@ def told(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     found: list[str] = []
 
     async def meet(at: str, own: str, _: Any) -> MeetResponse:
-        assert OTHER == at
+        assert at in {OTHER, MOVED_TO}
         found.append(own)
         return MeetResponse(node_id="other")
 
@@ -33,11 +34,16 @@ def told(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 @pytest.fixture
-def announce(tmp_path: Path) -> Callable[[str], Any]:
-    """Have this manager be at that address, and say so."""
+def book(tmp_path: Path) -> AddressBook:
     state_dir = StateDir(tmp_path)
     state_dir.etcd.mkdir()
     QuorumFile(node_id="own", members={"own": HERE, "other": OTHER}).save(state_dir.quorum)
+    return AddressBook(state_dir)
+
+
+@pytest.fixture
+def announce(book: AddressBook) -> Callable[[str], Any]:
+    """Have this manager be at that address, and say so."""
     now = SimpleNamespace(text=HERE)
 
     async def look(*_: str) -> str:
@@ -45,7 +51,7 @@ def announce(tmp_path: Path) -> Callable[[str], Any]:
 
     certificates = SimpleNamespace(identity=SimpleNamespace(node_id="own"))
     meeting = MeetOthers(
-        AddressBook(state_dir),
+        book,
         SimpleNamespace(look=look),
         lambda: certificates,
         pause=(1, 1),
@@ -84,4 +90,50 @@ async def test_after_an_answer_that_was_lost_the_old_one_is_told_again(
         lost.setattr(addresses, "meet", unanswered)
         await announce(THERE)
     await announce(HERE)
+    assert [HERE, THERE, HERE] == told
+
+
+async def test_the_others_are_asked_until_a_manager_that_moved_too_is_found(
+    book, announce, monkeypatch: pytest.MonkeyPatch
+):
+    await book.follow({"own": HERE, "other": OTHER, "third": LEFT})
+    answers = {
+        OTHER: MeetResponse(node_id="other", members={"third": LEFT}),
+        MOVED_TO: MeetResponse(node_id="third"),
+    }
+    asked = []
+
+    async def meet(at: str, *_: Any) -> MeetResponse | None:
+        asked.append(at)
+        return answers.get(at)
+
+    monkeypatch.setattr(addresses, "meet", meet)
+    await announce(THERE)
+    answers[OTHER].members["third"] = MOVED_TO
+    await announce(THERE)
+    assert MOVED_TO == book.members["third"]
+    await announce(THERE)
+    assert MOVED_TO in asked
+    asked.clear()
+    await announce(THERE)
+    assert [] == asked
+
+
+async def test_what_a_manager_says_during_a_round_counts_more_than_its_earlier_answer(
+    book, announce, monkeypatch: pytest.MonkeyPatch
+):
+    async def answers_and_moves(*_: Any) -> MeetResponse:
+        await book.learn({"other": MOVED_TO})
+        return MeetResponse(node_id="other")
+
+    monkeypatch.setattr(addresses, "meet", answers_and_moves)
+    await announce(HERE)
+    assert MOVED_TO == book.members["other"]
+
+
+async def test_a_manager_that_is_back_at_its_old_address_is_told_again(told, book, announce):
+    await announce(HERE)
+    for own, other in ((THERE, MOVED_TO), (HERE, OTHER)):
+        await book.learn({"other": other})
+        await announce(own)
     assert [HERE, THERE, HERE] == told
