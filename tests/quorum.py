@@ -90,7 +90,12 @@ class Managers:
             if not node.report:
                 node.spawn()
         wait(lambda: all(node.is_ready() for node in self.nodes), "every node ready", 120)
-        wait(self._is_whole, "a whole quorum", 120)
+        try:
+            wait(self._is_whole, "a whole quorum", 120)
+        except AssertionError as failure:
+            for node in self.nodes:  # their logs are removed with them
+                failure.add_note(f"--- {node_id(node)}\n{node.log[-4000:]}")
+            raise
 
     def _is_whole(self) -> bool:
         up, ready = api.RaftMemberStatus.Reachability.REACHABLE, api.NodeStatus.State.READY
@@ -210,6 +215,12 @@ def etcd_pid(node: RealNode) -> int:
         children = Path(f"/proc/{worker}/task/{worker}/children").read_text()
         return next(map(int, children.split()), 0)
     return 0
+
+
+def leads_raft(node: RealNode) -> bool:
+    with _etcd(node) as channel:
+        status = etcd_pb2_grpc.MaintenanceStub(channel).Status(etcd.StatusRequest(), timeout=5)
+        return bool(status.leader == status.header.member_id)
 
 
 def host_pids(node: RealNode) -> list[int]:

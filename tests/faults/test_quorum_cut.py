@@ -25,6 +25,7 @@ from tests.quorum import (
     formed,
     host_pids,
     joining,
+    leads_raft,
     node_id,
     signal_all,
     stopped,
@@ -149,13 +150,6 @@ def test_a_follower_that_is_cut_off_comes_back(managers: Cut) -> None:
             assert node_id(leader) == managers.leader_at([leader])
         load.wait_written(30)
     load.check()
-
-
-def leads_raft(node: RealNode) -> bool:
-    with grpc.insecure_channel(f"unix:{node.state_dir}/etcd/client:0") as channel:
-        stub = etcd_pb2_grpc.MaintenanceStub(channel)
-        status = stub.Status(etcd.StatusRequest(), timeout=5)
-        return bool(status.leader == status.header.member_id)
 
 
 def test_a_leader_that_does_not_hear_the_others_leads_no_more(managers: Cut) -> None:

@@ -107,7 +107,7 @@ def test_a_volume_from_its_creation_to_its_end(
     wait(lambda: not find(node, name).publish_status, "its status")
     assert [name] == said(node.ctl("volume", "rm", name))
     wait(lambda: plugin.attached(name) is None, "its deletion")
-    assert name not in said(node.ctl("volume", "ls", "-q"))
+    wait(lambda: name not in said(node.ctl("volume", "ls", "-q")), "that the manager hears of it")
 
 
 def test_a_read_only_mount_cannot_be_written(node: RealNode, name: str, tmp_path: Path) -> None:

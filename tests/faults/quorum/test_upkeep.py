@@ -25,7 +25,7 @@ from swarmd.store.etcd import keys
 from swarmd.store.etcd.key_record import KeyRecord
 from tests.cluster import RealNode, wait
 from tests.faults.quorum.conftest import QUOTA, TASKS
-from tests.quorum import Managers, host_pids, signal_all
+from tests.quorum import Managers, host_pids, leads_raft, signal_all
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
@@ -99,6 +99,7 @@ def in_use_without_the_past(node: RealNode) -> int:
 
     Until a manager looks again, what tests before replaced is as good as in use to it.
     """
+    wait(lambda: not leads_raft(node), "the hand-over of the raft, during which writes are dropped")
     nudge = etcd.PutRequest(key=b"nudge", value=b"")
     request = etcd.TxnRequest(success=[etcd.RequestOp(request_put=nudge)])
     with grpc.insecure_channel(f"unix:{node.state_dir}/etcd/client:0") as channel:
