@@ -6,7 +6,7 @@ a manager. Streams are passed on message by message, each side slowing down the 
 
 import asyncio
 from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, contextmanager
 from typing import Any, Final, Protocol
 
 from google.protobuf.descriptor import MethodDescriptor
@@ -116,22 +116,34 @@ async def pass_on(
         response_deserializer=GetMessageClass(method.output_type).FromString,
     )(request, metadata=metadata, timeout=context.time_remaining())
     try:
-        if not gives:
-            yield await call
-            return
-        async for answer in call:
-            yield answer
+        with calling_leader():
+            if not gives:
+                yield await call
+                return
+            async for answer in call:
+                yield answer
+    finally:
+        call.cancel()
+
+
+@contextmanager
+def calling_leader() -> Iterator[None]:
+    """Turn each failure of a call on the channel to the leader into a SwarmError.
+
+    That channel is closed when the leader changes. grpcio then raises CancelledError in the tasks
+    that wait for an answer, which would end them without a word.
+    """
+    try:
+        yield
     except aio.AioRpcError as error:
         raise from_rpc_error(error) from error
     except asyncio.CancelledError:
         task = asyncio.current_task()
         if task is not None and task.cancelling():
-            raise  # the caller went away
+            raise
         raise UnavailableError(
             "the leader changed: look whether it happened, and try again"
         ) from None
-    finally:
-        call.cancel()
 
 
 def _further(metadata: Iterable[Any] | None) -> Iterator[tuple[str, Any]]:

@@ -9,16 +9,13 @@ from collections.abc import Callable
 from random import Random
 from typing import Final
 
-from grpc import aio
-
 from swarmd import api
 from swarmd.api.protos.ca_pb2_grpc import NodeCAStub
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, wait_event
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
-from swarmd.rpc.errors import from_rpc_error
-from swarmd.rpc.forward import Leader
+from swarmd.rpc.forward import Leader, calling_leader
 from swarmd.security.certificates import BadCertificateError, NodeCertificates, new_request
 from swarmd.security.root_ca import BACKDATE_SECONDS
 from swarmd.state_dir import StateDir
@@ -156,11 +153,9 @@ class OwnCertificate:
         stub = NodeCAStub(await self._leader.channel())
         request = api.IssueNodeCertificateRequest(csr=csr)
         status = api.NodeCertificateStatusRequest(node_id=self._node_id)
-        try:
+        with calling_leader():
             await stub.IssueNodeCertificate(request, timeout=_ASK_SECONDS)
             return (await stub.NodeCertificateStatus(status, timeout=_ASK_SECONDS)).certificate
-        except aio.AioRpcError as error:
-            raise from_rpc_error(error) from error
 
     async def _use(self, certificates: NodeCertificates) -> None:
         await asyncio.to_thread(certificates.save, self._state_dir)

@@ -25,6 +25,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.quorum_file import EXISTING, QuorumFile, discard
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.errors import from_rpc_error
+from swarmd.rpc.forward import calling_leader
 from swarmd.security import data_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state_dir import PRIVATE_DIR, StateDir
@@ -153,10 +154,8 @@ async def announce(channel: aio.Channel, own_address: str) -> Sequence[bytes]:
     Returns the data keys that the leader has.
     """
     request = JoinQuorumRequest(addr=own_address, member=True)
-    try:
+    with calling_leader():
         answer = await QuorumStub(channel).Join(request, timeout=_CALL_SECONDS)
-    except aio.AioRpcError as error:
-        raise from_rpc_error(error) from error
     return list(answer.data_keys)
 
 
