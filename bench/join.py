@@ -40,11 +40,13 @@ def measure(nodes: int, runs: int) -> Iterator[Figure]:
         yield Figure("join of one node, from command to READY", statistics.median(joins), "s")
         secrets = [_secret(manager, number) for number in range(runs)]
         yield Figure("secret, from its creation to a file", statistics.median(secrets), "s")
-    for trusting in (False, True):
-        with daemon() as manager:
-            manager.start()
-            yield from asyncio.run(_join_many(manager, nodes, trusting=trusting))
-    yield from port.measure()
+    # grpcio reports the end of a fleet's calls late, and to their loop: it stays open for that.
+    with asyncio.Runner() as runner:
+        for trusting in (False, True):
+            with daemon() as manager:
+                manager.start()
+                yield from runner.run(_join_many(manager, nodes, trusting=trusting))
+        yield from port.measure()
 
 
 def _join_one(manager: Daemon) -> float:

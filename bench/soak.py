@@ -10,6 +10,7 @@ their connections at once. Nodes must not be taken for lost by that.
 
 import asyncio
 import contextlib
+import gc
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
@@ -149,6 +150,7 @@ async def _rounds(
                 for _ in range(_CHANGES_A_ROUND):
                     await world.change()
                 await world.settle()
+            gc.collect()  # grpcio keeps a closed channel's socket while a traceback has its calls
             await cluster.wait_quiet(nodes)
             for figure in _sizes(one, number):
                 yield figure

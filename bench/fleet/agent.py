@@ -64,7 +64,7 @@ class Agent:
         try:
             while True:
                 try:
-                    await self._session(backoff)
+                    await self._session_apart(backoff)
                 except (aio.AioRpcError, TimeoutError, ExceptionGroup) as error:
                     self.registered.clear()
                     self.losses.append(_reason(error))
@@ -76,6 +76,12 @@ class Agent:
             self.registered.clear()
             for act in self._acts.values():
                 act.cancel()
+
+    async def _session_apart(self, backoff: Backoff) -> None:
+        """A TaskGroup that fails while it is cancelled drops the cancellation; gather keeps it."""
+        [ended] = await asyncio.gather(self._session(backoff), return_exceptions=True)
+        if ended is not None:
+            raise ended
 
     async def _session(self, backoff: Backoff) -> None:
         async with dial_manager(self._address, self._certificates) as channel:

@@ -7,10 +7,12 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any, Self
 
 import psutil
+from grpc import aio
 
 from bench.daemon import Daemon
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
+from swarmd.errors import OutOfSequenceError
 from swarmd.rpc.channel import dial_control, dial_manager
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state_dir import StateDir
@@ -18,6 +20,7 @@ from swarmd.state_dir import StateDir
 MEBIBYTE = 1 << 20
 _LOOK_SECONDS = 0.1
 _LOOK_SECONDS_A_TASK = 1e-5  # each look counts them: oftener would measure the looks
+_UPDATE_TRIES = 5
 _QUIET_SECONDS = 0.5
 _QUIET_SHARE = 0.1
 _BEATING_SHARE = 0.0005  # of a core, for each node's heartbeats
@@ -92,13 +95,20 @@ class Cluster:
         return found
 
     async def update(self, service_id: str, edit: Callable[[api.ServiceSpec], None]) -> None:
-        service = await self.service(service_id)
-        edit(service.spec)
-        await self.control.UpdateService(
-            api.UpdateServiceRequest(
+        """Edit the spec; from its newest version again if the manager wrote meanwhile."""
+        for left in reversed(range(_UPDATE_TRIES)):
+            service = await self.service(service_id)
+            edit(service.spec)
+            request = api.UpdateServiceRequest(
                 service_id=service_id, service_version=service.meta.version, spec=service.spec
             )
-        )
+            try:
+                await self.control.UpdateService(request)
+            except aio.AioRpcError as error:
+                if not left or error.details() != str(OutOfSequenceError()):
+                    raise
+            else:
+                return
 
     async def remove(self, service_id: str) -> None:
         await self.control.RemoveService(api.RemoveServiceRequest(service_id=service_id))
