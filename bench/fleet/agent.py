@@ -17,6 +17,7 @@ from swarmd.backoff import Backoff
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import dial_manager
 from swarmd.security.certificates import NodeCertificates
+from workers.agent.agent import run_apart
 
 log = get_logger(__name__)
 
@@ -64,7 +65,7 @@ class Agent:
         try:
             while True:
                 try:
-                    await self._session_apart(backoff)
+                    await run_apart(self._session(backoff))
                 except (aio.AioRpcError, TimeoutError, ExceptionGroup) as error:
                     self.registered.clear()
                     self.losses.append(_reason(error))
@@ -76,12 +77,6 @@ class Agent:
             self.registered.clear()
             for act in self._acts.values():
                 act.cancel()
-
-    async def _session_apart(self, backoff: Backoff) -> None:
-        """A TaskGroup that fails while it is cancelled drops the cancellation; gather keeps it."""
-        [ended] = await asyncio.gather(self._session(backoff), return_exceptions=True)
-        if ended is not None:
-            raise ended
 
     async def _session(self, backoff: Backoff) -> None:
         async with dial_manager(self._address, self._certificates) as channel:

@@ -14,6 +14,7 @@ from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.errors import OutOfSequenceError
 from swarmd.rpc.channel import dial_control, dial_manager
+from swarmd.rpc.errors import from_rpc_error
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state_dir import StateDir
 
@@ -105,7 +106,7 @@ class Cluster:
             try:
                 await self.control.UpdateService(request)
             except aio.AioRpcError as error:
-                if not left or error.details() != str(OutOfSequenceError()):
+                if not left or not isinstance(from_rpc_error(error), OutOfSequenceError):
                     raise
             else:
                 return

@@ -144,7 +144,7 @@ class Agent:
                     await self._remotes.wait_some()
                 remote = self._remotes.select()
                 try:
-                    await _apart(self._keep_sessions(remote))
+                    await run_apart(self._keep_sessions(remote))
                 except CertificateEndsError:
                     log.info(
                         "reconnecting with the renewed certificate",
@@ -289,7 +289,7 @@ class Agent:
             await self._configure(self._node)
 
 
-async def _apart(coroutine: Coroutine[None, None, None]) -> None:
+async def run_apart(coroutine: Coroutine[None, None, None]) -> None:
     """Await it in a task of its own.
 
     A TaskGroup that fails while it is cancelled raises the failure alone. Here our cancellation
