@@ -20,12 +20,12 @@ LEFT, MOVED_TO = "10.0.0.3:4242", "10.0.0.83:4242"
 
 
 @pytest.fixture
-def told(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+def told(book: AddressBook, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The addresses of ours that the other manager was told."""
     found: list[str] = []
 
     async def meet(at: str, own: str, _: Any) -> MeetResponse:
-        assert at in {OTHER, MOVED_TO}
+        assert book.members["other"] == at
         found.append(own)
         return MeetResponse(node_id="other")
 
