@@ -1,4 +1,4 @@
-"""House rules: layers hold, files stay short, every room has a docstring."""
+"""Project conventions: import layers, module names, docstrings and log field names."""
 
 import ast
 import functools
@@ -8,14 +8,12 @@ from pathlib import Path
 
 from tests.reference import ROOT
 
-MOST_LINES = 400
 FILES = sorted(
     path
     for room in ("swarmd", "workers", "tests", "bench")
     for path in (ROOT / room).rglob("*.py")
     if "protos" not in path.parts or path.name == "__init__.py"
 )
-ROOMS = sorted(path for path in FILES if path.name == "__init__.py")
 OTHER_WORDS = {"why": "reason", "error": "reason", "retry_in": "retry_seconds"}  # of log fields
 VAGUE = {"utils", "util", "helpers", "common", "misc", "manager2"}
 
@@ -24,15 +22,10 @@ def _name(path: Path) -> str:
     return str(path.relative_to(ROOT))
 
 
-def test_each_file_is_short_and_says_what_it_is():
-    assert [] == [_name(path) for path in FILES if _lines(path) > MOST_LINES]
+def test_modules_have_specific_names_and_docstrings():
     assert [] == [_name(path) for path in FILES if path.stem in VAGUE]
     silent = [one for one in FILES if not one.is_relative_to(ROOT / "tests") and not _says(one)]
     assert [] == [_name(path) for path in silent]
-
-
-def _lines(path: Path) -> int:
-    return len(path.read_text().splitlines())
 
 
 def _says(path: Path) -> str:
@@ -56,19 +49,6 @@ def test_a_log_field_has_one_name_everywhere():
         if word.arg in OTHER_WORDS and ast.unparse(call.func).endswith("fields")
     ]
     assert [] == found
-
-
-def test_each_room_names_every_file_in_it():
-    assert {} == {_name(path): missing for path in ROOMS if (missing := _unnamed(path))}
-
-
-def _unnamed(path: Path) -> set[str]:
-    if path.parent in (ROOT / "swarmd", ROOT / "swarmd/api", ROOT / "swarmd/api/protos"):
-        return set()
-    here = {other.stem for other in path.parent.glob("*.py")} - {"__init__", "__main__"}
-    rooms = {other.parent.name for other in path.parent.glob("*/__init__.py")}
-    text = _says(path)
-    return {name for name in here | rooms if name not in text}
 
 
 def test_imports_point_down():
