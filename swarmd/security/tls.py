@@ -9,6 +9,7 @@ import grpc
 
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import ROLES, Identity
+from swarmd.system import libc
 
 _CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"
 _ALPN: Final = ["h2"]
@@ -104,7 +105,7 @@ def _server_context(certificates: NodeCertificates) -> ssl.SSLContext:
 
 def _load(context: ssl.SSLContext, certificates: NodeCertificates) -> None:
     """Python's ssl reads keys from files only, and OpenSSL no file with headers such as ours."""
-    descriptor = os.memfd_create("swarm-node", os.MFD_CLOEXEC)
+    descriptor = libc.memfd_create("swarm-node")
     try:
         os.write(descriptor, certificates.key_pem + certificates.certificate_pem)
         context.load_cert_chain(f"/proc/self/fd/{descriptor}")

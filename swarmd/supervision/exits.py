@@ -8,6 +8,7 @@ import signal
 from typing import Final
 
 from swarmd.clock import wait_readable
+from swarmd.system import libc
 
 
 async def wait_gone(pid: int) -> None:
@@ -17,7 +18,7 @@ async def wait_gone(pid: int) -> None:
     is waited for, so its id means nobody else meanwhile.
     """
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = libc.pidfd_open(pid)
     except ProcessLookupError:
         return
     try:
@@ -29,7 +30,7 @@ async def wait_gone(pid: int) -> None:
 def is_gone(pid: int) -> bool:
     """Whether no process of this id runs; a zombie, that nobody waited for yet, does not."""
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = libc.pidfd_open(pid)
     except ProcessLookupError:
         return True
     try:

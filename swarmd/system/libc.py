@@ -1,0 +1,39 @@
+"""Linux system calls that some or all Python builds lack.
+
+Builds that target an old glibc, such as conda's, omit `os.pidfd_open`, `os.memfd_create` and
+`signal.pidfd_send_signal` even if the kernel supports them. These functions work on every build.
+"""
+
+import ctypes
+import os
+from typing import Final
+
+LIBC: Final = ctypes.CDLL(None, use_errno=True)
+
+# glibc has no pidfd wrappers before 2.36. All supported architectures share these numbers.
+_SYS_PIDFD_SEND_SIGNAL: Final = 424
+_SYS_PIDFD_OPEN: Final = 434
+_MFD_CLOEXEC: Final = 1
+
+
+def check(result: int) -> int:
+    """Return the result of a C library call, or raise OSError if the call failed."""
+    if result == -1:
+        errno = ctypes.get_errno()
+        raise OSError(errno, os.strerror(errno))
+    return result
+
+
+def pidfd_open(pid: int) -> int:
+    """Return a file descriptor that becomes readable when the process exits."""
+    return check(LIBC.syscall(_SYS_PIDFD_OPEN, pid, 0))
+
+
+def pidfd_send_signal(pidfd: int, signal: int) -> None:
+    """Send a signal to the process that `pidfd` refers to."""
+    check(LIBC.syscall(_SYS_PIDFD_SEND_SIGNAL, pidfd, signal, None, 0))
+
+
+def memfd_create(name: str) -> int:
+    """Create an anonymous in-memory file and return its close-on-exec descriptor."""
+    return check(LIBC.memfd_create(name.encode(), _MFD_CLOEXEC))
