@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 __all__ = ["Node", "NodeConfig", "__version__"]
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 _PUBLIC = {"Node": "swarmd.node.node", "NodeConfig": "swarmd.config"}
 
