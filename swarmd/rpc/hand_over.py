@@ -43,15 +43,13 @@ def open_door(directory: Path) -> socket.socket:
     path = directory / DOOR
     path.unlink(missing_ok=True)
     door = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
-    mask = os.umask(0o177)
     try:
+        os.fchmod(door.fileno(), 0o600)  # bind creates the file with this mode
         door.bind(str(path))
         door.setblocking(False)
     except BaseException:
         door.close()
         raise
-    finally:
-        os.umask(mask)
     return door
 
 

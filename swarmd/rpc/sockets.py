@@ -17,7 +17,7 @@ _BACKLOG: Final = 4096
 _LONGEST_PATH: Final = 107  # bytes; the kernel's sun_path ends with a zero
 _LAST_PORT: Final = 65535  # the resolver would silently take a higher one modulo 65536
 _LIVE_SECONDS: Final = 2.0
-_OWNER_ONLY: Final = 0o177
+_OWNER_ONLY: Final = 0o600
 _OWNER_AND_GROUP: Final = 0o660
 _GROUP: Final = "swarmd"
 _PEER: Final = struct.Struct("3i")  # of SO_PEERCRED: process, user and group
@@ -70,11 +70,9 @@ def bind_control(path: Path, group: str = "", use: SocketUse = _CONTROL) -> sock
             f" {_LONGEST_PATH}: choose a shorter one with {use.flag}"
         )
     _remove_stale(path, use)
-    mask = os.umask(_OWNER_ONLY)  # so that not for a moment anyone else may open it
-    try:
-        listener = _listen(socket.socket(socket.AF_UNIX), str(path), f"{use.name} {path}")
-    finally:
-        os.umask(mask)
+    listener = socket.socket(socket.AF_UNIX)
+    os.fchmod(listener.fileno(), _OWNER_ONLY)  # bind creates the file with this mode
+    _listen(listener, str(path), f"{use.name} {path}")
     try:
         _let_in(path, group, use)
     except CannotBootError:
