@@ -85,6 +85,14 @@ class Controller(Protocol):
     async def terminate(self) -> None:
         """Kill at once."""
 
+    async def reset(self) -> None:
+        """Discard an exited or lost run, so that prepare() and start() run the task again.
+
+        The task keeps its ID, logs and ports. The effect is persistent: the next calls are made on
+        a new controller, possibly by a new agent. It is not an error if the task was never
+        prepared, was already reset, or was lost in a reboot.
+        """
+
     async def remove(self) -> None:
         """Forget everything about it on this host, logs included; a missing one is fine."""
 
