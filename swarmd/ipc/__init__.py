@@ -11,6 +11,7 @@
           UnlockKey           the key that opens it; goes down too, to the other worker, and with
                               the configuration of a worker that starts later. It is on no disk
           Status              facts for `swarmd status`
+          TasksStopped        the agent's reply to StopTasks
           Stopping            it takes its stop path
           Failed              why it is about to exit
 
@@ -19,6 +20,7 @@
                               stand on a command line
           Managers            where managers of this cluster listen
           LogLevel            log from this level on
+          StopTasks           the node is shutting down (shutdown.py): the agent stops all tasks
           CertificateRenewed  the other worker of this node renewed it
 
 End of file on the pipe down means that the parent is gone; the worker stops. End of file on the

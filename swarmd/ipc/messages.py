@@ -128,6 +128,16 @@ class LogLevel:
     level: str
 
 
+@dataclass(frozen=True, slots=True)
+class StopTasks:
+    """The node is shutting down: the agent must stop all tasks and reply with TasksStopped."""
+
+
+@dataclass(frozen=True, slots=True)
+class TasksStopped:
+    """The agent has stopped all tasks and will start no more."""
+
+
 Up = (
     Alive
     | Ready
@@ -138,10 +148,11 @@ Up = (
     | Quorum
     | Networked
     | Status
+    | TasksStopped
     | Stopping
     | Failed
 )
-Down = Configure | UnlockKey | Managers | LogLevel | CertificateRenewed
+Down = Configure | UnlockKey | Managers | LogLevel | CertificateRenewed | StopTasks
 
 _Message = TypeVar("_Message")
 
@@ -157,12 +168,14 @@ _UP: Final[Mapping[str, type[Up]]] = {
         Quorum,
         Networked,
         Status,
+        TasksStopped,
         Stopping,
         Failed,
     )
 }
 _DOWN: Final[Mapping[str, type[Down]]] = {
-    kind.__name__: kind for kind in (Configure, UnlockKey, Managers, LogLevel, CertificateRenewed)
+    kind.__name__: kind
+    for kind in (Configure, UnlockKey, Managers, LogLevel, CertificateRenewed, StopTasks)
 }
 
 
