@@ -3,7 +3,7 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, times
+from swarmd.api import constraints, images, labels, times
 
 # An enum's value costs a microsecond each time it is asked for by name; here it would be felt.
 _ASSIGNED: Final = api.TaskState.ASSIGNED
@@ -12,6 +12,10 @@ _COMPLETE: Final = api.TaskState.COMPLETE
 _REMOVE: Final = api.TaskState.REMOVE
 _FAILED: Final = api.TaskState.FAILED
 _WITH_ITS_ENGINE: Final = "is gone, and the task with it"
+_SHUTDOWN: Final = api.TaskState.SHUTDOWN
+_REJECTED: Final = api.TaskState.REJECTED
+_STOPPED_BY_SHUTDOWN: Final = "stopped by node shutdown"
+_NODE_SPECIFIC_ERRORS: Final = ("command: ", "dir: ", "user: ", "groups: ", "env-file: ")
 _NAMES: Final = {number: state for state, number in api.TaskState.items()}
 
 
@@ -61,6 +65,61 @@ def gone(task_id: str, engine: str = "supervisord") -> str:
 def went_with_its_engine(task: api.Task) -> bool:
     """It failed through no fault of its own: its agent reported it `gone`, as with its host."""
     return task.status.state == _FAILED and task.status.err.endswith(_WITH_ITS_ENGINE)
+
+
+def mark_stopped_by_shutdown(status: api.TaskStatus, task_id: str) -> None:
+    """Turn the status into an agent's report that a node shutdown stopped the task.
+
+    It is sent as a `gone` failure, which older managers restart without counting an attempt.
+    Current managers store it as SHUTDOWN.
+    """
+    status.state = _FAILED
+    status.message = _STOPPED_BY_SHUTDOWN
+    status.err = gone(task_id, "node")
+
+
+def reports_shutdown(status: api.TaskStatus) -> bool:
+    """Return whether the status comes from `mark_stopped_by_shutdown`."""
+    return status.state in (_FAILED, _SHUTDOWN) and status.message.startswith(_STOPPED_BY_SHUTDOWN)
+
+
+def was_stopped_by_shutdown(task: api.Task) -> bool:
+    """Return whether a clean shutdown of its node stopped the task."""
+    return reports_shutdown(task.status)
+
+
+def was_interrupted(task: api.Task) -> bool:
+    """Return whether the task stopped with its node or engine instead of exiting."""
+    return went_with_its_engine(task) or was_stopped_by_shutdown(task)
+
+
+def is_host_process(task: api.Task) -> bool:
+    """Return whether the task runs directly on the host instead of in a container."""
+    return images.is_host(task.spec.container.image)
+
+
+def lacks_prerequisite(task: api.Task) -> bool:
+    """Return whether the node rejected a host process for a missing file, user or group."""
+    status = task.status
+    rejected = status.state == _REJECTED and status.err.startswith(_NODE_SPECIFIC_ERRORS)
+    return rejected and is_host_process(task)
+
+
+def cannot_move(task: api.Task) -> bool:
+    """Return whether a replacement for this task can only run on the same node."""
+    is_global = is_of_service(task) and not is_of_job(task) and task.slot == 0
+    return is_global or is_pinned(task)
+
+
+def is_pinned(task: api.Task) -> bool:
+    """Return whether `swarmd.pin` or a constraint ties the task to a single node."""
+    if task.service_annotations.labels.get("swarmd.pin") == "true":
+        return True
+    try:
+        parsed = constraints.parse(task.spec.placement.constraints)
+    except constraints.InvalidConstraintError:
+        return False
+    return any(rule.equal and rule.key in ("node.id", "node.hostname") for rule in parsed)
 
 
 def is_removable(task: api.Task) -> bool:

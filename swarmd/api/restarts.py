@@ -1,0 +1,100 @@
+"""Restart rules shared by the manager and by an agent that cannot reach a manager.
+
+Conditions, attempts and windows are SwarmKit's. swarmd adds exponential backoff for crash loops and
+immediate restarts for host processes. Each function takes the task with its final status.
+"""
+
+import re
+from random import Random
+from typing import Final
+
+from swarmd import api
+from swarmd.api import defaults, labels, tasks
+from swarmd.backoff import Backoff
+
+FAILURES_BEFORE_BACKOFF: Final = 2
+MAX_BACKOFF_SECONDS: Final = 300.0
+STABLE_SECONDS: Final = 60.0
+"""The uptime after which a failure is no longer part of a crash loop."""
+HOST_STABLE_SECONDS: Final = 5.0
+"""The same for a host process without an explicit restart delay."""
+
+_MIN_BACKOFF_SECONDS: Final = 1.0
+_MIN_UPTIME_SECONDS: Final = 1.0  # supervisord's default startsecs
+_FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
+_LOCAL_RESTARTS: Final = re.compile(r" ?\(local restarts: ([0-9]{1,9})\)")
+_Condition = api.RestartPolicy.RestartCondition
+
+
+def should_restart(task: api.Task, attempts: int) -> bool:
+    """Return whether the task runs again, given the attempts already used within its window."""
+    if tasks.was_interrupted(task):
+        return True
+    condition = defaults.restart_condition(task.spec)
+    if condition == _Condition.NONE:
+        return False
+    completed = task.status.state == api.TaskState.COMPLETE
+    if completed and (condition == _Condition.ON_FAILURE or tasks.is_of_job(task)):
+        return False
+    max_attempts = task.spec.restart.max_attempts
+    return max_attempts == 0 or attempts < max_attempts
+
+
+def was_stable(task: api.Task, uptime: float, last_delay: float = 0.0) -> bool:
+    """Return whether the task ran long enough to end a crash loop."""
+    if _restarts_immediately(task):
+        return uptime >= HOST_STABLE_SECONDS
+    return uptime >= max(STABLE_SECONDS, last_delay)
+
+
+def count_failures(task: api.Task, previous: int, uptime: float, last_delay: float = 0.0) -> int:
+    """Return the number of consecutive early failures, including this exit."""
+    if task.status.state not in _FAILED or was_stable(task, uptime, last_delay):
+        return 0
+    return previous + (not tasks.was_interrupted(task))
+
+
+def delay(task: api.Task, failures: int, uptime: float, rng: Random) -> float:
+    """Return the seconds to wait before the restart; `failures` comes from `count_failures`."""
+    if tasks.was_stopped_by_shutdown(task):
+        return 0.0
+    base = _base_delay(task, failures, uptime)
+    if failures <= FAILURES_BEFORE_BACKOFF or task.spec.restart.max_attempts:
+        return base
+    # Jitter takes off up to half, so start at twice the base delay.
+    backoff = Backoff(2 * max(base, _MIN_BACKOFF_SECONDS), MAX_BACKOFF_SECONDS, rng)
+    backoff.failures = failures - FAILURES_BEFORE_BACKOFF - 1
+    return max(base, backoff.next())
+
+
+def _base_delay(task: api.Task, failures: int, uptime: float) -> float:
+    # Neither case backs off. Without a delay, the first would restart in a tight loop and the
+    # second would use up all its attempts within a second.
+    exits_at_once = task.status.state == api.TaskState.COMPLETE and uptime < _MIN_UPTIME_SECONDS
+    uses_up_attempts = task.spec.restart.max_attempts > 0 and failures > 1
+    if _restarts_immediately(task) and not (exits_at_once or uses_up_attempts):
+        return 0.0
+    return defaults.restart_delay(task.spec)
+
+
+def _restarts_immediately(task: api.Task) -> bool:
+    has_delay = task.spec.restart.HasField("delay")
+    return tasks.is_host_process(task) and not has_delay and not tasks.is_of_job(task)
+
+
+def attempts_used(task: api.Task) -> int:
+    """Return the restarts of this replica so far, by the manager and by the agent."""
+    by_manager = int(task.annotations.labels.get(labels.RESTART_ATTEMPT, 0))
+    return by_manager + local_restarts(task.status)
+
+
+def local_restarts(status: api.TaskStatus) -> int:
+    """Return how often the agent restarted the task under the same ID."""
+    match = _LOCAL_RESTARTS.search(status.message)
+    return int(match[1]) if match else 0
+
+
+def set_local_restarts(status: api.TaskStatus, count: int) -> None:
+    """Record the count in the status message, which every manager stores unchanged."""
+    message = _LOCAL_RESTARTS.sub("", status.message)
+    status.message = f"{message} (local restarts: {count})".lstrip() if count else message
