@@ -8,16 +8,17 @@ for it to expire. A manager that is only stopped (SIGSTOP) keeps its connection,
 import asyncio
 import contextlib
 import os
+import socket
 from pathlib import Path
 from typing import Final
 
 from swarmd.clock import time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
+from swarmd.state_dir import PRIVATE_FILE
 from swarmd.store.etcd import EtcdClient
 
 log = get_logger(__name__)
-_OWNER_ONLY: Final = 0o177
 _GRACE_SECONDS: Final = 2.0
 
 
@@ -33,13 +34,12 @@ class LeaseGuard:
 
     async def run(self) -> None:
         self._path.unlink(missing_ok=True)
-        mask = os.umask(_OWNER_ONLY)
-        try:
-            server = await asyncio.start_unix_server(self._take, self._path)
-        finally:
-            os.umask(mask)
-        async with server:
-            await server.serve_forever()
+        with socket.socket(socket.AF_UNIX) as listener:
+            # A umask would also apply to etcd, which another task starts at the same time.
+            os.fchmod(listener.fileno(), PRIVATE_FILE)
+            listener.bind(str(self._path))
+            async with await asyncio.start_unix_server(self._take, sock=listener) as server:
+                await server.serve_forever()
 
     async def wait_none(self) -> None:
         """Return once no manager leads here, or after a grace: a leader that ends comes first."""

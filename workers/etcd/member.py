@@ -5,6 +5,7 @@ import json
 import os
 import re
 import signal
+import stat
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from random import Random
@@ -17,6 +18,7 @@ from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.logs import fields, get_logger
+from swarmd.state_dir import PRIVATE_DIR
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.room import Room
 from workers.etcd.slowness import Slowness
@@ -94,6 +96,7 @@ class Member:
         """
         for left in (CLIENT, f"{self._name}:0"):
             (self._directory / left).unlink(missing_ok=True)  # etcd creates them again
+        _repair_permissions(self._directory / DATA)
         self._process = await asyncio.create_subprocess_exec(
             *self._command(),
             cwd=self._directory,
@@ -163,6 +166,16 @@ class Member:
         if status < 0:  # what it said before is not of that
             return SwarmError(f"etcd was killed by {signal.Signals(-status).name}")
         return SwarmError(f"etcd ended with status {status}: {self._last}")
+
+
+def _repair_permissions(directory: Path) -> None:
+    """Make etcd's directories accessible. Releases before 0.3.0 created them with mode 0600."""
+    if not directory.is_dir():
+        return
+    if not directory.stat().st_mode & stat.S_IXUSR:
+        directory.chmod(PRIVATE_DIR)
+    for child in directory.iterdir():
+        _repair_permissions(child)
 
 
 def cannot_use(directory: Path, said: str) -> str:
