@@ -106,6 +106,14 @@ class Store:
             self._watchers.close()
             await self._backend.close()
 
+    async def run(self) -> NoReturn:
+        """Raise an error as soon as the writer stops, so that the owner's task group fails."""
+        writer = self._writer
+        assert writer is not None
+        await asyncio.wait([writer])
+        cause = None if writer.cancelled() else writer.exception()
+        raise RuntimeError("the store writer stopped unexpectedly") from cause
+
     @asynccontextmanager
     async def lead(self) -> AsyncIterator[None]:
         """Follow the leader until the lease is ours and all that it wrote is here; then write.

@@ -118,6 +118,7 @@ class Manager:
         autolock = self._autolock(state_dir, own.expose)
         await autolock.settle()  # before an agent of ours reads the file for the first time
         parts: Sequence[Component] = (
+            self._store,
             server,
             address,
             Revocation(self._store, server.open_calls),

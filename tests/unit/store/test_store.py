@@ -1,6 +1,7 @@
 """The store's contract: on every backend a change is durable, then visible, whole or not at all."""
 
 import asyncio
+import contextlib
 from collections.abc import Callable
 from typing import Any
 
@@ -365,3 +366,17 @@ async def test_a_coroutine_is_refused_as_a_change(store: Store) -> None:
     with pytest.raises(AssertionError, match="plain function"):
         await store.update(lambda tx: coroutine)
     coroutine.close()
+
+
+async def test_run_fails_when_the_writer_crashes(clock: FakeClock, monkeypatch) -> None:
+    async with contextlib.AsyncExitStack() as stack:
+        store = await stack.enter_async_context(Store(MemoryBackend(), clock))
+        supervision = asyncio.create_task(store.run())
+        monkeypatch.setattr(store, "_apply", lambda _: 1 / 0)
+        with pytest.raises(UnavailableError):
+            await store.update(create(builders.task()))
+        with pytest.raises(RuntimeError, match="store writer stopped") as failure:
+            await supervision
+        assert isinstance(failure.value.__cause__, ZeroDivisionError)
+        with pytest.raises(ZeroDivisionError):
+            await stack.aclose()
