@@ -158,6 +158,10 @@ class FakeController:
         self._called("terminate")
         self.process.end(137)
 
+    async def reset(self) -> None:
+        self._called("reset")
+        self.executor.processes.pop(self.task.id, None)
+
     async def remove(self) -> None:
         self._called("remove")
         _fail(self.knobs.remove_fails)

@@ -21,6 +21,7 @@ from workers.agent.executors.docker.errors import ConflictError
 from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.docker.networks import BridgeNetworks
 from workers.agent.executors.docker.requirements import Facts
+from workers.agent.executors.docker.run_markers import RunMarker
 from workers.agent.executors.docker.state import ContainerState
 from workers.agent.executors.errors import (
     AlreadyStartedError,
@@ -52,6 +53,8 @@ class Surroundings:
     facts: Callable[[], Facts]
     ended: Callable[[str], None]
     """Called with the id of a task that ended: its container stays, but is not to run."""
+    reset: Callable[[str], None]
+    """Called with the ID of an exited task whose container may run again."""
     forget: Callable[[str], None]
     """Called with the id of a task of which nothing is left."""
 
@@ -78,7 +81,7 @@ class DockerController:
         spec = expand_spec(self._task, self._around.node())
         requirements.check(self._task, spec, self._around.facts())
         self._config(spec)  # raises before anything is done
-        if not await self._exists():
+        if not (await self._exists() and await self._reuse_container(spec)):
             await images.provide(self._engine, spec)
             with self._around.networks.kept(self._dependencies.networks):
                 for one in self._dependencies.networks:
@@ -90,7 +93,7 @@ class DockerController:
     async def start(self) -> None:
         """Start it, and return once it is healthy."""
         found = await self._state()
-        if found.is_created:
+        if found.is_created or await self._is_marked(RunMarker.DISCARDED, found):
             await self._start()
         elif found.has_ended or found.health != "starting":
             raise AlreadyStartedError(f"task {self._task.id} was started before")
@@ -127,16 +130,18 @@ class DockerController:
             log.debug("nothing to terminate", extra=fields(task=self._name))
         await self._note_end()
 
+    async def reset(self) -> None:
+        """Allow the same container to start again, which preserves its logs."""
+        try:
+            await self._stop(await self._state())
+            await asyncio.to_thread(RunMarker.DISCARDED.write, self._directory, await self._state())
+        except GoneError:
+            log.debug("no container to reset", extra=fields(task=self._name))
+        self._around.reset(self._task.id)
+
     async def remove(self) -> None:
         """The container, its anonymous volumes and its files."""
-        try:
-            await self._engine.call(
-                lambda client: client.remove_container(self._name, v=True, force=True)
-            )
-        except ConflictError as error:  # somebody else is removing it
-            raise TemporaryError(str(error)) from error
-        except GoneError:
-            log.debug("nothing to remove", extra=fields(task=self._name))
+        await self._remove_container()
         await self._note_end()
         await asyncio.to_thread(shutil.rmtree, self._directory, ignore_errors=True)
         self._around.forget(self._task.id)
@@ -183,6 +188,36 @@ class DockerController:
         if found["Config"]["Labels"].get(container.TASK_ID_LABEL) != self._task.id:
             raise RejectedError(f"the container name {self._name} is taken by another container")
         return True
+
+    async def _reuse_container(self, spec: api.ContainerSpec) -> bool:
+        """Restore the secret and config files of a container that was reset.
+
+        Remove the container and return False if it cannot be started again.
+        """
+        inspected = await self._engine.inspect(self._name)
+        current = state.read(inspected)
+        if not await self._is_marked(RunMarker.DISCARDED, current):
+            return True
+        files = await asyncio.to_thread(self._write_files, spec)
+        mounted = {mount.get("Source") for mount in inspected["HostConfig"].get("Mounts") or ()}
+        is_broken = current.status == "dead" or bool(current.failure)
+        if not is_broken and all(file["Source"] in mounted for file in files):
+            return True
+        await self._remove_container()
+        return False
+
+    async def _remove_container(self) -> None:
+        try:
+            await self._engine.call(
+                lambda client: client.remove_container(self._name, v=True, force=True)
+            )
+        except ConflictError as error:  # another client is removing it
+            raise TemporaryError(str(error)) from error
+        except GoneError:
+            log.debug("nothing to remove", extra=fields(task=self._name))
+
+    async def _is_marked(self, marker: RunMarker, current: ContainerState) -> bool:
+        return await asyncio.to_thread(marker.applies, self._directory, current)
 
     async def _create(self, spec: api.ContainerSpec) -> None:
         files = await asyncio.to_thread(self._write_files, spec)
@@ -243,7 +278,10 @@ class DockerController:
 
     async def _judge(self, found: ContainerState) -> None:
         """Raise how it ended, or stop it where it is unhealthy."""
-        if found.has_ended and await self._engine.took_along(found):
+        if found.has_ended and (
+            await self._is_marked(RunMarker.INTERRUPTED, found)
+            or await self._engine.took_along(found)
+        ):
             await self._note_end()
             raise ExecutorError(tasks.gone(self._task.id, "Docker Engine"))
         is_unhealthy = not found.has_ended and found.health == "unhealthy"

@@ -49,6 +49,8 @@ class Ended:
         running = await self._engine.call(
             lambda client: client.containers(filters={"label": [label]})
         )
+        if task_id not in self._known:
+            return  # the agent has restarted the task in the meantime
         for each in running:
             about = fields(container=each["Names"][0])
             log.warning(

@@ -59,6 +59,7 @@ class DockerExecutor:
             node=lambda: self._node,
             facts=self._facts,
             ended=self._ended.add,
+            reset=self._reset,
             forget=self._forget,
         )
 
@@ -108,6 +109,9 @@ class DockerExecutor:
 
     def _forget(self, task_id: str) -> None:
         self._known.discard(task_id)
+        self._reset(task_id)
+
+    def _reset(self, task_id: str) -> None:
         self._ended.forget(task_id)
         self._engine.was_signalled(task_id)
 

@@ -18,11 +18,12 @@ from docker import APIClient
 from docker.errors import APIError
 
 from swarmd.state_dir import StateDir
-from workers.agent.executors.docker import networks, ownership
-from workers.agent.executors.docker.container import OWNER_LABEL
+from workers.agent.executors.docker import networks, ownership, state
+from workers.agent.executors.docker.container import OWNER_LABEL, TASK_ID_LABEL
 from workers.agent.executors.docker.engine import connect
 from workers.agent.executors.docker.errors import ENGINE_ERRORS, NONSENSE, nonsense, translated
 from workers.agent.executors.docker.files import TaskFiles
+from workers.agent.executors.docker.run_markers import RunMarker
 from workers.agent.networks.kernel import KernelError
 
 _AT_ONCE: Final = 32
@@ -35,7 +36,7 @@ def main(verb: str, state_dir: StateDir) -> int:
     failed = False
     for address in ownership.engines(state_dir):
         try:
-            _end_all(address, owner, is_removed=verb == "remove")
+            _end_all(address, owner, state_dir.tasks, is_removed=verb == "remove")
         except ENGINE_ERRORS as error:
             failed = True
             sys.stderr.write(f"Docker engine {address}: {translated(error)}\n")
@@ -52,7 +53,7 @@ def main(verb: str, state_dir: StateDir) -> int:
     return int(failed)
 
 
-def _end_all(address: str, owner: str, *, is_removed: bool) -> None:
+def _end_all(address: str, owner: str, tasks_dir: Path, *, is_removed: bool) -> None:
     """At the same time, as each may take its grace period; raises ENGINE_ERRORS, KernelError."""
     with (
         contextlib.closing(connect(address, timeout=_GRACE_SECONDS)) as client,
@@ -60,21 +61,32 @@ def _end_all(address: str, owner: str, *, is_removed: bool) -> None:
     ):
         filters = {"label": [f"{OWNER_LABEL}={owner}"]}
         found = [each["Id"] for each in client.containers(all=True, filters=filters)]
-        list(pool.map(partial(_end, client, is_removed), found))
+        list(pool.map(partial(_end, client, tasks_dir, is_removed), found))
         if is_removed:
             for each in client.networks(filters=filters):
                 networks.remove(client, each)
 
 
-def _end(client: APIClient, is_removed: bool, container: str) -> None:
+def _end(client: APIClient, tasks_dir: Path, is_removed: bool, container: str) -> None:
     """Stop it by its own signal and grace period; a container that is gone is fine."""
     try:
+        if not is_removed:
+            _mark_interrupted(client, tasks_dir, container)
         client.stop(container)
         if is_removed:
             client.remove_container(container, v=True, force=True)
     except APIError as error:
         if error.status_code not in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
             raise  # else another has removed it, or is about to
+
+
+def _mark_interrupted(client: APIClient, tasks_dir: Path, container: str) -> None:
+    inspected = client.inspect_container(container)
+    current = state.read(inspected)
+    task_id = inspected["Config"]["Labels"].get(TASK_ID_LABEL, "")
+    if task_id.isalnum() and not current.has_ended:
+        with contextlib.suppress(OSError):  # a full disk must not prevent the stop
+            RunMarker.INTERRUPTED.write(tasks_dir / task_id, current)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,34 @@
+"""Facts about one run of a container that the engine cannot store, as files in the task directory.
+
+A marker holds the container's start time, so it stops applying once the container starts again.
+"""
+
+import enum
+from pathlib import Path
+
+from swarmd.state_dir import replace_file
+from workers.agent.executors.docker.state import ContainerState
+
+
+class RunMarker(enum.Enum):
+    """The kinds of markers, by file name. Both methods block."""
+
+    DISCARDED = "discarded-run"
+    """The agent reset the task: the exited container may be started again."""
+    INTERRUPTED = "interrupted-run"
+    """The node was shut down without its agent: the exit status is not the task's own."""
+
+    def write(self, directory: Path, state: ContainerState) -> None:
+        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        replace_file(directory / self.value, _run_id(state))
+
+    def applies(self, directory: Path, state: ContainerState) -> bool:
+        try:
+            return (directory / self.value).read_bytes() == _run_id(state)
+        except FileNotFoundError:
+            return False
+
+
+def _run_id(state: ContainerState) -> bytes:
+    seconds, nanoseconds = state.started
+    return f"{state.id} {seconds}.{nanoseconds:09}\n".encode()
