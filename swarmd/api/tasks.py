@@ -5,6 +5,9 @@ from typing import Final
 from swarmd import api
 from swarmd.api import constraints, images, labels, times
 
+PINNED_TO: Final = "pinned to "
+"""The prefix of the status error of a task that waits for the node it is pinned to."""
+
 # An enum's value costs a microsecond each time it is asked for by name; here it would be felt.
 _ASSIGNED: Final = api.TaskState.ASSIGNED
 _RUNNING: Final = api.TaskState.RUNNING
@@ -15,6 +18,7 @@ _WITH_ITS_ENGINE: Final = "is gone, and the task with it"
 _SHUTDOWN: Final = api.TaskState.SHUTDOWN
 _REJECTED: Final = api.TaskState.REJECTED
 _STOPPED_BY_SHUTDOWN: Final = "stopped by node shutdown"
+_STOPPING: Final = "stopping for node shutdown"
 _NODE_SPECIFIC_ERRORS: Final = ("command: ", "dir: ", "user: ", "groups: ", "env-file: ")
 _NAMES: Final = {number: state for state, number in api.TaskState.items()}
 
@@ -65,6 +69,16 @@ def gone(task_id: str, engine: str = "supervisord") -> str:
 def went_with_its_engine(task: api.Task) -> bool:
     """It failed through no fault of its own: its agent reported it `gone`, as with its host."""
     return task.status.state == _FAILED and task.status.err.endswith(_WITH_ITS_ENGINE)
+
+
+def mark_stopping(status: api.TaskStatus) -> None:
+    """Mark a RUNNING status so that the manager removes the task from load balancing."""
+    status.message = _STOPPING
+
+
+def is_unreachable(task: api.Task) -> bool:
+    """Return whether a running task is about to stop, or is pinned to a node that is down."""
+    return task.status.message.startswith(_STOPPING) or task.status.err.startswith(PINNED_TO)
 
 
 def mark_stopped_by_shutdown(status: api.TaskStatus, task_id: str) -> None:
