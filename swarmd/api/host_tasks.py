@@ -14,7 +14,7 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import images, labels, sizes
+from swarmd.api import capabilities, images, labels, options, sizes
 from swarmd.errors import InvalidArgumentError
 
 _HOST: Final = api.PortConfig.PublishMode.HOST
@@ -47,13 +47,10 @@ _REFUSED: Final[tuple[_Refusal, ...]] = (
     ("read_only", lambda c: c.read_only, "a host process has the host's own root"),
     ("isolation", lambda c: c.isolation, "a host process is not isolated"),
     ("sysctls", lambda c: c.sysctls, _OWN),
-    ("capability_add", lambda c: c.capability_add, "a host process has those of its user"),
-    ("capability_drop", lambda c: c.capability_drop, "a host process has those of its user"),
 )
 
 _PRIVILEGES: Final = ("credential_spec", "selinux_context", "seccomp", "apparmor")
 _NO_NETWORKS: Final = "no node carries networks for host processes: `swarmd status` says why"
-_CHOSEN: Final = "auto"
 _TEMPLATE: Final = "{{"
 
 
@@ -78,15 +75,14 @@ def check_spec(
     check(spec, container, spec.log_driver)
     if not networked:
         _check_needs_no_network(spec, ports)
-    _check_port_label(container.labels.get(labels.PORT) or of_service.get(labels.PORT, ""), ports)
+    if options.from_labels(of_service, container.labels).auto_port:
+        _check_auto_port(ports)
     if not (container.command or container.args):
         raise InvalidArgumentError("command: a host process needs a command or args")
     stop_signal(container.stop_signal)
     rlimits(container)
     rotation(spec.log_driver)
     health_command(container.healthcheck)
-    umask(container.labels.get(labels.UMASK, ""))
-    exit_codes(container.labels.get(labels.EXIT_CODES, ""))
 
 
 def check(
@@ -104,6 +100,7 @@ def check(
     if container.oom_score_adj not in _OOM_SCORES:
         raise InvalidArgumentError("oom_score_adj: must be between -1000 and 1000")
     _check_texts(container)
+    capabilities.resolve(container.capability_add, container.capability_drop)
     for field in ("swap_bytes", "memory_swappiness"):
         if spec.resources.HasField(field):  # type: ignore[arg-type]
             raise InvalidArgumentError(f"resources.{field}: not supported for host processes")
@@ -134,13 +131,11 @@ def _check_needs_no_network(spec: api.TaskSpec, ports: Iterable[api.PortConfig])
             )
 
 
-def _check_port_label(text: str, ports: Iterable[api.PortConfig]) -> None:
-    if text not in ("", _CHOSEN):
-        raise InvalidArgumentError(f"{labels.PORT}: {text} is not {_CHOSEN}")
-    if text and len({port.target_port for port in ports}) > 1:
+def _check_auto_port(ports: Sequence[api.PortConfig]) -> None:
+    if len({port.target_port for port in ports}) > 1:
         raise InvalidArgumentError(f"ports: {labels.PORT} gives a process one port, not several")
     fixed = [port for port in ports if port.publish_mode == _HOST and port.published_port]
-    if text and fixed:
+    if fixed:
         raise InvalidArgumentError(
             f"ports: {fixed[0].published_port} is to be the process's own, and {labels.PORT} gives"
             " it another: publish it on every node (mode ingress), or name no published port"
@@ -149,8 +144,7 @@ def _check_port_label(text: str, ports: Iterable[api.PortConfig]) -> None:
 
 def has_chosen_port(task: api.Task) -> bool:
     """Its node gives it a port, and may run several of its service."""
-    on_task = task.spec.container.labels.get(labels.PORT, "")
-    return (on_task or task.service_annotations.labels.get(labels.PORT, "")) == _CHOSEN
+    return options.of_task(task).auto_port
 
 
 def taken_ports(task: api.Task) -> Iterator[tuple[int, int]]:

@@ -30,6 +30,8 @@ SINCE: Final[dict[str, str]] = {
     "service.schedule": "0.2.0",
     "network.carrier": "0.2.0",
     "network.encrypted": "0.2.0",
+    "pin": "0.3.0",
+    "service.option": "0.3.0",
 }
 """The first release that can read each kind of object, by the kind's name in the store."""
 

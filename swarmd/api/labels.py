@@ -21,6 +21,17 @@ RESTART_HELD: Final = "swarmd.restart.held"
 AFTERMATH: Final = "swarmd.aftermath"
 """On a task that runs because a run of its job failed."""
 
+PREVIOUS_NODE: Final = "swarmd.previous-node"
+"""On a task: the node on which its replica last ran."""
+SKIPPED_NODES: Final = "swarmd.skipped-nodes"
+"""On a task: comma-separated IDs of the nodes that lack its executable, directory or user."""
+SKIPPED: Final = "swarmd.skipped"
+"""On a rejected task: another node is tried at once, and the rejection is not a failure."""
+REPLACES: Final = "swarmd.replaces"
+"""On a task: the ID of the task that keeps running until this one is prepared."""
+START_REASON: Final = "swarmd.start-reason"
+"""On a task of a version that has run before: `restart`, or `resume` after a node outage."""
+
 BREAKER: Final = "swarmd.breaker"
 """On a service: "off" keeps the breaker from holding it."""
 
@@ -73,6 +84,11 @@ _OF_TASKS: Final = (
     RESTART_DELAY,
     RESTART_HELD,
     AFTERMATH,
+    PREVIOUS_NODE,
+    SKIPPED_NODES,
+    SKIPPED,
+    REPLACES,
+    START_REASON,
 )
 
 

@@ -10,7 +10,7 @@ What begins, ends or changes one changes a service that is the caller's own.
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, services, times
+from swarmd.api import labels, options, services, times
 from swarmd.api.schedules import Missed, Overlap, Schedule
 
 LATE_SECONDS: Final = 60.0
@@ -57,10 +57,10 @@ def rests(service: api.Service) -> bool:
 
 def oldest_kept(service: api.Service) -> int | None:
     """The first run that keeps its tasks; None where the cluster's history says."""
-    text = service.spec.annotations.labels.get(labels.CRON_KEEP, "").strip()
-    if not has_schedule(service) or not text.isdecimal():
+    keep = options.of_service(service.spec).schedule_keep
+    if not has_schedule(service) or keep is None:
         return None
-    return services.job_iteration(service) - int(text) + (not is_at_work(service))
+    return services.job_iteration(service) - keep + (not is_at_work(service))
 
 
 def started_at(service: api.Service) -> float:

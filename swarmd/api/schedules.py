@@ -6,47 +6,21 @@ Jobs have ours, `swarmd.cron` and what begins so. Services written for swarm-cro
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from datetime import UTC, tzinfo
-from enum import StrEnum
 from typing import Final, TypeVar
 
 from swarmd import api
-from swarmd.api import calendars, labels, times
-from swarmd.errors import InvalidArgumentError
+from swarmd.api import calendars, labels, options
+from swarmd.api.option_types import BOOLEAN, Missed, Overlap, integer
+from swarmd.api.options import InvalidOptionError
+
+__all__ = ["Missed", "Overlap", "Schedule", "check", "is_for_swarm_cronjob", "read"]
 
 _MODES: Final = ("replicated_job", "global_job")
-_MOST: Final = 1000
-_UTC: Final[tzinfo] = UTC
+_MAX_REPLICAS: Final = 1000
 _SCHEDULE: Final = "swarm.cronjob.schedule"
 _SKIP_RUNNING: Final = "swarm.cronjob.skip-running"
 _REPLICAS: Final = "swarm.cronjob.replicas"
-_BOOLS: Final = dict.fromkeys(("true", "t", "1"), True) | dict.fromkeys(("false", "f", "0"), False)
-_HOW: Final = (
-    labels.CRON_TIMEZONE,
-    labels.CRON_OVERLAP,
-    labels.CRON_MISSED,
-    labels.CRON_KEEP,
-    labels.CRON_TIMEOUT,
-    labels.CRON_PAUSED,
-    labels.CRON_ON_FAILURE,
-)
-_Read = TypeVar("_Read")
-_Choice = TypeVar("_Choice", bound=StrEnum)
-
-
-class Overlap(StrEnum):
-    """What becomes of a run when the one before it is at work still."""
-
-    SKIP = "skip"
-    QUEUE = "queue"
-    REPLACE = "replace"
-
-
-class Missed(StrEnum):
-    """What becomes of a run when no manager led at its time."""
-
-    RUN = "run"
-    SKIP = "skip"
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,11 +43,10 @@ class Schedule:
 
 def read(spec: api.ServiceSpec) -> Schedule | None:
     """The service's schedule, if it has one; raises InvalidArgumentError, which names the label."""
-    told = spec.annotations.labels
-    if labels.CRON in told:
-        return _ours(told)
-    if _get(told, labels.CRONJOB, _bool, default=False):
-        return _of_swarm_cronjob(told)
+    if labels.CRON in spec.annotations.labels:
+        return _from_options(options.of_service(spec))
+    if _get(spec.annotations.labels, labels.CRONJOB, BOOLEAN.parse, "false"):
+        return _of_swarm_cronjob(spec.annotations.labels)
     return None
 
 
@@ -81,93 +54,65 @@ def is_for_swarm_cronjob(service: api.Service | None) -> bool:
     """It was written for swarm-cronjob, which updates services by the clock, and no jobs."""
     if service is None or service.spec.WhichOneof("mode") in _MODES:
         return False
-    told = service.spec.annotations.labels
-    return labels.CRON not in told and _BOOLS.get(
-        told.get(labels.CRONJOB, "").strip().lower(), False
-    )
+    given = service.spec.annotations.labels
+    try:
+        return labels.CRON not in given and _get(given, labels.CRONJOB, BOOLEAN.parse, "false")
+    except InvalidOptionError:
+        return False
 
 
 def check(spec: api.ServiceSpec, now: float) -> None:
-    """Raises InvalidArgumentError for what would never run, or not as its owner means it."""
+    """Raise InvalidOptionError for a schedule that would never run, or not as intended."""
     schedule = read(spec)
-    told = spec.annotations.labels
-    for name in told:
-        if name.startswith(f"{labels.CRON}.") and name not in _HOW:
-            known = ", ".join(_HOW)
-            raise InvalidArgumentError(f"{name} is no label of a schedule: there are {known}")
-        if name in _HOW and labels.CRON not in told:
-            raise InvalidArgumentError(f"{name} says how, but no {labels.CRON} says when")
-    if labels.CRON in told and spec.WhichOneof("mode") not in _MODES:
-        raise InvalidArgumentError(
-            f"{labels.CRON} is for jobs: the mode has to be replicated-job or global-job"
-        )
-    if schedule is not None and schedule.next_after(now) is None:
-        raise InvalidArgumentError(f"a schedule that never comes: {schedule.text!r}")
+    given = spec.annotations.labels
+    for label, text in sorted(given.items()):
+        if not label.startswith(f"{labels.CRON}."):
+            continue
+        if label not in options.BY_LABEL:
+            raise InvalidOptionError(label, text, f"unknown option{options.suggestion(label)}")
+        if labels.CRON not in given:
+            raise InvalidOptionError(label, text, f"requires {labels.CRON} (--schedule)")
+    if schedule is None:
+        return
+    label = labels.CRON if labels.CRON in given else _SCHEDULE
+    if label == labels.CRON and spec.WhichOneof("mode") not in _MODES:
+        reason = "only jobs can have a schedule; use mode replicated-job or global-job"
+        raise InvalidOptionError(label, schedule.text, reason)
+    if schedule.next_after(now) is None:
+        raise InvalidOptionError(label, schedule.text, "no date matches this schedule")
 
 
-def _ours(told: Mapping[str, str]) -> Schedule:
-    zone = _get(told, labels.CRON_TIMEZONE, calendars.read_zone, default=_UTC)
+def _from_options(values: options.ServiceOptions) -> Schedule:
+    for option, text in values.invalid.items():
+        if option.scope is options.Scope.SCHEDULE:
+            option.parse(text)  # raises, so the job does not run
     return Schedule(
-        text=told[labels.CRON],
-        next_after=_required(told, labels.CRON, lambda text: calendars.read(text, zone)),
-        overlap=_get(told, labels.CRON_OVERLAP, _one_of(Overlap), default=Overlap.SKIP),
-        missed=_get(told, labels.CRON_MISSED, _one_of(Missed), default=Missed.RUN),
-        keep=_get(told, labels.CRON_KEEP, _count, default=None),
-        timeout_seconds=_get(told, labels.CRON_TIMEOUT, _seconds, default=None),
-        paused=_get(told, labels.CRON_PAUSED, _bool, default=False),
-        on_failure=told.get(labels.CRON_ON_FAILURE, ""),
+        text=values.schedule,
+        next_after=calendars.read(values.schedule, values.schedule_timezone),
+        overlap=values.schedule_overlap,
+        missed=values.schedule_missed,
+        keep=values.schedule_keep,
+        timeout_seconds=values.schedule_timeout,
+        paused=values.schedule_paused,
+        on_failure=values.schedule_on_failure,
     )
 
 
-def _of_swarm_cronjob(told: Mapping[str, str]) -> Schedule:
+def _of_swarm_cronjob(given: Mapping[str, str]) -> Schedule:
     """It forces an update for each run, which replaces what runs still, and knows no late runs."""
-    skips = _get(told, _SKIP_RUNNING, _bool, default=False)
+    skips = _get(given, _SKIP_RUNNING, BOOLEAN.parse, "false")
     return Schedule(
-        text=told.get(_SCHEDULE, ""),
-        next_after=_required(told, _SCHEDULE, calendars.read),
+        text=given.get(_SCHEDULE, ""),
+        next_after=_get(given, _SCHEDULE, calendars.read, ""),
         overlap=Overlap.SKIP if skips else Overlap.REPLACE,
         missed=Missed.SKIP,
-        replicas=max(1, _get(told, _REPLICAS, _count, default=1)),
+        replicas=max(1, _get(given, _REPLICAS, integer(0, _MAX_REPLICAS).parse, "1")),
     )
 
 
-def _get(
-    told: Mapping[str, str], name: str, reader: Callable[[str], _Read], default: _Read
-) -> _Read:
-    return _required(told, name, reader) if name in told else default
-
-
-def _required(told: Mapping[str, str], name: str, reader: Callable[[str], _Read]) -> _Read:
-    value = told.get(name, "")
+def _get(given: Mapping[str, str], label: str, parse: Callable[[str], _T], default: str) -> _T:
+    text = given.get(label, default)
     try:
-        return reader(value.strip())
+        return parse(text.strip())
     except ValueError as error:
-        raise InvalidArgumentError(f"{name}={value}: {error}") from error
-
-
-def _one_of(choices: type[_Choice]) -> Callable[[str], _Choice]:
-    def read_choice(text: str) -> _Choice:
-        if text not in list(choices):
-            raise ValueError(f"there are {', '.join(choices)}")
-        return choices(text)
-
-    return read_choice
-
-
-def _bool(text: str) -> bool:
-    if text.lower() not in _BOOLS:
-        raise ValueError("neither true nor false")
-    return _BOOLS[text.lower()]
-
-
-def _count(text: str) -> int:
-    if not (text.isascii() and text.isdigit() and int(text) <= _MOST):
-        raise ValueError(f"not a number from 0 to {_MOST}")
-    return int(text)
-
-
-def _seconds(text: str) -> float:
-    seconds = times.seconds(times.read_duration(text))
-    if seconds <= 0:
-        raise ValueError("no run can end within that")
-    return seconds
+        raise InvalidOptionError(label, text, error) from error

@@ -117,7 +117,7 @@ _PLACEMENT: Final = (
     _number("--replicas-max-per-node", "Most replicas on one node (0 = unlimited)"),
     _list("--constraint", "Placement constraints (e.g. node.labels.key==value)"),
     _choice("--restart-condition", "none", "failure", "on-failure", "any", default="any"),
-    _text("--restart-delay", "Delay between restarts", "5s"),
+    _text("--restart-delay", "Delay between restarts", "5s; none for host processes"),
     _number("--restart-max-attempts", "Most restarts (0 = unlimited)"),
     _text("--restart-window", "Time in which restarts count", "0s"),
     *_rollout("update", "pause", "continue", "rollback"),

@@ -7,7 +7,7 @@ instead. `FILE` reads a whole file into its canonical form.
 from collections.abc import Mapping
 from typing import Any, Final
 
-from swarmd.ctl.compose import short_forms
+from swarmd.ctl.compose import service_options, short_forms
 from swarmd.ctl.compose.dependencies import CONDITIONS
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.shapes import (
@@ -185,6 +185,7 @@ _SERVICE: Final = Fields(
         "env_file": ListOf(_ENV_FILE, single=True),
         "environment": Pairs(bare=True),
         "extra_hosts": Turned(OneOf({list: _TEXTS, dict: MapOf(Text())}), short_forms.hosts),
+        "group_add": ListOf(OneOf({str: Text(), int: Turned(Whole(), str)})),
         "healthcheck": _HEALTH,
         "hostname": Text(),
         "image": Text(),
@@ -205,6 +206,7 @@ _SERVICE: Final = Fields(
         "read_only": Flag(),
         "restart": Text(),
         "secrets": ListOf(_REFERENCE),
+        "security_opt": _TEXTS,
         "stdin_open": Flag(),
         "stop_grace_period": Duration(),
         "stop_signal": Text(),
@@ -215,6 +217,7 @@ _SERVICE: Final = Fields(
         "user": Text(),
         "volumes": ListOf(_VOLUME),
         "working_dir": Text(),
+        service_options.KEY: service_options.SHAPE,
     },
     ignored=frozenset(
         {
@@ -238,7 +241,6 @@ _SERVICE: Final = Fields(
             "privileged",
             "pull_policy",
             "runtime",
-            "security_opt",
             "shm_size",
             "userns_mode",
         }

@@ -9,7 +9,15 @@ from decimal import Decimal
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import constraints, images, listening, resources, times
+from swarmd.api import (
+    constraints,
+    images,
+    listening,
+    resources,
+    security_options,
+    times,
+)
+from swarmd.ctl.compose import service_options
 from swarmd.ctl.compose.errors import ComposeError, Place, shown
 from swarmd.ctl.compose.mounts import absolute, mounts
 from swarmd.ctl.compose.objects import (
@@ -28,7 +36,6 @@ _READ_BY_ALL: Final = 0o444
 _LONGEST_NAME: Final = 63
 NAME: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_-]*[A-Za-z0-9])?")
 NAME_RULE: Final = "letters and digits, with - and _ only between them"
-_ALL_CAPABILITIES: Final = "ALL"
 _Condition: Final = api.RestartPolicy.RestartCondition
 _CONDITIONS: Final = {
     "none": _Condition.NONE,
@@ -81,6 +88,7 @@ def _spec(
     _restart(spec.task, service, deploy, place)
     _placement(spec.task, deploy.get("placement", {}), (*place, "deploy", "placement"))
     _updates(spec, deploy)
+    service_options.apply(spec, service, place)
     _endpoint(spec, service, deploy, mesh=is_joined(service, around))
     spec.task.networks.extend(_networks(stack, name, service, project, around))
     if "logging" in service:
@@ -179,23 +187,24 @@ def _process(container: api.ContainerSpec, service: Value, place: Place) -> None
     container.dns_config.search.extend(service.get("dns_search", ()))
     if not container.dns_config.ByteSize():
         container.ClearField("dns_config")
-    add, drop = (
-        _capabilities(service.get("cap_add", ())),
-        _capabilities(service.get("cap_drop", ())),
-    )
-    container.capability_add.extend(sorted(add))
-    container.capability_drop.extend(sorted(drop - add))
+    added = security_options.capability_list(service.get("cap_add", ()))
+    dropped = security_options.capability_list(service.get("cap_drop", ()))
+    container.capability_add.extend(added)
+    container.capability_drop.extend(name for name in dropped if name not in added)
+    container.groups.extend(service.get("group_add", ()))
+    for index, text in enumerate(service.get("security_opt", ())):
+        try:
+            security_options.apply(container, text)
+        except security_options.UnsupportedError:
+            continue
+        except ValueError as error:
+            raise ComposeError(
+                f"{shown(text)}: {error}", (*place, "security_opt", index)
+            ) from error
     for name, ulimit in sorted(service.get("ulimits", {}).items()):
         container.ulimits.add(name=name, soft=ulimit["soft"], hard=ulimit["hard"])
     if "healthcheck" in service:
         _health(container.healthcheck, service["healthcheck"], (*place, "healthcheck"))
-
-
-def _capabilities(names: list[str]) -> set[str]:
-    found = {name.strip().upper() for name in names}
-    if _ALL_CAPABILITIES in found:
-        return {_ALL_CAPABILITIES}
-    return {name if name.startswith("CAP_") else f"CAP_{name}" for name in found}
 
 
 def _health(check: api.HealthConfig, given: Value, place: Place) -> None:

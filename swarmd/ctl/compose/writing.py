@@ -20,6 +20,8 @@ class _Dumper(yaml.SafeDumper):
 
 def _text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
     style = None if isinstance(resolve(text), str) else "'"
+    if "\n" in text:
+        style = "|"
     if not text.replace("\n", "").isprintable():  # line breaks of Unicode's, that YAML would fold
         style = '"'
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)

@@ -3,7 +3,7 @@
 from typing import Final
 
 from swarmd import api, ids
-from swarmd.api import defaults, images, networks, runs, services, tasks, times
+from swarmd.api import defaults, images, networks, options, runs, services, tasks, times
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,
@@ -35,6 +35,7 @@ class Services(Handlers):
             raise invalid_argument()
         check_service_spec(request.spec)
         check_size(request.spec)
+        options.check_spec(request.spec)
         check_schedule(request.spec, self._clock.now())
         service = self._new_service(request.spec)
 
@@ -126,9 +127,9 @@ class Services(Handlers):
             service.update_status.started_at.CopyFrom(times.timestamp(now))
         else:
             _replace_spec(service, request.spec)
+            _force_update_for_options(service, old)
+        _check_managers(tx, service, old)
         if runs.has_schedule(service):
-            if not runs.has_schedule(old):
-                _check_managers(tx, service)
             runs.take_spec(service, old, now)
         elif service.HasField("job_status"):
             service.job_status.job_iteration.index += 1
@@ -163,6 +164,7 @@ def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> No
     """Whether this service may become that one."""
     old = service.spec
     check_size(spec, old)
+    options.check_spec(spec, old)
     check_host_process(spec, old, networked=_has_networks(tx, spec))
     check_dependencies(tx, spec, old)
     if spec.HasField("endpoint") and spec.endpoint != old.endpoint:
@@ -179,10 +181,33 @@ def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> No
         raise UnimplementedError("renaming services is not supported")
 
 
-def _check_managers(tx: WriteTx, service: api.Service) -> None:
-    """A manager of the first release would run such a job at once, and never again."""
-    if runs.has_schedule(service):
-        tx.check_readable("service.schedule")
+def _check_managers(tx: WriteTx, service: api.Service, old: api.Service | None = None) -> None:
+    """Reject a newly used option that an older manager would ignore if it became the leader."""
+    stored = [] if old is None else options.in_use(options.of_service(old.spec))
+    for option in options.in_use(options.of_service(service.spec)):
+        if option.feature and option not in stored:
+            try:
+                tx.check_readable(option.feature)
+            except FailedPreconditionError as error:
+                raise FailedPreconditionError(f"{option.label}: {error}") from error
+
+
+def _force_update_for_options(service: api.Service, old: api.Service) -> None:
+    """Replace the tasks if the update changes an option that is applied when a task starts.
+
+    The orchestrators could compare labels instead, but older releases left tasks running with
+    outdated labels, and an upgrade must not restart those. Managers of all releases honor the
+    counter. Jobs do not need it, because each run has new tasks.
+    """
+    task, settings = service.spec.task, options.task_settings(service.spec)
+    if services.is_job(service) or settings == options.task_settings(old.spec):
+        return
+    current, previous = old.spec.task.force_update, old.previous_spec.task.force_update
+    if task.force_update == previous != current and settings == options.task_settings(
+        old.previous_spec
+    ):
+        return  # a client-side rollback keeps the tasks that were never updated
+    task.force_update = max(task.force_update, (max(current, previous) + 1) % (1 << 64))
 
 
 def _check_ingress(tx: ReadTx, spec: api.ServiceSpec) -> None:

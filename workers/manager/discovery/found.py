@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from swarmd import api
-from swarmd.api import addresses, images, labels, networks, tasks
+from swarmd.api import addresses, images, labels, listening, networks, tasks
 from swarmd.api.protos.discovery_pb2 import FoundNetwork, FoundNode, FoundService, FoundTask
 from swarmd.rpc.sockets import split_host_port
 from swarmd.store import Created, Deleted, ReadTx, Updated
@@ -40,7 +40,7 @@ def service(tx: ReadTx, one: api.Service) -> FoundService | None:
         stack=annotations.labels.get(labels.STACK, ""),
         networks=on,
         ports=one.endpoint.ports,
-        listen=annotations.labels.get(labels.LISTEN, ""),
+        listen=listening.resolved(one),
     )
 
 

@@ -1,0 +1,452 @@
+"""Service options: the settings that swarmd adds to SwarmKit's service spec (pure).
+
+They are stored as `swarmd.*` labels, which Docker clients and older releases preserve.
+`ServiceOptions` is the table of all options. A field named `exit_codes` defines the flag
+`--exit-codes`, the Compose key `x-swarmd.exit_codes`, the validation in the manager and an entry in
+docs/reference/service-options.md. To add an option, add a field and regenerate that page.
+"""
+# ruff: noqa: RUF009 - _option() returns a dataclasses.field()
+
+import difflib
+import functools
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, fields
+from datetime import UTC, tzinfo
+from enum import Enum
+from typing import Any, Final
+
+from swarmd import api
+from swarmd.api import images, kinds, labels, listening, option_types
+from swarmd.api.option_types import Condition, Missed, OptionType, Overlap
+from swarmd.errors import InvalidArgumentError
+
+PREFIX: Final = "swarmd."
+_SINCE_0_3: Final = "service.option"
+_MAX_QUOTED_CHARS: Final = 200
+
+
+class Scope(Enum):
+    """The services that an option applies to."""
+
+    SERVICE = "All services"
+    PROCESS = "Host processes"
+    """Read when a process starts. These may also be container labels, which take precedence."""
+    SCHEDULE = "Scheduled jobs"
+
+
+class InvalidOptionError(InvalidArgumentError):
+    """An option has an invalid value, or conflicts with the rest of the spec."""
+
+    def __init__(self, label: str, text: str, reason: object) -> None:
+        super().__init__(f'invalid {label} "{text[:_MAX_QUOTED_CHARS]}": {reason}')
+        self.label = label
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Option:
+    """The definition of one option."""
+
+    name: str
+    label: str
+    type: OptionType[Any]
+    scope: Scope
+    help: str
+    example: str
+    default: str = ""
+    """The default, written as a label value."""
+    unset: Any = None
+    """The value if the option is not set and has no default."""
+    requires: str = ""
+    """The name of an option without which this one has no effect."""
+    rejects_task: bool = False
+    """Whether an invalid stored value prevents tasks from starting."""
+    if_invalid: Any = None
+    """Replaces an invalid stored value, if the default would be unsafe."""
+    feature: str = ""
+    """The key in `kinds.SINCE` that nodes advertise if they implement the option."""
+
+    @property
+    def flag(self) -> str:
+        return "--" + self.name.replace("_", "-")
+
+    @property
+    def replaces_tasks(self) -> bool:
+        return self.scope is Scope.PROCESS
+
+    @property
+    def default_value(self) -> Any:
+        return self.type.parse(self.default) if self.default else self.unset
+
+    def parse(self, text: str) -> Any:
+        """Return the typed value of a label, or raise InvalidOptionError."""
+        # A job with an empty schedule must not become an ordinary job, which runs at once.
+        if not text and self.label != labels.CRON:
+            return self.default_value
+        try:
+            return self.type.parse(text.strip())
+        except ValueError as error:
+            raise InvalidOptionError(self.label, text, error) from error
+
+
+def _option(*args: Any, **kwargs: Any) -> Any:
+    """Declare a field with the arguments of `Option`, except for the name."""
+    return field(metadata={"define": lambda name: Option(name, *args, **kwargs)})
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ServiceOptions:
+    """The typed options of a service or task."""
+
+    pin: bool = _option(
+        "swarmd.pin",
+        option_types.BOOLEAN,
+        Scope.SERVICE,
+        "Keep each replica on its first node, even while that node is down",
+        default="false",
+        example="true",
+        if_invalid=True,
+        feature=_SINCE_0_3,
+    )
+    depends_on: Mapping[str, Condition] = _option(
+        labels.DEPENDS_ON,
+        option_types.DEPENDENCIES,
+        Scope.SERVICE,
+        "Start tasks only after these services are started, healthy or completed",
+        unset={},
+        example="db=healthy,migrate=completed",
+    )
+    breaker: bool = _option(
+        labels.BREAKER,
+        option_types.ON_OFF,
+        Scope.SERVICE,
+        "Suspend restarts if many tasks fail in the same way",
+        default="on",
+        example="off",
+    )
+    listen: Mapping[str, str] = _option(
+        labels.LISTEN,
+        option_types.BIND_ADDRESSES,
+        Scope.SERVICE,
+        "Open a published port on one IPv4 address or interface instead of all addresses",
+        unset={},
+        example="8080/tcp=127.0.0.1",
+    )
+    auto_port: bool = _option(
+        labels.PORT,
+        option_types.AUTO,
+        Scope.PROCESS,
+        "Give each task a free port in $PORT, so that a node can run several replicas",
+        unset=False,
+        example="auto",
+    )
+    umask: int = _option(
+        labels.UMASK,
+        option_types.octal(0o777),
+        Scope.PROCESS,
+        "File mode creation mask",
+        default="022",
+        example="027",
+        rejects_task=True,
+    )
+    exit_codes: frozenset[int] = _option(
+        labels.EXIT_CODES,
+        option_types.EXIT_CODES,
+        Scope.PROCESS,
+        "Exit codes that count as success",
+        default="0",
+        example="0,2",
+        rejects_task=True,
+    )
+    stop_as_group: bool = _option(
+        labels.STOP_AS_GROUP,
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Send the stop signal to the whole process group",
+        default="false",
+        example="true",
+    )
+    nice: int | None = _option(
+        "swarmd.nice",
+        option_types.integer(-20, 19),
+        Scope.PROCESS,
+        "Scheduling priority; higher values get less CPU time",
+        example="10",
+        rejects_task=True,
+        feature=_SINCE_0_3,
+    )
+    runtime_directory: tuple[str, ...] = _option(
+        "swarmd.runtime-directory",
+        option_types.RELATIVE_PATHS,
+        Scope.PROCESS,
+        "Directories to create under /run, owned by the task's user",
+        unset=(),
+        example="redis",
+        rejects_task=True,
+        feature=_SINCE_0_3,
+    )
+    runtime_directory_mode: int = _option(
+        "swarmd.runtime-directory-mode",
+        option_types.octal(0o7777),
+        Scope.PROCESS,
+        "Permissions of the runtime directories",
+        default="755",
+        example="750",
+        requires="runtime_directory",
+        rejects_task=True,
+        feature=_SINCE_0_3,
+    )
+    notify: bool = _option(
+        "swarmd.notify",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Report a task as running only after it sends READY=1 with sd_notify",
+        default="false",
+        example="true",
+        rejects_task=True,
+        feature=_SINCE_0_3,
+    )
+    notify_timeout: float = _option(
+        "swarmd.notify-timeout",
+        option_types.TIMEOUT,
+        Scope.PROCESS,
+        "Time to wait for READY=1 before the task fails; 0 means no limit",
+        default="90s",
+        example="5m",
+        requires="notify",
+        feature=_SINCE_0_3,
+    )
+    node_env_file: tuple[str, ...] = _option(
+        "swarmd.env-file",
+        option_types.FILES,
+        Scope.PROCESS,
+        "Environment files in systemd's format, read on the node at each start; a leading -"
+        " marks a file as optional",
+        unset=(),
+        example="-/etc/default/redis",
+        rejects_task=True,
+        feature=_SINCE_0_3,
+    )
+    wait_for_children: bool = _option(
+        "swarmd.wait-for-children",
+        option_types.BOOLEAN,
+        Scope.PROCESS,
+        "Keep a task running until its background processes have exited",
+        default="false",
+        example="true",
+        rejects_task=True,
+        feature=_SINCE_0_3,
+    )
+    schedule: str = _option(
+        labels.CRON,
+        option_types.SCHEDULE,
+        Scope.SCHEDULE,
+        "Run the job on a schedule: five cron fields (six with seconds first), a name such as"
+        " @daily, or @every 90m",
+        unset="",
+        example="30 3 * * *",
+        feature="service.schedule",
+    )
+    schedule_timezone: tzinfo = _option(
+        labels.CRON_TIMEZONE,
+        option_types.TIME_ZONE,
+        Scope.SCHEDULE,
+        "Time zone of the schedule, instead of UTC",
+        unset=UTC,
+        example="Europe/Berlin",
+        requires="schedule",
+    )
+    schedule_overlap: Overlap = _option(
+        labels.CRON_OVERLAP,
+        option_types.choice(Overlap),
+        Scope.SCHEDULE,
+        "Action if a run is due while the previous run is still active",
+        default="skip",
+        example="queue",
+        requires="schedule",
+    )
+    schedule_missed: Missed = _option(
+        labels.CRON_MISSED,
+        option_types.choice(Missed),
+        Scope.SCHEDULE,
+        "Action if a run was due while the cluster had no leader",
+        default="run",
+        example="skip",
+        requires="schedule",
+    )
+    schedule_timeout: float | None = _option(
+        labels.CRON_TIMEOUT,
+        option_types.DURATION,
+        Scope.SCHEDULE,
+        "Stop a run after this time and count it as failed",
+        example="2h",
+        requires="schedule",
+    )
+    schedule_keep: int | None = _option(
+        labels.CRON_KEEP,
+        option_types.integer(0, 1000),
+        Scope.SCHEDULE,
+        "Number of finished runs that keep their tasks and logs, instead of the cluster's task"
+        " history limit",
+        example="10",
+        requires="schedule",
+    )
+    schedule_on_failure: str = _option(
+        labels.CRON_ON_FAILURE,
+        option_types.COMMAND,
+        Scope.SCHEDULE,
+        "Shell command to run after a failed run, with the reason in $SWARMD_FAILURE",
+        unset="",
+        example="/srv/alert.sh",
+        requires="schedule",
+    )
+    schedule_paused: bool = _option(
+        labels.CRON_PAUSED,
+        option_types.BOOLEAN,
+        Scope.SCHEDULE,
+        "Suspend the schedule; runs that are due in the meantime are skipped",
+        default="false",
+        example="true",
+        requires="schedule",
+    )
+
+    invalid: Mapping[Option, str]
+    """Stored label values that cannot be parsed. Older releases did not validate all options."""
+
+
+OPTIONS: Final[Mapping[str, Option]] = {
+    entry.name: entry.metadata["define"](entry.name)
+    for entry in fields(ServiceOptions)
+    if entry.metadata
+}
+BY_LABEL: Final[Mapping[str, Option]] = {option.label: option for option in OPTIONS.values()}
+DEFAULTS: Final[Mapping[str, Any]] = {
+    name: option.default_value for name, option in OPTIONS.items()
+}
+
+
+def of_service(spec: api.ServiceSpec) -> ServiceOptions:
+    """Return the options of a service. Never raises, so that stored services always load."""
+    return from_labels(spec.annotations.labels, spec.task.container.labels)
+
+
+def of_task(task: api.Task) -> ServiceOptions:
+    """Return the options that a task was created with. Never raises; see `check_task`."""
+    return from_labels(task.service_annotations.labels, task.spec.container.labels)
+
+
+def from_labels(service: Mapping[str, str], container: Mapping[str, str]) -> ServiceOptions:
+    """Return the options in a pair of service labels and container labels."""
+    texts = {label: service[label] for label in service if label in BY_LABEL}
+    for label in container:
+        if label in BY_LABEL and BY_LABEL[label].scope is Scope.PROCESS and container[label]:
+            texts[label] = container[label]
+    return _parse(frozenset(texts.items()))
+
+
+@functools.lru_cache(maxsize=256)  # the scheduler and the orchestrators read them for every task
+def _parse(texts: frozenset[tuple[str, str]]) -> ServiceOptions:
+    values, invalid = dict(DEFAULTS), {}
+    for label, text in sorted(texts):
+        option = BY_LABEL[label]
+        try:
+            values[option.name] = option.parse(text)
+        except InvalidOptionError:
+            invalid[option] = text
+            if option.if_invalid is not None:
+                values[option.name] = option.if_invalid
+    return ServiceOptions(**values, invalid=invalid)
+
+
+def set_option(spec: api.ServiceSpec, option: Option, text: str) -> None:
+    """Set an option's label, or remove it if the text is empty."""
+    container_labels = spec.task.container.labels
+    if option.scope is Scope.PROCESS and option.label in container_labels:
+        if text and container_labels[option.label] == text:
+            return  # moving the label would replace the tasks
+        del container_labels[option.label]
+    if text:
+        spec.annotations.labels[option.label] = text
+    else:
+        spec.annotations.labels.pop(option.label, None)
+
+
+def errors(spec: api.ServiceSpec) -> Iterator[InvalidOptionError]:
+    """Yield an error for each label with an invalid value."""
+    for option in OPTIONS.values():
+        sources = [spec.annotations.labels]
+        if option.scope is Scope.PROCESS:
+            sources.append(spec.task.container.labels)
+        for source in sources:
+            if option.label in source:
+                try:
+                    option.parse(source[option.label])
+                except InvalidOptionError as error:
+                    yield error
+
+
+def suggestion(label: str) -> str:
+    """Return a hint to append to a message about an unknown label, or "" if none is similar."""
+    spellings = {
+        spelling: option.label
+        for option in OPTIONS.values()
+        for spelling in (option.label.removeprefix(PREFIX), option.name)
+    }
+    name = label[len(PREFIX) : _MAX_QUOTED_CHARS].lower()
+    matches = difflib.get_close_matches(name, spellings, n=1)
+    return f"; did you mean {spellings[matches[0]]}?" if matches else ""
+
+
+def check_spec(spec: api.ServiceSpec, old: api.ServiceSpec | None = None) -> None:
+    """Raise InvalidOptionError for an invalid value, unless the stored spec has it too."""
+    stored = set() if old is None else set(map(str, errors(old)))
+    for error in errors(spec):
+        if str(error) not in stored:
+            raise error
+
+
+def check_task(task: api.Task) -> None:
+    """Raise InvalidOptionError if a host process must not start because of an invalid option."""
+    for option, text in of_task(task).invalid.items():
+        if option.rejects_task:
+            option.parse(text)
+
+
+def in_use(values: ServiceOptions) -> list[Option]:
+    """Return the options that are invalid or differ from their defaults."""
+    return [
+        option
+        for name, option in OPTIONS.items()
+        if getattr(values, name) != DEFAULTS[name] or option in values.invalid
+    ]
+
+
+def node_requirements(task: api.Task) -> list[Option]:
+    """Return the options of a task that the agent of an older release would ignore."""
+    if not images.is_host(task.spec.container.image):
+        return []
+    used = in_use(of_task(task))
+    return [option for option in used if option.feature and option.scope is Scope.PROCESS]
+
+
+def is_supported(option: Option, node: api.Node) -> bool:
+    """Return whether the node's release implements the option."""
+    return not option.feature or kinds.reads(node, option.feature)
+
+
+def task_settings(spec: api.ServiceSpec) -> dict[str, object]:
+    """Return the option values that a task cannot change once it has started."""
+    if not images.is_host(spec.task.container.image):
+        # The engine binds a host-mode port when it creates the container.
+        text = spec.annotations.labels.get(labels.LISTEN, "")
+        return {
+            listening.key(port): address
+            for port in spec.endpoint.ports
+            if port.publish_mode == api.PortConfig.PublishMode.HOST
+            and (address := listening.bind_address(text, port))
+        }
+    values = of_service(spec)
+    return {
+        option.name: getattr(values, option.name)
+        for option in in_use(values)
+        if option.replaces_tasks
+    }

@@ -1,0 +1,63 @@
+"""Service options in Compose files: the `x-swarmd` key, and `swarmd.*` labels (pure)."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from swarmd import api
+from swarmd.api import options, schedules
+from swarmd.ctl.compose.errors import ComposeError, Place
+from swarmd.ctl.compose.shapes import Fields, Notes, scalar
+
+KEY: Final = "x-swarmd"
+
+
+@dataclass(frozen=True, slots=True)
+class _OptionValue:
+    """The value of one option; its canonical form is the text of the label."""
+
+    option: options.Option
+
+    @property
+    def wanted(self) -> str:
+        return self.option.type.metavar
+
+    def read(self, value: Any, place: Place, notes: Notes) -> str:  # noqa: ARG002
+        kind = self.option.type
+        if kind.switch and isinstance(value, bool):
+            return kind.switch[value]
+        if kind.is_octal and isinstance(value, int):
+            raise ComposeError('put octal numbers in quotes, as in "027"', place)
+        items = value if kind.is_list and isinstance(value, list) else [value]
+        return ",".join(scalar(item, place) or "" for item in items)
+
+
+SHAPE: Final = Fields(
+    {name: _OptionValue(option) for name, option in options.OPTIONS.items()}, nullable=True
+)
+
+
+def apply(spec: api.ServiceSpec, service: Mapping[str, Any], place: Place) -> None:
+    """Set the labels for the service's `x-swarmd` key, and validate all of its options."""
+    for name, text in service.get(KEY, {}).items():
+        label = options.OPTIONS[name].label
+        for source in (spec.annotations.labels, spec.task.container.labels):
+            if source.get(label, text) != text:
+                raise ComposeError(f"conflicts with the label {label}", (*place, KEY, name))
+        if text or not options.OPTIONS[name].type.switch:
+            spec.annotations.labels[label] = text
+    try:
+        options.check_spec(spec)
+        schedules.check(spec, now=0)  # cron fields have no year, so any start time will do
+    except options.InvalidOptionError as error:
+        raise ComposeError(str(error), (*place, *_source(service, error.label))) from error
+
+
+def _source(service: Mapping[str, Any], label: str) -> Place:
+    """Return the keys under which the service sets the label."""
+    option = options.BY_LABEL.get(label)
+    if option and option.name in service.get(KEY, {}):
+        return (KEY, option.name)
+    if label in service.get("deploy", {}).get("labels", {}):
+        return ("deploy", "labels", label)
+    return ("labels", label)
