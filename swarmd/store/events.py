@@ -1,6 +1,6 @@
 """What watchers hear. The events of one transaction come together, then its Committed."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final, Generic
 
 from swarmd.store.tables import M
@@ -35,6 +35,8 @@ class Committed:
     """The events before this one are all that the transaction of this version has for you."""
 
     version: int
+    time: float = field(default=0.0, compare=False)
+    """The Unix time at which this manager applied the transaction."""
 
 
 Change = Created[M] | Updated[M] | Deleted[M]

@@ -54,6 +54,7 @@ class Group:
     def __init__(self, tables: dict[str, Table[Any]], version: int, now: float, room: Room) -> None:
         self.tx = WriteTx(tables, api.Meta(updated_at=times.timestamp(now)), room)
         self.version = version
+        self._now = now
         self.transactions: list[Transaction] = []
         self._settled: list[tuple[Call[Any], list[Any]]] = []
         self._run = 0
@@ -75,7 +76,7 @@ class Group:
         if self.tx.events:
             self.version += 1
             size = self.tx.size - size
-            self.transactions.append(Transaction(self.version, self.tx.events, size))
+            self.transactions.append(Transaction(self.version, self.tx.events, size, self._now))
 
     def _outcome(self, change: Callable[[WriteTx], Any]) -> Any:
         self._run += 1

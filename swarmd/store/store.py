@@ -162,7 +162,7 @@ class Store:
         events = [event for event in taken if event is not None]
         size = sum(len(row.data or b"") for row in change.rows)
         self._version = change.version
-        transaction = Transaction(change.version, events, size)
+        transaction = Transaction(change.version, events, size, self._clock.now())
         self._history.add(transaction)
         self._watchers.publish(transaction)
         self._reached.set()

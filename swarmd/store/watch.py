@@ -50,6 +50,7 @@ class Transaction:
     version: int
     events: Sequence[AnyChange]
     size: int
+    time: float = 0.0
 
 
 class History:
@@ -168,7 +169,7 @@ class Watcher:
     def commit(self, transaction: Transaction) -> None:
         """The transaction is over: close its events, if any were ours, and wake the reader."""
         if self._error is None and (self._reached or Committed in self._selects):
-            self._events.append(Committed(transaction.version))
+            self._events.append(Committed(transaction.version, transaction.time))
             self._bytes += transaction.size * self._reached // max(1, len(transaction.events))
             if len(self._events) > QUEUE_EVENTS or self._bytes > QUEUE_BYTES:
                 self.fail(WatchOverflowError())
