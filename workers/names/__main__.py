@@ -37,7 +37,7 @@ async def _serve(link: ParentLink, state_dir: StateDir) -> None:
     clock = SystemClock()
     others = HostServers(clock, random.SystemRandom(), lambda: desk.picture.network_of)
     desk = Desk(_picture(state_dir), Askers(state_dir.askers), others)
-    async with Server(desk.answer) as server, asyncio.TaskGroup() as group:
+    async with Server(desk) as server, asyncio.TaskGroup() as group:
         redirect = Redirect(server.port, clock)
         noted = ChosenPorts(state_dir.chosen_ports)
 

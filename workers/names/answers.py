@@ -19,6 +19,7 @@ from functools import lru_cache
 from typing import Final
 
 from swarmd import api
+from swarmd.api.networks import NAMED_SECONDS
 from swarmd.api.protos.discovery_pb2 import FoundService, FoundTask
 from swarmd.askers import Asker
 from workers.names.messages import Answer, Code, Query, Record, Type, write_name
@@ -26,10 +27,15 @@ from workers.names.picture import Picture, short_name, task_label
 
 ZONE: Final = "swarm"
 _REVERSE: Final = ".in-addr.arpa"
-_PORT: Final = re.compile(r"_([^.]+)\._(tcp|udp|sctp)\.(.+)")
+_PORT: Final = re.compile(r"(?:_([^.]+)\.)?_(tcp|udp|sctp)\.(.+)")
 _TASK: Final = re.compile(r"([0-9]{1,10}|[a-z0-9]{25})\.(.+)")
 _INGRESS: Final = api.PortConfig.PublishMode.INGRESS
 _PORT_AND_ORDER: Final = struct.Struct("!3H")
+_SOA_TIMERS: Final = struct.pack("!5I", 1, 3600, 600, 86400, NAMED_SECONDS)
+"""Serial, refresh, retry, expire, and the TTL of negative responses."""
+_SOA: Final = Record(
+    Type.SOA, write_name(ZONE) + write_name(f"hostmaster.{ZONE}") + _SOA_TIMERS, ZONE
+)
 
 Shuffle = Callable[[list[Record]], None]
 
@@ -54,6 +60,15 @@ class _Wanted:
 def answer(query: Query, asker: Asker, picture: Picture, shuffle: Shuffle) -> Answer | None:
     if not query.of_internet:
         return None
+    if query.name == ZONE and query.type == Type.SOA:
+        return Answer(records=[_SOA])
+    result = _resolve(query, asker, picture, shuffle)
+    if result and not result.records and query.name.rpartition(".")[2] == ZONE:
+        return Answer(result.code, authority=[_SOA])  # RFC 2308, section 3
+    return result
+
+
+def _resolve(query: Query, asker: Asker, picture: Picture, shuffle: Shuffle) -> Answer | None:
     if query.name.endswith(_REVERSE):
         return _of_address(query, picture)
     port = _PORT.fullmatch(query.name)
@@ -63,7 +78,8 @@ def answer(query: Query, asker: Asker, picture: Picture, shuffle: Shuffle) -> An
     places = [place for one in wanted.services for place in _places(one, asker, picture)]
     if wanted.task:
         places = [one for one in places if one.task and task_label(one.task) == wanted.task]
-    if query.type == Type.SRV:
+    # _tcp.NAME has no records, but it exists because the names below it do (RFC 8020).
+    if query.type == Type.SRV and (not port or port[1]):
         return _ports(places, port)
     if port or query.type not in (Type.A, Type.ANY):
         return Answer()
@@ -165,7 +181,7 @@ def _usual_port(name: str, protocol: str) -> int:
     """0 for a service that /etc/services does not have."""
     try:
         return socket.getservbyname(name, protocol)
-    except OSError:
+    except (OSError, ValueError):  # ValueError: the name contains a NUL byte
         return 0
 
 

@@ -44,9 +44,19 @@ class Desk:
             return b""
         found = answer(query, self._asker(client, asked), self.picture, self._shuffle)
         if found is None:
-            return await self._others.ask(query, packet, whole=by_tcp)
+            return await self._others.ask(query, packet, self.identify(client, asked), whole=by_tcp)
         room = LARGEST if by_tcp else min(query.room, MOST_ROOM)
         return write_answer(query, found, room, NAMED_SECONDS)
+
+    def identify(self, source: str, destination: str) -> str:
+        """Return the client whose budget a query counts against.
+
+        Each host task queries its own loopback address. Other local programs can choose any
+        loopback address, so they share one budget.
+        """
+        if not destination.startswith("127.") and not source.startswith("127."):
+            return source
+        return destination if self._askers.find(destination) else "localhost"
 
     def _asker(self, client: str, asked: str) -> Asker:
         """A task, by either address; else somebody of the network that was asked in."""

@@ -6,28 +6,40 @@ import socket
 import struct
 from typing import Final
 
-from swarmd.clock import time_limit
-from workers.names.messages import LARGEST
+from swarmd.clock import time_limit, wait_readable
+from workers.names.messages import LARGEST, read_name
 
 LENGTH: Final = struct.Struct("!H")
 """What stands in front of each message by TCP."""
 _HEADER_LENGTH: Final = 12
 _IS_ANSWER: Final = 0x80
+_RETRANSMIT_SECONDS: Final = 1.0
 
 
 async def by_udp(server: str, port: int, asked: bytes, seconds: float) -> bytes:
     """Raises TimeoutError, and OSError where it cannot be asked."""
     family = socket.AF_INET6 if ":" in server else socket.AF_INET
-    loop = asyncio.get_running_loop()
     with socket.socket(family, socket.SOCK_DGRAM) as asking:
         asking.setblocking(False)
         asking.connect((server, port))  # so that nobody else can answer
-        async with time_limit(seconds):
-            await loop.sock_sendall(asking, asked)
-            while True:
-                found = await loop.sock_recv(asking, LARGEST)
-                if is_answer(found, asked):
-                    return found
+        # Retransmit on the same socket, so that a slow response to the first packet still counts.
+        interval = _RETRANSMIT_SECONDS
+        while seconds > 0:
+            asking.send(asked)
+            with contextlib.suppress(TimeoutError):
+                async with time_limit(min(interval, seconds)):
+                    return await _receive(asking, asked)
+            seconds -= interval
+            interval *= 2
+    raise TimeoutError(f"no response from {server}")
+
+
+async def _receive(udp: socket.socket, query: bytes) -> bytes:
+    while True:
+        await wait_readable(udp.fileno())
+        with contextlib.suppress(BlockingIOError):
+            if is_answer(response := udp.recv(LARGEST), query):
+                return response
 
 
 async def by_tcp(server: str, port: int, asked: bytes, seconds: float) -> bytes:
@@ -53,8 +65,15 @@ def is_answer(found: bytes, asked: bytes) -> bool:
     """To this very question; a refusal may leave the question out."""
     if len(found) < _HEADER_LENGTH or found[:2] != asked[:2] or not found[2] & _IS_ANSWER:
         return False
-    end = asked.index(b"\0", _HEADER_LENGTH) + 5
+    if not has_question(found):
+        return True
+    _, end = read_name(asked, _HEADER_LENGTH)
+    name, type_and_class = slice(_HEADER_LENGTH, end), slice(end, end + 4)
     return (
-        len(found) == _HEADER_LENGTH
-        or found[_HEADER_LENGTH:end].lower() == asked[_HEADER_LENGTH:end].lower()
+        found[name].lower() == asked[name].lower()
+        and found[type_and_class] == asked[type_and_class]
     )
+
+
+def has_question(response: bytes) -> bool:
+    return len(response) > _HEADER_LENGTH and any(response[4:6])

@@ -1,31 +1,38 @@
-"""The host's own name servers, which are asked for everything that is no name of ours.
+"""Forward queries for external names to the host's DNS servers.
 
-What they answer is passed on as it is. The same question is asked once at a time, whoever waits for
-it. So where a server of the host asks us in turn, the question that comes back waits for the first
-one, and both end with it. Such a server is found out, and is left alone for a while.
+Servers are tried in the order of resolv.conf. If one is slow, the next is queried in parallel; if
+it is known to be unresponsive, the next is queried immediately. Responses are relayed unchanged.
+
+Identical queries share one lookup, so a server that forwards back to swarmd cannot multiply them.
+A background probe detects such a loop, and the server is then skipped for a minute.
 """
 
 import asyncio
+import contextlib
 import ipaddress
 import struct
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from random import Random
 from typing import Final
 
 from swarmd.askers import LOOPBACK
-from swarmd.clock import Clock
+from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
+from workers.budgets import Budget, Limit, OverBudgetError
 from workers.names.answers import ZONE
-from workers.names.exchange import by_tcp, by_udp
+from workers.names.exchange import by_tcp, by_udp, has_question
 from workers.names.messages import Code, Query, Type, failure, write_name
 
 log = get_logger(__name__)
 RESOLV_CONF: Final = Path("/etc/resolv.conf")
 _PORT: Final = 53
-_PATIENCE_SECONDS: Final = (1.0, 2.0, 3.0)
-"""For each server in turn: most clients ask again after five seconds, and give up after ten."""
-_MOST_AT_ONCE: Final = 1000
+FORWARDED_QUERIES: Final = Limit("forwarded DNS queries", per_client=1000, total=2500)
+_LOOKUP_SECONDS: Final = 6.0
+_NEXT_SERVER_SECONDS: Final = 0.25
+_UNRESPONSIVE_SECONDS: Final = 1.0
+_GRACE_SECONDS: Final = 0.1
+_WARNING_INTERVAL_SECONDS: Final = 60.0
 _LOOK_SECONDS: Final = 1.0
 _ALONE_SECONDS: Final = 60.0
 _HEADER_LENGTH: Final = 12
@@ -58,23 +65,37 @@ class HostServers:
         self._under_way: dict[object, asyncio.Task[bytes]] = {}
         self._probes: dict[str, str] = {}
         self._alone_until: dict[str, float] = {}
+        self._budget = Budget(FORWARDED_QUERIES)
+        self._next_warning = 0.0
+        self._unresponsive: set[str] = set()
+        self._monitors: dict[str, asyncio.Task[None]] = {}
 
-    async def ask(self, query: Query, packet: bytes, *, whole: bool) -> bytes:
-        """Their answer, or that it failed; `whole` asks for one of any length, by TCP."""
+    async def ask(self, query: Query, packet: bytes, client: str, *, whole: bool) -> bytes:
+        """Return the upstream response, SERVFAIL, or REFUSED if the client is over its budget.
+
+        `whole` selects TCP.
+        """
+        try:
+            self._budget.acquire(client)
+        except OverBudgetError as error:
+            if (now := self._clock.monotonic()) >= self._next_warning:
+                self._next_warning = now + _WARNING_INTERVAL_SECONDS
+                log.warning("refusing DNS queries", extra=fields(client=client, reason=error))
+            return failure(query, Code.REFUSED)
         key = (query.key, whole)
         task = self._under_way.get(key)
         if task is None:
-            if len(self._under_way) >= _MOST_AT_ONCE:
-                return failure(query, Code.FAILED)
-            task = asyncio.create_task(self._ask(packet, whole=whole))
+            task = asyncio.create_task(self._look_up(packet, tcp=whole))
             self._under_way[key] = task
             task.add_done_callback(lambda _: self._under_way.pop(key))
-        found = await asyncio.shield(task)
-        if not found:
+        # The lookup outlives a client that disconnects, and so does the charge.
+        task.add_done_callback(lambda _: self._budget.release(client))
+        response = await asyncio.shield(task)
+        if not response:
             return failure(query, Code.FAILED)
-        after = _HEADER_LENGTH + len(query.echo)
-        echoed = query.echo + found[after:] if len(found) > _HEADER_LENGTH else b""
-        return _NUMBER.pack(query.number) + found[2:_HEADER_LENGTH] + echoed
+        question = query.echo if has_question(response) else b""
+        header = _NUMBER.pack(query.number) + response[2:_HEADER_LENGTH]
+        return header + question + response[_HEADER_LENGTH + len(question) :]
 
     def came_back(self, name: str) -> bool:
         """Whether one of them asks us what we asked it; it is left alone then."""
@@ -106,40 +127,99 @@ class HostServers:
                 self._servers = name_servers(self._file.read_text(errors="replace"))
                 self._version = version
                 self._alone_until.clear()
+                self._unresponsive.clear()
         except OSError as error:
             log.debug("cannot read the host's name servers", extra=fields(reason=error))
 
-    async def _ask(self, packet: bytes, *, whole: bool) -> bytes:
-        """The first good answer, else the last one; nothing where there is none."""
-        exchange, answer = by_tcp if whole else by_udp, b""
-        for seconds in _PATIENCE_SECONDS:
-            for server in self._to_ask():
-                asked = _NUMBER.pack(self._random.getrandbits(16)) + packet[2:]
-                try:
-                    found = await exchange(server, self._port, asked, seconds)
-                except TimeoutError:
-                    await self._probe(server)
-                except OSError as error:
-                    log.debug("a name server fails", extra=fields(server=server, reason=error))
+    async def _look_up(self, packet: bytes, *, tcp: bool) -> bytes:
+        """Return the best upstream response, or b"" if no server responds."""
+        started = self._clock.monotonic()
+        attempts: dict[str, asyncio.Task[bytes]] = {}
+        with contextlib.ExitStack() as cleanup:
+            for server in dict.fromkeys(self._to_ask()):
+                attempt = attempts[server] = asyncio.create_task(
+                    self._send(server, packet, tcp=tcp)
+                )
+                if server in self._monitors:
+                    cleanup.callback(attempt.cancel)
                 else:
-                    answer = found
-                    if found[3] & 0xF not in _ANOTHER_MAY_KNOW:
-                        return found
-            if answer:
-                break
-        return answer
+                    self._monitors[server] = asyncio.create_task(self._monitor(server, attempt))
+                if server not in self._unresponsive:
+                    await _wait_conclusive(attempts.values(), _NEXT_SERVER_SECONDS)
+                if any(map(_is_conclusive, attempts.values())):
+                    break
+            await _wait_conclusive(attempts.values(), None)
+            return await self._choose(attempts, started)
+
+    async def _choose(self, attempts: Mapping[str, asyncio.Task[bytes]], started: float) -> bytes:
+        """Return the conclusive response of the first-listed server, or else any error response.
+
+        Earlier servers get extra time to overrule a negative response: a slow private server
+        may know names that a fast public one does not.
+        """
+        has_records = any(any(_response(attempt)[6:8]) for attempt in attempts.values())
+        for server, attempt in attempts.items():
+            if not has_records:
+                wait = _GRACE_SECONDS if server in self._unresponsive else _UNRESPONSIVE_SECONDS
+                await _wait_conclusive([attempt], started + wait - self._clock.monotonic())
+            if _is_conclusive(attempt):
+                return attempt.result()
+        return next(filter(None, map(_response, attempts.values())), b"")
+
+    async def _send(
+        self, server: str, packet: bytes, *, tcp: bool = False, seconds: float = _LOOKUP_SECONDS
+    ) -> bytes:
+        """Query one server with a random ID. Return b"" if it does not respond."""
+        packet = _NUMBER.pack(self._random.getrandbits(16)) + packet[2:]
+        try:
+            response = await (by_tcp if tcp else by_udp)(server, self._port, packet, seconds)
+        except OSError as error:
+            log.debug("upstream DNS query failed", extra=fields(server=server, reason=error))
+            return b""
+        self._unresponsive.discard(server)
+        return response
+
+    async def _monitor(self, server: str, attempt: asyncio.Task[bytes]) -> None:
+        """Follow one query per server to its end, even if another server responds first."""
+        try:
+            await asyncio.wait([attempt], timeout=_UNRESPONSIVE_SECONDS)
+            if not attempt.done():
+                self._unresponsive.add(server)
+                await self._probe(server)
+                if self._alone_until.get(server, 0) <= self._clock.monotonic():
+                    await attempt
+        finally:
+            attempt.cancel()
+            del self._monitors[server]
 
     async def _probe(self, server: str) -> None:
         """Ask it for a name that only we would know."""
         name = f"{_PROBE}{self._random.getrandbits(64):x}.{ZONE}"
         self._probes[name] = server
-        header = struct.pack("!6H", self._random.getrandbits(16), 0x0100, 1, 0, 0, 0)
+        header = struct.pack("!6H", 0, 0x0100, 1, 0, 0, 0)
         question = write_name(name) + struct.pack("!2H", Type.A, 1)
-        try:
-            await by_udp(server, self._port, header + question, _PATIENCE_SECONDS[0])
-        except OSError as error:
-            log.debug("a name server fails", extra=fields(server=server, reason=error))
+        await self._send(server, header + question, seconds=_UNRESPONSIVE_SECONDS)
         self._probes.pop(name, None)
+
+
+def _response(attempt: asyncio.Task[bytes]) -> bytes:
+    return attempt.result() if attempt.done() and not attempt.cancelled() else b""
+
+
+def _is_conclusive(attempt: asyncio.Task[bytes]) -> bool:
+    response = _response(attempt)
+    return bool(response) and response[3] & 0xF not in _ANOTHER_MAY_KNOW
+
+
+async def _wait_conclusive(
+    attempts: Collection[asyncio.Task[bytes]], seconds: float | None
+) -> None:
+    """Wait until one attempt is conclusive, all have failed, or the time is up."""
+    pending = {attempt for attempt in attempts if not attempt.done()}
+    with contextlib.suppress(TimeoutError):
+        async with time_limit(seconds):
+            while pending and not any(map(_is_conclusive, attempts)):
+                _, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
 
 
 def name_servers(text: str) -> Sequence[str]:

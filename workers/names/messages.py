@@ -7,16 +7,18 @@ Names are lower case here, without the last dot. What asks is echoed byte for by
 mix upper and lower case, and take no answer that does not have theirs.
 """
 
+import contextlib
 import enum
 import struct
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 _HEADER: Final = struct.Struct("!6H")
 _AFTER_NAME: Final = struct.Struct("!HHIH")  # type, class, time to live, length
 _IS_ANSWER, _AUTHORITATIVE, _TRUNCATED, _ASKED_TO_RECUR = 0x8000, 0x0400, 0x0200, 0x0100
-_RECURS, _CHECKING_OFF = 0x0080, 0x0010
+_RECURS, _AUTHENTIC_DATA, _CHECKING_OFF = 0x0080, 0x0020, 0x0010
+_DNSSEC_OK: Final = 0x8000
 _OPCODE: Final = 0x7800
 _POINTER: Final = 0xC0
 _TO_QUESTION: Final = b"\xc0\x0c"
@@ -26,10 +28,12 @@ _INTERNET: Final = 1
 _LEAST_ROOM: Final = 512
 MOST_ROOM: Final = 1232  # for UDP: what passes any network in one piece
 LARGEST: Final = 65535  # by TCP
+MAX_QUERY_BYTES: Final = 2048
 
 
 class Type(enum.IntEnum):
     A = 1
+    SOA = 6
     PTR = 12
     AAAA = 28
     SRV = 33
@@ -73,12 +77,17 @@ class Query:
     echo: bytes
     extended: bool = False
     room: int = _LEAST_ROOM  # for an answer by UDP
+    dnssec_ok: bool = False
+    records: bytes = b""  # everything after the question, such as the OPT record
 
     @property
-    def key(self) -> tuple[str, bytes, int, bool]:
-        """The same for all who would get the same answer."""
-        wants = self.flags & (_ASKED_TO_RECUR | _CHECKING_OFF)
-        return self.name, self.echo[-4:], wants, self.extended
+    def key(self) -> tuple[bytes, bytes, int, bytes]:
+        """Identify queries that can share one upstream response.
+
+        The response depends on the whole OPT record: UDP size, DO bit, cookie and client subnet.
+        """
+        flags = self.flags & (_ASKED_TO_RECUR | _AUTHENTIC_DATA | _CHECKING_OFF)
+        return self.echo[:-4].lower(), self.echo[-4:], flags, self.records
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +104,7 @@ class Answer:
     code: Code = Code.OK
     records: Sequence[Record] = ()
     extra: Sequence[Record] = field(default=())
+    authority: Sequence[Record] = ()
 
 
 def read_query(packet: bytes) -> Query:
@@ -104,43 +114,52 @@ def read_query(packet: bytes) -> Query:
     number, flags, questions, *others = _HEADER.unpack_from(packet)
     if flags & _IS_ANSWER:
         raise NotAQueryError
+    # An error response repeats as much of the query as could be parsed (RFC 6891, section 7).
+    query, code = Query(number, flags, "", 0, of_internet=False, echo=b""), Code.BAD_FORMAT
+    with contextlib.suppress(ValueError, struct.error):
+        end = _HEADER.size
+        if questions == 1:
+            name, end = read_name(packet, end)
+            kind, of = struct.unpack_from("!2H", packet, end)
+            end += 4
+            echo = packet[_HEADER.size : end]
+            query = Query(number, flags, name, kind, of == _INTERNET, echo, records=packet[end:])
+        else:
+            for _ in range(questions):
+                end = _skip_name(packet, end) + 4
+        version = 0
+        for is_valid, size, ttl in _opt_records(packet, end, *others):
+            is_duplicate, version = query.extended, ttl >> 16 & 0xFF
+            room, dnssec_ok = max(_LEAST_ROOM, size), bool(ttl & _DNSSEC_OK)
+            query = replace(query, extended=True, room=room, dnssec_ok=dnssec_ok)
+            if is_duplicate or not is_valid:
+                raise ValueError("invalid OPT record")
+        if questions == 1 and len(packet) <= MAX_QUERY_BYTES:
+            code = Code.BAD_VERSION if version else Code.OK
     if flags & _OPCODE:
-        raise BadQueryError(_refusal(number, flags, Code.NOT_IMPLEMENTED))
-    if questions != 1:
-        raise BadQueryError(_refusal(number, flags, Code.BAD_FORMAT))
-    try:
-        name, end = read_name(packet, _HEADER.size)
-        kind, of = struct.unpack_from("!2H", packet, end)
-        echo = packet[_HEADER.size : end + 4]
-        options = _options(packet, end + 4, sum(others))
-    except (ValueError, struct.error) as error:
-        raise BadQueryError(_refusal(number, flags, Code.BAD_FORMAT)) from error
-    query = Query(number, flags, name, kind, of == _INTERNET, echo)
-    if options is None:
-        return query
-    room, version = options
-    query = Query(
-        number, flags, name, kind, of == _INTERNET, echo, extended=True, room=max(_LEAST_ROOM, room)
-    )
-    if version:
-        raise BadQueryError(write_answer(query, Answer(Code.BAD_VERSION), _LEAST_ROOM))
+        code = Code.NOT_IMPLEMENTED
+    if code != Code.OK:
+        raise BadQueryError(failure(query, code))
     return query
 
 
 def write_answer(query: Query, answer: Answer, room: int, seconds: int = 0) -> bytes:
     """In at most `room` bytes. Each record may be kept for that many seconds."""
-    flags = _IS_ANSWER | _AUTHORITATIVE | _RECURS | answer.code & 0xF
+    flags = _IS_ANSWER | _RECURS | answer.code & 0xF
+    if answer.code in (Code.OK, Code.NO_SUCH_NAME):
+        flags |= _AUTHORITATIVE
     flags |= query.flags & (_OPCODE | _ASKED_TO_RECUR | _CHECKING_OFF)
-    options = _own_options(answer.code) if query.extended else b""
+    options = _own_options(answer.code, query.dnssec_ok) if query.extended else b""
     left = room - _HEADER.size - len(query.echo) - len(options)
     records, left = _fitting(answer.records, seconds, left)
     if len(records) < len(answer.records):
         flags |= _TRUNCATED
         left = 0
+    authority, left = _fitting(answer.authority, seconds, left)
     extra, _ = _fitting(answer.extra, seconds, left)
-    counts = (1, len(records), 0, len(extra) + bool(options))
+    counts = (bool(query.echo), len(records), len(authority), len(extra) + bool(options))
     header = _HEADER.pack(query.number, flags, *counts)
-    return b"".join((header, query.echo, *records, *extra, options))
+    return b"".join((header, query.echo, *records, *authority, *extra, options))
 
 
 def failure(query: Query, code: Code) -> bytes:
@@ -174,7 +193,7 @@ def read_name(packet: bytes, start: int) -> tuple[str, int]:
             return ".".join(labels), place
         # A dot within a label is none between two: no name of ours has one.
         label = packet[place : place + length].replace(b".", b"\\.")
-        labels.append(label.decode("latin-1").lower())
+        labels.append(label.lower().decode("latin-1"))  # only ASCII is case-insensitive
         place += length
 
 
@@ -192,20 +211,21 @@ def _fitting(records: Sequence[Record], seconds: int, room: int) -> tuple[list[b
     return found, room
 
 
-def _options(packet: bytes, start: int, records: int) -> tuple[int, int] | None:
-    """Room and version of the OPT record; None where there is none. Raises ValueError."""
-    found, place = None, start
-    for _ in range(records):
-        place = _skip_name(packet, place)
-        kind, room, about, length = _AFTER_NAME.unpack_from(packet, place)
-        if kind == Type.OPT:
-            if found or packet[place - 1]:
-                raise ValueError(kind)
-            found = room, about >> 16 & 0xFF
-        place += _AFTER_NAME.size + length
-        if place > len(packet):
-            raise ValueError(place)
-    return found
+def _opt_records(
+    packet: bytes, offset: int, answers: int, authority: int, additional: int
+) -> Iterator[tuple[bool, int, int]]:
+    """Yield the validity, UDP size and TTL field of each OPT record.
+
+    Raises ValueError or struct.error if any record is truncated.
+    """
+    for index in range(answers + authority + additional):
+        start, offset = offset, _skip_name(packet, offset)
+        kind, size, ttl, length = _AFTER_NAME.unpack_from(packet, offset)
+        if kind == Type.OPT:  # must have the root name and be in the additional section
+            yield not packet[start] and index >= answers + authority, size, ttl
+        offset += _AFTER_NAME.size + length
+        if offset > len(packet):
+            raise ValueError(offset)
 
 
 def _skip_name(packet: bytes, place: int) -> int:
@@ -213,17 +233,14 @@ def _skip_name(packet: bytes, place: int) -> int:
         length = packet[place]
         if length >= _POINTER:
             return place + 2
+        if length > _LONGEST_LABEL:
+            break
         place += 1 + length
         if not length:
             return place
     raise ValueError(place)
 
 
-def _own_options(code: int) -> bytes:
-    return b"\0" + _AFTER_NAME.pack(Type.OPT, MOST_ROOM, (code >> 4) << 24, 0)
-
-
-def _refusal(number: int, flags: int, code: Code) -> bytes:
-    """Without the question, which could not be read."""
-    kept = flags & (_OPCODE | _ASKED_TO_RECUR)
-    return _HEADER.pack(number, _IS_ANSWER | kept | code, 0, 0, 0, 0)
+def _own_options(code: int, dnssec_ok: bool) -> bytes:
+    ttl = (code >> 4) << 24 | (_DNSSEC_OK if dnssec_ok else 0)
+    return b"\0" + _AFTER_NAME.pack(Type.OPT, MOST_ROOM, ttl, 0)

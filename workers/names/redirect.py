@@ -15,13 +15,14 @@ from typing import Final
 
 from swarmd.askers import LOOPBACK
 from swarmd.chosen_ports import Chosen
-from swarmd.clock import Clock, time_limit
+from swarmd.clock import Clock, time_limit, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 
 log = get_logger(__name__)
 TABLE: Final = "ip swarmd-names"
 _LOOK_SECONDS: Final = 5.0
+_NFT_SECONDS: Final = 20.0
 
 
 class RedirectError(SwarmError):
@@ -81,6 +82,7 @@ class Redirect:
         self._chosen: Chosen = {}
         self._changed = asyncio.Event()
         self._shown = ""
+        self._error = ""
         self.applied = asyncio.Event()
         """It was done, or tried, once."""
 
@@ -97,26 +99,32 @@ class Redirect:
             try:
                 await self._apply()
             except RedirectError as error:
-                about = fields(reason=error, retry_seconds=_LOOK_SECONDS)
-                log.warning("names cannot be asked on this node", extra=about)
+                if str(error) != self._error:
+                    about = fields(reason=error, retry_seconds=_LOOK_SECONDS)
+                    log.warning("failed to install DNS redirect rules", extra=about)
+                self._error = str(error)
+            else:
+                if self._error:
+                    log.info("installed DNS redirect rules")
+                self._error = ""
             self.applied.set()
             await self._wait()
 
     async def _wait(self) -> None:
-        """Return when something is to be done."""
-        while not self._changed.is_set():
-            try:
-                async with time_limit(_LOOK_SECONDS):
-                    await self._changed.wait()
-            except TimeoutError:
-                if not self._shown or await self._show() != self._shown:
-                    log.warning("somebody changed the table of names: it is put back")
-                    return
+        """Return when the rules must be installed again."""
+        while True:
+            await wait_event(self._changed, self._clock, _LOOK_SECONDS)
+            if self._changed.is_set() or self._error:
+                return
+            if self._addresses and await self._show() != self._shown:
+                log.warning("DNS redirect rules are missing or were modified; restoring them")
+                return
 
     async def _apply(self) -> None:
         self._changed.clear()
+        has_table = bool(self._addresses)
         await nft("-f", "-", text=rules(self._addresses, self._port, self._chosen))
-        self._shown = await self._show()
+        self._shown = await nft("list", "table", *TABLE.split()) if has_table else ""
 
     async def _show(self) -> str:
         try:
@@ -142,7 +150,15 @@ async def nft(*arguments: str, text: str = "") -> str:
         )
     except OSError as error:
         raise RedirectError(f"nft: {error.strerror}") from error
-    out, complaint = await process.communicate(text.encode())
+    try:
+        async with time_limit(_NFT_SECONDS):
+            out, complaint = await process.communicate(text.encode())
+    except TimeoutError as error:
+        raise RedirectError(f"nft: timed out after {_NFT_SECONDS:g} s") from error
+    finally:
+        if process.returncode is None:
+            process.kill()
+            await process.wait()
     if process.returncode:
         lines = complaint.decode(errors="replace").strip().splitlines() or ["it failed"]
         raise RedirectError(f"nft: {lines[0]}")

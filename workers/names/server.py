@@ -8,32 +8,33 @@ import asyncio
 import contextlib
 import socket
 import struct
-from collections.abc import Awaitable, Callable
 from typing import Final, Self
 
 from swarmd.clock import time_limit
 from swarmd.logs import fields, get_logger
+from workers.budgets import ConnectionTable, Limit, OverBudgetError, Slot
+from workers.names.desk import Desk
 from workers.names.exchange import LENGTH
-from workers.names.messages import LARGEST
+from workers.names.messages import MAX_QUERY_BYTES
 
 log = get_logger(__name__)
 PORT: Final = 25353
 _WITH_ADDRESS: Final = 8  # IP_PKTINFO, which Python does not name
 _INFO: Final = struct.Struct("=I4s4s")
 _MOST_IN_A_TURN: Final = 100
-_MOST_WAITING: Final = 5000  # questions by UDP
-_MOST_CLIENTS: Final = 200  # by TCP
+TCP_CONNECTIONS: Final = Limit("DNS connections", per_client=128, total=512)
+_MAX_PIPELINED_QUERIES: Final = 64
+_MAX_UNSENT_BYTES: Final = 64 << 10
+_RECEIVE_BUFFER_BYTES: Final = 8 << 10
 _IDLE_SECONDS: Final = 10.0
-
-Answering = Callable[[bytes, str, str, bool], Awaitable[bytes]]
-"""Packet, who asks, the address that is asked, and whether by TCP; no packet is no answer."""
 
 
 class Server:
     """For an `async with` block. Tries that port first, so that clients find it again."""
 
-    def __init__(self, answer: Answering, port: int = PORT) -> None:
-        self._answer = answer
+    def __init__(self, desk: Desk, port: int = PORT) -> None:
+        self._desk = desk
+        self._connections = ConnectionTable(TCP_CONNECTIONS)
         self._wanted = port
         self._waiting: set[asyncio.Task[None]] = set()
         self._clients: set[asyncio.Task[None]] = set()
@@ -48,7 +49,9 @@ class Server:
             self._udp, self._tcp = _bind(0)
         self.port = self._udp.getsockname()[1]
         asyncio.get_running_loop().add_reader(self._udp, self._receive)
-        self._server = await asyncio.start_server(self._serve, sock=self._tcp)
+        self._server = await asyncio.start_server(
+            self._serve, sock=self._tcp, limit=MAX_QUERY_BYTES
+        )
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -63,18 +66,18 @@ class Server:
     def _receive(self) -> None:
         for _ in range(_MOST_IN_A_TURN):
             try:
-                packet, about, _, client = self._udp.recvmsg(LARGEST, 64)
+                packet, about, _, client = self._udp.recvmsg(MAX_QUERY_BYTES + 1, 64)
             except OSError:  # there is no more, or the last answer had nobody to go to
                 return
             info = next((data for _, kind, data in about if kind == _WITH_ADDRESS), b"")
-            if len(info) == _INFO.size and len(self._waiting) < _MOST_WAITING:
+            if len(info) == _INFO.size:  # only forwarded queries wait, and those have a budget
                 answering = self._answer_packet(packet, client, _INFO.unpack(info)[1])
                 task = asyncio.create_task(answering)
                 self._waiting.add(task)
                 task.add_done_callback(self._waiting.discard)
 
     async def _answer_packet(self, packet: bytes, client: tuple[str, int], asked: bytes) -> None:
-        found = await self._answer(packet, client[0], socket.inet_ntoa(asked), False)
+        found = await self._desk.answer(packet, client[0], socket.inet_ntoa(asked), False)
         if found:
             from_there = [(socket.IPPROTO_IP, _WITH_ADDRESS, _INFO.pack(0, asked, bytes(4)))]
             with contextlib.suppress(OSError):  # whoever asked is gone
@@ -83,28 +86,62 @@ class Server:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
-        self._clients.add(task)
-        try:
-            if len(self._clients) <= _MOST_CLIENTS:
-                await self._answer_all(reader, writer)
-        except (OSError, asyncio.IncompleteReadError):
-            pass  # it hung up, or asked nothing for long
-        finally:
-            self._clients.discard(task)
-            writer.close()
+        with contextlib.ExitStack() as cleanup:
+            self._clients.add(task)
+            cleanup.callback(self._clients.discard, task)
+            cleanup.callback(writer.transport.abort)
+            # Python 3.11 logs a traceback if a connection handler ends by cancellation.
+            with contextlib.suppress(OSError, OverBudgetError, asyncio.CancelledError):
+                tcp = writer.get_extra_info("socket")
+                addresses = tcp.getpeername()[0], tcp.getsockname()[0]
+                slot = self._connections.add(self._desk.identify(*addresses), task.cancel)
+                cleanup.callback(self._connections.discard, slot)
+                await self._answer_all(reader, writer, addresses, slot)
+                writer.close()
+                async with time_limit(_IDLE_SECONDS):
+                    await writer.wait_closed()
 
-    async def _answer_all(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        client, asked = writer.get_extra_info("peername"), writer.get_extra_info("sockname")
-        while True:
-            async with time_limit(_IDLE_SECONDS):
-                (length,) = LENGTH.unpack(await reader.readexactly(LENGTH.size))
-                packet = await reader.readexactly(length)
-            found = await self._answer(packet, client[0], asked[0], True)
-            if not found:
-                return
-            writer.write(LENGTH.pack(len(found)) + found)
-            async with time_limit(_IDLE_SECONDS):
-                await writer.drain()
+    async def _answer_all(
+        self,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        addresses: tuple[str, str],
+        slot: Slot,
+    ) -> None:
+        """Answer pipelined queries concurrently, in any order (RFC 7766, section 6.2.1.1)."""
+        pending: set[asyncio.Task[None]] = set()
+
+        async def respond(packet: bytes) -> None:
+            response = await self._desk.answer(packet, *addresses, True)
+            if not response or writer.transport.get_write_buffer_size() > _MAX_UNSENT_BYTES:
+                writer.transport.abort()
+            elif not writer.is_closing():
+                writer.write(LENGTH.pack(len(response)) + response)
+
+        def finished(task: asyncio.Task[None]) -> None:
+            pending.discard(task)
+            slot.busy = bool(pending)
+
+        async with asyncio.TaskGroup() as group:
+            while packet := await _next_query(reader, writer):
+                slot.busy = True
+                task = group.create_task(respond(packet))
+                pending.add(task)
+                task.add_done_callback(finished)
+                await asyncio.sleep(0)  # let other clients run between buffered queries
+                if len(pending) >= _MAX_PIPELINED_QUERIES:
+                    await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+
+
+async def _next_query(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
+    """Return the next query, or b"" after end of input, a timeout or an oversized query."""
+    with contextlib.suppress(OSError, asyncio.IncompleteReadError):
+        async with time_limit(_IDLE_SECONDS):
+            await writer.drain()
+            (length,) = LENGTH.unpack(await reader.readexactly(LENGTH.size))
+            if length <= MAX_QUERY_BYTES:
+                return await reader.readexactly(length)
+    return b""
 
 
 def _bind(port: int) -> tuple[socket.socket, socket.socket]:
@@ -115,6 +152,7 @@ def _bind(port: int) -> tuple[socket.socket, socket.socket]:
         udp.setsockopt(socket.IPPROTO_IP, _WITH_ADDRESS, 1)
         udp.setblocking(False)
         tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        tcp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)
         udp.bind(("", port))
         tcp.bind(("", udp.getsockname()[1]))
     except OSError:
