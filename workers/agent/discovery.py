@@ -38,6 +38,7 @@ from workers.agent import whereabouts
 log = get_logger(__name__)
 _FIRST_RETRY_SECONDS: Final = 0.1
 _LAST_RETRY_SECONDS: Final = 8.0
+_FAILURES_BEFORE_WARNING: Final = 2  # one failure is normal when the leader changes
 
 
 class Discovery:
@@ -79,6 +80,7 @@ class Discovery:
         """Learn from the manager behind the channel, for as long as that has any to tell."""
         backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, self._random)
         follow: Any = DiscoveryStub(channel).Follow
+        failures = 0
         while True:
             reason = SwarmError("the manager ended the stream")
             messages: list[FollowResponse] = []
@@ -89,6 +91,9 @@ class Discovery:
                         await self._learn(messages)
                         messages = []
                         backoff.reset()
+                        if failures >= _FAILURES_BEFORE_WARNING:
+                            log.info("service discovery stream restored")
+                        failures = 0
             except aio.AioRpcError as error:
                 reason = from_rpc_error(error)
             if isinstance(reason, UnimplementedError):
@@ -96,7 +101,12 @@ class Discovery:
                     "the manager does not tell where services are", extra=fields(reason=reason)
                 )
                 return
-            log.debug("cannot follow where services are: retrying", extra=fields(reason=reason))
+            failures += 1
+            report = log.warning if failures == _FAILURES_BEFORE_WARNING else log.debug
+            report(
+                "service discovery stream failed; DNS and load balancing may be stale",
+                extra=fields(reason=reason),
+            )
             await self._clock.sleep(backoff.next())
 
     async def _learn(self, messages: Iterable[FollowResponse]) -> None:
@@ -136,6 +146,8 @@ class Discovery:
             kind.pop(key, None)
         if task := self.tasks.pop(key, None):
             del self._of_services[task.service_id][key]
+            if not self._of_services[task.service_id]:
+                del self._of_services[task.service_id]
 
 
 def _read(path: Path) -> FollowResponse:

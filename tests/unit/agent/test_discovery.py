@@ -87,3 +87,24 @@ async def test_an_older_manager_tells_nothing_and_is_not_asked_again(tmp_path):
     async with aio.insecure_channel(address) as channel, asyncio.timeout(60):
         await new(tmp_path).follow(channel)
     await server.stop(None)
+
+
+async def test_broken_stream_is_reported_once(tmp_path, channel, manager, caplog):
+    caplog.set_level("INFO", "workers.agent.discovery")
+    discovery = new(tmp_path)
+    changes = aiter(discovery.changes())
+    await anext(changes)
+    for message in (None, None, None, FollowResponse(complete=True)):
+        manager.to_send.put_nowait(message)
+    following = asyncio.create_task(discovery.follow(channel))
+    await anext(changes)
+    following.cancel()
+    assert ["WARNING", "INFO"] == [record.levelname for record in caplog.records]
+    assert "may be stale" in caplog.messages[0]
+
+
+async def test_deleted_service_leaves_no_index_entry(tmp_path):
+    discovery = new(tmp_path)
+    await discovery._learn([FollowResponse(tasks=[FoundTask(id="a", service_id="web")])])
+    await discovery._learn([FollowResponse(removed=["a", "web"])])
+    assert {} == discovery._of_services

@@ -5,6 +5,7 @@ takes some fifteen seconds to call a node down; a client tries again after one.
 """
 
 import contextlib
+import itertools
 import socket
 from collections.abc import Callable, Collection, Iterator
 from typing import Final
@@ -43,15 +44,18 @@ async def watch(
     clock: Clock,
 ) -> None:
     """Ask again and again, and say who is silent each time that this changes, until cancelled."""
-    pulse, said = Pulse(), frozenset[str]()
+    pulse = Pulse()
+    reported: frozenset[str] | None = None
     with _listening(device) as link:
-        while True:
+        for turn in itertools.count():
             heard = set(_heard(link))
             peers = asked()
             pulse.turn(heard, [peer.address for peer in peers])
-            if said != pulse.silent:
-                said = pulse.silent
-                changed(said)
+            # Always report the first full result: the caller may still hold one from an earlier
+            # run. Reporting sooner would briefly put dead peers back into load balancing.
+            if turn >= _MOST_MISSED and reported != pulse.silent:
+                reported = pulse.silent
+                changed(reported)
             for peer in peers:
                 with contextlib.suppress(BlockingIOError):
                     link.send(arp.question(mac(me), me.address, peer.address, to=mac(peer)))
