@@ -9,17 +9,18 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
-from swarmd import api
 from swarmd.api import tasks, times
 from swarmd.api.labels import VERSION_OF
 from swarmd.api.payload_versions import family, number
 from swarmd.clock import Clock
+from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.store import ReadTx, Store, WriteTx
+from swarmd.store import ReadTx, Store, WriteTx, by
 
 log = get_logger(__name__)
 LOOK_SECONDS: Final = 600.0
 REST_SECONDS: Final = 3600.0
+_BATCH_SIZE: Final = 100
 _KINDS: Final = ("secret", "config")
 
 
@@ -35,17 +36,23 @@ class OldVersions:
         """Until cancelled."""
         while True:
             await self._clock.sleep(LOOK_SECONDS * self._random.uniform(0.9, 1.1))
-            now = self._clock.now()
             for kind in _KINDS:
-                found = unread(self._store.view(), kind, now)
-                if found:
-                    await self._store.batch(
-                        [partial(_drop, kind=kind, one=o, now=now) for o in found]
-                    )
-                    names = ", ".join(one.spec.annotations.name for one in found)
-                    log.info(
-                        "removed old versions that nobody reads", extra=fields(**{kind: names})
-                    )
+                await self._collect(kind)
+
+    async def _collect(self, kind: str) -> None:
+        now = self._clock.now()
+        ids = [version.id for version in unread(self._store.view(), kind, now)]
+        for start in range(0, len(ids), _BATCH_SIZE):
+            batch = set(ids[start : start + _BATCH_SIZE])
+            try:
+                names = await self._store.update(partial(_drop, kind=kind, ids=batch, now=now))
+            except SwarmError as error:
+                log.warning(
+                    "failed to remove unused versions", extra=fields(kind=kind, reason=error)
+                )
+                return
+            if names:
+                log.info("removed unused versions", extra=fields(**{kind: ", ".join(names)}))
 
 
 def unread(tx: ReadTx, kind: str, now: float) -> list[Any]:
@@ -61,20 +68,27 @@ def unread(tx: ReadTx, kind: str, now: float) -> list[Any]:
         and number(one) < newest[family(one)]
         and now - times.seconds(one.meta.created_at) > REST_SECONDS
     ]
-    read = set(_read(tx, kind)) if old else set()
-    return [one for one in old if one.id not in read]
+    referenced = set(_service_references(tx, kind)) if old else set()
+    users = by.referenced_secret if kind == "secret" else by.referenced_config
+    return [
+        version
+        for version in old
+        if version.id not in referenced
+        and all(map(tasks.is_terminal, tx.tasks.find(users(version.id))))
+    ]
 
 
-def _read(tx: ReadTx, kind: str) -> Iterator[str]:
-    """The ids that services and tasks name."""
-    specs: list[api.TaskSpec] = [one.spec for one in tx.tasks.find() if not tasks.is_terminal(one)]
+def _service_references(tx: ReadTx, kind: str) -> Iterator[str]:
+    """Yield the IDs used by the current and previous spec of every service."""
     for service in tx.services.find():
-        specs += [service.spec.task, service.previous_spec.task]
-    for spec in specs:
-        for one in getattr(spec.container, f"{kind}s"):
-            yield getattr(one, f"{kind}_id")
+        for spec in (service.spec, service.previous_spec):
+            for reference in getattr(spec.task.container, f"{kind}s"):
+                yield getattr(reference, f"{kind}_id")
 
 
-def _drop(tx: WriteTx, kind: str, one: Any, now: float) -> None:
-    if one.id in {other.id for other in unread(tx, kind, now)}:
-        getattr(tx, f"{kind}s").delete(one.id)
+def _drop(tx: WriteTx, kind: str, ids: set[str], now: float) -> list[str]:
+    """Delete those versions that are still unused, and return their names."""
+    unused = [version for version in unread(tx, kind, now) if version.id in ids]
+    for version in unused:
+        getattr(tx, f"{kind}s").delete(version.id)
+    return [version.spec.annotations.name for version in unused]

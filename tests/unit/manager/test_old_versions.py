@@ -1,5 +1,8 @@
 """Which versions of configs are removed."""
 
+import asyncio
+from random import Random
+
 import pytest
 
 from swarmd import api
@@ -7,7 +10,7 @@ from swarmd.api import times
 from swarmd.store import MemoryBackend, Store
 from tests import builders, stored
 from tests.fakes.clock import FakeClock
-from workers.manager.old_versions import REST_SECONDS, unread
+from workers.manager.old_versions import REST_SECONDS, OldVersions, unread
 
 State = api.TaskState
 
@@ -49,3 +52,26 @@ async def test_what_a_service_or_a_task_reads_or_could_go_back_to_stays(store):
     ended = builders.task(spec=reading("site.2"), state=State.SHUTDOWN)
     await stored.add(store, service, running, ended)
     assert ["site.2"] == names(store)
+
+
+async def collect(store: Store) -> None:
+    clock = FakeClock()
+    running = asyncio.create_task(OldVersions(store, clock, Random(0)).run())
+    await clock.wait_sleepers()
+    clock.advance(seconds=REST_SECONDS + 1)
+    await clock.wait_sleepers()
+    running.cancel()
+
+
+async def test_unused_versions_are_deleted_in_several_batches(store):
+    for number in range(7, 251):
+        await stored.add(store, config(f"site.{number}", of="site"))
+    await collect(store)
+    assert {"site", "site.250"} == {version.id for version in store.view().configs.find()}
+
+
+async def test_failed_deletion_is_not_logged_as_removed(store, caplog):
+    caplog.set_level("INFO", "workers.manager.old_versions")
+    store.retire()
+    await collect(store)
+    assert ["failed to remove unused versions"] == caplog.messages
