@@ -13,7 +13,6 @@ from swarmd.ctl.condition import cluster_page, condition_of
 from swarmd.ctl.connection import Control, with_control
 from swarmd.ctl.formats import inspect_format_option, list_format_option, show_list, show_objects
 from swarmd.ctl.output import quiet_option, show_page
-from swarmd.ctl.reading import with_reading
 from swarmd.ctl.resolve import list_all, resolve
 from swarmd.ctl.values import PairStrings, duration, flat, options, pairs
 from swarmd.security import unlock_key as keys
@@ -27,7 +26,7 @@ def cluster() -> None:
 @cluster.command()
 @quiet_option
 @list_format_option
-@with_reading
+@with_control
 async def ls(control: Control, quiet: bool, form: str) -> None:
     """List clusters"""
     found = await list_all(control, "cluster")

@@ -15,7 +15,6 @@ from swarmd.ctl.connection import Control, with_control
 from swarmd.ctl.filtering import BY_ANNOTATIONS, filter_option, filtered
 from swarmd.ctl.formats import inspect_format_option, list_format_option, show_list, show_objects
 from swarmd.ctl.output import quiet_option, show_page
-from swarmd.ctl.reading import with_reading
 from swarmd.ctl.resolve import list_all, resolve
 from swarmd.ctl.rows import NETWORK_TITLES, by_name, network_fields
 from swarmd.ctl.values import PairStrings, Strings, flat, options, pairs
@@ -104,7 +103,7 @@ def _config_of(spec: api.NetworkSpec, address: str) -> api.IPAMConfig:
 @filter_option(_FILTERS)
 @quiet_option
 @list_format_option
-@with_reading
+@with_control
 async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
     """List networks"""
     found = filtered(await list_all(control, "network"), filters, _FILTERS)

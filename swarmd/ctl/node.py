@@ -18,7 +18,6 @@ from swarmd.ctl.filtering import Test, filter_option, filtered, has_label, is_id
 from swarmd.ctl.formats import inspect_format_option, list_format_option, show_list, show_objects
 from swarmd.ctl.output import quiet_option, show_page, size, state
 from swarmd.ctl.ps import ps_options, show_ps
-from swarmd.ctl.reading import with_reading
 from swarmd.ctl.resolve import SELF, list_all, resolve, self_id, tasks_of
 from swarmd.ctl.rows import NODE_SHOWN, NODE_SPARE, NODE_TITLES, by_name, node_fields
 from swarmd.ctl.task import show_tasks_that_matter
@@ -63,7 +62,7 @@ def node() -> None:
 @filter_option(_FILTERS)
 @quiet_option
 @list_format_option
-@with_reading
+@with_control
 async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
     """List nodes"""
     found = filtered(await list_all(control, "node"), filters, _FILTERS)

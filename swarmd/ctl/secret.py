@@ -15,7 +15,6 @@ from swarmd.ctl.connection import Control, with_control
 from swarmd.ctl.filtering import BY_ANNOTATIONS, filter_option, filtered
 from swarmd.ctl.formats import inspect_format_option, list_format_option, show_list, show_objects
 from swarmd.ctl.output import ago, quiet_option, show_page
-from swarmd.ctl.reading import with_reading
 from swarmd.ctl.resolve import list_all, resolve
 from swarmd.ctl.rows import SECRET_SHOWN, SECRET_TITLES, by_name, secret_fields
 from swarmd.ctl.values import PairStrings, flat, options
@@ -91,7 +90,7 @@ def _group(kind: str) -> click.Group:  # noqa: C901 - five commands, said once
     @filter_option(BY_ANNOTATIONS)
     @quiet_option
     @list_format_option
-    @with_reading
+    @with_control
     async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
         found = filtered(await list_all(control, kind), filters, BY_ANNOTATIONS)
         found.sort(key=by_name)

@@ -15,7 +15,6 @@ from swarmd.ctl.held import tell_held
 from swarmd.ctl.next_run import next_run
 from swarmd.ctl.output import quiet_option
 from swarmd.ctl.ps import ps_options, show_ps
-from swarmd.ctl.reading import with_reading
 from swarmd.ctl.resolve import list_all, resolve, tasks_of
 from swarmd.ctl.rows import SERVICE_TITLES, by_name, service_fields
 from swarmd.errors import SwarmError
@@ -38,7 +37,7 @@ FILTERS = {
 @filter_option(FILTERS)
 @quiet_option
 @list_format_option
-@with_reading
+@with_control
 async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
     """List services"""
     found = filtered(await list_all(control, "service"), filters, FILTERS)
@@ -76,7 +75,7 @@ async def tasks_running(control: Control, service_ids: list[str]) -> dict[str, A
 )
 @click.argument("names", metavar="SERVICE...", **arguments("service"))
 @ps_options
-@with_reading
+@with_control
 async def ps(control: Control, names: tuple[str, ...], **flags: Any) -> int:
     """List the tasks of services, and those before them in their slots"""
     found, wrong = [], 0

@@ -31,7 +31,6 @@ from swarmd.ctl.formats import list_format_option, show_list
 from swarmd.ctl.output import quiet_option
 from swarmd.ctl.pinning import VARIABLE
 from swarmd.ctl.ps import ps_options, show_ps
-from swarmd.ctl.reading import with_reading
 from swarmd.ctl.references import registry_login
 from swarmd.ctl.resolve import list_all, list_labelled, name_of, tasks_of
 from swarmd.ctl.rows import natural
@@ -220,7 +219,7 @@ def config(files: tuple[tuple[str, ...], ...], *, skip_interpolation: bool) -> N
 
 @stack.command()
 @list_format_option
-@with_reading
+@with_control
 async def ls(control: Control, form: str) -> None:
     """List stacks"""
     found = await list_labelled(control, "service", {STACK: ""})

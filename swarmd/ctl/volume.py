@@ -13,7 +13,6 @@ from swarmd.ctl.connection import Control, with_control
 from swarmd.ctl.filtering import BY_ANNOTATIONS, Test, filter_option, filtered
 from swarmd.ctl.formats import inspect_format_option, list_format_option, show_list, show_objects
 from swarmd.ctl.output import quiet_option, show_page
-from swarmd.ctl.reading import with_reading
 from swarmd.ctl.resolve import Names, list_all, resolve
 from swarmd.ctl.rows import by_name
 from swarmd.ctl.values import options, pairs
@@ -98,7 +97,7 @@ async def create(control: Control, named: str | None, name: str | None, **flags:
 )
 @quiet_option
 @list_format_option
-@with_reading
+@with_control
 async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
     """List cluster volumes"""
     found = filtered(await list_all(control, "volume"), filters, _FILTERS)

@@ -214,12 +214,3 @@ def test_a_shell_takes_the_context_of_a_node_in_any_directory(node: RealNode) ->
 
 def test_shells_get_their_completion(node: RealNode) -> None:
     assert "_SWARMCTL_COMPLETE" in "\n".join(said(node.ctl("completion", "bash")))
-
-
-def test_a_list_comes_without_the_import_of_grpc(node: RealNode) -> None:
-    node.environment["PYTHONPROFILEIMPORTTIME"] = "1"
-    try:
-        imported = {kind: node.ctl(kind, "ls").stderr for kind in ("service", "node", "secret")}
-    finally:
-        del node.environment["PYTHONPROFILEIMPORTTIME"]
-    assert {} == {kind: text for kind, text in imported.items() if "grpc" in text}
