@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, networks
+from swarmd.api import images, labels, networks
 
 _INTERFACE: Final = re.compile(r"[A-Za-z][\w.@-]{0,14}", re.ASCII)
 _PROTOCOLS: Final = {number: name.lower() for name, number in api.PortConfig.Protocol.items()}
@@ -79,10 +79,9 @@ def _is_key(text: str) -> bool:
     return match is not None and int(match[1]) <= _MAX_PORT
 
 
-def _label(places: Mapping[str, str]) -> str:
-    return ",".join(
-        f"{port}={place}" for port, place in sorted(places.items()) if place not in EVERYWHERE
-    )
+def _label(places: Mapping[str, str], kept: Iterable[tuple[str, str]] = ()) -> str:
+    restricted = [(port, place) for port, place in places.items() if place not in EVERYWHERE]
+    return ",".join(f"{port}={place}" for port, place in sorted([*kept, *restricted]))
 
 
 def is_place(text: str) -> bool:
@@ -94,20 +93,29 @@ def is_place(text: str) -> bool:
     return True
 
 
-def set_on(spec: api.ServiceSpec, wanted: Mapping[str, str]) -> None:
-    """Add these to the label, and take out ports that the service does not publish any more."""
+def requested(ports: Iterable[tuple[api.PortConfig, str]]) -> dict[str, str]:
+    """Return the address for each port; raise ValueError if a port has two different ones."""
+    places: dict[str, str] = {}
+    for port, place in ports:
+        other = places.setdefault(key(port), place)
+        if other != place and not (other in EVERYWHERE and place in EVERYWHERE):
+            what = f"port {key(port)}" if port.published_port else "dynamically assigned ports"
+            raise ValueError(f"{what} can only be bound to one address or interface")
+    return places
+
+
+def set_on(spec: api.ServiceSpec, places: Mapping[str, str]) -> None:
+    """Set the addresses of these ports. Other entries are kept, even if they are invalid."""
     text = spec.annotations.labels.pop(labels.LISTEN, "")
-    places = {
-        key(port): wanted.get(key(port), bind_address(text, port)) for port in spec.endpoint.ports
-    }
-    if label := _label(places):
+    kept = [(port, place) for port, place in _entries(text) if port not in places]
+    if label := _label(places, kept):
         spec.annotations.labels[labels.LISTEN] = label
 
 
 def nowhere(spec: api.ServiceSpec, nodes: Iterable[api.Node]) -> Iterator[str]:
-    """A sentence for each port at an address that no node can have, by what its host is on.
+    """Yield a warning for each bind address that some nodes ignore, or that no node can have.
 
-    Docker Engines open it at every address. Of an interface nodes do not tell.
+    Nodes do not report their interfaces, so interface names are not checked.
     """
     known = list(nodes)
     hosts = [
@@ -116,10 +124,14 @@ def nowhere(spec: api.ServiceSpec, nodes: Iterable[api.Node]) -> Iterator[str]:
         for plugin in node.description.engine.plugins
         if plugin.type == networks.HOST_SUBNET
     ]
-    if not hosts or any(map(networks.carries_overlay, known)):
-        return
+    has_engines = any(map(networks.carries_overlay, known))
     for port, where in read(spec.annotations.labels.get(labels.LISTEN, "")).items():
-        if _INTERFACE.fullmatch(where) or where in EVERYWHERE:
+        if where in EVERYWHERE:
+            continue
+        if has_engines and not images.is_host(spec.task.container.image):
+            yield f"Docker Engine nodes open port {port} on all addresses, not only on {where}"
+            continue
+        if not hosts or _INTERFACE.fullmatch(where):
             continue
         address = ipaddress.IPv4Address(where)
         if not (address.is_loopback or any(address in host for host in hosts)):

@@ -3,7 +3,7 @@
 They are stored as `swarmd.*` labels, which Docker clients and older releases preserve.
 `ServiceOptions` is the table of all options. A field named `exit_codes` defines the flag
 `--exit-codes`, the Compose key `x-swarmd.exit_codes`, the validation in the manager and an entry in
-docs/reference/service-options.md. To add an option, add a field and regenerate that page.
+docs/reference/service-options.md. To add an option, add a field and run options_reference.py.
 """
 # ruff: noqa: RUF009 - _option() returns a dataclasses.field()
 
@@ -40,6 +40,7 @@ class InvalidOptionError(InvalidArgumentError):
     def __init__(self, label: str, text: str, reason: object) -> None:
         super().__init__(f'invalid {label} "{text[:_MAX_QUOTED_CHARS]}": {reason}')
         self.label = label
+        self.reason = str(reason)
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -6,6 +6,7 @@
                         help by topic; commands that are imported when they are asked for
     connection.py       a command's way to the control socket, and errors as one line
     reading.py          … of one that only reads, without gRPC's import
+    ignored_flags.py    warnings about flags that override each other
     complete.py         names for a shell's completion
     updating.py         change what the manager may write to meanwhile
     resolve.py          a name or an id prefix to one object, and lists

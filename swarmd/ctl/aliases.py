@@ -5,13 +5,15 @@ imported only when it is asked for.
 """
 
 import importlib
+import itertools
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 import click
 from click.shell_completion import CompletionItem
 
+from swarmd.ctl import ignored_flags
 from swarmd.own_output import own_output
 
 _COMMANDS: Final = "Commands"
@@ -66,14 +68,34 @@ class SwarmCommand(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """click's own, after the switches' values are read."""
-        end = args.index("--") if "--" in args else len(args)
-        read = [word for arg in args[:end] for word in self._read(arg)]
         try:
-            return super().parse_args(ctx, read + args[end:])
+            return super().parse_args(ctx, list(self._expand_switches(ctx, args)))
         except click.NoSuchOption as error:
             known = [name for param in self.params for name in param.opts if name.startswith("--")]
             near = nearest(error.option_name, known)
             raise click.NoSuchOption(error.option_name, possibilities=near, ctx=ctx) from None
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run the command, after warning about flags that override each other."""
+        ignored_flags.warn_and_reset(ctx)
+        return super().invoke(ctx)
+
+    def _expand_switches(self, ctx: click.Context, args: list[str]) -> Iterator[str]:
+        """Rewrite `--switch=VALUE`, except in the values of flags and in a task's command line."""
+        with_value = {
+            name
+            for param in self.params
+            if isinstance(param, click.Option) and not param.is_flag
+            for name in param.opts
+        }
+        remaining = iter(args)
+        for arg in remaining:
+            if arg == "--" or not (arg.startswith("-") or ctx.allow_interspersed_args):
+                yield from (arg, *remaining)
+                return
+            yield from self._read(arg)
+            if _needs_value(arg, with_value):
+                yield from itertools.islice(remaining, 1)
 
     def _read(self, arg: str) -> list[str]:
         name, separator, value = arg.partition("=")
@@ -107,6 +129,14 @@ class SwarmCommand(click.Command):
             with formatter.section("Examples"):
                 for line in self.examples.strip().splitlines():
                     formatter.write(f"  {line.strip()}\n")
+
+
+def _needs_value(arg: str, with_value: set[str]) -> bool:
+    """Return whether the next argument is this flag's value, also in a group such as `-dp`."""
+    if not re.fullmatch("-[A-Za-z]+", arg):
+        return arg in with_value
+    *first, last = (f"-{letter}" for letter in arg[1:])
+    return last in with_value and with_value.isdisjoint(first)
 
 
 def _usual_names(option: click.Option) -> str:

@@ -9,12 +9,11 @@ import click
 from swarmd import api
 from swarmd.api.enums import enum_name
 from swarmd.ctl.aliases import AliasedGroup
-from swarmd.ctl.cluster import parse_external_ca
+from swarmd.ctl.cluster import parse_external_ca, read_pem
 from swarmd.ctl.connection import Control, with_control
 from swarmd.ctl.resolve import list_all, resolve
 from swarmd.security.certificates import issuer_of, parse_chain
 
-_MOST_BYTES: Final = 1 << 20  # anything longer is neither a certificate nor a key
 _POLL_SECONDS: Final = 0.5
 _MOST_NAMES: Final = 5
 
@@ -56,10 +55,10 @@ async def rotate(
     found = await resolve(control, "cluster", "default")
     config = found.spec.ca_config
     if ca_cert:
-        config.signing_ca_cert = _read(ca_cert)
-        config.signing_ca_key = _read(ca_key) if ca_key else b""
+        config.signing_ca_cert = read_pem(ca_cert)
+        config.signing_ca_key = read_pem(ca_key) if ca_key else b""
         for one in map(parse_external_ca, external_ca):
-            one.ca_cert = config.signing_ca_cert
+            one.ca_cert = one.ca_cert or config.signing_ca_cert
             config.external_cas.append(one)
     else:
         config.force_rotate += 1
@@ -72,14 +71,6 @@ async def rotate(
     if not detach:
         after = await resolve(control, "cluster", "default")
         click.echo(f"root CA: {after.root_ca.ca_cert_hash}")
-
-
-def _read(path: Path) -> bytes:
-    try:
-        with path.open("rb") as file:
-            return file.read(_MOST_BYTES)
-    except OSError as error:
-        raise click.ClickException(f"{path}: {error.strerror}") from error
 
 
 async def _watch(control: Control) -> None:

@@ -1,6 +1,7 @@
 """swarmctl cluster: look at the cluster, and change how it works."""
 
-from typing import Any
+from pathlib import Path
+from typing import Any, Final
 
 import click
 import durationpy
@@ -16,6 +17,8 @@ from swarmd.ctl.output import quiet_option, show_page
 from swarmd.ctl.resolve import list_all, resolve
 from swarmd.ctl.values import PairStrings, duration, flat, options, pairs
 from swarmd.security import unlock_key as keys
+
+_MAX_PEM_BYTES: Final = 1 << 20
 
 
 @click.group(cls=AliasedGroup)
@@ -85,7 +88,9 @@ def _go(value: Any) -> str:
 @click.option("--taskhistory", type=int, help="Historic tasks to keep for each slot or node")
 @click.option("--certexpiry", help="How long node certificates are valid, e.g. 2160h")
 @click.option(
-    "--external-ca", multiple=True, help="Certificate signing endpoint: protocol=cfssl,url=URL"
+    "--external-ca",
+    multiple=True,
+    help="Certificate signing endpoint: protocol=cfssl,url=URL[,cacert=FILE]",
 )
 @click.option("--heartbeatperiod", help="Period of the agents' heartbeats, e.g. 5s")
 @click.option("--log-driver", help="Default log driver")
@@ -95,6 +100,7 @@ def _go(value: Any) -> str:
 @click.option(
     "--rotate-join-token",
     type=click.Choice(("worker", "manager"), case_sensitive=False),
+    multiple=True,
     help="Make a new join token for workers or managers; the old one is refused at once",
 )
 @click.option("--rotate-unlock-key", is_flag=True, help="Make a new unlock key")
@@ -105,8 +111,8 @@ async def update(control: Control, name: str, **flags: Any) -> None:
     found = await resolve(control, "cluster", name)
     rotated = flags["rotate_join_token"]
     rotation = api.KeyRotation(
-        worker_join_token=rotated == "worker",
-        manager_join_token=rotated == "manager",
+        worker_join_token="worker" in rotated,
+        manager_join_token="manager" in rotated,
         manager_unlock_key=flags["rotate_unlock_key"],
     )
     request = api.UpdateClusterRequest(
@@ -149,7 +155,20 @@ def parse_external_ca(text: str) -> api.ExternalCA:
         raise click.BadParameter(
             f"{text!r} is not protocol=cfssl,url=URL", param_hint="--external-ca"
         )
-    return api.ExternalCA(url=parts.pop("url"), options=parts)
+    url, path = parts.pop("url"), parts.pop("cacert", None)
+    for key in parts:
+        click.echo(f"Warning: --external-ca: unknown option {key} is ignored", err=True)
+    certificate = b"" if path is None else read_pem(Path(path))
+    return api.ExternalCA(url=url, options=parts, ca_cert=certificate)
+
+
+def read_pem(path: Path) -> bytes:
+    """Read a certificate or key file."""
+    try:
+        with path.open("rb") as file:
+            return file.read(_MAX_PEM_BYTES)
+    except OSError as error:
+        raise click.ClickException(f"{path}: {error.strerror}") from error
 
 
 @cluster.command(examples="swarmctl cluster join-token worker")

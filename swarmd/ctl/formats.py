@@ -29,6 +29,7 @@ def list_format_option(command: Callable[..., Any]) -> Callable[..., Any]:
         "form",
         metavar="FORMAT",
         default=_TABLE,
+        callback=lambda _ctx, _param, text: text or _TABLE,
         help="table, json, proto, a Go template such as '{{.ID}} {{.Name}}', or table TEMPLATE",
     )(command)
 
@@ -42,6 +43,7 @@ def inspect_format_option(command: Callable[..., Any]) -> Callable[..., Any]:
         "form",
         metavar="FORMAT",
         default="pretty",
+        callback=lambda _ctx, _param, text: text or "pretty",
         help="pretty, json, proto, or a Go template such as '{{.ID}}'",
     )(command)
 

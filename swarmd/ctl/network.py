@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from swarmd import api
-from swarmd.api import addresses, network_addresses, networks
+from swarmd.api import addresses, network_addresses, networks, service_warnings
 from swarmd.ctl.aliases import AliasedGroup
 from swarmd.ctl.complete import arguments
 from swarmd.ctl.connection import Control, with_control
@@ -61,6 +61,8 @@ async def create(control: Control, named: str | None, name: str | None, **flags:
     """Create a network"""
     if not (name or named):
         raise click.UsageError("a network needs a name")
+    if name and named and name != named:
+        raise click.UsageError(f"--name {name} conflicts with the argument {named}")
     spec = api.NetworkSpec(
         attachable=flags["attachable"],
         internal=flags["internal"],
@@ -77,6 +79,8 @@ async def create(control: Control, named: str | None, name: str | None, **flags:
         spec.ipam.driver.name = flags["ipam_driver"] or "default"
         spec.ipam.driver.options.update(pairs(flat(flags["ipam_opt"]), "--ipam-opt"))
     gateways, ranges = flat(flags["gateway"]), flat(flags["ip_range"])
+    if max(len(gateways), len(ranges)) > len(flat(flags["subnet"])):
+        raise click.UsageError("each --gateway and --ip-range requires its own --subnet")
     for index, subnet in enumerate(flat(flags["subnet"])):
         spec.ipam.configs.add(
             subnet=subnet,
@@ -87,6 +91,8 @@ async def create(control: Control, named: str | None, name: str | None, **flags:
         _config_of(spec, address).reserved[what] = address
     reply = await control.api.CreateNetwork(api.CreateNetworkRequest(spec=spec))
     click.echo(reply.network.id)
+    for warning in service_warnings.of_network(reply.network):
+        click.echo(f"Warning: {warning}", err=True)
 
 
 def _config_of(spec: api.NetworkSpec, address: str) -> api.IPAMConfig:

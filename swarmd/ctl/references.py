@@ -100,10 +100,10 @@ def _mode(text: str, kind: str) -> int:
 
 
 async def set_network(control: Control, spec: api.ServiceSpec, name: str) -> None:
-    """This network alone."""
-    found = await resolve(control, "network", name)
+    """Replace the service's networks with this one, or with none if the name is empty."""
     del spec.task.networks[:]
-    spec.task.networks.add(target=found.id)
+    if name:
+        spec.task.networks.add(target=(await resolve(control, "network", name)).id)
 
 
 async def change_networks(

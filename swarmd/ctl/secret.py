@@ -53,6 +53,10 @@ def _group(kind: str) -> click.Group:  # noqa: C901 - five commands, said once
         template_driver: str | None,
         driver: str | None = None,
     ) -> None:
+        if source and file:
+            raise click.UsageError("--file conflicts with the FILE argument")
+        if driver and (source or file):
+            raise click.UsageError("--driver conflicts with a file: the driver supplies the data")
         data = b"" if driver else _read(kind, source or file or sys.stdin.buffer)
         spec = getattr(api, f"{title}Spec")(data=data)
         spec.annotations.name = name
@@ -74,6 +78,10 @@ def _group(kind: str) -> click.Group:  # noqa: C901 - five commands, said once
     @with_control
     async def update(control: Control, name: str, source: BinaryIO | None) -> None:
         last = await versions.newest(control, kind, await resolve(control, kind, name))
+        if kind == "secret" and last.spec.driver.name:
+            raise click.ClickException(
+                f"cannot update {name}: its data comes from the driver {last.spec.driver.name}"
+            )
         spec = type(last.spec)()
         spec.CopyFrom(last.spec)
         spec.data = _read(kind, source or sys.stdin.buffer)

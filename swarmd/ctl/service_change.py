@@ -1,12 +1,14 @@
 """swarmctl service create, update, scale and rollback."""
 
 import asyncio
+from collections.abc import Iterable
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from swarmd import api
-from swarmd.api import networks
+from swarmd.api import images, labels, networks, routing_mesh, service_warnings
 from swarmd.api.placement_keys import doubts
 from swarmd.ctl.advice import closed_ports, no_node_yet
 from swarmd.ctl.aliases import SwarmCommand
@@ -24,7 +26,9 @@ from swarmd.ctl.references import (
 from swarmd.ctl.resolve import list_all, resolve
 from swarmd.ctl.service_flags import create_options, update_options, waiting_options
 from swarmd.ctl.service_mode import scale as set_scale
+from swarmd.ctl.service_ports import without_mesh
 from swarmd.ctl.service_spec import check_command, merge, new_spec
+from swarmd.ctl.table import printable
 from swarmd.ctl.updating import update_service
 from swarmd.errors import FailedPreconditionError, SwarmError
 
@@ -52,21 +56,33 @@ async def create(
         await pin([(spec, None)])
     reply = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
     click.echo(reply.service.id)
+    _print_warnings(service_warnings.of_spec(spec))
     await _warn(control, reply.service.spec)
     return 0 if detach else await converge(control, [reply.service.id], most_seconds, quiet=quiet)
 
 
 async def _refer(control: Control, spec: api.ServiceSpec, flags: dict[str, Any]) -> None:
     """What has to be asked of the manager, or of a file."""
-    if flags.get("network"):
+    if flags.get("network") is not None:
         await set_network(control, spec, flags["network"])
     await change_networks(control, spec, flags["network_add"], flags.get("network_rm", ()))
     for kind in ("secret", "config"):
         drop_references(spec, kind, flags.get(f"{kind}_rm", ()))
         await add_references(control, spec, kind, flags[f"{kind}_add"])
-    if flags["with_registry_auth"]:
+    if flags["publish_add"] and not routing_mesh.is_available(
+        spec, await list_all(control, "node")
+    ):
+        _print_warnings(without_mesh(spec, flags["publish_add"]))
+    if flags["with_registry_auth"] and images.is_host(spec.task.container.image):
+        _print_warnings(["--with-registry-auth is ignored: a host process has no image"])
+    elif flags["with_registry_auth"]:
         auth = await asyncio.to_thread(registry_auth, spec.task.container.image)
         spec.task.container.pull_options.registry_auth = auth
+
+
+def _print_warnings(warnings: Iterable[str]) -> None:
+    for warning in warnings:
+        click.echo(f"Warning: {printable(warning)}", err=True)
 
 
 async def _warn(control: Control, spec: api.ServiceSpec) -> None:
@@ -74,8 +90,7 @@ async def _warn(control: Control, spec: api.ServiceSpec) -> None:
     placement = spec.task.placement
     never = [doubt for *_, doubt in doubts(placement)]
     missing = [*await no_node_yet(control, placement), *await closed_ports(control, spec)]
-    for doubt in (*never, *missing):
-        click.echo(f"Warning: {doubt}", err=True)
+    _print_warnings([*never, *missing])
     ports = [p for p in spec.endpoint.ports if p.publish_mode == api.PortConfig.PublishMode.INGRESS]
     if ports and not await _has_mesh(control):
         numbers = ", ".join(str(port.published_port or port.target_port) for port in ports)
@@ -127,7 +142,9 @@ async def update(
 
 
 def _names_more(flags: dict[str, Any]) -> bool:
-    return any(value not in (None, (), False) for key, value in flags.items() if key != "rollback")
+    """Return whether any flag besides --rollback is given, even with a zero or empty value."""
+    source = click.get_current_context().get_parameter_source
+    return any(source(name) is ParameterSource.COMMANDLINE for name in flags if name != "rollback")
 
 
 async def _update_where_changed(
@@ -150,6 +167,7 @@ async def _update_where_changed(
     else:
         hint = "; --force starts its tasks anew" if flags["image"] else ""
         click.echo(f"{name} is already as asked: nothing changed{hint}", err=True)
+    _print_warnings(service_warnings.of_spec(spec))
 
 
 async def _with(
@@ -184,7 +202,11 @@ def _previous(found: api.Service) -> api.ServiceSpec:
 
 async def _update(control: Control, found: api.Service, spec: api.ServiceSpec) -> None:
     reply = await update_service(control, found, api.UpdateServiceRequest(spec=spec))
-    if (spec.endpoint, spec.task.placement) != (found.spec.endpoint, found.spec.task.placement):
+    new, old = (
+        (each.endpoint, each.task.placement, each.annotations.labels.get(labels.LISTEN))
+        for each in (spec, found.spec)
+    )
+    if new != old:
         await _warn(control, reply.service.spec)
 
 

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import click
 
+from swarmd.api.options import OPTIONS, Option, Scope
 from swarmd.ctl.aliases import topic
 from swarmd.ctl.complete import files
 from swarmd.ctl.values import PairStrings, Strings
@@ -47,6 +48,17 @@ def _switch(names: str, about: str) -> Command:
 def _choice(names: str, *values: str, default: str = "") -> Command:
     shown = f"Default: {default}" if default else None
     return click.option(*names.split(), type=click.Choice(values), help=shown)
+
+
+def _service_option(option: Option) -> Command:
+    if option.type.switch:
+        return _switch(option.flag, f"{option.help} (off: --no-{option.flag[2:]})")
+    detail = f"default: {option.default}" if option.default else f"e.g. {option.example}"
+    return (_many if option.type.is_list else _text)(option.flag, f"{option.help} ({detail})")
+
+
+def _service_options(scope: Scope) -> tuple[Command, ...]:
+    return tuple(_service_option(option) for option in OPTIONS.values() if option.scope is scope)
 
 
 _THE: Final = {"update": "an update", "rollback": "a rollback"}
@@ -89,6 +101,7 @@ _PROCESS: Final = (
     click.option("--oom-score-adj", type=click.IntRange(-1000, 1000), help="OOM score adjustment"),
     _many("--cap-add", "Add capabilities"),
     _many("--cap-drop", "Drop capabilities"),
+    _many("--security-opt", "Security options (no-new-privileges[=false])"),
 )
 _HEALTH: Final = (
     _text("--health-cmd", "Command that checks a task's health, run by a shell"),
@@ -126,7 +139,7 @@ _PLACEMENT: Final = (
 _OUTSIDE: Final = (
     _list("--ports", "Ports published on the node: name:port[/protocol][:node port]"),
     _choice("--endpoint-mode", "vip", "dnsrr", default="vip"),
-    _list("--bind", "Bind mounts (source:target)"),
+    _list("--bind", "Bind mounts (source:target[:ro])"),
     _list("--volume", "Volume mounts (target)"),
     _many("--tmpfs", "Tmpfs mount (target[:size=64m,mode=1777,…])"),
     _list("--npipe", "Named-pipe mounts (source:target)"),
@@ -141,7 +154,11 @@ _OUTSIDE: Final = (
 )
 _SHARED: Final = (
     *topic("What runs", *_PROCESS),
-    *topic("Where, how often, and how it is updated", *_PLACEMENT),
+    *topic(
+        "Where, how often, and how it is updated", *_PLACEMENT, *_service_options(Scope.SERVICE)
+    ),
+    *topic(Scope.PROCESS.value, *_service_options(Scope.PROCESS)),
+    *topic(Scope.SCHEDULE.value, *_service_options(Scope.SCHEDULE)),
     *topic("Resources", *_RESOURCES),
     *topic("Health", *_HEALTH),
     *topic("Ports, files and logs", *_OUTSIDE),
@@ -171,9 +188,7 @@ _CREATE: Final = (
     click.option(
         "--mode",
         type=click.Choice(("replicated", "global", "replicated-job", "global-job")),
-        default="replicated",
-        show_default=True,
-        help="What runs: a number of tasks, one on each node, or tasks that end",
+        help="Service mode (default: replicated, or replicated-job with --schedule)",
     ),
     _list("--ulimit ulimit_add", "Ulimits (name=soft[:hard])"),
     click.option(

@@ -5,14 +5,15 @@ order, and its tasks.
 """
 
 import os
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 import click
 
 from swarmd import api
 from swarmd.api import resources
+from swarmd.api.security_options import capability, capability_list
 from swarmd.ctl.compose import env_file, short_forms
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.text import MOST_BYTES
@@ -25,9 +26,7 @@ def merge_lists(spec: api.ServiceSpec, given: Flags) -> None:
     """Change the lists by what was given; raises click.BadParameter."""
     container = spec.task.container
     _edit_environment(container, given)
-    _edit_map(spec.annotations.labels, given, "label")
-    _edit_map(container.labels, given, "container_label")
-    _edit_map(container.sysctls, given, "sysctl")
+    edit_map(container.sysctls, given.get("sysctl_rm", ()), options(given.get("sysctl_add", ())))
     _edit_preferences(spec.task.placement, given)
     _edit_ulimits(container, given)
     _edit_generic(spec.task, given)
@@ -61,10 +60,16 @@ def _replace(field: Any, values: Iterable[Any]) -> None:
         field.extend(kept)
 
 
-def _edit_map(field: Any, given: Flags, name: str) -> None:
-    for key in given.get(f"{name}_rm", ()):
+def edit_map(field: Any, removed: Iterable[str], added: Mapping[str, str]) -> None:
+    """Remove keys from a map field, then add entries."""
+    for key in removed:
         field.pop(key, None)
-    field.update(options(given.get(f"{name}_add", ())))
+    field.update(added)
+
+
+def given_labels(given: Flags) -> dict[str, str]:
+    """Return the service labels set by `--label` and `--label-add`."""
+    return options([*flat(given.get("label", ())), *given.get("label_add", ())])
 
 
 def environment(texts: Iterable[str], files: Iterable[str] = ()) -> list[str]:
@@ -99,8 +104,8 @@ def _key(text: str) -> str:
 
 def _edit_environment(container: api.ContainerSpec, given: Flags) -> None:
     gone = given.get("env_rm", ())
-    added = environment(given.get("env_add", ()), given.get("env_file", ()))
-    if not gone and not added:
+    added = environment(given.get("env_add", ()))
+    if not (gone or added or "env_file" in given):  # --env overrides the files' entries
         return
     kept = [one for one in container.env if _key(one) not in gone]
     _replace(container.env, {_key(one): one for one in (*kept, *added)}.values())
@@ -195,15 +200,6 @@ def _host(text: str) -> str:
     return f"{address} {name}"
 
 
-_ALL: Final = "ALL"
-
-
-def capability(name: str) -> str:
-    """NET_ADMIN is CAP_NET_ADMIN."""
-    upper = name.strip().upper()
-    return upper if upper == _ALL or upper.startswith("CAP_") else f"CAP_{upper}"
-
-
 def _edit_capabilities(container: api.ContainerSpec, given: Flags) -> None:
     """To add what was dropped takes it out of the dropped alone, and the other way round."""
     added = {capability(name) for name in given.get("cap_add", ())}
@@ -212,9 +208,5 @@ def _edit_capabilities(container: api.ContainerSpec, given: Flags) -> None:
         return
     was_added = set(map(capability, container.capability_add))
     was_dropped = set(map(capability, container.capability_drop))
-    _replace(container.capability_add, _unless_all(was_added - dropped | added - was_dropped))
-    _replace(container.capability_drop, _unless_all(was_dropped - added | dropped - was_added))
-
-
-def _unless_all(names: Collection[str]) -> list[str]:
-    return [_ALL] if _ALL in names else sorted(names)
+    _replace(container.capability_add, capability_list(was_added - dropped | added - was_dropped))
+    _replace(container.capability_drop, capability_list(was_dropped - added | dropped - was_added))

@@ -151,9 +151,11 @@ _SETTERS: Final[Mapping[str, Callable[[api.Mount, str], None]]] = {
 
 def _from_source(text: str, kind: api.Mount.Type.ValueType, flag: str) -> api.Mount:
     source, separator, target = text.partition(":")
-    if not separator or not source or not target:
-        raise click.BadParameter(f"{text!r} is not source:target", param_hint=flag)
-    return api.Mount(type=kind, source=source, target=target)
+    readonly = target.endswith(":ro")
+    target = re.sub(":r[ow]$", "", target)
+    if not separator or not source or not target or (target.startswith("/") and ":" in target):
+        raise click.BadParameter(f"{text!r} is not source:target[:ro]", param_hint=flag)
+    return api.Mount(type=kind, source=source, target=target, readonly=readonly)
 
 
 def _volume(text: str) -> api.Mount:

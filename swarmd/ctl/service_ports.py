@@ -1,13 +1,14 @@
 """Port flags into a service's endpoint (pure): SwarmKit's --ports, and Docker's --publish."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 import click
 
 from swarmd import api
-from swarmd.api import listening
+from swarmd.api import labels, listening, routing_mesh
+from swarmd.ctl.service_lists import given_labels
 from swarmd.ctl.values import flat, is_long, long_form
 
 _Mode: Final = api.PortConfig.PublishMode
@@ -23,8 +24,9 @@ _SHORT: Final = re.compile(
 
 def merge_ports(spec: api.ServiceSpec, given: Mapping[str, Any]) -> None:
     """Change the ports by what was given; raises BadParameter."""
+    before = set(map(listening.key, spec.endpoint.ports))
     if "ports" in given:
-        spec.endpoint.Clear()
+        del spec.endpoint.ports[:]
         spec.endpoint.ports.extend(map(_port, flat(given["ports"])))
     if "endpoint_mode" in given:
         mode = given["endpoint_mode"].upper()
@@ -35,13 +37,50 @@ def merge_ports(spec: api.ServiceSpec, given: Mapping[str, Any]) -> None:
         if len(kept) != len(spec.endpoint.ports):  # to write none would set the endpoint
             del spec.endpoint.ports[:]
             spec.endpoint.ports.extend(kept)
-    where: dict[str, str] = {}
-    for text in given.get("publish_add", ()):
-        found = published(text)
-        spec.endpoint.ports.extend(port for port in found if port not in spec.endpoint.ports)
-        where |= dict.fromkeys(map(listening.key, found), _where(text))
-    if where or "publish_rm" in given or "ports" in given:
-        listening.set_on(spec, where)
+    added = [
+        (port, _where(text)) for text in given.get("publish_add", ()) for port in published(text)
+    ]
+    for port, _ in added:
+        if port not in spec.endpoint.ports:
+            spec.endpoint.ports.append(port)
+    removed = before - set(map(listening.key, spec.endpoint.ports))
+    if added or removed:
+        listening.set_on(spec, dict.fromkeys(removed, "") | _addresses(added, given))
+
+
+def _addresses(
+    added: Iterable[tuple[api.PortConfig, str]], given: Mapping[str, Any]
+) -> dict[str, str]:
+    """Return the bind addresses of new ports. A port without one cannot override `--listen`."""
+    try:
+        addresses = listening.requested(added)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--publish") from error
+    has_listen = "listen" in given or labels.LISTEN in given_labels(given)
+    # All dynamic ports share the entry for port 0, so a new one must not open the others.
+    return {
+        port: address
+        for port, address in addresses.items()
+        if address or not (has_listen or port.startswith("0/"))
+    }
+
+
+def without_mesh(spec: api.ServiceSpec, texts: Iterable[str]) -> list[str]:
+    """Switch the ports of `--publish` values without a mode to host mode; return the warnings."""
+    implicit = [
+        port for text in texts if not _has_mode(text, "--publish") for port in published(text)
+    ]
+    ports = spec.endpoint.ports
+    warnings = routing_mesh.fall_back(port for port in ports if port in implicit)
+    # An earlier update may have added the same port, which is then already in host mode.
+    unique = list({port.SerializeToString(): port for port in ports}.values())
+    del ports[:]
+    ports.extend(unique)
+    return warnings
+
+
+def _has_mode(text: str, flag: str) -> bool:
+    return is_long(text) and "mode" in dict(long_form(text, flag, _FIELDS))
 
 
 def _keys(port: api.PortConfig) -> tuple[_Key, _Key]:
@@ -54,7 +93,7 @@ def _keys(port: api.PortConfig) -> tuple[_Key, _Key]:
 
 def _removed(text: str) -> list[_Key]:
     """A port is taken out by its target: 80, 8080:80/udp, target=80, or target=80,mode=host."""
-    names_mode = is_long(text) and "mode" in dict(long_form(text, "--publish-rm", _FIELDS))
+    names_mode = _has_mode(text, "--publish-rm")
     return [_keys(port)[0 if names_mode else 1] for port in published(text, "--publish-rm")]
 
 
@@ -148,7 +187,7 @@ def _port(text: str) -> api.PortConfig:
     return api.PortConfig(
         name=name,
         protocol=_protocol(protocol, "--ports"),
-        target_port=int(target),
-        published_port=int(node_port or 0),
+        target_port=_number(target, "--ports"),
+        published_port=_number(node_port or "0", "--ports"),
         publish_mode=_Mode.HOST,
     )

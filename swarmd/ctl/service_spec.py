@@ -10,8 +10,16 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.api import images
-from swarmd.ctl.service_lists import environment, generic, merge_lists, ulimit
+from swarmd.api import images, security_options
+from swarmd.api.options import OPTIONS, PREFIX, InvalidOptionError, set_option
+from swarmd.ctl.service_lists import (
+    edit_map,
+    environment,
+    generic,
+    given_labels,
+    merge_lists,
+    ulimit,
+)
 from swarmd.ctl.service_mode import merge_mode, set_mode
 from swarmd.ctl.service_mounts import merge_mounts
 from swarmd.ctl.service_ports import merge_ports
@@ -22,6 +30,8 @@ _Condition: Final = api.RestartPolicy.RestartCondition
 _PLAIN: Final = (
     *("image", "hostname", "dir", "user", "tty", "open_stdin", "read_only", "oom_score_adj"),
 )
+_SETTING_PREFIXES: Final = (PREFIX, "swarm.cronjob.", "com.docker.stack.")
+"""Labels that hold settings. `--label` replaces all other labels, but keeps these."""
 _CONDITIONS: Final = {
     "none": _Condition.NONE,
     "failure": _Condition.ON_FAILURE,
@@ -46,7 +56,7 @@ def new_spec(flags: Flags) -> api.ServiceSpec:
         raise click.UsageError(f"two lists of arguments: --args {given}, and {shlex.join(words)!r}")
     spec = api.ServiceSpec()
     spec.annotations.name = flags["name"] or _name_of(image)
-    set_mode(spec, flags["mode"])
+    set_mode(spec, flags["mode"] or ("replicated-job" if flags["schedule"] else "replicated"))
     spec.task.container.args.extend(words)
     merge(spec, {**flags, "image": image})
     return spec
@@ -78,6 +88,7 @@ def merge(spec: api.ServiceSpec, flags: Flags) -> None:
         spec.task.restart.condition = _Condition.ANY
     for step in (
         _annotations,
+        _service_options,
         merge_mode,
         _container,
         _process,
@@ -90,6 +101,7 @@ def merge(spec: api.ServiceSpec, flags: Flags) -> None:
         _placement,
         _log_driver,
         _capabilities,
+        _security,
         merge_mounts,
         merge_lists,
     ):
@@ -100,8 +112,39 @@ def _annotations(spec: api.ServiceSpec, given: Flags) -> None:
     if "name" in given:
         spec.annotations.name = given["name"]
     if "label" in given:
-        spec.annotations.labels.clear()
-        spec.annotations.labels.update(options(flat(given["label"])))
+        for key in list(spec.annotations.labels):
+            if not key.startswith(_SETTING_PREFIXES):
+                del spec.annotations.labels[key]
+    # Removals come first, so that they cannot undo a label that the same command sets.
+    edit_map(spec.annotations.labels, given.get("label_rm", ()), given_labels(given))
+    added = options(given.get("container_label_add", ()))
+    edit_map(spec.task.container.labels, given.get("container_label_rm", ()), added)
+
+
+def _service_options(spec: api.ServiceSpec, given: Flags) -> None:
+    as_labels = given_labels(given) | options(given.get("container_label_add", ()))
+    for name, option in OPTIONS.items():
+        if name not in given:
+            continue
+        if option.type.switch:
+            text = option.type.switch[given[name]]
+        else:
+            text = ",".join(given[name]) if option.type.is_list else given[name]
+        if as_labels.get(option.label, text) != text:
+            raise click.UsageError(f"{option.flag} conflicts with the label {option.label}")
+        try:
+            option.parse(text)
+        except InvalidOptionError as error:
+            raise click.BadParameter(f"{text!r}: {error.reason}", param_hint=option.flag) from error
+        set_option(spec, option, text)
+
+
+def _security(spec: api.ServiceSpec, given: Flags) -> None:
+    for text in given.get("security_opt", ()):
+        try:
+            security_options.apply(spec.task.container, text)
+        except ValueError as error:
+            raise click.BadParameter(f"{text!r}: {error}", param_hint="--security-opt") from error
 
 
 def _container(spec: api.ServiceSpec, given: Flags) -> None:
@@ -115,15 +158,15 @@ def _container(spec: api.ServiceSpec, given: Flags) -> None:
         container.dir = _directory(given["dir"])
     lists = {name: flat(given[name]) for name in ("command", "args") if name in given}
     if "entrypoint" in given:
+        if "command" in given:
+            raise click.UsageError("--command conflicts with --entrypoint: both set the command")
         lists["command"] = _words(given["entrypoint"])
-    if "env" in given or ("env_file" in given and "env_add" not in given):
+    if "env" in given or "env_file" in given:
         lists["env"] = environment(flat(given.get("env", ())), given.get("env_file", ()))
     for name, values in lists.items():
         field = getattr(container, name)
         del field[:]
         field.extend(values)
-    if "init" in given:
-        container.init.value = given["init"]
 
 
 def _directory(text: str) -> str:
@@ -144,6 +187,8 @@ def _words(text: str) -> list[str]:
 
 def _process(spec: api.ServiceSpec, given: Flags) -> None:
     container = spec.task.container
+    if "init" in given:
+        container.init.value = given["init"]
     if "stop_signal" in given:
         container.stop_signal = given["stop_signal"]
     if "stop_grace_period" in given:
@@ -181,7 +226,8 @@ def _health(spec: api.ServiceSpec, given: Flags) -> None:
         return
     if "health_cmd" in given:
         del check.test[:]
-        check.test.extend(["CMD-SHELL", given["health_cmd"]])
+        if given["health_cmd"]:  # an empty shell command would always pass
+            check.test.extend(["CMD-SHELL", given["health_cmd"]])
     for name in ("interval", "timeout", "start_period", "start_interval"):
         if f"health_{name}" in given:
             flag = f"--health-{name.replace('_', '-')}"
@@ -280,7 +326,7 @@ def _capabilities(spec: api.ServiceSpec, given: Flags) -> None:
         ("rm_capability", container.capability_drop, container.capability_add),
     ):
         for name in flat(given.get(flag, ())):
-            if name in drop:
-                drop.remove(name)
+            canonical = security_options.capability(name)
+            drop[:] = [other for other in drop if security_options.capability(other) != canonical]
             if name not in take:
                 take.append(name)

@@ -35,7 +35,8 @@ from swarmd.ctl.references import registry_login
 from swarmd.ctl.resolve import list_all, list_labelled, name_of, tasks_of
 from swarmd.ctl.rows import natural
 from swarmd.ctl.service_list import FILTERS, show_services
-from swarmd.ctl.stack_deploy import KINDS, dependents_first, deploy, find, remove
+from swarmd.ctl.stack_deploy import KINDS, dependents_first, deploy, find, network_warnings, remove
+from swarmd.ctl.table import printable
 from swarmd.ctl.values import Strings, flat
 from swarmd.errors import SwarmError
 
@@ -145,12 +146,14 @@ async def deploy_command(
     around = in_cluster(_surroundings(flat(files)), members)
     wanted = await asyncio.to_thread(_read_stack, name, flat(files), around)
     for notice in (*wanted.notices, *left_out(wanted, members)):
-        click.echo(f"warning: {notice}", err=True)
+        click.echo(f"warning: {printable(notice)}", err=True)
     credentials: dict[str, str] = {}
     if with_registry_auth:
         used = {spec.task.container.image for spec in wanted.services.values()}
         for image in filter(lambda one: not images.is_host(one), used):
             credentials[image] = await asyncio.to_thread(registry_login, image)
+            if not credentials[image]:
+                click.echo(f"warning: --with-registry-auth: no login for {image}", err=True)
     say = (lambda _: None) if quiet else click.echo
     services = await deploy(
         control,
@@ -160,6 +163,8 @@ async def deploy_command(
         resolve_image=resolve_image,
         say=say,
     )
+    for warning in network_warnings(wanted, await find(control, "network", name)):
+        click.echo(f"warning: {printable(warning)}", err=True)
     for title, spec in wanted.services.items():
         missing = await no_node_yet(control, spec.task.placement)
         for doubt in (*missing, *await closed_ports(control, spec)):
@@ -176,6 +181,8 @@ def _read_stack(name: str, files: list[str], around: Surroundings) -> Stack:
 
 def _surroundings(files: list[str]) -> Surroundings:
     """Paths count from the first file's directory; from this one for standard input."""
+    if not files:
+        raise click.BadParameter("the file name is empty", param_hint="--compose-file")
     first = Path.cwd() if files[0] == _STDIN else Path(files[0]).absolute().parent
     return Surroundings(first, os.environ, read_file)
 
@@ -222,6 +229,8 @@ def config(files: tuple[tuple[str, ...], ...], *, skip_interpolation: bool) -> N
 @with_control
 async def ls(control: Control, form: str) -> None:
     """List stacks"""
+    if form == "proto":
+        raise click.BadParameter("a stack is not an API object; use json", param_hint="--format")
     found = await list_labelled(control, "service", {STACK: ""})
     counts = Counter(one.spec.annotations.labels[STACK] for one in found)
     rows = [{"Name": name, "Services": str(counts[name])} for name in sorted(counts, key=natural)]
@@ -269,6 +278,7 @@ async def remove_command(
 ) -> int:
     """Remove stacks: services, secrets, configs and networks"""
     status = 0
+    detach = detach and most_seconds is None  # --timeout implies waiting
     for name in names:
         found = {kind: await find(control, kind, name) for kind in KINDS}
         if not any(found.values()):

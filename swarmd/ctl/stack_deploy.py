@@ -11,7 +11,7 @@ from typing import Any, Final
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import dependencies
+from swarmd.api import dependencies, networks, service_warnings
 from swarmd.api.labels import STACK, VERSION_OF
 from swarmd.api.payload_versions import family, number
 from swarmd.ctl import versions
@@ -78,6 +78,30 @@ async def _networks(control: Control, stack: Stack, say: Say) -> None:
             say(f"Creating network {name}")
             with named("create", "network", name):
                 await control.api.CreateNetwork(api.CreateNetworkRequest(spec=spec))
+
+
+def network_warnings(stack: Stack, deployed: Mapping[str, api.Network]) -> Iterator[str]:
+    """Yield a warning for each network setting in the files that the deployed networks lack."""
+    for name in sorted(stack.networks.keys() & deployed.keys()):
+        old, new = _network_settings(deployed[name].spec), _network_settings(stack.networks[name])
+        if changed := ", ".join(key for key in new if new[key] != old[key]):
+            yield (
+                f"network {name}: changes to {changed} are ignored because a network cannot be"
+                " updated; rename the network, or remove the stack and deploy it again"
+            )
+        for warning in service_warnings.of_network(deployed[name]):
+            yield f"network {name}: {warning}"
+
+
+def _network_settings(spec: api.NetworkSpec) -> dict[str, object]:
+    return {
+        "attachable": spec.attachable,
+        "driver": spec.driver_config.name or networks.OVERLAY,
+        "driver_opts": dict(spec.driver_config.options),
+        "internal": spec.internal,
+        "ipam": [(config.subnet, config.gateway, config.range) for config in spec.ipam.configs],
+        "labels": dict(spec.annotations.labels),
+    }
 
 
 async def _payloads(control: Control, kind: str, stack: Stack, say: Say) -> None:

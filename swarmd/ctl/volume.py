@@ -141,7 +141,8 @@ async def update(
     if availability:
         found.spec.availability = volumes.AVAILABILITIES[availability]
     for key in label_rm:
-        found.spec.annotations.labels.pop(key, None)
+        if found.spec.annotations.labels.pop(key, None) is None:
+            click.echo(f"Warning: volume {name} has no label {key!r}", err=True)
     found.spec.annotations.labels.update(options(label_add))
     request = api.UpdateVolumeRequest(
         volume_id=found.id, spec=found.spec, volume_version=found.meta.version

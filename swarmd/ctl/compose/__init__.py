@@ -12,6 +12,9 @@
     merging.py      several files as one
     project.py      the files together: the way in
     services.py     a service's mapping to its spec
+    service_options.py
+                    the x-swarmd key and swarmd.* labels
+    ignored.py      warnings about keys that have no effect where they are used
     carriers.py     what networks a cluster has for a stack, and which nodes are left out
     host_services.py
                     … and what no host process can be

@@ -5,7 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from swarmd import api
-from swarmd.api import images, kinds
+from swarmd.api import images, routing_mesh
 from swarmd.api.engines import EngineKind
 from swarmd.api.networks import NODES, OVERLAY, carried_by
 from swarmd.ctl.compose.objects import OF_NODES
@@ -20,7 +20,7 @@ _WHY: Final = {
 
 def in_cluster(around: Surroundings, nodes: Sequence[api.Node]) -> Surroundings:
     """The same, for files that are read for this cluster."""
-    found = _carriers(nodes)
+    found = routing_mesh.drivers(nodes)
     processes = (one for one in nodes if EngineKind.SUPERVISOR in _engines(one))
     everywhere = all(NODES in carried_by(one) for one in processes)
     return replace(around, carriers=found, all_processes=everywhere)
@@ -28,7 +28,7 @@ def in_cluster(around: Surroundings, nodes: Sequence[api.Node]) -> Surroundings:
 
 def left_out(stack: Stack, nodes: Sequence[api.Node]) -> Iterator[str]:
     """That its tasks are on networks, which not every node with an engine for them carries."""
-    driver = NODES if _carriers(nodes) == {NODES} else OVERLAY
+    driver = NODES if routing_mesh.drivers(nodes) == {NODES} else OVERLAY
     joined = [spec.task for spec in stack.services.values() if _between_nodes(spec.task)]
     kinds_ = {_engine(task) for task in joined}
     without = [
@@ -40,13 +40,6 @@ def left_out(stack: Stack, nodes: Sequence[api.Node]) -> Iterator[str]:
         on = sorted({name for task in joined for name in _between_nodes(task)})
         what = "container" if kinds_ == {EngineKind.DOCKER} else "task"
         yield f"no {what} on {', '.join(on)} runs on {', '.join(sorted(without))}: {_WHY[driver]}"
-
-
-def _carriers(nodes: Sequence[api.Node]) -> frozenset[str]:
-    """Ours count once every manager knows them, as the managers have it too."""
-    found = frozenset(driver for one in nodes for driver in carried_by(one))
-    managers = [one for one in nodes if one.role == api.NodeRole.MANAGER]
-    return found - {NODES} if kinds.unaware("network.carrier", managers) else found
 
 
 def _between_nodes(task: api.TaskSpec) -> set[str]:

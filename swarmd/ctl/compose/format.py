@@ -60,7 +60,7 @@ _DEPLOY: Final = Fields(
         "mode": Text(("replicated", "global", "replicated-job", "global-job")),
         "endpoint_mode": Text(("vip", "dnsrr"), folded=True),
         "replicas": Whole(),
-        "labels": Pairs(),
+        "labels": service_options.Labels(),
         "update_config": _UPDATE,
         "rollback_config": _UPDATE,
         "resources": Fields(
@@ -180,6 +180,7 @@ _SERVICE: Final = Fields(
         "depends_on": _DEPENDS_ON,
         "deploy": _DEPLOY,
         "dns": _TEXT_OR_TEXTS,
+        "dns_opt": _TEXTS,
         "dns_search": _TEXT_OR_TEXTS,
         "entrypoint": _COMMAND,
         "env_file": ListOf(_ENV_FILE, single=True),
@@ -191,7 +192,7 @@ _SERVICE: Final = Fields(
         "image": Text(),
         "init": Flag(),
         "isolation": Text(("default", "process", "hyperv"), folded=True),
-        "labels": Pairs(),
+        "labels": service_options.Labels(),
         "logging": Fields({"driver": Text(), "options": Pairs()}),
         "networks": OneOf(
             {

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 _ONE_VALUE: Final = frozenset({"command", "entrypoint", "test", "aliases"})
 _KNOWN_BY: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
-    "ports": lambda port: (port.get("published") or (port["target"],), port["protocol"]),
+    "ports": lambda port: (port.get("published") or (port["target"],), port.get("protocol", "tcp")),
     "volumes": lambda volume: volume["target"],
     "secrets": lambda reference: reference["source"],
     "configs": lambda reference: reference["source"],

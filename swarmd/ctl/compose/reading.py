@@ -221,6 +221,12 @@ def _check_tag(event: Any, allowed: tuple[str, ...]) -> None:
         raise _RefusedError(f"the tag {shown(tag)} means nothing here", event.start_mark.line + 1)
 
 
+class Octal(int):
+    """An integer that the file writes in octal, such as a umask."""
+
+    BASE: Final = 8
+
+
 def resolve(text: str) -> Any:
     """Resolve a plain scalar by YAML 1.2's core schema; 0640 is octal, though."""
     if text in _NULL:
@@ -242,7 +248,8 @@ def _whole(found: re.Match[str], text: str) -> int | str:
         (group, base) for group, base in zip(found.groups()[1:], _BASES, strict=True) if group
     )
     digits = digits.replace("_", "")
-    return int(found[1] + digits, base) if digits else text
+    kind = Octal if base == Octal.BASE else int
+    return kind(found[1] + digits, base) if digits else text
 
 
 def _plain(node: _Node, place: Place, lines: dict[Place, int]) -> Any:

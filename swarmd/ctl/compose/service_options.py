@@ -7,7 +7,8 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import options, schedules
 from swarmd.ctl.compose.errors import ComposeError, Place
-from swarmd.ctl.compose.shapes import Fields, Notes, scalar
+from swarmd.ctl.compose.reading import Octal
+from swarmd.ctl.compose.shapes import Fields, Notes, Pairs, scalar
 
 KEY: Final = "x-swarmd"
 
@@ -26,10 +27,23 @@ class _OptionValue:
         kind = self.option.type
         if kind.switch and isinstance(value, bool):
             return kind.switch[value]
-        if kind.is_octal and isinstance(value, int):
-            raise ComposeError('put octal numbers in quotes, as in "027"', place)
+        if kind.is_octal and isinstance(value, Octal):
+            return f"{value:03o}"
         items = value if kind.is_list and isinstance(value, list) else [value]
         return ",".join(scalar(item, place) or "" for item in items)
+
+
+class Labels(Pairs):
+    """Labels, with options read by their types: YAML would turn `swarmd.umask: 027` into 23."""
+
+    def read(self, value: Any, place: Place, notes: Notes) -> dict[str, str | None]:
+        if isinstance(value, dict):
+            value = value | {
+                label: _OptionValue(option).read(value[label], (*place, label), notes)
+                for label, option in options.BY_LABEL.items()
+                if label in value
+            }
+        return super().read(value, place, notes)
 
 
 SHAPE: Final = Fields(

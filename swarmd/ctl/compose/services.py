@@ -14,6 +14,7 @@ from swarmd.api import (
     images,
     listening,
     resources,
+    routing_mesh,
     security_options,
     times,
 )
@@ -51,17 +52,10 @@ _RESTART: Final = {  # of `restart`, Compose's own word for it
 Value = Mapping[str, Any]
 
 
-def service_specs(stack: str, project: Project, around: Surroundings) -> dict[str, api.ServiceSpec]:
-    """Every service's spec, by full name; raises ComposeError."""
-    return {
-        f"{stack}_{name}": _spec(stack, name, service, project, around)
-        for name, service in sorted(project.section("services").items())
-    }
-
-
-def _spec(
+def service_spec(
     stack: str, name: str, service: Value, project: Project, around: Surroundings
-) -> api.ServiceSpec:
+) -> tuple[api.ServiceSpec, list[str]]:
+    """Return the spec and the warnings about its ports; raise ComposeError."""
     place = ("services", name)
     image = service.get("image", "")
     if not image:
@@ -89,12 +83,12 @@ def _spec(
     _placement(spec.task, deploy.get("placement", {}), (*place, "deploy", "placement"))
     _updates(spec, deploy)
     service_options.apply(spec, service, place)
-    _endpoint(spec, service, deploy, mesh=is_joined(service, around))
+    warnings = _endpoint(spec, service, place, mesh=is_joined(service, around))
     spec.task.networks.extend(_networks(stack, name, service, project, around))
     if "logging" in service:
         spec.task.log_driver.name = service["logging"].get("driver", "")
         spec.task.log_driver.options.update(service["logging"].get("options", {}))
-    return spec
+    return spec, warnings
 
 
 def _networks(
@@ -185,6 +179,7 @@ def _process(container: api.ContainerSpec, service: Value, place: Place) -> None
         container.hosts.append(f"{address} {host}")
     container.dns_config.nameservers.extend(service.get("dns", ()))
     container.dns_config.search.extend(service.get("dns_search", ()))
+    container.dns_config.options.extend(service.get("dns_opt", ()))
     if not container.dns_config.ByteSize():
         container.ClearField("dns_config")
     added = security_options.capability_list(service.get("cap_add", ()))
@@ -196,7 +191,7 @@ def _process(container: api.ContainerSpec, service: Value, place: Place) -> None
         try:
             security_options.apply(container, text)
         except security_options.UnsupportedError:
-            continue
+            continue  # reported by ignored.py
         except ValueError as error:
             raise ComposeError(
                 f"{shown(text)}: {error}", (*place, "security_opt", index)
@@ -334,7 +329,8 @@ def _updates(spec: api.ServiceSpec, deploy: Value) -> None:
         _set(config, "monitor", given.get("monitor"))
 
 
-def _endpoint(spec: api.ServiceSpec, service: Value, deploy: Value, *, mesh: bool) -> None:
+def _endpoint(spec: api.ServiceSpec, service: Value, place: Place, *, mesh: bool) -> list[str]:
+    deploy = service.get("deploy", {})
     if "endpoint_mode" in deploy:
         spec.endpoint.mode = api.EndpointSpec.ResolutionMode.Value(deploy["endpoint_mode"].upper())
     given = service.get("ports", ())
@@ -343,22 +339,31 @@ def _endpoint(spec: api.ServiceSpec, service: Value, deploy: Value, *, mesh: boo
             protocol=api.PortConfig.Protocol.Value(one.get("protocol", "tcp").upper()),
             target_port=one["target"],
             published_port=one.get("published", 0),
-            # Docker means all nodes where a file says nothing.
-            publish_mode=api.PortConfig.PublishMode.Value(
-                one.get("mode", "ingress" if mesh else "host").upper()
-            ),
+            publish_mode=api.PortConfig.PublishMode.Value(one.get("mode", "ingress").upper()),
         )
         for one in given
     ]
-    where = {
-        listening.key(port): one["host_ip"]
-        for port, one in zip(ports, given, strict=True)
-        if listening.is_place(one.get("host_ip", ""))
-    }
+    pairs = list(zip(ports, given, strict=True))
+    try:
+        addresses = listening.requested((port, _host_ip(entry)) for port, entry in pairs)
+    except ValueError as error:
+        raise ComposeError(str(error), (*place, "ports")) from error
+    implicit = [port for port, entry in pairs if "mode" not in entry]
+    warnings = [] if mesh else routing_mesh.fall_back(implicit)
     ports.sort(key=lambda one: (one.target_port, one.published_port, one.protocol))
     if ports:
         spec.endpoint.ports.extend(ports)
-        listening.set_on(spec, where)
+        listening.set_on(spec, {port: address for port, address in addresses.items() if address})
+    return warnings
+
+
+def _host_ip(port: Value) -> str:
+    address: str = port.get("host_ip", "")
+    if address in ("", "::"):
+        return ""
+    if not listening.is_place(address):
+        raise ValueError(f"{shown(address)!r} is neither an IPv4 address nor an interface")
+    return address
 
 
 def _set(message: Any, field: str, text: str | None) -> None:

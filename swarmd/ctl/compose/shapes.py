@@ -338,9 +338,10 @@ class Fields:
                 notes.ignored.setdefault(key, []).append(place)
             elif not key.startswith("x-"):
                 raise self._unknown(key, place)
-        for key in self.required:
-            if key not in found:
-                raise ComposeError(f"{key} is missing", place)
+            elif place and key.lower() == "x-swarmd":  # at the top level, it may hold an anchor
+                raise ComposeError("x-swarmd must be directly under a service", (*place, key))
+        if missing := [key for key in self.required if key not in found]:
+            raise ComposeError(f"{missing[0]} is missing", place)
         return found
 
     def _unknown(self, key: str, place: Place) -> ComposeError:
@@ -365,7 +366,7 @@ class OneOf:
         return " or ".join(dict.fromkeys(shape.wanted for shape in self.shapes.values()))
 
     def read(self, value: Any, place: Place, notes: Notes) -> Any:
-        kind = str if isinstance(value, str) else type(value)
+        kind = next((base for base in (str, bool, int) if isinstance(value, base)), type(value))
         if value is None and list in self.shapes:
             kind = list
         if kind not in self.shapes:

@@ -45,7 +45,7 @@ def _unquoted(piece: re.Match[str]) -> str:
 def ports(given: str | int) -> list[dict[str, Any]]:
     """[IP:][HOST:]CONTAINER[/PROTOCOL], with ranges."""
     *hosts, target = str(given).rsplit(":", 2)
-    where = {"host_ip": hosts[0].strip("[]")} if len(hosts) > 1 and hosts[-1] else {}
+    where = {"host_ip": hosts[0].strip("[]")} if len(hosts) > 1 and hosts[0] else {}
     return [{**port, **where} for port in _ports(given, hosts, target)]
 
 

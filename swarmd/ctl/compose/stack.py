@@ -5,21 +5,21 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import dependencies, labels
+from swarmd.api import dependencies, labels, options, service_warnings
 from swarmd.api.placement_keys import doubts
+from swarmd.ctl.compose import ignored
 from swarmd.ctl.compose.dependencies import dependencies_of
 from swarmd.ctl.compose.errors import ComposeError, Place, shown
 from swarmd.ctl.compose.objects import (
     PREDEFINED,
     external_names,
     full_name,
-    is_joined,
     network_specs,
     payload_specs,
     used_networks,
 )
 from swarmd.ctl.compose.project import Project, Surroundings
-from swarmd.ctl.compose.services import NAME, NAME_RULE, service_specs, working_dir
+from swarmd.ctl.compose.services import NAME, NAME_RULE, service_spec, working_dir
 from swarmd.ctl.compose.unread import hinted
 
 _KINDS: Final = ("network", "secret", "config")
@@ -54,14 +54,24 @@ def stack_of(name: str, project: Project, around: Surroundings) -> Stack:
 
 
 def _stack(name: str, project: Project, around: Surroundings) -> Stack:
-    services = service_specs(name, project, around)
+    services: dict[str, api.ServiceSpec] = {}
+    warnings: list[ComposeError] = []
+    for key, service in sorted(project.section("services").items()):
+        spec, port_warnings = service_spec(name, key, service, project, around)
+        services[spec.annotations.name] = spec
+        warnings += (ComposeError(text, ("services", key, "ports")) for text in port_warnings)
+        warnings += (
+            ComposeError(text, ("services", key)) for text in service_warnings.of_spec(spec)
+        )
     if not services:
         raise ComposeError("there is no service in it")
     found = dependencies_of(project.section("services"))
     for one, wanted in found.wanted.items():
         if wanted:
-            text = dependencies.written({f"{name}_{other}": how for other, how in wanted.items()})
-            services[f"{name}_{one}"].annotations.labels.setdefault(labels.DEPENDS_ON, text)
+            spec = services[f"{name}_{one}"]
+            in_stack = {f"{name}_{other}": how for other, how in wanted.items()}
+            merged = {**in_stack, **options.of_service(spec).depends_on}
+            spec.annotations.labels[labels.DEPENDS_ON] = dependencies.written(merged)
     return Stack(
         name=name,
         services={title: services[title] for title in (f"{name}_{one}" for one in found.order)},
@@ -78,6 +88,10 @@ def _stack(name: str, project: Project, around: Surroundings) -> Stack:
             *found.notices,
             *_notices(name, project, around),
             *_surprises(name, project, services, around),
+            *(
+                str(project.located(warning))
+                for warning in (*warnings, *ignored.keys(name, project, around))
+            ),
         ),
     )
 
@@ -105,14 +119,4 @@ def _notices(stack: str, project: Project, around: Surroundings) -> Iterator[str
         yield (
             f"there is no network driver: no task is attached to {', '.join(titles)}; containers "
             "are on their engine's default network, host processes on the host's"
-        )
-    published = [
-        name
-        for name, one in project.section("services").items()
-        if any("mode" not in port for port in one.get("ports", ())) and not is_joined(one, around)
-    ]
-    if published:
-        yield (
-            f"there is no routing mesh: ports of {', '.join(published)} are published on the nodes "
-            "that run a task (mode: host), and on no others"
         )

@@ -7,7 +7,7 @@ import yaml
 
 from swarmd.ctl.compose.mounts import absolute
 from swarmd.ctl.compose.project import Surroundings
-from swarmd.ctl.compose.reading import resolve
+from swarmd.ctl.compose.reading import Octal, resolve
 from swarmd.ctl.compose.services import working_dir
 
 
@@ -28,6 +28,7 @@ def _text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
 
 
 _Dumper.add_representer(str, _text)
+_Dumper.add_representer(Octal, yaml.SafeDumper.represent_int)
 
 
 def write(value: dict[str, Any], *, escape: bool = True, sort: bool = True) -> str:

@@ -49,7 +49,7 @@ def task(one: api.Task) -> FoundTask | None:
     if not (one.networks and tasks.is_running(one) and tasks.is_wanted_job(one)):
         return None
     own = _addresses(one.networks)
-    if not own:
+    if not own or tasks.is_unreachable(one):
         return None
     return FoundTask(
         id=one.id,

@@ -1,0 +1,38 @@
+"""Warnings about flags that have no effect in combination with another flag."""
+
+from typing import Final
+
+import click
+from click.core import ParameterSource
+
+_OVERRIDES: Final = (
+    # (command, or None for all commands; flag; the flags that it makes ineffective)
+    (None, "--detach", ("--timeout",)),
+    (None, "--format", ("--quiet",)),
+    ("inspect", "--pretty", ("--format",)),
+    ("inspect", "--format", ("--all",)),
+    ("logs", "--format", ("--raw", "--no-task-ids")),
+    ("logs", "--raw", ("--no-trunc",)),
+    ("logs", "--no-resolve", ("--no-task-ids",)),
+    ("logs", "--no-task-ids", ("--no-trunc",)),
+    ("ui", "--end", ("--read-only", "--print")),
+)
+
+
+def warn_and_reset(ctx: click.Context) -> None:
+    """Warn about each overridden flag, and restore its default so that it has no partial effect."""
+    given = {
+        flag: param
+        for param in ctx.command.params
+        if ctx.get_parameter_source(param.name) is ParameterSource.COMMANDLINE
+        and ctx.params.get(param.name)
+        and (ctx.params[param.name] is True or ctx.params[param.name] != param.default)
+        for flag in param.opts
+    }
+    for command, winner, losers in _OVERRIDES:
+        if winner not in given or command not in (None, ctx.command.name):
+            continue
+        for flag in losers:
+            if param := given.pop(flag, None):
+                click.echo(f"Warning: {flag} has no effect with {winner}", err=True)
+                ctx.params[param.name] = param.to_info_dict()["default"]
