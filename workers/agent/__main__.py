@@ -1,7 +1,7 @@
 """The agent process: compose, report ready, run.
 
-Whatever stops it leaves the tasks running: controllers are let go, the database is written, and the
-next agent adopts them.
+Stopping the agent leaves the tasks running for the next agent to adopt. Only a StopTasks message
+from the parent process stops them.
 """
 
 import asyncio
@@ -11,7 +11,10 @@ from functools import partial
 from random import Random
 from typing import Final
 
+import psutil
+
 from swarmd import api
+from swarmd.api import restarts
 from swarmd.api import tasks as task_names
 from swarmd.clock import Clock, SystemClock
 from swarmd.config import NodeConfig
@@ -26,6 +29,8 @@ from swarmd.ipc.messages import (
     NodeChanged,
     Ready,
     Status,
+    StopTasks,
+    TasksStopped,
 )
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.logs import fields, get_logger
@@ -34,16 +39,19 @@ from swarmd.security.certificates import NodeCertificates
 from swarmd.state_dir import StateDir
 from workers.agent import description, peers_file
 from workers.agent.agent import Agent
+from workers.agent.config_cache import ConfigCache
 from workers.agent.csi.volume_set import VolumeSet
 from workers.agent.description import Describer
 from workers.agent.dialer import Dialer
 from workers.agent.discovery import Discovery
 from workers.agent.enrollment import enroll
 from workers.agent.executors.choose import Engines, choose_engines
+from workers.agent.manager_contact import STARTUP_GRACE_SECONDS
 from workers.agent.mesh.mesh import Mesh
 from workers.agent.moved import wait_moved
 from workers.agent.networks.carrier import Carrier
 from workers.agent.networks.encryption import Encryption
+from workers.agent.node_shutdown import shut_down
 from workers.agent.remotes import Remote, Remotes
 from workers.agent.renewal import Renewal
 from workers.agent.reporter import Reporter
@@ -55,6 +63,7 @@ from workers.program import run_worker
 log = get_logger(__name__)
 
 _STATUS_SECONDS: Final = 1.0
+_MAX_LISTED_TASKS: Final = 10
 
 
 async def main(link: ParentLink) -> None:
@@ -170,6 +179,8 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, chance: Ra
             volumes=volumes,
             networks=networks,
             door=mesh,
+            config_cache=ConfigCache(state_dir.tasks_db.with_name("configs")),
+            boot_time=psutil.boot_time(),
         )
         agent = Agent(
             dial=dialer.dial,
@@ -190,14 +201,31 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, chance: Ra
         group.create_task(tasks.run())
         group.create_task(mesh.run(tasks.seen))
         group.create_task(renewal.run())
-        group.create_task(_follow(link, remotes, dialer))
+        stop_requested = asyncio.Event()
+        group.create_task(_follow(link, remotes, dialer, stop_requested))
+        group.create_task(_stop_tasks_on_request(link, stop_requested, agent, tasks, clock))
         group.create_task(
             _say_status(link, agent, tasks, engines, networks=networks, mesh=mesh, clock=clock)
         )
         group.create_task(_say_networked(link, discovery, dialer))
         group.create_task(agent.run())
-        await agent.wait_registered()
+        await _wait_ready(agent, has_joined=bool(db.records) or state_dir.remotes.exists())
         link.report(Ready())
+
+
+async def _wait_ready(agent: Agent, *, has_joined: bool) -> None:
+    """Wait for a session. An established member of a cluster is also ready without one."""
+    await agent.wait_registered(STARTUP_GRACE_SECONDS)
+    if agent.refused or not has_joined:
+        await agent.wait_registered()
+
+
+async def _stop_tasks_on_request(
+    link: ParentLink, requested: asyncio.Event, agent: Agent, tasks: TaskSet, clock: Clock
+) -> None:
+    await requested.wait()
+    await shut_down(agent, tasks, clock)
+    link.report(TasksStopped())
 
 
 def _this_node(dialer: Dialer, hostname: str) -> api.Node:
@@ -206,11 +234,15 @@ def _this_node(dialer: Dialer, hostname: str) -> api.Node:
     return api.Node(id=node_id, description=description.of_host(hostname))
 
 
-async def _follow(link: ParentLink, remotes: Remotes, dialer: Dialer) -> None:
+async def _follow(
+    link: ParentLink, remotes: Remotes, dialer: Dialer, stop_requested: asyncio.Event
+) -> None:
     """Do what the parent says."""
     async for message in link.updates():
         if isinstance(message, Managers):
             remotes.prefer(message.addrs)
+        elif isinstance(message, StopTasks):
+            stop_requested.set()
         elif isinstance(message, CertificateRenewed):
             await dialer.reload()
             link.report(who(dialer.certificates, dialer.role))
@@ -251,11 +283,29 @@ async def _say_status(
             "ports": mesh.why_not or mesh.taken,
             "manager": agent.manager,
             "refused": agent.refused,
+            **_outage_facts(agent, tasks),
         }
         if facts != reported:
             link.report(Status(facts))
             reported = facts
         await clock.sleep(_STATUS_SECONDS)
+
+
+def _outage_facts(agent: Agent, tasks: TaskSet) -> dict[str, str]:
+    error = ""
+    if not (agent.manager or agent.refused) and (agent.last_error or tasks.contact.is_outage()):
+        reason = agent.last_error or "no response"
+        error = f"no manager is reachable ({reason}); this node restarts its tasks itself"
+    waiting = tasks.restarts.waiting()
+    if len(waiting) > _MAX_LISTED_TASKS:
+        waiting[_MAX_LISTED_TASKS:] = [f"and {len(waiting) - _MAX_LISTED_TASKS} more"]
+    managers = (manager for manager in tasks.managers() if manager.should_run)
+    count = sum(restarts.local_restarts(manager.status) for manager in managers)
+    return {
+        "manager_error": error,
+        "waiting_tasks": "; ".join(waiting),
+        "local_restarts": str(count or ""),
+    }
 
 
 if __name__ == "__main__":

@@ -16,9 +16,9 @@ from typing import Final
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import said
+from swarmd.api import said, shutdown
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock
+from swarmd.clock import Clock, wait_event
 from swarmd.errors import (
     NoHttp2Error,
     NotFoundError,
@@ -122,6 +122,10 @@ class Agent:
         self._node = api.Node()
         self._new_node = asyncio.Event()
         self._registered = asyncio.Event()
+        self._session: Session | None = None
+        self._shutdown_metadata: tuple[tuple[str, str], ...] = ()
+        self.last_error = ""
+        """The address and error of the last failed session; empty while connected."""
         self.manager = ""
         """The address of the manager that this node has a session with; empty without one."""
         self.channel: aio.Channel | None = None
@@ -129,9 +133,21 @@ class Agent:
         self.refused = ""
         """Why the managers do not take this host for the node that it says it is."""
 
-    async def wait_registered(self) -> None:
-        """Return once a manager has taken this node's first registration."""
-        await self._registered.wait()
+    async def wait_registered(self, seconds: float | None = None) -> None:
+        """Wait until a manager accepts this node's first registration, or `seconds` pass."""
+        await wait_event(self._registered, self._clock, seconds)
+
+    async def announce_shutdown(self, phase: shutdown.Phase) -> bool:
+        """Send the phase now and with all later heartbeats; return whether a manager got it."""
+        self._shutdown_metadata = (shutdown.to_metadata(phase),)
+        if self._session is None:
+            return False
+        # gRPC cancels the call if the session closes its channel, which must not cancel the caller.
+        (result,) = await asyncio.gather(self._session.send_heartbeat(), return_exceptions=True)
+        if isinstance(result, BaseException):
+            log.warning("failed to notify the manager of the shutdown", extra=fields(reason=result))
+            return False
+        return True
 
     async def run(self) -> None:
         """Keep a session with some manager, until cancelled."""
@@ -175,11 +191,11 @@ class Agent:
     async def _keep_session(self, channel: aio.Channel, remote: Remote) -> None:
         """One session from registration to its end, which is always an error."""
         description = await self._describe()
-        session = Session(channel, self._clock, self._vitals)
+        session = Session(channel, self._clock, lambda: (*self._vitals(), *self._shutdown_metadata))
         logs = LogPublisher(channel, self._tasks, self._clock, self._random)
-        first = await session.register(description, self._session_id)
+        first = await session.register(description, self._session_id, self._shutdown_metadata)
         self._begin(session, remote)
-        self.channel = channel
+        self.channel, self._session = channel, session
         self._take_message(first)
         try:
             async with asyncio.TaskGroup() as group:
@@ -200,7 +216,8 @@ class Agent:
             raise first_error(failures) from None
         finally:
             session.close()
-            self.manager, self.channel = "", None
+            self.manager, self.channel, self._session = "", None, None
+            self._tasks.contact.disconnected()
 
     def _begin(self, session: Session, remote: Remote) -> None:
         log.info("registered", extra=fields(manager=remote.addr, session=session.id))
@@ -210,7 +227,7 @@ class Agent:
         self._refused.reset()
         self._quick_retries = _QUICK_RETRIES
         self._complaint = ""
-        self.manager, self.refused = remote.addr, ""
+        self.manager, self.refused, self.last_error = remote.addr, "", ""
         self._registered.set()
 
     def _delay_after(self, error: SwarmError, remote: Remote) -> float:
@@ -218,6 +235,9 @@ class Agent:
         self._remotes.observe_known(remote, BAD)
         if isinstance(error, PermissionDeniedError):
             self.refused = str(error)
+            if any(word in self.refused for word in _REFUSALS):
+                self._tasks.contact.is_rejected = True
+        self.last_error = f"{remote.addr}: {error}"
         quick = self._quick_retries > 0 and isinstance(error, UnavailableError)
         refused = isinstance(error, NotFoundError | PermissionDeniedError | UnauthenticatedError)
         if quick:
@@ -286,7 +306,9 @@ class Agent:
         while True:
             await self._new_node.wait()
             self._new_node.clear()
-            await self._configure(self._node)
+            # Keep the network addresses that tasks need in order to resume without a manager.
+            if not self._shutdown_metadata:
+                await self._configure(self._node)
 
 
 async def run_apart(coroutine: Coroutine[None, None, None]) -> None:

@@ -1,7 +1,7 @@
 """The secrets and configs that the tasks of this node may read, as its sessions assign them.
 
-They are kept in memory only: a secret never lies on this disk but in its task's own directory.
-After a restart they come again with the first complete assignment.
+Secrets are kept in memory only. After an agent restart they arrive again with the first complete
+assignment. Some configs are also cached on disk (config_cache.py).
 """
 
 from collections.abc import Iterable, Mapping
@@ -46,6 +46,16 @@ class DependencySet:
                 raise RejectedError(f"not assigned to this node: {names}")
             raise TemporaryError(f"waits for a manager to send {names}")
         return Dependencies(secrets, configs)
+
+    def missing(self, task: api.Task) -> list[str]:
+        """Name the task's secrets and configs that this node does not have."""
+        container = task.spec.container
+        secrets = {ref.secret_id: ref.secret_name for ref in container.secrets}
+        configs = {ref.config_id: ref.config_name for ref in container.configs}
+        return [
+            *(f"secret {secrets[key]}" for key in self._secrets_of(task, secrets)[1]),
+            *(f"config {name}" for key, name in configs.items() if key not in self.configs),
+        ]
 
     def _secrets_of(
         self, task: api.Task, ids: Iterable[str]

@@ -43,6 +43,8 @@ class Reporter:
         self._random = random
         self._newest: dict[str, api.TaskStatus] = {}
         self._unsent: dict[str, None] = {}  # a set that keeps its order
+        self._unacknowledged: set[str] = set()
+        self._progress = asyncio.Event()
         self._wake = asyncio.Event()
         self._most = MOST_IN_A_REPORT
 
@@ -53,12 +55,28 @@ class Reporter:
             return
         self._newest[task_id] = status
         self._unsent[task_id] = None
+        self._unacknowledged.add(task_id)
         self._wake.set()
 
     def forget(self, task_id: str) -> None:
-        """The task is not assigned any more: whether it still runs is nobody's business."""
+        """Discard the status of a task that was unassigned or is about to be restarted."""
         self._newest.pop(task_id, None)
         self._unsent.pop(task_id, None)
+        self._acknowledge([task_id])
+
+    def is_acknowledged(self, task_id: str) -> bool:
+        """Return whether a dispatcher has received the task's newest status."""
+        return task_id not in self._unacknowledged
+
+    async def wait_acknowledged(self) -> None:
+        """Wait until a dispatcher has received every status."""
+        while self._unacknowledged:
+            self._progress.clear()
+            await self._progress.wait()
+
+    def _acknowledge(self, task_ids: list[str]) -> None:
+        self._unacknowledged -= {task_id for task_id in task_ids if task_id not in self._unsent}
+        self._progress.set()
 
     async def run(self, send: Send) -> None:
         """Report by `send` for one session, everything first, until cancelled.
@@ -92,6 +110,7 @@ class Reporter:
             log.warning("cannot report task states: retrying", extra=fields(reason=error))
             self._put_back(batch)
             return False
+        self._acknowledge(batch)
         self._most = min(MOST_IN_A_REPORT, 2 * self._most)
         return True
 
@@ -104,6 +123,7 @@ class Reporter:
         if isinstance(error, PermissionDeniedError):
             task_id = batch[0]
             log.warning("manager rejected a task's state", extra=fields(task=task_id, reason=error))
+            self._acknowledge(batch)
             return True
         self._put_back(batch)
         return False

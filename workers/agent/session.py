@@ -45,7 +45,10 @@ class Session:
         self.id = ""
 
     async def register(
-        self, description: api.NodeDescription, session_id: str
+        self,
+        description: api.NodeDescription,
+        session_id: str,
+        metadata: Sequence[tuple[str, str]] = (),
     ) -> api.SessionMessage:
         """Register this node, and return the dispatcher's first message.
 
@@ -53,7 +56,7 @@ class Session:
         registered again. Raises UnavailableError when no answer comes in time.
         """
         call = self._dispatcher.Session(
-            api.SessionRequest(description=description, session_id=session_id)
+            api.SessionRequest(description=description, session_id=session_id), metadata=metadata
         )
         self._call, self._messages = call, _read(call)
         try:
@@ -89,16 +92,20 @@ class Session:
             raise first_error(failures) from None
         raise AssertionError("a session ends with an error only")
 
-    async def _heartbeat(self) -> None:
+    async def send_heartbeat(self) -> float:
+        """Send one heartbeat and return the seconds until the next is due."""
         request = api.HeartbeatRequest(session_id=self.id)
+        try:
+            response = await self._dispatcher.Heartbeat(
+                request, timeout=RPC_SECONDS, metadata=self._vitals()
+            )
+        except aio.AioRpcError as error:
+            raise from_rpc_error(error) from error
+        return times.seconds(response.period) or _DEFAULT_PERIOD_SECONDS
+
+    async def _heartbeat(self) -> None:
         while True:
-            try:
-                answer = await self._dispatcher.Heartbeat(
-                    request, timeout=RPC_SECONDS, metadata=self._vitals()
-                )
-            except aio.AioRpcError as error:
-                raise from_rpc_error(error) from error
-            await self._clock.sleep(times.seconds(answer.period) or _DEFAULT_PERIOD_SECONDS)
+            await self._clock.sleep(await self.send_heartbeat())
 
     async def _listen(self, on_message: Callable[[api.SessionMessage], None]) -> None:
         assert self._messages is not None, "register first"

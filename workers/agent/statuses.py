@@ -31,7 +31,7 @@ class Statuses:
         await self._db.flush()
 
     def forget(self, task_id: str) -> None:
-        """Nobody wants to hear of this task any more."""
+        """Stop reporting the task's current status."""
         self._unsaid.pop(task_id, None)
         self._reporter.forget(task_id)
 
@@ -40,7 +40,11 @@ class Statuses:
         while True:
             await self._wake.wait()
             self._wake.clear()
-            await self._db.flush()
-            unsaid, self._unsaid = self._unsaid, {}
-            for task_id, status in unsaid.items():
-                self._reporter.update(task_id, status)
+            await self.flush()
+
+    async def flush(self) -> None:
+        """Save the recorded statuses and pass them to the reporter."""
+        await self._db.flush()
+        unsaid, self._unsaid = self._unsaid, {}
+        for task_id, status in unsaid.items():
+            self._reporter.update(task_id, status)

@@ -4,13 +4,14 @@ Nothing here waits for a session: a restarted agent looks after its tasks withou
 """
 
 import asyncio
+import contextlib
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import said, tasks, times
+from swarmd.api import restarts, said, tasks, times
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
@@ -42,13 +43,16 @@ class Door:
         """Return when nobody asks anything new of the task: then it may stop."""
 
     def look(self) -> None:
-        """A task has ended."""
+        """A task has exited or was restarted."""
 
 
 _FIRST_RETRY_SECONDS: Final = 1.0
 _LAST_RETRY_SECONDS: Final = 30.0
 _ENGINE_ANSWERS_SECONDS: Final = 5.0
 _BEGINNINGS: Final = frozenset({Call.PREPARE, Call.START})
+_SAVE_TIMEOUT_SECONDS: Final = 2.0
+_STOPPING_FOR_SHUTDOWN: Final = "stopping for node shutdown"
+_STARTED: Final = frozenset({api.TaskState.STARTING, api.TaskState.RUNNING})
 
 
 class TaskManager:
@@ -64,7 +68,8 @@ class TaskManager:
         clock: Clock,
         random: Random,
         door: Door | None = None,
-        ended: Callable[[], None] = lambda: None,
+        on_status: Callable[["TaskManager"], None] = lambda _: None,
+        before_start: Callable[[api.Task], Awaitable[None]] | None = None,
     ) -> None:
         self._task = task
         self._status = task.status
@@ -72,7 +77,8 @@ class TaskManager:
         self._statuses = statuses
         self._starts = starts
         self._door = door or Door()
-        self._ended = ended
+        self._on_status = on_status
+        self._before_start = before_start
         self._clock = clock
         self._backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, random)
         self._controller: Controller | None = None
@@ -85,6 +91,18 @@ class TaskManager:
         self._leaving = False
         self._prepared = asyncio.Event()
         self._note_prepared()
+        self._status_changed = asyncio.Event()
+        self._restart_count = restarts.local_restarts(task.status)
+        self._restart_requested = False
+        self._restart_is_attempt = False
+        self._is_frozen = False
+        is_started = task.status.state in _STARTED
+        # The previous agent may have died after it sent the stop signal.
+        self.is_stopping_for_shutdown = task.status.message.startswith(_STOPPING_FOR_SHUTDOWN)
+        self.started_locally = is_started and task.desired_state == api.TaskState.READY
+        """Whether the agent started or restarted the task without a manager."""
+        self.uptime = 0.0
+        """How long the last run lasted, in seconds; 0 if unknown."""
 
     @property
     def task(self) -> api.Task:
@@ -95,6 +113,63 @@ class TaskManager:
     def status(self) -> api.TaskStatus:
         """The newest status."""
         return self._status
+
+    @property
+    def desired_state(self) -> task_steps.State:
+        """The assigned desired state, adjusted for this node's own decisions."""
+        if self._leaving or self.is_stopping_for_shutdown:
+            return api.TaskState.SHUTDOWN
+        if self.started_locally:
+            return max(self._task.desired_state, api.TaskState.RUNNING)
+        return self._task.desired_state
+
+    @property
+    def should_run(self) -> bool:
+        return api.TaskState.READY < self.desired_state < api.TaskState.SHUTDOWN
+
+    @property
+    def has_exited(self) -> bool:
+        return task_steps.has_ended(self._status.state)
+
+    @property
+    def is_starting(self) -> bool:
+        is_early = self._restart_requested or self._status.state < api.TaskState.RUNNING
+        return is_early and self.should_run
+
+    def snapshot(self) -> api.Task:
+        """Return a copy of the task with its newest status."""
+        task = api.Task()
+        task.CopyFrom(self._task)
+        task.status.CopyFrom(self._status)
+        return task
+
+    def start_locally(self) -> None:
+        """Run the task even if its desired state is still READY."""
+        self.started_locally = True
+        self._changed.set()
+
+    def restart(self, *, is_attempt: bool) -> None:
+        """Run an exited task again; an attempt adds to the reported restart count."""
+        self._restart_requested, self._restart_is_attempt = True, is_attempt
+        self.start_locally()
+
+    def freeze(self) -> None:
+        """Prevent the task from starting. If it has already started, it keeps running."""
+        self._is_frozen = True
+        self._replan()
+
+    async def stop_for_shutdown(self) -> None:
+        """Stop a frozen task and record that the node stopped it, whatever its exit status."""
+        is_restarting = self.started_locally and not self.has_exited
+        if self._status.state not in _STARTED and not is_restarting:
+            return
+        if self.should_run:
+            self.is_stopping_for_shutdown = True
+            self._enter(self._status.state, _STOPPING_FOR_SHUTDOWN)
+            self._replan()
+        while not self.has_exited:
+            self._status_changed.clear()
+            await self._status_changed.wait()
 
     def update(self, task: api.Task) -> None:
         """Take a newer version of the task; a desired state never goes back."""
@@ -135,7 +210,17 @@ class TaskManager:
             await self._let_go()
 
     def _next(self) -> Step | None:
-        return task_steps.next_step(self._status.state, self._task.desired_state)
+        state, desired = self._status.state, self.desired_state
+        if self._is_frozen and state not in _STARTED and desired < api.TaskState.SHUTDOWN:
+            return None
+        if self._restart_requested and self.should_run:
+            return task_steps.RESTART
+        return task_steps.next_step(state, desired)
+
+    def _replan(self) -> None:
+        self._changed.set()
+        if self._step is not None and self._next() != self._step:
+            self._interrupt()
 
     async def _advance(self) -> None:
         """Take the next step, or wait until there is one."""
@@ -147,7 +232,8 @@ class TaskManager:
             self._enter(step.state, step.message)
         else:
             self._step = step
-            await self._interruptible(self._take(step))
+            is_restart = step.call is Call.RESET
+            await self._interruptible(self._reset(step) if is_restart else self._take(step))
             self._step = None
 
     def _interrupt(self) -> None:
@@ -196,7 +282,34 @@ class TaskManager:
                 self._enter(step.state, step.message, container, ports)
                 return
 
+    async def _reset(self, step: Step) -> None:
+        """Discard the previous run, retrying until the engine responds."""
+        self._backoff.reset()
+        while True:
+            try:
+                await self._call_controller(step.call)
+                break
+            except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001  any engine error
+                self._raise_if_interrupted()
+                delay = self._backoff.next()
+                details = self._fields(reason=error, retry_seconds=delay)
+                log.warning("failed to reset task for a restart", extra=details)
+                await self._clock.sleep(delay)
+        await self._let_go()
+        self._controller = None  # the next one is created with the task's secrets
+        self._restart_requested = False
+        self._restart_count += self._restart_is_attempt
+        self._statuses.forget(self._task.id)
+        self._status = api.TaskStatus()
+        self._enter(step.state, step.message)
+
     async def _call(self, call: Call) -> None:
+        if call is Call.START and self._before_start is not None:
+            await self._before_start(self._task)
+        if self.is_stopping_for_shutdown:
+            with contextlib.suppress(TimeoutError):  # a full disk must not block the shutdown
+                async with time_limit(_SAVE_TIMEOUT_SECONDS):
+                    await self._statuses.wait_saved()
         if call in _BEGINNINGS:
             # After a crash the state on disk tells whether anything may have been begun.
             await self._statuses.wait_saved()
@@ -210,6 +323,8 @@ class TaskManager:
         match call:
             case Call.NOTHING:
                 pass
+            case Call.RESET:
+                await controller.reset()
             case Call.PREPARE:
                 await controller.prepare()
             case Call.START:
@@ -315,16 +430,24 @@ class TaskManager:
             status.container.CopyFrom(container)
         if ports is not None:
             status.port_status.CopyFrom(ports)
+        if self.is_stopping_for_shutdown and task_steps.has_ended(state):
+            self.is_stopping_for_shutdown = False
+            tasks.mark_stopped_by_shutdown(status, self._task.id)
+        if self._restart_count:
+            restarts.set_local_restarts(status, self._restart_count)
         if status == self._status:
             return
+        if task_steps.has_ended(state):
+            elapsed = self._clock.now() - times.seconds(self._status.timestamp)
+            self.uptime = max(0.0, elapsed) if self._status.state in _STARTED else 0.0
         status.timestamp.CopyFrom(times.timestamp(self._clock.now()))
         log.debug("task state", extra=self._fields(now=tasks.state_name(state)))
         self._status = status
         self._note_prepared()
         if not self._leaving:
             self._statuses.record(self._task.id, status)
-        if task_steps.has_ended(state):
-            self._ended()
+        self._status_changed.set()
+        self._on_status(self)
 
     def _note_prepared(self) -> None:
         if self._status.state > api.TaskState.PREPARING:

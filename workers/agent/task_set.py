@@ -6,22 +6,26 @@ forgotten: an agent that dies in between carries on with that.
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Collection, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterator
 from dataclasses import replace
 from pathlib import Path
 from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.clock import Clock
+from swarmd.api import restarts, tasks
+from swarmd.clock import Clock, wait_event
 from swarmd.csi.driver import Drivers
 from swarmd.logs import fields, get_logger
-from workers.agent import task_steps
 from workers.agent.assignments import changes
+from workers.agent.config_cache import ConfigCache
 from workers.agent.csi.volume_set import VolumeSet, uses
 from workers.agent.dependencies import DependencySet
 from workers.agent.executors import Controller, Dependencies
 from workers.agent.executors.choose import Engines
+from workers.agent.executors.errors import TemporaryError
+from workers.agent.local_restarts import LocalRestarts, same_replica
+from workers.agent.manager_contact import ManagerContact
 from workers.agent.networks.carrier import Carrier
 from workers.agent.reporter import Reporter
 from workers.agent.start_limit import StartLimit
@@ -55,6 +59,8 @@ class TaskSet:
         volumes: VolumeSet | None = None,
         networks: Carrier | None = None,
         door: Door | None = None,
+        config_cache: ConfigCache | None = None,
+        boot_time: float = 0.0,
     ) -> None:
         """Without `volumes`, this node has no plugin that mounts some; without `networks`, it is on
         none between nodes.
@@ -77,6 +83,21 @@ class TaskSet:
         self._again: dict[str, api.Task] = {}  # assigned again while they leave
         self._one_more = asyncio.Event()  # another one each time it was set
         self._group = asyncio.TaskGroup()
+        self._config_cache = config_cache
+        self._changed = asyncio.Event()  # replaced each time it is set
+        # Tasks that a manager may consider stopped although they are still running.
+        self._unsupervised: dict[str, TaskManager] = {}
+        self.is_shutting_down = False
+        self.contact = ManagerContact(clock, self._notify)
+        self.restarts = LocalRestarts(
+            self._managers,
+            contact=self.contact,
+            reporter=reporter,
+            missing=self._missing,
+            boot_time=boot_time,
+            clock=clock,
+            rng=random,
+        )
 
     async def run(self) -> None:
         """Take up what an earlier agent left, then look after all tasks until cancelled."""
@@ -88,13 +109,22 @@ class TaskSet:
                 changed=self._retry_with_volume,
                 secret=self._dependencies.secrets.get,
             )
+            if self._config_cache is not None:
+                self._dependencies.configs.update(self._config_cache.load())
+                self._group.create_task(self._config_cache.run())
             self._adopt(self._db.records)
             if self._networks is not None:
                 self._group.create_task(self._networks.run(self.live, self._retry_on_networks))
-            await asyncio.Event().wait()
+            while True:
+                seconds = None if self.is_shutting_down else self.restarts.reconcile()
+                await wait_event(self._changed, self._clock, seconds)
 
     def take(self, message: api.AssignmentsMessage) -> None:
         """Do what a dispatcher's message says; call while `run` runs."""
+        if self.is_shutting_down:
+            # The manager retires each task as it stops. Saving that would keep pinned tasks from
+            # resuming without a manager, and applying it would break the stop order.
+            return
         found = changes(
             message,
             tasks=self._managers,
@@ -111,6 +141,40 @@ class TaskSet:
         if first:  # what an adopted task waits for is here now
             for manager in self._managers.values():
                 manager.retry()
+        if found.complete:
+            self._unsupervised |= {
+                manager.task.id: manager
+                for manager in self._active()
+                if not manager.should_run or restarts.local_restarts(manager.status)
+            }
+        self._cache_configs()
+        self.contact.connected()
+
+    def begin_shutdown(self) -> list[TaskManager]:
+        """Stop applying assignments and starting tasks; return the tasks that have not exited."""
+        self.is_shutting_down = True
+        self._again.clear()
+        for manager in self._managers.values():
+            manager.freeze()
+        self._notify()
+        return self._active()
+
+    async def flush(self, *, to_manager: bool) -> None:
+        """Wait until all statuses are on disk and, optionally, acknowledged by a manager."""
+        await self._statuses.flush()
+        if to_manager:
+            await self._reporter.wait_acknowledged()
+
+    async def changes(self) -> AsyncIterator[None]:
+        """Yield immediately, then whenever statuses, assignments or manager contact change."""
+        while True:
+            changed = self._changed
+            yield
+            await changed.wait()
+
+    def managers(self) -> Collection[TaskManager]:
+        """Return the managers of the assigned tasks."""
+        return self._managers.values()
 
     def states(self) -> Counter[int]:
         """How many tasks are in each state."""
@@ -122,11 +186,7 @@ class TaskSet:
 
     def live(self) -> list[api.Task]:
         """Those that have not ended, assigned or not any more."""
-        return [
-            manager.task
-            for manager in (*self._managers.values(), *self._leaving.values())
-            if not task_steps.has_ended(manager.status.state)
-        ]
+        return [manager.task for manager in self._active()]
 
     def seen(self) -> Iterator[tuple[api.Task, api.TaskStatus]]:
         """All that may still run here, with what was last seen of each."""
@@ -159,6 +219,7 @@ class TaskSet:
             if record.assigned:
                 self._reporter.update(record.task.id, record.task.status)
                 self._managers[record.task.id] = self._start(record.task)
+                self.restarts.adopt(self._managers[record.task.id])
             else:
                 self._leave(self._start(record.task))
         if self._managers or self._leaving:
@@ -185,6 +246,7 @@ class TaskSet:
         if manager is not None:
             self._db.unassign(task_id)
             self._statuses.forget(task_id)
+            self.restarts.forget(task_id)
             self._leave(manager)
 
     def _leave(self, manager: TaskManager) -> None:
@@ -198,7 +260,8 @@ class TaskSet:
             statuses=self._statuses,
             starts=self._starts,
             door=self._door,
-            ended=self._look_around,
+            on_status=self._on_status,
+            before_start=self._wait_until_startable,
             clock=self._clock,
             random=self._random,
         )
@@ -211,10 +274,58 @@ class TaskSet:
         await manager.run()
         task_id = manager.task.id
         del self._leaving[task_id]
+        self._unsupervised.pop(task_id, None)
+        self._notify()
         self._db.forget(task_id)
         again = self._again.pop(task_id, None)
         if again is not None:
             self._assign(again)
+
+    def _active(self) -> list[TaskManager]:
+        managers = (*self._managers.values(), *self._leaving.values())
+        return [manager for manager in managers if not manager.has_exited]
+
+    def _notify(self) -> None:
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    def _on_status(self, manager: TaskManager) -> None:
+        if manager.has_exited:
+            self._unsupervised.pop(manager.task.id, None)
+            self.restarts.record_exit(manager)
+            self._look_around()
+        elif manager.started_locally:
+            self._unsupervised[manager.task.id] = manager
+            self._door.look()
+        self._notify()
+
+    async def _wait_until_startable(self, task: api.Task) -> None:
+        """Keep a task from running alongside its predecessor or its replacement."""
+        while self.restarts.may_have_moved(task) or any(
+            same_replica(task, other.task) and other.desired_state >= api.TaskState.SHUTDOWN
+            for other in self._unsupervised.values()
+        ):
+            await self._changed.wait()
+
+    def _missing(self, task: api.Task) -> str:
+        """Describe what the task needs to start that only a manager can provide."""
+        missing = self._dependencies.missing(task)
+        try:
+            self.volumes.of(task)
+        except TemporaryError:
+            missing += [f"volume {volume.source}" for volume in task.volumes]
+        return ", ".join(missing)
+
+    def _cache_configs(self) -> None:
+        if self._config_cache is None:
+            return
+        configs = self._dependencies.configs
+        self._config_cache.replace(
+            configs[reference.config_id]
+            for task in (self.assigned() if configs else ())
+            for reference in task.spec.container.configs
+            if reference.config_id in configs and tasks.cannot_move(task)
+        )
 
     def _use_volume(self, volume_id: str) -> bool:
         """Whether a task of this node has it and has not ended, assigned or not any more."""

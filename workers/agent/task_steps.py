@@ -7,7 +7,8 @@ A step is one call of the controller, or none, and the state it leads to. A task
 state is below the desired one. In PREPARING, STARTING and RUNNING something is under way: these go
 on even at the desired state. A desired state of SHUTDOWN or beyond (REMOVE too: its agent brings a
 task no further than SHUTDOWN) shuts down whatever has not ended. A step that fails ends the task:
-REJECTED when that was before STARTING, else FAILED. States only move forward.
+REJECTED when that was before STARTING, else FAILED. States only move forward, with one exception:
+a local restart (local_restarts.py) takes an exited task back to PREPARING.
 """
 
 import enum
@@ -28,6 +29,7 @@ class Call(enum.Enum):
     START = enum.auto()
     WAIT = enum.auto()
     SHUTDOWN = enum.auto()
+    RESET = enum.auto()
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +43,7 @@ class Step:
 
 _ACCEPT: Final = Step(Call.NOTHING, api.TaskState.ACCEPTED, "accepted")
 _SHUTDOWN: Final = Step(Call.SHUTDOWN, api.TaskState.SHUTDOWN, "shutdown")
+RESTART: Final = Step(Call.RESET, api.TaskState.PREPARING, "preparing")
 
 STEPS: Final[Mapping[State, Step]] = {
     api.TaskState.NEW: _ACCEPT,

@@ -41,9 +41,10 @@ class Context:
     """What a handler sees of its caller."""
 
     caller: Caller
+    metadata: tuple[tuple[str, str], ...] = ()
 
-    def invocation_metadata(self) -> tuple[()]:
-        return ()
+    def invocation_metadata(self) -> tuple[tuple[str, str], ...]:
+        return self.metadata
 
 
 class Link:
@@ -144,11 +145,11 @@ class Channel:
         async def call(
             request: Any,
             timeout: float | None = None,  # noqa: ASYNC109  gRPC's
-            metadata: Any = (),  # noqa: ARG001  of no use in a simulation
+            metadata: Any = (),
         ) -> Any:
             try:
                 async with time_limit(timeout):
-                    return await self._exchange(name, request)
+                    return await self._exchange(name, request, self._context_with(metadata))
             except TimeoutError:
                 raise _rpc_error(grpc.StatusCode.DEADLINE_EXCEEDED, "no answer in time") from None
 
@@ -157,10 +158,10 @@ class Channel:
     def unary_stream(self, method: str, *_: Any, **__: Any) -> Callable[..., Any]:
         service, name = method.strip("/").split("/")
 
-        def call(request: Any) -> Stream:
+        def call(request: Any, metadata: Any = ()) -> Stream:
             stream = Stream()
             if service.endswith("Dispatcher"):
-                stream.open(self._network, self._link, self._context, name, request)
+                stream.open(self._network, self._link, self._context_with(metadata), name, request)
             else:
                 stream.end(_rpc_error(grpc.StatusCode.UNIMPLEMENTED, "not simulated"))
             return stream
@@ -175,30 +176,33 @@ class Channel:
 
     stream_stream = stream_unary
 
-    async def _exchange(self, name: str, request: Any) -> Any:
+    def _context_with(self, metadata: Any) -> Context:
+        return Context(self._context.caller, tuple(metadata))
+
+    async def _exchange(self, name: str, request: Any, context: Context) -> Any:
         await self._link.up()
         server = self._network.server
         if server is None:
             raise _rpc_error(grpc.StatusCode.UNAVAILABLE, "connection refused")
         copied = _copy(request)
         if self._link.repeats():
-            _ = server.spawn(self._repeat(server, name, _copy(request)))
-        answer = await self._handle(server, name, copied)
+            _ = server.spawn(self._repeat(server, name, _copy(request), context))
+        answer = await self._handle(server, name, copied, context)
         if self._link.loses():
             await asyncio.Event().wait()  # the caller's time limit ends it
         await self._link.down()
         return _copy(answer)
 
-    async def _handle(self, server: Server, name: str, request: Any) -> Any:
+    async def _handle(self, server: Server, name: str, request: Any, context: Context) -> Any:
         try:
-            return await getattr(server.dispatcher, name)(request, self._context)
+            return await getattr(server.dispatcher, name)(request, context)
         except SwarmError as error:
             raise _from_swarm_error(error) from None
 
-    async def _repeat(self, server: Server, name: str, request: Any) -> None:
+    async def _repeat(self, server: Server, name: str, request: Any, context: Context) -> None:
         await asyncio.sleep(self._link.repeat_after())
         try:
-            await self._handle(server, name, request)
+            await self._handle(server, name, request, context)
         except aio.AioRpcError:
             return  # its caller has an answer already
 

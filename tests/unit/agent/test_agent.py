@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import random
+from types import SimpleNamespace
 
 import pytest
 
@@ -16,6 +17,7 @@ from swarmd.errors import (
 )
 from tests.fakes.clock import FakeClock
 from workers.agent.agent import Agent
+from workers.agent.manager_contact import ManagerContact
 from workers.agent.remotes import Remote, Remotes
 from workers.agent.reporter import Reporter
 
@@ -48,7 +50,7 @@ async def tries(managers: Managers, remotes: Remotes, seconds: float, path) -> l
         describe=describe,
         configure=configure,
         hear=lambda _: None,
-        tasks=None,
+        tasks=SimpleNamespace(contact=ManagerContact(managers.clock, lambda: None)),
         reporter=Reporter(managers.clock, random.Random(0)),
         remotes=remotes,
         peers=path,

@@ -11,6 +11,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.engines import EngineKind, engine_of
+from swarmd.api.tasks import is_wanted_job
 from swarmd.clock import Clock, time_limit, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
@@ -229,6 +230,8 @@ class Mesh(Door):
         here = {task.id for task, _ in tasks}
         self._closing &= here | self._discovery.tasks.keys()
         ended = {task.id for task, status in tasks if task_steps.has_ended(status.state)}
+        # A task that is still desired may be restarted under the same ID.
+        self._closing -= {task.id for task, _ in tasks if task.id in ended and is_wanted_job(task)}
         processes = {task.id for task, _ in tasks if engine_of(task) is EngineKind.SUPERVISOR}
         running = ((task.id, status.container.pid) for task, status in tasks)
         self._deaf = self._hearing.deaf(running, plan.tcp_ports(self._discovery, self._node_id))
