@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import breakers, runs, times
+from swarmd.api import breakers, defaults, runs, times
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Updated
 from workers.simulation import invariants
 from workers.simulation.disk import Disk
+from workers.simulation.engine import Process
 from workers.simulation.invariants import Wrong, told
 from workers.simulation.picture import READY, Picture, addresses
 
@@ -55,6 +56,8 @@ class Checker:
         self._given: dict[str, None] = {}
         self._started: set[str] = set()
         self._running: dict[str, str] = {}
+        self._local_attempts: dict[str, int] = {}  # has every task that its agent restarted
+        self._interrupted: set[str] = set()
 
     @property
     def now(self) -> float:
@@ -189,6 +192,8 @@ class Checker:
             self.wrong("given", f"{told(task)}: {task.status.err}")
         if actor == "Dispatcher" and task.status.state in _AGENTS_WORD and before != after:
             self._see_end(task, "reported as ended")
+        if after == api.TaskState.COMPLETE != before and task.id in self._interrupted:
+            self.wrong("shutdown", f"{told(task)} was stopped by a node shutdown")
         waited = old is not None and old.desired_state == READY
         picture.put_task(task, self.now)
         self._written[task.id] = task
@@ -200,6 +205,8 @@ class Checker:
                 self._say(invariants.of_dependencies(picture, task))
 
     def _see_end(self, task: api.Task, how: str) -> None:
+        if task.id in self._local_attempts:
+            return  # the report may be about an earlier run
         if task.id in self._running and task.status.state in (*_AGENTS_WORD, 0, 64):
             self.wrong("ended", f"{told(task)} is {how}, and its process runs")
 
@@ -244,6 +251,32 @@ class Checker:
             self.wrong("ended", f"task {task_id} on {node_id} is started twice")
         self._started.add(task_id)
         self._running[task_id] = node_id
+
+    def process_reset(self, task: api.Task, process: Process | None) -> None:
+        self._trace(f"host {task.node_id[:6]}: {task.id[:6]} is restarted without a manager")
+        self._started.discard(task.id)
+        self._interrupted.discard(task.id)
+        attempts = self._local_attempts.setdefault(task.id, 0)
+        if process is None or not process.started:
+            return
+        if process.runs:
+            self.wrong("local-restart", f"task {task.id} is restarted while it is running")
+        if process.lost or process.stopped_at is not None:
+            return
+        self._local_attempts[task.id] += 1
+        policy, condition = task.spec.restart, defaults.restart_condition(task.spec)
+        needs_failure = condition == api.RestartPolicy.ON_FAILURE or task.HasField("job_iteration")
+        if condition == api.RestartPolicy.NONE or (needs_failure and not process.exit_code):
+            self.wrong("local-restart", f"task {task.id} is restarted against its condition")
+        if 0 < policy.max_attempts <= attempts and not times.seconds(policy.window):
+            self.wrong("local-restart", f"task {task.id} is restarted too often")
+
+    def process_interrupted(self, task_id: str) -> None:
+        if task_id not in self._local_attempts:
+            self._interrupted.add(task_id)
+            task = self.picture.tasks.get(task_id)
+            if task is not None and task.status.state == api.TaskState.COMPLETE:
+                self.wrong("shutdown", f"{told(task)} was stopped by a node shutdown")
 
     def process_ended(self, node_id: str, task_id: str) -> None:
         self._trace(f"host {node_id[:6]}: process of {task_id[:6]} ends")

@@ -12,6 +12,7 @@ from random import Random
 from typing import Any, Final, Protocol
 
 from swarmd import api
+from swarmd.api import tasks
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import (
     AlreadyStartedError,
@@ -34,6 +35,8 @@ class Witness(Protocol):
 
     def process_started(self, node_id: str, task_id: str) -> None: ...
     def process_ended(self, node_id: str, task_id: str) -> None: ...
+    def process_reset(self, task: api.Task, process: "Process | None") -> None: ...
+    def process_interrupted(self, task_id: str) -> None: ...
     def wrong(self, invariant: str, sentence: str) -> None: ...
 
 
@@ -54,10 +57,14 @@ class Behaviour:
 class Process:
     """What the host knows of a task."""
 
+    task: api.Task
     behaviour: Behaviour
     started: bool = False
     exit_code: int | None = None
     lost: bool = False
+    stopped_at: float | None = None
+    """When the running process received its stop signal."""
+    ended_at: float = 0.0
     ended: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
@@ -122,7 +129,7 @@ class Engine:
     def prepare(self, task: api.Task, given: Dependencies) -> Process:
         for sentence in _lacks(task.spec.container, given):
             self._witness.wrong("given", f"task {task.id} is prepared without {sentence}")
-        process = self.processes[task.id] = Process(self.mood.draw(task))
+        process = self.processes[task.id] = Process(task, self.mood.draw(task))
         return process
 
     def start(self, task_id: str) -> None:
@@ -132,7 +139,7 @@ class Engine:
         behaviour = process.behaviour
         if behaviour.runs_for is not None:
             loop = asyncio.get_running_loop()
-            loop.call_later(behaviour.runs_for, self._end_process, task_id, process)
+            loop.call_later(behaviour.runs_for, self.end_run, process, behaviour.exits_with)
 
     def end(self, task_id: str, code: int) -> None:
         process = self.processes.get(task_id)
@@ -140,13 +147,18 @@ class Engine:
             return
         ran = process.runs
         process.exit_code = code
+        process.ended_at = asyncio.get_running_loop().time()
         process.ended.set()
         if ran:
             self._witness.process_ended(self.node_id, task_id)
 
-    def _end_process(self, task_id: str, process: Process) -> None:
-        if self.processes.get(task_id) is process:
-            self.end(task_id, process.behaviour.exits_with)
+    def reset(self, task: api.Task) -> None:
+        self._witness.process_reset(task, self.processes.pop(task.id, None))
+
+    def end_run(self, process: Process, code: int) -> None:
+        """End this run of a task, but not a later one."""
+        if self.processes.get(process.task.id) is process:
+            self.end(process.task.id, code)
 
     # --- what the agent asks
 
@@ -195,7 +207,7 @@ class TaskController:
     def _process(self) -> Process:
         found = self._engine.processes.get(self._task.id)
         if found is None:
-            raise GoneError(f"task {self._task.id} is not here")
+            raise GoneError(tasks.gone(self._task.id))
         return found
 
     async def update(self, task: api.Task) -> None:
@@ -218,7 +230,7 @@ class TaskController:
         if process.started:
             raise AlreadyStartedError(f"task {self._task.id} was started before")
         if process.lost:
-            raise GoneError("the host was restarted")
+            raise GoneError(tasks.gone(self._task.id))
         self._engine.start(self._task.id)
         if process.behaviour.hangs_starting:
             await _either(self._engine.mood.healed.wait, process.ended.wait)
@@ -226,20 +238,25 @@ class TaskController:
     async def wait(self) -> None:
         process = self._process
         await process.ended.wait()
+        if process.lost:
+            raise GoneError(tasks.gone(self._task.id))
         if process.exit_code:
             raise ExitError(process.exit_code)
 
     async def shutdown(self) -> None:
         process = self._process
+        if process.runs and process.stopped_at is None:
+            process.stopped_at = asyncio.get_running_loop().time()
         if process.runs and process.behaviour.stops_slowly:
-            asyncio.get_running_loop().call_later(
-                GRACE_SECONDS, self._engine.end, self._task.id, 137
-            )
+            asyncio.get_running_loop().call_later(GRACE_SECONDS, self._engine.end_run, process, 137)
             await process.ended.wait()
-        self._engine.end(self._task.id, 143)
+        self._engine.end(self._task.id, 0)  # like a program that handles SIGTERM
 
     async def terminate(self) -> None:
         self._engine.end(self._task.id, 137)
+
+    async def reset(self) -> None:
+        self._engine.reset(self._task)
 
     async def remove(self) -> None:
         self._engine.end(self._task.id, 137)
@@ -273,9 +290,9 @@ def _lacks(container: api.ContainerSpec, given: Dependencies) -> Iterator[str]:
 
 async def _either(*waits: Callable[[], Coroutine[Any, Any, object]]) -> None:
     """Return when one of them did."""
-    tasks = [asyncio.ensure_future(wait()) for wait in waits]
+    futures = [asyncio.ensure_future(wait()) for wait in waits]
     try:
-        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        for task in tasks:
-            task.cancel()
+        for future in futures:
+            future.cancel()

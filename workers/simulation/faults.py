@@ -76,6 +76,25 @@ async def node_crash(faults: Faults) -> None:
     host.start()
 
 
+async def reboot(faults: Faults) -> None:
+    host = faults.host()
+    faults.trace(f"fault: {host.name} shuts down")
+    await host.shut_down()
+    await faults.a_while()
+    host.start()
+
+
+async def isolated_crash(faults: Faults) -> None:
+    """Crash a process at about the time at which its host is cut off."""
+    host = faults.host()
+    faults.trace(f"fault: a process on {host.name} crashes, and the host is cut off")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(host.crash_process())
+        await asyncio.sleep(faults.random.choice((0.0, 0.005, 0.02, 0.3)))
+        host.link.cut(up=True, down=True)
+    host.link.cut(up=False, down=False)
+
+
 async def agent_restart(faults: Faults) -> None:
     host = faults.host()
     faults.trace(f"fault: the agent of {host.name} is killed")
@@ -200,6 +219,8 @@ async def slow_disk(faults: Faults) -> None:
 
 KINDS: Final[Mapping[str, Fault]] = {
     "node-crash": node_crash,
+    "reboot": reboot,
+    "isolated-crash": isolated_crash,
     "agent-restart": agent_restart,
     "partition": partition,
     "one-way": one_way,

@@ -6,18 +6,21 @@ from random import Random
 from typing import Final
 
 from swarmd import api
+from swarmd.api import defaults, options, tasks
 from workers.agent.agent import Agent
 from workers.agent.executors.choose import Engines
+from workers.agent.node_shutdown import shut_down
 from workers.agent.remotes import Remote, Remotes
 from workers.agent.reporter import Reporter
 from workers.agent.task_set import TaskSet
 from workers.simulation.clock import SimulatedClock
 from workers.simulation.disk import Memory, SimulatedTaskDb
-from workers.simulation.engine import Engine, Mood, Witness
+from workers.simulation.engine import Engine, Mood, Process, Witness
 from workers.simulation.network import Link, Network, Weather
 
 _MANAGER: Final = Remote("manager", "10.0.0.9:4242")
 _NO_DIRECTORY: Final = Path("no directory")
+_RESTART_SECONDS: Final = 25.0
 
 
 class Host:
@@ -43,6 +46,10 @@ class Host:
         self._network = network
         self._random = random
         self._agent: asyncio.Task[None] | None = None
+        self._witness = witness
+        self._tasks: TaskSet | None = None
+        self._boot_time = 0.0
+        self._shutdown_requested = asyncio.Event()
 
     @property
     def is_up(self) -> bool:
@@ -52,8 +59,10 @@ class Host:
     def start(self) -> None:
         """Start the agent, with what its disk holds; nothing where it runs."""
         if not self.is_up:
+            self._tasks, self._shutdown_requested = None, asyncio.Event()
             name = f"agent {self.name}"
             self._agent = asyncio.get_running_loop().create_task(self._run(), name=name)
+            self._agent.add_done_callback(self._check_agent_exit)
 
     def kill_agent(self) -> None:
         """The agent is gone in the middle of whatever it did; its processes go on."""
@@ -64,6 +73,61 @@ class Host:
     def lose_power(self) -> None:
         self.kill_agent()
         self.engine.lose_power()
+        self._boot_time = self.clock.now()
+
+    async def shut_down(self) -> None:
+        """Stop the tasks cleanly and power off; return early if the agent is killed."""
+        if self._agent is not None:
+            self._shutdown_requested.set()
+            await asyncio.wait([self._agent])
+
+    async def crash_process(self) -> None:
+        """Kill a process that must always restart, and check that it does or is replaced."""
+        task_set, agent = self._tasks, self._agent
+        if task_set is None or not self.is_up or not task_set.contact.has_connected:
+            return
+        candidates = [
+            manager
+            for manager in task_set.managers()
+            if manager.task.id in self.engine.running
+            and not manager.started_locally
+            and _always_restarts(manager.task)
+        ]
+        if not candidates:
+            return
+        manager = self._random.choice(candidates)
+        process = self.engine.processes[manager.task.id]
+        self.engine.end_run(process, 1)
+        await asyncio.sleep(_RESTART_SECONDS)
+        is_undisturbed = self._agent is agent and not task_set.is_shutting_down
+        is_down = manager.should_run and self.engine.processes.get(manager.task.id) is process
+        if is_undisturbed and is_down and task_set.contact.is_outage(1.0):
+            self._witness.wrong("local-restart", f"task {manager.task.id} is not restarted")
+
+    async def _shut_down_on_request(self, agent: Agent, task_set: TaskSet) -> None:
+        await self._shutdown_requested.wait()
+        desired = {manager.task.id for manager in task_set.managers() if manager.should_run}
+        processes = [self.engine.processes[key] for key in self.engine.running if key in desired]
+        await shut_down(agent, task_set, self.clock)
+        self._check_shutdown(processes)
+        self.lose_power()
+
+    def _check_agent_exit(self, agent: asyncio.Task[None]) -> None:
+        if not agent.cancelled():
+            self._witness.wrong("alive", f"the agent of {self.name} failed: {agent.exception()!r}")
+
+    def _check_shutdown(self, processes: list[Process]) -> None:
+        for task_id in self.engine.running:
+            self._witness.wrong("shutdown", f"task {task_id} is still running")
+        for process in processes:
+            if process.stopped_at is None:
+                continue
+            self._witness.process_interrupted(process.task.id)
+            name = process.task.service_annotations.name
+            for other in processes:
+                is_dependent = name in options.of_task(other.task).depends_on
+                if is_dependent and other.ended_at > process.stopped_at:
+                    self._witness.wrong("shutdown", f"{name} stopped before task {other.task.id}")
 
     async def _describe(self) -> api.NodeDescription:
         await self.engine.describe(description := _copy(self.description))
@@ -76,11 +140,12 @@ class Host:
         clock, random = self.clock, self._random
         reporter = Reporter(clock, random)
         async with SimulatedTaskDb(self._memory, clock, random) as db, asyncio.TaskGroup() as group:
-            tasks = TaskSet(
+            task_set = self._tasks = TaskSet(
                 engines=Engines([self.engine]),
                 db=db,
                 reporter=reporter,
                 directory=_NO_DIRECTORY,
+                boot_time=self._boot_time,
                 clock=clock,
                 random=random,
             )
@@ -89,7 +154,7 @@ class Host:
                 describe=self._describe,
                 configure=self._configure,
                 hear=lambda _: None,
-                tasks=tasks,
+                tasks=task_set,
                 reporter=reporter,
                 remotes=Remotes(random, [_MANAGER]),
                 peers=_NO_DIRECTORY,
@@ -97,8 +162,20 @@ class Host:
                 random=random,
             )
             group.create_task(db.run())
-            group.create_task(tasks.run())
+            group.create_task(task_set.run())
             group.create_task(agent.run())
+            group.create_task(self._shut_down_on_request(agent, task_set))
+
+
+def _always_restarts(task: api.Task) -> bool:
+    """Exclude tasks with secrets or configs, which a manager may withdraw after the exit."""
+    spec = task.spec
+    is_limited = (
+        defaults.restart_condition(spec) == api.RestartPolicy.NONE or spec.restart.max_attempts
+    )
+    return not (
+        is_limited or tasks.is_of_job(task) or spec.container.secrets or spec.container.configs
+    )
 
 
 def _copy(description: api.NodeDescription) -> api.NodeDescription:

@@ -26,7 +26,9 @@ SENTENCES: Final[Mapping[str, str]] = {
     " slot can run on a node in touch, or 60 s after its grace period; with updates that start"
     " first, two",
     "ended": "a task that its agent reported as ended, or that was forgotten, has no process; and"
-    " a task's process is started once",
+    " a task's process is started once, unless its agent restarts it without a manager",
+    "local-restart": "an agent without a manager restarts a task if and only if its policy allows",
+    "shutdown": "a node shutdown stops every task, dependents first, and none counts as complete",
     "placed": "a task is assigned to a node that is ready, active, and meets its constraints",
     "room": "reservations on a node never exceed what it offers, at any assignment",
     "ports": "two tasks on a node never share a host port, at any assignment",
