@@ -222,7 +222,9 @@ class LocalRestarts:
             previous = _predecessor(task, self._managers.values())
             if previous is None or self.may_have_moved(task):
                 continue
-            has_waited = self._seconds_in_state(previous) >= defaults.restart_delay(task.spec)
+            backoff = tasks.start_time(task) - tasks.created(task)
+            delay = max(backoff, defaults.restart_delay(task.spec))
+            has_waited = self._seconds_in_state(previous) >= delay
             if has_waited and self._contact.is_outage(_REPLACEMENT_OUTAGE_SECONDS):
                 log.info("starting task without a manager", extra=fields(task=tasks.name(task)))
                 manager.start_locally()

@@ -51,7 +51,6 @@ _LAST_RETRY_SECONDS: Final = 30.0
 _ENGINE_ANSWERS_SECONDS: Final = 5.0
 _BEGINNINGS: Final = frozenset({Call.PREPARE, Call.START})
 _SAVE_TIMEOUT_SECONDS: Final = 2.0
-_STOPPING_FOR_SHUTDOWN: Final = "stopping for node shutdown"
 _STARTED: Final = frozenset({api.TaskState.STARTING, api.TaskState.RUNNING})
 
 
@@ -98,7 +97,7 @@ class TaskManager:
         self._is_frozen = False
         is_started = task.status.state in _STARTED
         # The previous agent may have died after it sent the stop signal.
-        self.is_stopping_for_shutdown = task.status.message.startswith(_STOPPING_FOR_SHUTDOWN)
+        self.is_stopping_for_shutdown = is_started and tasks.is_unreachable(task)
         self.started_locally = is_started and task.desired_state == api.TaskState.READY
         """Whether the agent started or restarted the task without a manager."""
         self.uptime = 0.0
@@ -165,7 +164,7 @@ class TaskManager:
             return
         if self.should_run:
             self.is_stopping_for_shutdown = True
-            self._enter(self._status.state, _STOPPING_FOR_SHUTDOWN)
+            self._enter(self._status.state, self._status.message)
             self._replan()
         while not self.has_exited:
             self._status_changed.clear()
@@ -433,6 +432,8 @@ class TaskManager:
         if self.is_stopping_for_shutdown and task_steps.has_ended(state):
             self.is_stopping_for_shutdown = False
             tasks.mark_stopped_by_shutdown(status, self._task.id)
+        elif self.is_stopping_for_shutdown:
+            tasks.mark_stopping(status)
         if self._restart_count:
             restarts.set_local_restarts(status, self._restart_count)
         if status == self._status:

@@ -237,6 +237,9 @@ class TaskSet:
         if manager is not None:
             manager.update(task)
         else:
+            if task.status.err.startswith(tasks.PINNED_TO):
+                task.status.err = ""  # the manager's note that this node was down
+                self._reporter.update(task.id, task.status)
             self._db.put_status(task.id, task.status)
             self._managers[task.id] = self._start(task)
 

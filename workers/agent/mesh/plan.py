@@ -165,7 +165,7 @@ def _entrance(  # noqa: PLR0917  one question
     network: str,
     here: Here,
 ) -> Entrance:
-    where = listening.read(service.listen).get(listening.key(port), "")
+    where = listening.bind_address(service.listen, port)
     reached = [task for task in tasks if network in task.addresses and task.id not in here.closed]
     deaf = here.deaf if port.protocol == api.PortConfig.TCP else frozenset()
     own = [

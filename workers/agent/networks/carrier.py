@@ -83,6 +83,11 @@ class Carrier:
         self._live: Callable[[], Iterable[api.Task]] = tuple
         self._changed: Callable[[], None] = lambda: None
 
+    @property
+    def node(self) -> api.Node:
+        """This node's ID and network attachments, as last received from a manager."""
+        return self._node
+
     async def describe(self, description: api.NodeDescription) -> None:
         """Say that tasks here can be on such networks, where they can."""
         if not self._is_checked:

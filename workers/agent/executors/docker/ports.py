@@ -17,11 +17,11 @@ Bindings = dict[str, list[dict[str, str]]]
 def bindings(task: api.Task, network: str) -> Bindings:
     """What to publish, by `80/tcp`; without a host port, the engine chooses one."""
     found: Bindings = {}
-    where = listening.read(task.service_annotations.labels.get(labels.LISTEN, ""))
+    listen = task.service_annotations.labels.get(labels.LISTEN, "")
     for port in checked(task, network):
         if network != "host":  # there, what a container listens on is the host's port
             published = str(port.published_port) if port.published_port else ""
-            own = _address(where.get(listening.key(port), ""))
+            own = _address(listening.bind_address(listen, port))
             found.setdefault(_name(port), []).append({**own, "HostPort": published})
     return found
 
