@@ -26,6 +26,8 @@ def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
     start = 0
     while start + _HEADER.size <= len(data):
         length, kind, *_ = _HEADER.unpack_from(data, start)
+        if not _HEADER.size <= length <= len(data) - start:
+            return  # malformed or truncated, as in the kernel's NLMSG_OK
         yield kind, data[start + _HEADER.size : start + length]
         start += _aligned(length)
 
@@ -39,6 +41,8 @@ def attributes(data: bytes) -> dict[int, bytes]:
     found, start = {}, 0
     while start + 4 <= len(data):
         length, kind = struct.unpack_from("=HH", data, start)
+        if not 4 <= length <= len(data) - start:  # noqa: PLR2004
+            break
         found[kind & _TYPE] = data[start + 4 : start + length]
         start += _aligned(length)
     return found
