@@ -192,8 +192,6 @@ class Checker:
             self.wrong("given", f"{told(task)}: {task.status.err}")
         if actor == "Dispatcher" and task.status.state in _AGENTS_WORD and before != after:
             self._see_end(task, "reported as ended")
-        if after == api.TaskState.COMPLETE != before and task.id in self._interrupted:
-            self.wrong("shutdown", f"{told(task)} was stopped by a node shutdown")
         waited = old is not None and old.desired_state == READY
         picture.put_task(task, self.now)
         self._written[task.id] = task
@@ -205,6 +203,8 @@ class Checker:
                 self._say(invariants.of_dependencies(picture, task))
 
     def _see_end(self, task: api.Task, how: str) -> None:
+        if task.status.state == api.TaskState.COMPLETE and task.id in self._interrupted:
+            self.wrong("shutdown", f"{told(task)} was stopped by a node shutdown")
         if task.id in self._local_attempts:
             return  # the report may be about an earlier run
         if task.id in self._running and task.status.state in (*_AGENTS_WORD, 0, 64):

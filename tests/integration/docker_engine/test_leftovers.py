@@ -16,7 +16,7 @@ from swarmd.state_dir import StateDir
 from tests import builders
 from tests.docker_engine import DockerEngine, docker_engine, having, secret_file, state_directory
 from workers.agent.executors.docker import ownership
-from workers.agent.executors.errors import ExitError
+from workers.agent.executors.errors import ExecutorError
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -37,9 +37,9 @@ async def test_stop_lets_each_end_by_its_own_signal(engine: DockerEngine) -> Non
     wanted = {"stop_signal": "SIGUSR1", "stop_grace_period": {"seconds": 30}}
     controller = await engine.started("sh", "-c", TIDY, **wanted)
     await end(engine.state_dir, "stop")
-    with pytest.raises(ExitError) as caught:
+    with pytest.raises(ExecutorError, match="is gone"):  # the exit is not the task's own
         await controller.wait()
-    assert 7 == caught.value.code
+    assert 7 == (await controller.container_status()).exit_code
     await controller.remove()
 
 
