@@ -210,6 +210,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, chance: Ra
         group.create_task(_say_networked(link, discovery, dialer))
         group.create_task(agent.run())
         await _wait_ready(agent, has_joined=bool(db.records) or state_dir.remotes.exists())
+        link.report(Status({"manager": agent.manager, **_outage_facts(agent, tasks)}))
         link.report(Ready())
 
 
