@@ -1,0 +1,97 @@
+"""Environment files, in the format of systemd's `EnvironmentFile=`.
+
+No shell is involved: `$`, `&` and `#` in a value are ordinary characters, and so are quotes after
+the first unquoted character.
+"""
+
+import glob
+import re
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from swarmd.errors import InvalidArgumentError
+from swarmd.logs import fields, get_logger
+
+log = get_logger(__name__)
+
+MAX_FILE_BYTES: Final = 1 << 20
+
+_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_QUOTED: Final = r"""(?:'(?P<single>[^']*)'?|"(?P<double>(?:[^"\\]|\\.?)*)"?)[ \t]*"""
+_QUOTED_PART: Final = re.compile(_QUOTED, re.DOTALL)
+_LINE: Final = re.compile(
+    rf"""
+    [#;][^\n]*
+    | (?P<name>[^ \t\n][^=\n]*)
+      (?: =[ \t]* (?P<quoted>(?:{_QUOTED})*) (?P<bare>(?:[ \t]*(?:[^\\\n \t]|\\.?))*) )?
+    """,
+    re.DOTALL | re.VERBOSE,
+)
+_BARE_ESCAPE: Final = re.compile(r"\\(?:\n|\Z|(.))")
+_QUOTED_ESCAPE: Final = re.compile(r'\\(?:\n|\Z|(["\\`$]))')
+_NOT_TEXT: Final = re.compile("[\udc80-\udcff]")
+
+
+def parse(data: bytes, path: str = "environment file") -> dict[str, str]:
+    """Return the variables that a file assigns, or raise InvalidArgumentError if it is not text.
+
+    Like systemd, skip lines without `=`, and log and skip assignments to invalid names.
+    """
+    if b"\0" in data:
+        raise InvalidArgumentError(f"{path} contains a NUL byte: save it as UTF-8")
+    text = re.sub("\r\n?", "\n", data.decode("utf-8-sig", errors="surrogateescape"))
+    variables = {}
+    skipped = []
+    for line in _LINE.finditer(text):
+        if line["bare"] is None:
+            continue
+        name = line["name"].rstrip(" \t")
+        if not _NAME.fullmatch(name):
+            skipped.append(line.start())
+        elif _NOT_TEXT.search(line[0]):
+            raise InvalidArgumentError(f"{path}: the value of {name} is not valid UTF-8")
+        else:
+            quoted = _QUOTED_PART.sub(_unquote, line["quoted"])
+            variables[name] = quoted + _BARE_ESCAPE.sub(r"\1", line["bare"])
+    if skipped:
+        first_line = text.count("\n", 0, skipped[0]) + 1
+        log.warning(
+            "ignoring invalid variable names: write NAME=value, without `export`",
+            extra=fields(file=path, first_line=first_line, count=len(skipped)),
+        )
+    return variables
+
+
+def load(patterns: Iterable[str]) -> dict[str, str]:
+    """Read files in order, with later ones overriding earlier ones.
+
+    A pattern may contain wildcards, and a leading `-` makes it optional. Raise OSError if a
+    required file cannot be read, and InvalidArgumentError if a file is invalid.
+    """
+    variables: dict[str, str] = {}
+    for entry in patterns:
+        pattern = entry.removeprefix("-")
+        for path in sorted(glob.glob(pattern)) or [pattern]:  # noqa: PTH207 - the pattern is absolute
+            try:
+                variables |= parse(_read(Path(path)), path)
+            except OSError:
+                if not entry.startswith("-"):
+                    raise
+    return variables
+
+
+def _read(path: Path) -> bytes:
+    if path.is_fifo():  # Opening it would block.
+        raise InvalidArgumentError(f"{path} is a named pipe, not a file")
+    with path.open("rb") as file:
+        data = file.read(MAX_FILE_BYTES + 1)
+    if len(data) > MAX_FILE_BYTES:
+        raise InvalidArgumentError(f"{path} is larger than {MAX_FILE_BYTES} bytes")
+    return data
+
+
+def _unquote(part: re.Match[str]) -> str:
+    if part["single"] is not None:
+        return part["single"]
+    return _QUOTED_ESCAPE.sub(r"\1", part["double"])
