@@ -10,6 +10,7 @@ import pytest
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundNode, FoundTask
 from swarmd.askers import Asker, Askers
 from tests.cluster import wait
+from tests.memory_cap import memory_cap
 from tests.names import NODE, NameServer, network, service
 from tests.networks import lan
 from tests.reference import ROOT
@@ -160,3 +161,13 @@ def test_questions_wait_while_the_server_restarts(hosts, server):
 def test_a_flushed_table_is_put_back(hosts, server):
     subprocess.run(hosts[0].enter("nft", "flush", "ruleset"), check=True)
     wait(lambda: server.found("shop_db"), "the redirect", 30)
+
+
+def test_query_flood_is_refused_within_a_memory_cap(hosts, server):
+    server.resolv_conf.write_text("nameserver 127.0.0.9\n")
+    server.kill()
+    server.start()
+    script = str(ROOT / "tests/fakes/dns_flood.py")
+    flood = hosts[0].enter(sys.executable, script, GATEWAY, "127.0.0.9")
+    with memory_cap(server._process.pid, 64), background(flood):
+        assert {"10.20.0.11", "10.20.0.12"} == server.found("shop_db", hosts[1])

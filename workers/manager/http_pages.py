@@ -7,12 +7,16 @@ listened on unless asked for, and neither shows a secret.
 import asyncio
 import contextlib
 import gc
+import io
 import socket
 import sys
 import threading
+import time
 import traceback
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AsyncExitStack
+from functools import partial
+from http import HTTPStatus
 from socketserver import TCPServer, ThreadingMixIn
 from typing import Any, Final
 from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
@@ -21,11 +25,15 @@ from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Store
+from workers.budgets import Budget, ConnectionTable, Limit, OverBudgetError, Slot
 
 log = get_logger(__name__)
 
 _App = Callable[[dict[str, Any], Callable[..., Any]], Iterable[bytes]]
-_MOST_CLIENTS: Final = 64  # at once
+_CONNECTIONS: Final = Limit("connections", per_client=32, total=64)
+_REQUESTS: Final = Limit("concurrent requests", per_client=8, total=16)
+_MAX_HEAD_BYTES: Final = 32 << 10
+_TIMEOUT_SECONDS: Final = 5.0  # to receive the whole request, and again to send the response
 _PLAIN: Final = [("Content-Type", "text/plain; charset=utf-8")]
 
 
@@ -92,7 +100,42 @@ def _objects() -> str:
 
 
 class _Handler(WSGIRequestHandler):
-    timeout = 5  # seconds, then a client that neither sends nor reads is disconnected
+    server: "_Server"
+    error_content_type = "text/plain; charset=utf-8"
+    error_message_format = "%(explain)s\n"
+
+    def handle(self) -> None:
+        """Read the request within the limits, then let wsgiref parse and serve it."""
+        self.requestline = self.request_version = self.command = ""  # send_error needs them
+        try:
+            head = self._read_head()
+        except TimeoutError:
+            reason = f"request incomplete after {_TIMEOUT_SECONDS:g} s"
+            self.send_error(HTTPStatus.REQUEST_TIMEOUT, explain=reason)
+            return
+        if len(head) > _MAX_HEAD_BYTES:
+            reason = f"request headers exceed {_MAX_HEAD_BYTES} bytes"
+            self.send_error(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, explain=reason)
+            return
+        self.rfile.close()
+        self.rfile = io.BytesIO(head)
+        self.connection.settimeout(_TIMEOUT_SECONDS)
+        try:
+            with self.server.serving(self.connection):
+                super().handle()
+        except OverBudgetError as error:
+            self.send_error(error.status, explain=str(error))
+
+    def _read_head(self) -> bytes:
+        head, deadline = b"", time.monotonic() + _TIMEOUT_SECONDS
+        while len(head) <= _MAX_HEAD_BYTES and b"\n\r\n" not in head and b"\n\n" not in head:
+            if (remaining := deadline - time.monotonic()) <= 0:
+                raise TimeoutError
+            self.connection.settimeout(remaining)
+            if not (data := self.connection.recv(_MAX_HEAD_BYTES)):
+                raise ConnectionAbortedError("the client disconnected")
+            head += data
+        return head
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - wsgiref's name
         log.debug("http", extra=fields(request=format % args))
@@ -101,7 +144,7 @@ class _Handler(WSGIRequestHandler):
 class _Server(ThreadingMixIn, WSGIServer):
     """A thread for each client, so that a slow one keeps nobody waiting.
 
-    Where there are too many, the one that has been there longest makes room.
+    At the connection limit, a connection that has not sent its request yet is evicted.
     """
 
     daemon_threads = True  # so that shutting down waits for no client
@@ -109,7 +152,9 @@ class _Server(ThreadingMixIn, WSGIServer):
 
     def __init__(self, host: str, port: int) -> None:
         self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
-        self._clients: dict[socket.socket, None] = {}  # the oldest first
+        self._clients: dict[socket.socket, Slot] = {}
+        self._connections = ConnectionTable(_CONNECTIONS)
+        self._requests = Budget(_REQUESTS)
         self._changing = threading.Lock()
         super().__init__((host, port), _Handler)
 
@@ -121,23 +166,39 @@ class _Server(ThreadingMixIn, WSGIServer):
 
     def process_request(self, request: Any, client_address: Any) -> None:
         with self._changing:
-            self._clients[request] = None
-            if len(self._clients) > _MOST_CLIENTS:
-                oldest = next(iter(self._clients))
-                del self._clients[oldest]
-                with contextlib.suppress(OSError):  # it has left by itself
-                    oldest.shutdown(socket.SHUT_RDWR)  # its thread closes it
+            evict = partial(_disconnect, request)
+            self._clients[request] = self._connections.add(client_address[0], evict)
         super().process_request(request, client_address)
+
+    @contextlib.contextmanager
+    def serving(self, connection: socket.socket) -> Iterator[None]:
+        """Account for a request and protect it from eviction. Raises OverBudgetError."""
+        with self._changing:
+            slot = self._clients[connection]
+            self._requests.acquire(slot.client)
+            slot.busy = True
+        try:
+            yield
+        finally:
+            with self._changing:
+                self._requests.release(slot.client)
+                slot.busy = False
 
     def shutdown_request(self, request: Any) -> None:
         with self._changing:
-            self._clients.pop(request, None)
+            if slot := self._clients.pop(request, None):
+                self._connections.discard(slot)
         super().shutdown_request(request)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
         log.debug(
             "HTTP request failed", extra=fields(client=client_address, reason=sys.exception())
         )
+
+
+def _disconnect(connection: socket.socket) -> None:
+    with contextlib.suppress(OSError):  # the client has already disconnected
+        connection.shutdown(socket.SHUT_RDWR)  # its thread closes it
 
 
 async def _serve(stack: AsyncExitStack, flag: str, address: str, app: _App) -> None:

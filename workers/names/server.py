@@ -89,7 +89,7 @@ class Server:
         with contextlib.ExitStack() as cleanup:
             self._clients.add(task)
             cleanup.callback(self._clients.discard, task)
-            cleanup.callback(writer.transport.abort)
+            cleanup.callback(_abort, writer)
             # Python 3.11 logs a traceback if a connection handler ends by cancellation.
             with contextlib.suppress(OSError, OverBudgetError, asyncio.CancelledError):
                 tcp = writer.get_extra_info("socket")
@@ -131,6 +131,12 @@ class Server:
                 await asyncio.sleep(0)  # let other clients run between buffered queries
                 if len(pending) >= _MAX_PIPELINED_QUERIES:
                     await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+
+
+def _abort(writer: asyncio.StreamWriter) -> None:
+    # Python 3.11 raises if a transport is aborted after it has flushed and closed.
+    if not writer.is_closing() or writer.transport.get_write_buffer_size():
+        writer.transport.abort()
 
 
 async def _next_query(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from swarmd import __version__, logs
 from swarmd.errors import Status, SwarmError
+from workers.budgets import OverBudgetError
 from workers.web import of_engine, system
 from workers.web.host import Host
 from workers.web.http import (
@@ -21,7 +22,7 @@ from workers.web.routes import NEWEST, OLDEST, Call, Route, Routes, Version
 
 log = logs.get_logger(__name__)
 _READS: Final = frozenset({"GET", "HEAD"})
-_VERSIONED: Final = re.compile(r"/v(\d+)(?:\.(\d+))?(/.*)")
+_VERSIONED: Final = re.compile(r"/v(\d{1,9})(?:\.(\d{1,9}))?(/.*)")
 
 HEADERS: Final[Mapping[str, str]] = {
     "Api-Version": ".".join(map(str, NEWEST)),
@@ -55,7 +56,7 @@ class EngineApi:
         """Answer it; whatever goes wrong becomes an answer too."""
         try:
             answer = await self._answer(request)
-        except ClientLeftError:
+        except (ClientLeftError, OverBudgetError):
             raise
         except HttpError as error:
             answer = error_response(error.status, str(error))

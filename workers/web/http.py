@@ -35,6 +35,8 @@ class Request:
     headers: Mapping[str, str] = field(default_factory=dict)  # names in lower case
     body: AsyncIterator[bytes]
     caller: str = ""  # who is at the other end, for the journal
+    authenticate: Callable[[str], None] = lambda _: None
+    """Give the connection the budgets of this authenticated client. Raises OverBudgetError."""
 
     @property
     def suffix(self) -> str:

@@ -1,9 +1,10 @@
 """The clients of the listeners that the parent holds: let in, counted, and cut off when idle."""
 
 import asyncio
+import contextlib
 import socket
 import ssl
-from operator import itemgetter
+from dataclasses import dataclass
 from typing import Final
 
 from swarmd import logs
@@ -11,12 +12,20 @@ from swarmd.clock import Clock
 from workers.web.callers import caller_of
 from workers.web.connection import CHUNK, Connection
 from workers.web.http import App
+from workers.web.limits import Account, ListenerBudgets
 
 log = logs.get_logger(__name__)
-MOST_CLIENTS: Final = 512
 _HANDSHAKE_SECONDS: Final = 10.0
 _RETRY_SECONDS: Final = 1.0
-_MOST_AT_ONCE: Final = 64
+_ACCEPT_BATCH: Final = 8  # small, so that a request is read before newer connections can evict it
+
+
+@dataclass(frozen=True, slots=True)
+class _Listener:
+    socket: socket.socket
+    app: App
+    tls: ssl.SSLContext | None
+    budgets: ListenerBudgets
 
 
 class Server:
@@ -33,7 +42,7 @@ class Server:
         """Let clients in from now on."""
         listener.setblocking(False)
         self._listeners.append(listener)
-        self._watch(listener, app, tls)
+        self._watch(_Listener(listener, app, tls, ListenerBudgets()))
 
     async def wait_unused(self) -> None:
         """Cut off who is idle for too long; returns when for as long there was nobody.
@@ -62,34 +71,27 @@ class Server:
         while self._listeners:
             asyncio.get_running_loop().remove_reader(self._listeners.pop())
 
-    def _accept(self, listener: socket.socket, app: App, tls: ssl.SSLContext | None) -> None:
-        """Let in who waits; in one step, so that nobody is let in while we end."""
-        for _ in range(_MOST_AT_ONCE):
+    def _accept(self, listener: _Listener) -> None:
+        """Accept without awaiting, so that no client is accepted while the worker exits."""
+        for _ in range(_ACCEPT_BATCH):
             try:
-                plain, _ = listener.accept()
+                plain, address = listener.socket.accept()
             except (BlockingIOError, ConnectionAbortedError):
                 return
-            except OSError as error:  # no descriptor is left: it would be tried again at once
-                log.warning("cannot let a client in", extra=logs.fields(reason=error))
+            except OSError as error:  # out of descriptors: pause to avoid a busy loop
+                log.warning("failed to accept a connection", extra=logs.fields(reason=error))
                 loop = asyncio.get_running_loop()
-                loop.remove_reader(listener)
-                loop.call_later(_RETRY_SECONDS, self._watch, listener, app, tls)
+                loop.remove_reader(listener.socket)
+                loop.call_later(_RETRY_SECONDS, self._watch, listener)
                 return
-            self._make_room()
-            task = asyncio.create_task(self._serve(plain, app, tls), name="client")
+            host = address[0] if isinstance(address, tuple) else ""
+            task = asyncio.create_task(self._serve(plain, host, listener), name="client")
             self._clients[task] = self._clock.monotonic()
             task.add_done_callback(self._forget)
 
-    def _watch(self, listener: socket.socket, app: App, tls: ssl.SSLContext | None) -> None:
-        if listener in self._listeners:
-            asyncio.get_running_loop().add_reader(listener, self._accept, listener, app, tls)
-
-    def _make_room(self) -> None:
-        """Where there are too many, cut off who has been idle longest."""
-        if len(self._clients) >= MOST_CLIENTS:
-            idle = [(since, task) for task, since in self._clients.items() if since is not None]
-            if idle:
-                min(idle, key=itemgetter(0))[1].cancel()
+    def _watch(self, listener: _Listener) -> None:
+        if listener.socket in self._listeners:
+            asyncio.get_running_loop().add_reader(listener.socket, self._accept, listener)
 
     def _forget(self, task: asyncio.Task[None]) -> None:
         del self._clients[task]
@@ -97,27 +99,54 @@ class Server:
         if not task.cancelled() and (error := task.exception()):
             log.error("a client's connection failed", exc_info=error)
 
-    async def _serve(self, plain: socket.socket, app: App, tls: ssl.SSLContext | None) -> None:
-        loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    async def _serve(self, plain: socket.socket, host: str, listener: _Listener) -> None:
+        task = asyncio.current_task()
         assert task is not None
 
         def idle(waits: bool) -> None:
             self._clients[task] = self._clock.monotonic() if waits else None
 
-        reader = asyncio.StreamReader(limit=CHUNK)
-        protocol = asyncio.StreamReaderProtocol(reader)
-        try:
-            transport, _ = await loop.connect_accepted_socket(
-                lambda: protocol,
-                plain,
-                ssl=tls,
-                ssl_handshake_timeout=_HANDSHAKE_SECONDS if tls else None,
-            )
-        except OSError as error:  # of TLS too: no certificate, or not one of this CA
-            log.info("refused a client", extra=logs.fields(reason=error))
-            return
-        writer = asyncio.StreamWriter(transport, protocol, reader, loop)
-        try:
-            await Connection(reader, writer, app, caller_of(transport), idle).serve()
-        finally:
-            writer.close()
+        with contextlib.closing(Account(listener.budgets, host, task.cancel)) as account:
+            try:
+                reader, writer = await _open_streams(plain, listener.tls)
+            except OSError as error:  # includes a missing or untrusted client certificate
+                log.info("refused a client", extra=logs.fields(reason=error))
+                return
+            try:
+                caller = caller_of(writer.transport)
+                await Connection(
+                    reader, writer, listener.app, caller, idle, account=account
+                ).serve()
+                account.end_request()
+                idle(True)
+                writer.close()
+                with contextlib.suppress(OSError):
+                    await writer.wait_closed()
+            finally:
+                # close() alone keeps the socket open for as long as the client does not read.
+                if plain.fileno() >= 0:
+                    writer.transport.abort()
+
+
+async def _open_streams(
+    plain: socket.socket, tls: ssl.SSLContext | None
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    loop = asyncio.get_running_loop()
+    reader = asyncio.StreamReader(limit=CHUNK // 4)
+    protocol = _BoundedProtocol(reader)
+    transport, _ = await loop.connect_accepted_socket(
+        lambda: protocol, plain, ssl=tls, ssl_handshake_timeout=_HANDSHAKE_SECONDS if tls else None
+    )
+    return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
+
+
+class _BoundedProtocol(asyncio.StreamReaderProtocol, asyncio.BufferedProtocol):
+    """Read at most CHUNK bytes at a time. By default, asyncio reads 256 KiB per connection."""
+
+    _buffer: Final = memoryview(bytearray(CHUNK))  # shared: it is copied before the next read
+
+    def get_buffer(self, _sizehint: int, /) -> memoryview:
+        return self._buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self.data_received(bytes(self._buffer[:nbytes]))

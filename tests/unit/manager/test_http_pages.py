@@ -2,14 +2,15 @@
 
 import asyncio
 import socket
+import threading
 import urllib.request
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack
 
 from swarmd.config import NodeConfig
 from swarmd.store import MemoryBackend, Store
 from tests.cluster import free_port
 from tests.fakes.clock import FakeClock
-from workers.manager.http_pages import HttpPages
+from workers.manager.http_pages import HttpPages, _serve
 
 CROWD = 100
 
@@ -32,3 +33,28 @@ async def test_a_crowd_that_says_nothing_makes_room_for_a_reader() -> None:
             assert "MainThread" in await asyncio.to_thread(read, port)
         serving.cancel()
         await asyncio.wait([serving])
+
+
+async def test_concurrent_requests_are_limited_per_client() -> None:
+    port, entered, release = free_port(), threading.Semaphore(0), threading.Event()
+
+    def app(environ, start):
+        if environ["PATH_INFO"] == "/slow":
+            entered.release()
+            release.wait()
+        start("200 OK", [])
+        return []
+
+    def get(path, source):
+        client = socket.create_connection(("127.0.0.1", port), 30, (source, 0))
+        stack.enter_context(client).sendall(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+        return client
+
+    async with AsyncExitStack() as stack:
+        await _serve(stack, "--listen-metrics", f"127.0.0.1:{port}", app)
+        stack.callback(release.set)
+        for _ in range(8):
+            get("/slow", "127.0.0.1")
+            assert entered.acquire(timeout=30)
+        assert b" 429 " in get("/", "127.0.0.1").recv(100)
+        assert b" 200 " in get("/", "127.0.0.2").recv(100)

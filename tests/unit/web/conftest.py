@@ -6,13 +6,16 @@ import socket
 
 import pytest
 
+from workers.web.callers import Caller
 from workers.web.connection import Connection
+from workers.web.limits import Account, ListenerBudgets
 
 
 class Client:
     """Says bytes, and reads what comes back."""
 
-    def __init__(self, app):
+    def __init__(self, app, budgets=None):
+        self._budgets = budgets or ListenerBudgets()
         self._app = app
         self.idle = []
 
@@ -20,7 +23,10 @@ class Client:
         near, far = socket.socketpair()
         self.reader, self.writer = await asyncio.open_connection(sock=near)
         reader, writer = await asyncio.open_connection(sock=far)
-        connection = Connection(reader, writer, self._app, "user anna", self.idle.append)
+        caller, account = Caller("user anna", "anna"), Account(self._budgets, "", writer.close)
+        connection = Connection(
+            reader, writer, self._app, caller, self.idle.append, account=account
+        )
         self.serving = asyncio.create_task(self._serve(connection, writer))
         return self
 

@@ -7,6 +7,7 @@ import pytest
 
 from workers.web.connection import LONGEST_HEAD
 from workers.web.http import HttpError, Response, TakenOver, error_response, json_response
+from workers.web.limits import RESPONSE_BYTES, ListenerBudgets
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -126,3 +127,50 @@ async def test_broken_chunks_are_the_clients_fault(client):
         )
         status, _, body = await docker.answer()
         assert (400, True) == (status, b"the request's body is not sound HTTP" in body)
+
+
+@pytest.mark.parametrize(
+    ("target", "path"), [("http://a/_ping?x=1", "/_ping"), ("HTTPS://a:1?x=1", "/")]
+)
+async def test_absolute_request_target(client, target, path):
+    async with client(echo) as docker:
+        request = json.loads((await docker.ask("GET", target))[2])
+    assert (path, {"x": "1"}) == (request["path"], request["query"])
+
+
+@pytest.mark.parametrize(
+    ("method", "target", "status"),
+    [("GET", "*", 400), ("HEAD", "x", 400), ("CONNECT", "a:1", 400), ("OPTIONS", "*", 200)],
+)
+async def test_request_target_without_a_path(client, method, target, status):
+    async with client(echo) as docker:
+        assert status == (await docker.ask(method, target))[0]
+
+
+@pytest.mark.parametrize(
+    ("deadline", "rest"),
+    [("_HEAD_SECONDS", "A: "), ("_BODY_SECONDS", "Content-Length: 9999\r\n\r\n")],
+)
+async def test_trickled_request_times_out(client, monkeypatch, deadline, rest):
+    monkeypatch.setattr(f"workers.web.connection.{deadline}", 0.2)
+    async with client(echo) as docker:
+        await docker.say(f"POST / HTTP/1.1\r\nHost: x\r\n{rest}")
+        response = asyncio.create_task(docker.answer())
+        while not (await asyncio.wait([response], timeout=0.01))[0]:
+            await docker.say("x")
+        assert 408 == response.result()[0]
+
+
+async def test_unread_responses_count_against_the_budget(client):
+    large, budgets = bytes(RESPONSE_BYTES.per_client), ListenerBudgets()
+
+    async def app(request):
+        return Response(body=large if request.path == "/large" else b"OK")
+
+    async with client(app, budgets) as stalled, client(app, budgets) as docker:
+        await stalled.say("GET /large HTTP/1.1\r\nHost: x\r\n\r\n")
+        await stalled.answer(headless=True)
+        assert 200 == (await docker.ask("GET", "/small"))[0]
+        assert 429 == (await docker.ask("GET", "/large"))[0]
+        await stalled.reader.readexactly(len(large))
+        assert 200 == (await stalled.ask("HEAD", "/large"))[0]

@@ -155,3 +155,18 @@ async def test_a_page_hears_that_no_manager_answers_once_it_was_asked(error):
     host.goes_on.set()
     assert {"lost": True} == await asyncio.wait_for(first, 5)
     await changes.aclose()
+
+
+def test_feed_evicts_removed_services_and_resynchronizes_slow_readers():
+    feed = Feed(None)
+    for index in range(1100):
+        service = builders.service(f"web{index}")
+        task = running(service)
+        for gone in (False, True):
+            feed._take("service", service, gone=gone)
+            feed._take("task", task, gone=gone)
+            feed._show({service.id})
+    assert {} == feed._of
+    assert len(feed._serials) < 1000
+    assert feed._since(1)["all"]
+    assert not feed._since(feed._serial - 2)["all"]

@@ -3,7 +3,6 @@
 import json
 import secrets
 from collections.abc import AsyncIterator, Mapping
-from http.cookies import SimpleCookie
 from importlib.resources import files
 from typing import Final
 
@@ -78,9 +77,11 @@ class PageApp:
             raise HttpError(421, "this page is served to 127.0.0.1 and localhost")
         if key := request.query.get("key"):
             return self._welcome(key)
-        rights = self._links.rights(self._session(request))
+        session = self._session(request)
+        rights = self._links.rights(session)
         if rights is None:
             return _text(_STRANGER, 403)
+        request.authenticate(session)
         if request.method == "POST":
             return await self._act(request, rights)
         if request.path in _FILES:
@@ -90,8 +91,12 @@ class PageApp:
         return await self._look(request, rights)
 
     def _session(self, request: Request) -> str:
-        found = SimpleCookie(request.headers.get("cookie", "")).get(self._cookie)
-        return found.value if found else ""
+        # Browsers also send the cookies of other local programs, which SimpleCookie may reject.
+        for cookie in request.headers.get("cookie", "").split(";"):
+            name, _, value = cookie.strip().partition("=")
+            if name == self._cookie:
+                return value
+        return ""
 
     def _welcome(self, key: str) -> Response:
         session = self._links.open(key)

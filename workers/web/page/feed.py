@@ -27,6 +27,7 @@ _PAUSE_SECONDS: Final = 0.4  # between two looks: a page need not draw more ofte
 _NODE_SECONDS: Final = 0.001  # … and less often, the more there is to draw
 _RETRY_SECONDS: Final = 1.0
 _CONDITION_SECONDS: Final = 5.0  # as often as nodes say how they fare
+_MAX_REMOVALS: Final = 1000
 _GONE: Final = api.WatchActionKind.WATCH_ACTION_REMOVE
 _KINDS: Final = ("node", "service", "task")
 _SHOWN: Final = ("node", "service", "vitals")
@@ -38,6 +39,7 @@ class Feed:
     def __init__(self, host: Host) -> None:
         self._host = host
         self._readers = 0
+        self._serial = 0
         self._following: asyncio.Task[None] | None = None
         self._changed = asyncio.Event()
         self._forget()
@@ -51,7 +53,8 @@ class Feed:
         self._dirty: set[str] = set()
         self._shown: dict[str, dict[str, Any]] = {kind: {} for kind in _SHOWN}
         self._serials: dict[tuple[str, str], int] = {}
-        self._serial = 0
+        self._complete_since = self._serial + 1
+        """A reader that has seen less may have missed a removal, and gets a full snapshot."""
         self._entries: deque[tuple[int, Shape]] = deque(maxlen=details.ENTRIES)
         self._told: Shape | None = None
         self._listed = asyncio.Event()
@@ -73,7 +76,7 @@ class Feed:
         try:
             while True:
                 changed, news = self._changed, self._since(seen)
-                seen = self._serial
+                seen = self._serial if self._told is not None else 0
                 if news:
                     yield news
                 await changed.wait()
@@ -87,6 +90,8 @@ class Feed:
     def _since(self, seen: int) -> Shape:
         if self._told is None:
             return {"lost": True} if self._lost else {}
+        if seen < self._complete_since:
+            seen = 0
         found: Shape = {kind: {} for kind in _SHOWN}
         for (kind, object_id), serial in self._serials.items():
             if serial > seen:
@@ -159,6 +164,8 @@ class Feed:
             if kind == "task" and owner:
                 tasks = self._of.setdefault(owner, set())
                 (tasks.discard if gone else tasks.add)(one.id)
+                if not tasks:
+                    del self._of[owner]
         if gone:
             self._objects[kind].pop(one.id, None)
         else:
@@ -233,10 +240,20 @@ class Feed:
                 for kind in self._shown:
                     if self._shown[kind].pop(object_id, None):
                         self._note(kind, object_id)
+        self._prune_removals()
         told = picture.cluster_shape(self._condition, self._shown["node"], self._shown["service"])
         if told != self._told:
             self._told = told
             self._serial += 1
+
+    def _prune_removals(self) -> None:
+        if len(self._serials) > sum(map(len, self._shown.values())) + _MAX_REMOVALS:
+            self._serials = {
+                (kind, object_id): serial
+                for (kind, object_id), serial in self._serials.items()
+                if object_id in self._shown[kind]
+            }
+            self._complete_since = self._serial
 
     def _put(self, kind: str, object_id: str, shape: Any) -> None:
         if self._shown[kind].get(object_id) != shape:

@@ -26,8 +26,10 @@ class Links:
 
     def make(self, rights: Rights) -> str:
         """The key of a new link."""
+        now = self._clock.monotonic()
+        self._fresh = {key: link for key, link in self._fresh.items() if link[0] >= now}
         key = secrets.token_urlsafe(24)
-        self._fresh[key] = self._clock.monotonic() + LINK_SECONDS, rights
+        self._fresh[key] = now + LINK_SECONDS, rights
         return key
 
     def open(self, key: str) -> str | None:
