@@ -18,8 +18,9 @@ ignore it, where SwarmKit's clients need 'verify if given'; and an empty call co
 whole heartbeat costs Go's manager. Here a heartbeat is one read, one task and one write.
 
     sockets    bind the two kinds of port, or say why not
-    room       how many connections there may be, and how much each may send
-    ration     callers without a certificate share a part of the loop's time
+    room       connection limits that follow from the file descriptor limit
+    budgets    connections, calls and bytes per client and per role; token_bucket: rates
+    ration     anonymous and very busy clients share a part of the event loop's time
     wakeups    every event of grpcio that is there, in one turn of a busy loop
     channel    dial a manager; channel_options: sizes, keepalive, reconnects
     control_socket

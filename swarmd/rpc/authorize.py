@@ -16,7 +16,7 @@ been promoted, or has just joined: what it would refuse is UNAVAILABLE there, to
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Any, Final
+from typing import Any
 
 from google.protobuf.descriptor import MethodDescriptor
 
@@ -47,9 +47,6 @@ class Rule:
     roles: frozenset[str]
     insecure: bool
     former_too: bool = False
-
-
-NOBODY: Final = Rule(frozenset(), insecure=False)
 
 
 def rule_of(method: MethodDescriptor) -> Rule:
@@ -144,6 +141,14 @@ class Authorizer:
             reached_host=peer.reached_host,
             passed_on_by=passed_on_by,
         )
+
+    def current_role(self, identity: Identity) -> str | None:
+        """Return the lesser of the certified and the stored role; None for a non-member."""
+        standing = self._standing(identity.node_id)
+        if identity.cluster_id != self._node.cluster_id or standing is Standing.REMOVED:
+            return None
+        is_manager = standing in (Standing.MANAGER, Standing.AS_CERTIFIED)
+        return MANAGER if is_manager and identity.role == MANAGER else WORKER
 
     def check_still_there(self, caller: Caller) -> None:
         """Raises PermissionDeniedError for a node that was removed since its call began."""

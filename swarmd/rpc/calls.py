@@ -4,64 +4,104 @@ import asyncio
 import struct
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from functools import partial
 from typing import Final, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
 from swarmd.errors import (
-    InvalidArgumentError,
     ResourceExhaustedError,
     Status,
     SwarmError,
     UnimplementedError,
 )
 from swarmd.rpc import headers
+from swarmd.rpc.budgets import CLIENT_STREAMING, SMALL_CALL_BYTES, Account
 from swarmd.rpc.errors import MANAGER_ENDED, to_status
 from swarmd.rpc.http2.frames import header_block
 from swarmd.rpc.http2.stream import Headers, Stream
-from swarmd.rpc.room import allowance
 from swarmd.security.identity import Peer
 
 M = TypeVar("M", bound=Message)
-_PREFIX: Final = struct.Struct(">?I")  # of each message: whether it is compressed, its length
+_PREFIX: Final = struct.Struct(">BI")  # of each message: whether it is compressed, its length
 _WINDOW_BITS: Final = {b"deflate": zlib.MAX_WBITS, b"gzip": 16 + zlib.MAX_WBITS}
+REQUEST_TIMEOUT_SECONDS: Final = 30
+# A stream of large messages, such as logs, needs a larger window on a link with high latency.
+_BULK_MESSAGE_BYTES: Final = 16 << 10
+_BULK_WINDOW: Final = 1 << 20
+
+
+class MalformedMessageError(SwarmError):
+    """A request message cannot be decoded. gRPC servers report this as INTERNAL."""
+
+    status = Status.INTERNAL
 
 
 class Call:
-    """One call, as its handler sees it."""
+    """One call, as its handler sees it. Its buffers are charged to `account` after `admit`."""
 
-    def __init__(self, stream: Stream, request: headers.Request, peer: Peer) -> None:
-        self.method, seconds, self._encoding, self.metadata = request
+    def __init__(
+        self, stream: Stream, request: headers.Request, peer: Peer, account: Account
+    ) -> None:
+        self.method, seconds, self._encoding, self.metadata, self._metadata_bytes = request
         self.peer = peer
+        self.account = account
         self.deadline = None if seconds is None else asyncio.get_running_loop().time() + seconds
         self.trailing_metadata: Iterable[tuple[str, str]] = ()
         """Goes with the status of a call that ends well."""
         self._stream = stream
         self._headers = headers.RESPONSE  # until they are sent
+        self._kind: str | None = None  # set while the call is charged
+        self._request_bytes = self._response_bytes = self._window_bytes = self._charged = 0
+        self.cancel_handler: Callable[[Call], None] | None = None
+        """Set while the handler is running."""
+        stream.on_close = self._stream_closed
 
     def time_remaining(self) -> float | None:
         if self.deadline is None:
             return None
         return max(0.0, self.deadline - asyncio.get_running_loop().time())
 
-    async def request(self, kind: type[M]) -> M:
-        """The one message of a call that takes one; raises SwarmError where it is not sound."""
-        message = await self._read(kind)
-        if message is None:
-            raise InvalidArgumentError(f"the call has no {kind.DESCRIPTOR.name}")
-        return message
+    def admit(self, kind: str) -> None:
+        """Count the call against its client's budget; raises ResourceExhaustedError."""
+        self.account.open_call(kind)
+        self._kind = kind
+        if self._metadata_bytes > SMALL_CALL_BYTES:
+            self._update_charge()
 
-    async def requests(self, kind: type[M]) -> AsyncIterator[M]:
-        """Like `request`, for a stream of messages."""
-        while (message := await self._read(kind)) is not None:
-            yield message
-            await asyncio.sleep(0)  # a client that never pauses must not keep the loop
+    async def request(self, kind: type[M]) -> M:
+        """Read the only request message; raises SwarmError if it is invalid."""
+        timer = self._start_request_timer()
+        try:
+            prefix = await self._stream.read(_PREFIX.size)
+            data = await self._read_message(prefix) if prefix else None
+            if data is None or await self._stream.read(1):
+                raise UnimplementedError(f"this method requires exactly one {kind.DESCRIPTOR.name}")
+        finally:
+            if timer is not None:
+                timer.cancel()
+        return _decode(kind, data)
+
+    def requests(self, kind: type[M]) -> AsyncIterator[M]:
+        """Read a stream of messages. The client may pause between messages, but not within one."""
+        self._stream.on_data = self._data_received
+        self._update_charge()
+        return self._read_messages(kind)
+
+    def check_response(self, size: int) -> None:
+        """Raise ResourceExhaustedError if the client's buffers are already full.
+
+        The response itself is not counted yet, so a single response can exceed the budget.
+        """
+        if size > SMALL_CALL_BYTES:
+            self.account.check_bytes(0)
 
     async def write(self, message: bytes) -> None:
         """One message of a stream; returns once the client has room for it."""
+        self.check_response(len(message))
         self._send(message)
         await self._stream.drain()
+        self._response_bytes = 0
+        self._update_charge(enforce=False)
         await asyncio.sleep(0)
 
     async def finish(self, message: bytes | None = None) -> None:
@@ -71,7 +111,30 @@ class Call:
 
     def fail(self, status: Status, sentence: str) -> None:
         """End with this status; does nothing once the call has one."""
-        self._send(None, headers.trailers(status, sentence))
+        if not self._stream.closed:
+            self._request_bytes = 0  # discarded, or rejected before it was received
+            self._send(None, headers.trailers(status, sentence))
+
+    def expire(self) -> None:
+        """End the call at its deadline and discard any unsent response."""
+        self._abort(Status.DEADLINE_EXCEEDED, "Deadline Exceeded")
+        self._stream.cancel()
+
+    def handler_finished(self) -> None:
+        self.cancel_handler = None
+        if self._stream.closed:
+            self._release()
+
+    def _stream_closed(self) -> None:
+        if self.cancel_handler is None:
+            self._release()
+        elif not self._stream.response_ended:
+            self.cancel_handler(self)
+
+    def _abort(self, status: Status, message: str) -> None:
+        self.fail(status, message)
+        if self.cancel_handler is not None:
+            self.cancel_handler(self)
 
     def _send(self, message: bytes | None, trailers: bytes = b"") -> None:
         first, self._headers = self._headers, b""
@@ -79,20 +142,97 @@ class Call:
             self._stream.send(b"", b"", first + trailers)
         else:
             self._stream.send(first, _PREFIX.pack(False, len(message)) + message, trailers)
+        if not self._stream.closed:
+            self._response_bytes += len(message or b"") + len(trailers)
+            self._update_charge(enforce=False)
 
-    async def _read(self, kind: type[M]) -> M | None:
-        prefix = await self._stream.read(_PREFIX.size)
-        if not prefix:
+    # Reading.
+
+    def _start_request_timer(self) -> asyncio.TimerHandle | None:
+        if self._stream.request_ended:
             return None
+        message = f"the request was still incomplete after {REQUEST_TIMEOUT_SECONDS} seconds"
+        return asyncio.get_running_loop().call_later(
+            REQUEST_TIMEOUT_SECONDS, self._abort, Status.DEADLINE_EXCEEDED, message
+        )
+
+    async def _read_messages(self, kind: type[M]) -> AsyncIterator[M]:
+        while first_byte := await self._stream.read(1):
+            timer = self._start_request_timer()
+            try:
+                prefix = first_byte + await self._stream.read(_PREFIX.size - 1)
+                message = _decode(kind, await self._read_message(prefix))
+            finally:
+                if timer is not None:
+                    timer.cancel()
+            if self._request_bytes >= _BULK_MESSAGE_BYTES and self.account.has_spare_bytes:
+                self._stream.read_ahead = self._window_bytes = _BULK_WINDOW
+            self._update_charge()
+            yield message
+            await asyncio.sleep(0)  # a client that never pauses must not keep the loop
+
+    async def _read_message(self, prefix: bytes) -> bytes:
         compressed, size = _PREFIX.unpack(_whole(prefix, _PREFIX.size))
-        most = allowance(self.peer).message_bytes
-        if size > most:
-            raise ResourceExhaustedError(f"Received message larger than max ({size} vs. {most})")
+        limit = self.account.budget.message_bytes
+        if size > limit:
+            raise ResourceExhaustedError(f"Received message larger than max ({size} vs. {limit})")
+        # Reserve the announced size first. The handler still holds the previous message, if any.
+        self._request_bytes += size
+        self._update_charge()
         data = _whole(await self._stream.read(size), size)
+        if compressed:
+            data = self._decompress(compressed, data, limit)
+        if self._request_bytes != len(data):
+            self._request_bytes = len(data)
+            self._update_charge()
+        return data
+
+    def _decompress(self, flag: int, data: bytes, limit: int) -> bytes:
+        name = self._encoding.decode(errors="replace")
+        if flag != 1 or name == "identity":
+            raise MalformedMessageError(f"invalid compression flag {flag} for grpc-encoding {name}")
+        if self._encoding not in _WINDOW_BITS:
+            self._headers += headers.ACCEPT_ENCODING
+            raise UnimplementedError(f"unsupported grpc-encoding {name}: use gzip or deflate")
+        inflater = zlib.decompressobj(_WINDOW_BITS[self._encoding])
         try:
-            return kind.FromString(_inflate(data, self._encoding, most) if compressed else data)
-        except (DecodeError, zlib.error) as error:
-            raise InvalidArgumentError(f"not a sound {kind.DESCRIPTOR.name}: {error}") from error
+            plain = inflater.decompress(data, limit + 1)
+        except zlib.error as error:
+            raise MalformedMessageError(f"invalid {name} data: {error}") from error
+        if len(plain) > limit:
+            raise ResourceExhaustedError(
+                f"Received message larger than max ({limit}) once inflated"
+            )
+        if not inflater.eof:
+            raise MalformedMessageError(f"truncated {name} data")
+        return plain
+
+    # Accounting.
+
+    def _data_received(self) -> None:
+        try:
+            self._update_charge()
+        except ResourceExhaustedError as error:
+            self._abort(error.status, str(error))
+
+    def _update_charge(self, *, enforce: bool = True) -> None:
+        """Charge the account for the bytes that this call holds now."""
+        held = self._metadata_bytes + self._request_bytes + self._response_bytes
+        if self._kind == CLIENT_STREAMING:
+            held += max(self._window_bytes, self._stream.unread_bytes)
+        change = (held if held > SMALL_CALL_BYTES else 0) - self._charged
+        if change and self._kind is not None:
+            if enforce and change > 0:
+                self.account.check_bytes(change)
+            self.account.add_bytes(change)
+            self._charged += change
+
+    def _release(self) -> None:
+        """Refund the call once both its handler and its stream have released their buffers."""
+        if self._kind is not None:
+            self.account.add_bytes(-self._charged)
+            self.account.close_call(self._kind)
+            self._kind = None
 
 
 class Calls:
@@ -100,29 +240,30 @@ class Calls:
 
     def __init__(self, answer: Callable[[Call], Awaitable[None]]) -> None:
         self._answer = answer
-        self._tasks: dict[Stream, asyncio.Task[None]] = {}
+        self._tasks: dict[Call, asyncio.Task[None]] = {}
 
-    def start(self, peer: Peer, stream: Stream, received: Headers) -> None:
+    def start(self, peer: Peer, account: Account, stream: Stream, received: Headers) -> None:
         try:
-            call = Call(stream, headers.parse(received), peer)
+            call = Call(stream, headers.parse(received), peer, account)
         except SwarmError as error:
-            stream.send(b"", b"", headers.RESPONSE + headers.trailers(error.status, str(error)))
+            head = error.response if isinstance(error, headers.NotGrpcError) else headers.RESPONSE
+            stream.send(b"", b"", head + headers.trailers(error.status, str(error)))
             return
-        self._tasks[stream] = asyncio.get_running_loop().create_task(self._run(call, stream))
-        stream.on_reset = partial(self._cancel, stream)
+        self._tasks[call] = asyncio.get_running_loop().create_task(self._run(call))
+        call.cancel_handler = self._cancel
 
     async def close(self, grace_seconds: float) -> None:
         """Give the calls under way this long to end, then cancel them."""
         if self._tasks:
             await asyncio.wait(self._tasks.values(), timeout=grace_seconds)
-        for stream in self._tasks:
-            self._cancel(stream)
+        for call in self._tasks:
+            self._cancel(call)
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
-    async def _run(self, call: Call, stream: Stream) -> None:
+    async def _run(self, call: Call) -> None:
         timer = None
         if call.deadline is not None:
-            timer = asyncio.get_running_loop().call_at(call.deadline, self._expire, call, stream)
+            timer = asyncio.get_running_loop().call_at(call.deadline, call.expire)
         try:
             await self._answer(call)
         except asyncio.CancelledError:
@@ -132,36 +273,26 @@ class Calls:
             call.fail(*to_status(call.method, error))
         finally:
             # Not in a done callback: that would cost each heartbeat another turn of the loop.
-            del self._tasks[stream]
+            del self._tasks[call]
+            call.handler_finished()
             if timer is not None:
                 timer.cancel()
 
-    def _expire(self, call: Call, stream: Stream) -> None:
-        call.fail(Status.DEADLINE_EXCEEDED, "Deadline Exceeded")
-        stream.cancel()
-        self._cancel(stream)
-
-    def _cancel(self, stream: Stream) -> None:
-        if task := self._tasks.get(stream):
+    def _cancel(self, call: Call) -> None:
+        if task := self._tasks.get(call):
             task.cancel()
             # A task that is cancelled before it began never gets to its `finally`.
-            task.add_done_callback(lambda _: self._tasks.pop(stream, None))
+            task.add_done_callback(lambda _: self._tasks.pop(call, None))
 
 
 def _whole(data: bytes, size: int) -> bytes:
     if len(data) < size:
-        raise InvalidArgumentError("the request ends in the middle of a message")
+        raise MalformedMessageError("the request ends in the middle of a message")
     return data
 
 
-def _inflate(data: bytes, encoding: bytes, most: int) -> bytes:
-    if encoding not in _WINDOW_BITS:
-        name = encoding.decode(errors="replace")
-        raise UnimplementedError(f"cannot read a message compressed by {name}: use gzip or deflate")
-    inflater = zlib.decompressobj(_WINDOW_BITS[encoding])
-    plain = inflater.decompress(data, most + 1)
-    if len(plain) > most:
-        raise ResourceExhaustedError(f"Received message larger than max ({most}) once inflated")
-    if not inflater.eof:
-        raise InvalidArgumentError("a compressed message is cut short")
-    return plain
+def _decode(kind: type[M], data: bytes) -> M:
+    try:
+        return kind.FromString(data)
+    except DecodeError as error:
+        raise MalformedMessageError(f"invalid {kind.DESCRIPTOR.name}: {error}") from error

@@ -13,7 +13,7 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message_factory import GetMessageClass
 from grpc import aio
 
-from swarmd.errors import UnavailableError
+from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.limits import ANY_SIZE, RECEIVES
 from swarmd.security.identity import Caller, Identity, Peer
@@ -110,11 +110,22 @@ async def pass_on(
     takes, gives = method.client_streaming, method.server_streaming
     kind = f"{'stream' if takes else 'unary'}_{'stream' if gives else 'unary'}"
     metadata = (*metadata_of(context.caller), *_further(context.invocation_metadata()), ANY_SIZE)
+    request_errors: list[SwarmError] = []
+
+    async def requests() -> AsyncGenerator[Any, None]:
+        # grpcio reduces an error in the iterator to a cancellation, so keep it for the caller.
+        try:
+            async for message in request:
+                yield message
+        except SwarmError as error:
+            request_errors.append(error)
+            call.cancel()
+
     call = getattr(channel, kind)(
         f"/{method.containing_service.full_name}/{method.name}",
         request_serializer=GetMessageClass(method.input_type).SerializeToString,
         response_deserializer=GetMessageClass(method.output_type).FromString,
-    )(request, metadata=metadata, timeout=context.time_remaining())
+    )(requests() if takes else request, metadata=metadata, timeout=context.time_remaining())
     try:
         with calling_leader():
             if not gives:
@@ -122,6 +133,10 @@ async def pass_on(
                 return
             async for answer in call:
                 yield answer
+    except SwarmError:
+        if request_errors:
+            raise request_errors.pop() from None
+        raise
     finally:
         call.cancel()
 

@@ -14,6 +14,7 @@ from grpc import aio
 from swarmd.clock import Clock
 from swarmd.errors import NotLeaderError, SwarmError, UnavailableError, UnimplementedError
 from swarmd.rpc.authorize import Authorizer, CallContext, rule_of
+from swarmd.rpc.budgets import CLIENT_STREAMING, SERVER_STREAMING, UNARY, Accounts
 from swarmd.rpc.calls import Call
 from swarmd.rpc.forward import (
     PATIENCE_SECONDS,
@@ -54,6 +55,7 @@ class Handlers:
         open_calls: OpenCalls,
         clock: Clock,
         *,
+        accounts: Accounts,
         closed: Callable[[], SwarmError] | None = None,
         leader: Leader | None = None,
     ) -> None:
@@ -62,6 +64,7 @@ class Handlers:
         self._leader = leader
         self._authorizer = authorizer
         self._open_calls = open_calls
+        self._accounts = accounts
         self._crowd = Crowd()
         owners = dict(_owners(servicers))
         self._handlers = {
@@ -88,9 +91,14 @@ class Handlers:
         gives_many = inspect.isasyncgenfunction(behaviour)
         is_of_nodes = rule.insecure or WORKER in rule.roles
         place = contextlib.nullcontext() if is_of_nodes else self._crowd
+        call_kind = CLIENT_STREAMING if takes_many else SERVER_STREAMING if gives_many else UNARY
+        read_only = is_read(method)
 
         async def handle(call: Call) -> None:
             caller = self._authorizer.authorize(rule, call.peer, call.metadata)
+            if caller.passed_on_by:
+                call.account = self._accounts.for_forwarded_call(call.peer, caller)
+            call.admit(call_kind)
             context = CallContext(call, caller, rule, self._authorizer)
             with self._open_calls.holding(context):
                 request = call.requests(kind) if takes_many else await call.request(kind)
@@ -102,6 +110,8 @@ class Handlers:
                         await self._reply(method, behaviour, request, context)
                     ).SerializeToString()
                     check_size(len(reply), call.metadata)
+                    if read_only:  # a committed write must not be reported as rejected
+                        call.check_response(len(reply))
                     await call.finish(reply)
 
         return handle

@@ -13,6 +13,7 @@ import contextlib
 import errno
 import socket
 import ssl
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -20,11 +21,12 @@ from typing import Final
 
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit, wait_readable
+from swarmd.errors import ResourceExhaustedError
 from swarmd.logs import fields, get_logger
-from swarmd.rpc.calls import Calls
+from swarmd.rpc.budgets import Account, Accounts, Budget
+from swarmd.rpc.calls import REQUEST_TIMEOUT_SECONDS, Calls
 from swarmd.rpc.hand_over import hand_over
-from swarmd.rpc.ration import Ration
-from swarmd.rpc.room import Room, allowance
+from swarmd.rpc.room import Room
 from swarmd.rpc.tls_session import TlsSession
 from swarmd.security.identity import Peer
 
@@ -41,6 +43,17 @@ _SWEEPS_TO_CLOSE: Final = 50
 _PATIENCE_SECONDS: Final = 1.0  # a sound client needs far less, even when the loop is busy
 
 
+@dataclass(slots=True)
+class _Client:
+    """An established connection, and its state at the last sweep."""
+
+    peer: Peer
+    account: Account
+    budget: Budget
+    incomplete: int | None = None
+    stalled_sweeps: int = 0
+
+
 class Ports:
     """Runs any number of TLS ports, whose clients make `calls`.
 
@@ -50,6 +63,7 @@ class Ports:
     def __init__(
         self,
         calls: Calls,
+        accounts: Accounts,
         *,
         remote: ssl.SSLContext,
         local: ssl.SSLContext,
@@ -63,10 +77,10 @@ class Ports:
         self._clock = clock
         self._random = random
         self._handshakes: dict[TlsSession, float] = {}  # when each began; the oldest first
-        self._peers: dict[TlsSession, Peer] = {}  # past their handshake
+        self._clients: dict[TlsSession, _Client] = {}  # past their handshake
         self._strangers: dict[TlsSession, None] = {}  # the oldest first
         self._room = Room.here()
-        self._ration = Ration()
+        self._accounts = accounts
         self._settled = asyncio.Event()
 
     async def run(self, listener: socket.socket, *, local: bool) -> None:
@@ -94,26 +108,21 @@ class Ports:
         """
         while True:
             now = self._clock.now()
-            for session, peer in list(self._peers.items()):
-                session.silence += 1
-                if peer.proved_until < now:
-                    session.drop("the client's certificate has expired")
-                elif session.silence == _SWEEPS_TO_PING:
-                    session.ping()
-                elif session.silence == _SWEEPS_TO_CLOSE:
-                    session.drop("the client does not answer a ping")
+            self._accounts.refresh()
+            for session, client in list(self._clients.items()):
+                self._check(session, client, now)
             await self._clock.sleep(_SWEEP_SECONDS)
 
     async def close(self, grace_seconds: float) -> None:
         """End every connection, once its calls had this long; no `run` may be under way."""
         for session in list(self._handshakes):
             session.drop("the server stops")
-        for session in self._peers:
+        for session in self._clients:
             session.go_away()
         try:
             await self._calls.close(grace_seconds)
         finally:
-            for session in list(self._peers):
+            for session in list(self._clients):
                 session.close()
 
     # What a session tells.
@@ -124,13 +133,19 @@ class Ports:
 
     def established(self, session: TlsSession) -> None:
         self._end_handshake(session)
-        peer = self._peers[session] = session.peer(self._clock.now())
+        peer = session.peer(self._clock.now())
+        account = self._accounts.for_peer(peer)
+        session.serve(partial(self._calls.start, peer, account), account)
+        try:
+            account.open_connection()
+        except ResourceExhaustedError as error:
+            session.reject(str(error))
+            return
+        self._clients[session] = _Client(peer, account, account.budget)
         if peer.is_stranger:
             self._strangers[session] = None
             if len(self._strangers) > min(MOST_STRANGERS, self._room.share):
                 next(iter(self._strangers)).drop("there are too many without a certificate")
-        ration = self._ration if peer.is_stranger else None
-        session.serve(partial(self._calls.start, peer), allowance(peer), ration)
 
     def prefaced(self, session: TlsSession) -> None:
         try:
@@ -144,7 +159,30 @@ class Ports:
     def closed(self, session: TlsSession) -> None:
         self._end_handshake(session)
         self._strangers.pop(session, None)
-        self._peers.pop(session, None)
+        if client := self._clients.pop(session, None):
+            client.account.close_connection()
+
+    def _check(self, session: TlsSession, client: _Client, now: float) -> None:
+        # The kernel reports when a local client exits. A silent one may only be suspended.
+        if not client.peer.local:
+            session.silence += 1
+        incomplete = session.incomplete
+        is_stalled = incomplete is not None and incomplete == client.incomplete
+        client.stalled_sweeps = client.stalled_sweeps + 1 if is_stalled else 0
+        client.incomplete = incomplete
+        if client.peer.proved_until < now:
+            session.drop("the client's certificate has expired")
+        elif client.stalled_sweeps >= REQUEST_TIMEOUT_SECONDS:
+            session.reject(f"headers were still incomplete after {REQUEST_TIMEOUT_SECONDS} seconds")
+        elif session.silence == _SWEEPS_TO_PING:
+            session.ping()
+        elif session.silence == _SWEEPS_TO_CLOSE:
+            session.drop("the client does not answer a ping")
+        elif client.budget is not client.account.budget:
+            client.budget = client.account.budget
+            session.set_limits(client.budget.http2)
+            if client.account.is_over_budget:
+                session.reject("the node exceeds the limits of its new role")
 
     def _end_handshake(self, session: TlsSession) -> None:
         self._handshakes.pop(session, None)

@@ -15,6 +15,7 @@ from random import Random
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.rpc.authorize import Authorizer
+from swarmd.rpc.budgets import Accounts
 from swarmd.rpc.calls import Calls
 from swarmd.rpc.forward import Leader
 from swarmd.rpc.handlers import Handlers
@@ -90,9 +91,13 @@ def make_server(
     Connections of other managers' etcd are handed over at `door`.
     """
     open_calls = OpenCalls()
-    handlers = Handlers(servicers, authorizer, open_calls, clock, closed=closed, leader=leader)
+    accounts = Accounts(authorizer.current_role)
+    handlers = Handlers(
+        servicers, authorizer, open_calls, clock, accounts=accounts, closed=closed, leader=leader
+    )
     ports = Ports(
         Calls(handlers.answer),
+        accounts,
         remote=remote_context(certificates),
         local=local_context(certificates),
         door=door,

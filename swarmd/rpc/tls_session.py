@@ -7,16 +7,16 @@ there is, either way, and a short command takes a sixth longer with it.
 import asyncio
 import contextlib
 import ssl
+import time
 from collections.abc import Callable
 from typing import Final, Protocol
 
 from swarmd.logs import fields, get_logger
+from swarmd.rpc.budgets import Account
 from swarmd.rpc.hand_over import PREFACE
-from swarmd.rpc.http2.connection import Connection
-from swarmd.rpc.http2.frames import ProtocolError
+from swarmd.rpc.http2.connection import Connection, Limits
+from swarmd.rpc.http2.frames import ENHANCE_YOUR_CALM, ProtocolError
 from swarmd.rpc.http2.stream import Headers, Stream
-from swarmd.rpc.ration import Ration
-from swarmd.rpc.room import Allowance
 from swarmd.rpc.sockets import plain_host
 from swarmd.security.identity import Peer
 from swarmd.security.tls import end_shown, identity_shown
@@ -51,6 +51,7 @@ class TlsSession(asyncio.BufferedProtocol):
     """The client's side of one connection."""
 
     transport: asyncio.Transport
+    _account: Account
 
     def __init__(self, context: ssl.SSLContext, owner: Owner, *, local: bool) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -61,7 +62,6 @@ class TlsSession(asyncio.BufferedProtocol):
         self._handshake_bytes = 0
         self._closed = False
         self._http2: Connection | None = None
-        self._ration: Ration | None = None
         self._linger: asyncio.TimerHandle | None = None
         self.silence = 0
         """Counted up by the owner, and reset by anything that the client sends."""
@@ -74,15 +74,25 @@ class TlsSession(asyncio.BufferedProtocol):
         shown = identity_shown(self._tls, now)
         return Peer(shown, self.remote_addr, self._local, self._reached_host, end_shown(self._tls))
 
-    def serve(
-        self, accept: Callable[[Stream, Headers], None], allowed: Allowance, ration: Ration | None
-    ) -> None:
-        """Speak HTTP/2 from now on; with a ration, the client's bytes wait for their turn."""
-        self._http2 = Connection(
-            self._send, accept, most_streams=allowed.calls, window=allowed.window_bytes
-        )
-        self._ration = ration
-        self._arrived()
+    def serve(self, accept: Callable[[Stream, Headers], None], account: Account) -> None:
+        """Start HTTP/2. Input is processed once the owner's `established` returns."""
+        self._account = account
+        self._http2 = Connection(self._send, accept, account.budget.http2)
+
+    @property
+    def incomplete(self) -> int | None:
+        """See `Connection.incomplete`."""
+        return None if self._http2 is None else self._http2.incomplete
+
+    def set_limits(self, limits: Limits) -> None:
+        if self._http2 is not None:
+            self._http2.set_limits(limits)
+
+    def reject(self, reason: str) -> None:
+        """Close the connection because of a limit, and send the reason to the client."""
+        if self._http2 is not None:
+            self._http2.go_away(ENHANCE_YOUR_CALM, reason)
+        self.drop(reason)
 
     def ping(self) -> None:
         if self._http2 is not None:
@@ -127,8 +137,7 @@ class TlsSession(asyncio.BufferedProtocol):
         self._owner.connected(self)
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002
-        is_trusted = self._http2 is not None and self._ration is None
-        return _BUFFER if is_trusted else _BUFFER[:_RECORD]
+        return _BUFFER[:_RECORD] if self._http2 is None or self._is_throttled() else _BUFFER
 
     def buffer_updated(self, nbytes: int) -> None:
         self.silence = 0
@@ -176,35 +185,52 @@ class TlsSession(asyncio.BufferedProtocol):
             self.drop(error.reason or str(error))
         else:
             self._owner.established(self)
+            self._arrived()
+
+    def _is_throttled(self) -> bool:
+        bucket = self._account.parse_seconds
+        return bucket is not None and bucket.tokens <= 0
 
     def _arrived(self) -> None:
-        if self._ration is None:
+        """Process the input, or queue it once the client has used its share of time."""
+        while not self._closed:
+            if self._is_throttled():
+                self.transport.pause_reading()
+                self._account.pool.ration.add(self._receive_in_turn)
+                return
             self._receive()
-        else:
-            self.transport.pause_reading()
-            self._ration.add(self._receive_in_turn)
+            if not self._incoming.pending:
+                return
 
     def _receive_in_turn(self) -> None:
         if not self._closed:
             self.transport.resume_reading()
             self._receive()
+            if self._incoming.pending:
+                self._arrived()
 
     def _receive(self) -> None:
         assert self._http2 is not None
+        started = time.monotonic()
         plain, is_last = self._decrypt()
         try:
             self._http2.receive(plain)
         except ProtocolError as error:
+            if error.code == ENHANCE_YOUR_CALM:
+                self._account.warn(str(error))
             self.drop(str(error))
         if is_last:
             self.close()
+        if self._account.parse_seconds is not None:
+            self._account.parse_seconds.spend(time.monotonic() - started)
 
     def _decrypt(self) -> tuple[bytes, bool]:
-        """All whole records, and whether the client has ended TLS, soundly or not."""
-        parts, is_last = [], False
+        """Return about one full record of plaintext, and whether the TLS session has ended."""
+        parts, size, is_last = [], 0, False
         try:
-            while self._incoming.pending and not is_last:
+            while self._incoming.pending and size < _RECORD and not is_last:
                 parts.append(self._tls.read(_RECORD))
+                size += len(parts[-1])
                 is_last = not parts[-1]
         except ssl.SSLError as error:
             is_last = not isinstance(error, ssl.SSLWantReadError)

@@ -15,8 +15,8 @@ from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
 from swarmd.api.protos.watch_pb2_grpc import WatchStub
 from swarmd.clock import SystemClock
 from swarmd.errors import FailedPreconditionError
+from swarmd.rpc.budgets import MAX_MESSAGE_BYTES
 from swarmd.rpc.channel import dial_control
-from swarmd.rpc.room import RECEIVE_LIMIT
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
 from tests.fakes.open_manager import OpenManager, open_manager
@@ -81,7 +81,7 @@ UNARY = {
 @pytest.mark.parametrize("method", UNARY)
 async def test_a_call_whose_string_is_no_utf8_gets_an_error(manager, boss, method):
     call = boss.unary_unary(SERVICE + method)
-    assert grpc.StatusCode.INVALID_ARGUMENT == await refused(call(spoilt(UNARY[method], "??")))
+    assert grpc.StatusCode.INTERNAL == await refused(call(spoilt(UNARY[method], "??")))
     await is_served(manager, boss)
 
 
@@ -96,7 +96,7 @@ STREAMS = {
 @pytest.mark.parametrize("method", STREAMS)
 async def test_a_stream_that_is_asked_for_so_gets_an_error(manager, boss, method):
     call = boss.unary_stream(SERVICE + method)(spoilt(STREAMS[method], "??"))
-    assert grpc.StatusCode.INVALID_ARGUMENT == await refused(call.read())
+    assert grpc.StatusCode.INTERNAL == await refused(call.read())
     await is_served(manager, boss)
 
 
@@ -105,13 +105,13 @@ async def test_a_message_in_a_stream_that_is_no_utf8_or_no_message_ends_the_stre
     for bad in (spoilt(good, "??"), b"\xff" * 10):
         call = boss.stream_unary(SERVICE + "LogBroker/PublishLogs")()
         await call.write(bad)
-        assert grpc.StatusCode.INVALID_ARGUMENT == await refused(call)
+        assert grpc.StatusCode.INTERNAL == await refused(call)
     await is_served(manager, boss)
 
 
 async def test_a_message_over_the_limit_in_a_stream_ends_the_stream(manager, boss):
     call = boss.stream_unary(SERVICE + "LogBroker/PublishLogs")()
-    await call.write(b"\0" * (RECEIVE_LIMIT + 1))
+    await call.write(b"\0" * (MAX_MESSAGE_BYTES + 1))
     assert grpc.StatusCode.RESOURCE_EXHAUSTED == await refused(call)
     await is_served(manager, boss)
 

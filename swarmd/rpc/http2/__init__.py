@@ -2,6 +2,7 @@
 
     frames       the bytes of a frame, and the protocol's numbers (pure)
     stream       one request and its response, as a handler reads and writes them
+    validation   detects malformed request headers (pure)
     connection   frames to streams and back: settings, flow control, limits
 
 Nothing here knows of sockets, TLS or gRPC. Why no library does this: docs/dependencies.md.

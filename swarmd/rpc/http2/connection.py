@@ -2,67 +2,97 @@
 
 Everything that a client can make us hold has a bound: a frame, a header block, the number of
 streams, each stream's window, and the replies to its pings while it does not read.
+
+Frames that cause work without advancing a request are rate limited. Each response frame earns
+credit, because gRPC clients reply to data with pings, settings and window updates.
 """
 
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 import hpack
 
-from swarmd.rpc.http2 import frames
+from swarmd.rpc.http2 import frames, validation
 from swarmd.rpc.http2.frames import ProtocolError
 from swarmd.rpc.http2.stream import Headers, Stream
+from swarmd.rpc.token_bucket import TokenBucket
 
-MOST_HEADER_BYTES: Final = 64 << 10
-MOST_UNREAD: Final = 100_000  # control frames, of 17 bytes at most
+MAX_HEADER_BYTES: Final = 64 << 10
+# The advertised limit is advisory. Decoding more lets us reject the call and keep the connection.
+_MAX_DECODED_HEADER_BYTES: Final = 2 * MAX_HEADER_BYTES
+_MAX_CONTINUATIONS: Final = 64
+_MAX_REASON_BYTES: Final = 256
+_MIN_GOAWAY_BYTES: Final = 8
+_CREDIT_PER_FRAME: Final = 4
+_STREAMS_PER_TOKEN: Final = 50  # changing the initial window visits every stream
+_SMALL_INCREMENT: Final = 1 << 10
+_SETTING_RANGES: Final = {
+    frames.ENABLE_PUSH: range(2),
+    frames.MAX_FRAME_SIZE: range(frames.LONGEST, 1 << 24),
+}
 _WINDOW: Final = 16 << 20  # refilled on arrival: the streams' own windows bound the memory
 _SLICE: Final = 128 << 10  # of one response, before the next has its turn
 _SIZES: Final = {frames.PRIORITY: 5, frames.RST_STREAM: 4, frames.PING: 8, frames.WINDOW_UPDATE: 4}
 _OF_CONNECTION: Final = frozenset({frames.SETTINGS, frames.PING, frames.GOAWAY})
 
 
-class Connection:
-    """Calls `accept` for each new request, and `write` with the bytes for the client.
+class Limits(NamedTuple):
+    """The limits of one connection."""
 
-    The client may have `most_streams` open, and send `window` bytes on each before they are read.
-    """
+    streams: int
+    control_burst: int
+    control_rate: int
+    """Control frames per second."""
+    is_proxy: bool = False
+    """Exempts resets and window updates, so that one client of a proxy cannot disconnect it."""
+
+
+class Connection:
+    """Calls `accept` for each new request, and `write` with the bytes for the client."""
 
     def __init__(
         self,
         write: Callable[[bytes], None],
         accept: Callable[[Stream, Headers], None],
-        *,
-        most_streams: int,
-        window: int,
+        limits: Limits,
     ) -> None:
-        assert window >= frames.FIRST_WINDOW  # which a client may use before it has our settings
         self._write = write
         self._accept = accept
-        self._most_streams = most_streams
-        self._stream_window = window
-        self._decoder = hpack.Decoder(MOST_HEADER_BYTES)
+        self._decoder = hpack.Decoder(_MAX_DECODED_HEADER_BYTES)
         self._input = b""
         self._preface = frames.PREFACE  # the part that is still to come
         self._block = bytearray()  # headers so far, where they take several frames
-        self._block_id = self._block_flags = 0
+        self._block_id = self._block_flags = self._continuations = 0
         self._streams: dict[int, Stream] = {}
         self._last_id = 0
+        self._previous_last_id = 0  # before the current `receive`
         self._ready: OrderedDict[int, Stream] = OrderedDict()  # with something to send, in turn
+        self._blocked: OrderedDict[int, Stream] = OrderedDict()  # by the connection window
         self._send_window = self._first_send_window = frames.FIRST_WINDOW
         self._consumed = self._unread = 0
         self._paused = False
-        ours = {frames.MAX_CONCURRENT_STREAMS: most_streams, frames.INITIAL_WINDOW_SIZE: window}
-        self._output = [
-            frames.settings(ours),
-            frames.window_update(0, _WINDOW - frames.FIRST_WINDOW),
-        ]
+        self._has_settings = False
+        self._final_id: int | None = None  # sent in GOAWAY
+        self._output: list[bytes] = []
+        self._advertise(limits)
+        self._output.append(frames.window_update(0, _WINDOW - frames.FIRST_WINDOW))
+
+    @property
+    def incomplete(self) -> int | None:
+        """The ID of the stream with an unfinished header block, or 0 during the preface."""
+        return (self._block_id or None) if self._has_settings else 0
+
+    def set_limits(self, limits: Limits) -> None:
+        self._advertise(limits)
+        self._flush()
 
     def receive(self, data: bytes) -> None:
         """Take the client's bytes, and reply. After a ProtocolError the caller has to close."""
+        self._previous_last_id = self._last_id
         try:
             self._parse(self._after_preface(data) if self._preface else self._input + data)
-            if self._unread > MOST_UNREAD:
+            if self._unread > self._limits.control_burst + self._limits.streams:
                 raise ProtocolError("the client does not read", frames.ENHANCE_YOUR_CALM)  # noqa: TRY301
         except ProtocolError as error:
             self.go_away(error.code, str(error))
@@ -83,8 +113,11 @@ class Connection:
 
     def go_away(self, code: int = frames.NO_ERROR, reason: str = "") -> None:
         """Refuse new streams from now on; the client may safely try those elsewhere."""
-        self._most_streams = 0
-        payload = self._last_id.to_bytes(4) + code.to_bytes(4) + reason.encode()
+        if self._final_id is None:
+            self._final_id = self._last_id
+        payload = (
+            self._final_id.to_bytes(4) + code.to_bytes(4) + reason.encode()[:_MAX_REASON_BYTES]
+        )
         self._control(frames.frame(frames.GOAWAY, 0, 0, payload))
         self._flush()
 
@@ -132,9 +165,12 @@ class Connection:
         self._input = data[at:]
 
     def _frame(self, kind: int, flags: int, stream_id: int, payload: bytes) -> None:
+        if not self._has_settings and (kind != frames.SETTINGS or flags & frames.ACK):
+            raise ProtocolError("the first frame must be SETTINGS")
         if self._block_id or kind == frames.CONTINUATION:
             if kind != frames.CONTINUATION or not 0 < stream_id == self._block_id:
                 raise ProtocolError("the frames of a header block are out of order")
+            self._continuations += 1
             self._header_part(flags, payload)
         elif kind == frames.HEADERS:
             self._headers(flags, stream_id, payload)
@@ -143,66 +179,113 @@ class Connection:
         elif kind == frames.WINDOW_UPDATE:
             self._window_update(stream_id, int.from_bytes(payload) & frames.LARGEST)
         elif kind == frames.RST_STREAM:
-            if stream := self._find(stream_id):
-                self._forget(stream)
+            self._client_reset(stream_id)
         else:
             self._other(kind, flags, stream_id, payload)
 
+    def _client_reset(self, stream_id: int) -> None:
+        stream = self._find(stream_id)
+        # Cancelling a call that has had a chance to run is free.
+        if (stream is None or stream_id > self._previous_last_id) and not self._limits.is_proxy:
+            self._charge("stream resets")
+        if stream is not None:
+            self._forget(stream)
+
     def _other(self, kind: int, flags: int, stream_id: int, payload: bytes) -> None:
         """Priorities, unknown types and a client's GOAWAY ask nothing of a server."""
-        if kind == frames.PUSH_PROMISE or (stream_id and kind in _OF_CONNECTION):
+        self._charge("control frames")
+        misplaced = kind in _OF_CONNECTION if stream_id else kind == frames.PRIORITY
+        if misplaced or kind == frames.PUSH_PROMISE:
             raise ProtocolError(f"a frame of type {kind} is not allowed on stream {stream_id}")
         if kind == frames.PING and not flags & frames.ACK:
             self._control(frames.frame(frames.PING, frames.ACK, 0, payload))
         elif kind == frames.SETTINGS and not flags & frames.ACK:
             self._settings(payload)
+        elif kind == frames.SETTINGS and payload:
+            raise ProtocolError("a SETTINGS acknowledgement must be empty", frames.FRAME_SIZE_ERROR)
+        elif kind == frames.GOAWAY and len(payload) < _MIN_GOAWAY_BYTES:
+            raise ProtocolError("truncated GOAWAY frame", frames.FRAME_SIZE_ERROR)
+        elif kind == frames.PRIORITY:
+            _check_priority(stream_id, payload)
 
     def _headers(self, flags: int, stream_id: int, payload: bytes) -> None:
         if stream_id % 2 == 0:
             raise ProtocolError("a client's streams have odd ids")
         self._block_id, self._block_flags = stream_id, flags
+        self._continuations = 0
+        if flags & frames.HAS_PRIORITY:
+            _check_priority(stream_id, frames.content(flags & frames.PADDED, payload))
         self._header_part(flags, frames.content(flags, payload))
 
     def _header_part(self, flags: int, part: bytes) -> None:
         self._block += part
-        if len(self._block) > MOST_HEADER_BYTES:
+        if len(self._block) > _MAX_DECODED_HEADER_BYTES or self._continuations > _MAX_CONTINUATIONS:
             raise ProtocolError("a header block is too long", frames.ENHANCE_YOUR_CALM)
         if not flags & frames.END_HEADERS:
             return
         try:  # also for a stream that is refused: each block changes the table for the next
-            headers = self._decoder.decode(bytes(self._block), raw=True)
+            headers = list(self._decoder.decode(bytes(self._block), raw=True))
         except hpack.HPACKError as error:
-            raise ProtocolError(f"bad headers: {error}", frames.COMPRESSION_ERROR) from error
+            # hpack's own message can quote the entire block.
+            reason = f"invalid header block ({type(error).__name__})"
+            raise ProtocolError(reason, frames.COMPRESSION_ERROR) from error
         stream_id, self._block_id = self._block_id, 0
         self._block.clear()
-        if stream_id > self._last_id:
-            self._open(stream_id, headers)
-        elif stream := self._streams.get(stream_id):
-            stream.receive(b"", 0, last=True)  # trailers, in which gRPC's requests say nothing
+        ends_stream = bool(self._block_flags & frames.END_STREAM)
+        try:
+            if stream_id > self._last_id:
+                self._open(stream_id, headers, ends_stream=ends_stream)
+            else:
+                self._trailers(stream_id, headers, ends_stream=ends_stream)
+        except validation.MalformedError:
+            self._reject(stream_id, frames.PROTOCOL_ERROR)
 
-    def _open(self, stream_id: int, headers: Headers) -> None:
+    def _open(self, stream_id: int, headers: Headers, *, ends_stream: bool) -> None:
         self._last_id = stream_id
-        if len(self._streams) >= self._most_streams:
-            self._control(frames.reset(stream_id, frames.REFUSED_STREAM))
+        if len(self._streams) >= self._limits.streams or self._final_id is not None:
+            self._reject(stream_id, frames.REFUSED_STREAM)
             return
-        stream = self._streams[stream_id] = Stream(
-            self, stream_id, receives=self._stream_window, sends=self._first_send_window
-        )
-        stream.request_ended = bool(self._block_flags & frames.END_STREAM)
+        length = validation.check_request(headers)
+        if length and ends_stream:
+            raise validation.MalformedError
+        stream = self._streams[stream_id] = Stream(self, stream_id, sends=self._first_send_window)
+        stream.request_ended, stream.remaining_length = ends_stream, length
         self._accept(stream, headers)
+
+    def _trailers(self, stream_id: int, headers: Headers, *, ends_stream: bool) -> None:
+        if stream := self._streams.get(stream_id):
+            if not stream.request_ended:
+                validation.check_trailers(headers, ends_stream=ends_stream)
+            stream.receive(b"", 0, last=True)
+        elif any(name.startswith(b":") for name, _ in headers):
+            raise ProtocolError(f"new stream {stream_id} must have an ID above {self._last_id}")
+        else:  # trailers may have been in flight when the stream was closed
+            self._charge("frames on closed streams")
+
+    def _reject(self, stream_id: int, code: int) -> None:
+        self._charge("rejected streams")
+        self._control(frames.reset(stream_id, code))
+        if stream := self._streams.get(stream_id):
+            self._forget(stream)
 
     def _data(self, flags: int, stream_id: int, payload: bytes) -> None:
         self._consumed += len(payload)
         if self._consumed > _WINDOW // 4:
             self._control(frames.window_update(0, self._consumed))
             self._consumed = 0
-        if stream := self._find(stream_id):
-            data = frames.content(flags & frames.PADDED, payload)
-            stream.receive(data, len(payload), last=bool(flags & frames.END_STREAM))
+        data = frames.content(flags & frames.PADDED, payload)
+        stream, last = self._find(stream_id), bool(flags & frames.END_STREAM)
+        if not data and not (last and (stream or self._limits.is_proxy)):
+            self._charge("empty DATA frames")
+        if stream is not None:
+            stream.receive(data, len(payload), last=last)
 
     def _window_update(self, stream_id: int, size: int) -> None:
         if not size:
             raise ProtocolError("a window update of no bytes")
+        is_useful = size >= _SMALL_INCREMENT and (not stream_id or stream_id in self._streams)
+        if not is_useful and not self._limits.is_proxy:
+            self._charge("window updates")
         if not stream_id:
             self._send_window = _window(self._send_window + size)
         elif stream := self._find(stream_id):
@@ -212,10 +295,15 @@ class Connection:
         """Only the window matters: our frames have the least size, and our headers use no table."""
         if len(payload) % frames.SETTING.size:
             raise ProtocolError("a setting is cut short", frames.FRAME_SIZE_ERROR)
-        theirs = dict(frames.SETTING.iter_unpack(payload))
+        self._has_settings = True
         before = self._first_send_window
-        self._first_send_window = _window(theirs.get(frames.INITIAL_WINDOW_SIZE, before))
+        for setting, value in frames.SETTING.iter_unpack(payload):
+            if setting == frames.INITIAL_WINDOW_SIZE:
+                self._first_send_window = _window(value)
+            elif setting in _SETTING_RANGES and value not in _SETTING_RANGES[setting]:
+                raise ProtocolError(f"invalid value {value} for setting {setting}")
         if change := self._first_send_window - before:
+            self._charge("window size changes", len(self._streams) // _STREAMS_PER_TOKEN)
             for stream in self._streams.values():
                 self._widen(stream, change)
         self._control(frames.frame(frames.SETTINGS, frames.ACK, 0))
@@ -234,35 +322,59 @@ class Connection:
     def _forget(self, stream: Stream) -> None:
         del self._streams[stream.id]
         self._ready.pop(stream.id, None)
+        self._blocked.pop(stream.id, None)
         stream.close()
 
+    def _charge(self, what: str, cost: int = 1) -> None:
+        if not self._control_frames.spend(cost):
+            raise ProtocolError(f"too many {what}", frames.ENHANCE_YOUR_CALM)
+
     # To the client.
+
+    def _advertise(self, limits: Limits) -> None:
+        self._limits = limits
+        self._control_frames = TokenBucket(limits.control_burst, limits.control_rate)
+        settings = {
+            frames.MAX_CONCURRENT_STREAMS: limits.streams,
+            frames.MAX_HEADER_LIST_SIZE: MAX_HEADER_BYTES,
+        }
+        self._control(frames.settings(settings))
 
     def _control(self, frame: bytes) -> None:
         self._output.append(frame)
         self._unread += self._paused
 
     def _flush(self) -> None:
-        while self._ready and self._send_window and not self._paused:
-            self._take(self._ready.popitem(last=False)[1])
+        while not self._paused:
+            # Headers and trailers are not flow-controlled, so ready streams need no window.
+            queue = self._blocked if self._blocked and self._send_window else self._ready
+            if not queue:
+                break
+            self._take(queue.popitem(last=False)[1])
             self._write_output()  # which may pause us
         self._write_output()
 
     def _take(self, stream: Stream) -> None:
         taken, size = stream.take(min(self._send_window, _SLICE))
         self._output += taken
+        self._control_frames.tokens += _CREDIT_PER_FRAME * len(taken)
         self._send_window -= size
         if stream.response_ended:
             if not stream.request_ended:
                 self._output.append(frames.reset(stream.id, frames.NO_ERROR))
             self._forget(stream)
         elif stream.can_send:
-            self._ready[stream.id] = stream
+            (self._ready if self._send_window else self._blocked)[stream.id] = stream
 
     def _write_output(self) -> None:
         if self._output:
             output, self._output = self._output, []
             self._write(b"".join(output))
+
+
+def _check_priority(stream_id: int, priority: bytes) -> None:
+    if int.from_bytes(priority[:4]) & frames.LARGEST == stream_id:
+        raise ProtocolError(f"stream {stream_id} depends on itself")
 
 
 def _window(size: int) -> int:

@@ -5,12 +5,12 @@ than was asked for. A writer waits in `drain` until the client has room for what
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from swarmd.rpc.http2 import frames
 
-Headers = Iterable[tuple[bytes, bytes]]
+Headers = Sequence[tuple[bytes, bytes]]
 
 
 class Carrier(Protocol):
@@ -29,15 +29,19 @@ class Carrier(Protocol):
 class Stream:
     """For one reader and one writer. Both are cancelled if they wait on a closed stream."""
 
-    def __init__(self, carrier: Carrier, stream_id: int, *, receives: int, sends: int) -> None:
+    def __init__(self, carrier: Carrier, stream_id: int, *, sends: int) -> None:
         self.id = stream_id
         self.send_window = sends
         self.request_ended = self.response_ended = False
-        self.on_reset: Callable[[], None] | None = None
-        """Called if the stream closes before its response has gone out."""
+        self.on_close: Callable[[], None] | None = None
+        self.on_data: Callable[[], None] | None = None
+        self.remaining_length: int | None = None
+        """The bytes still expected, if the request has a content-length."""
         self._carrier = carrier
-        self._closed = False
-        self._full_window = self._receive_window = receives
+        self.closed = False
+        self.read_ahead = self._receive_window = frames.FIRST_WINDOW
+        """The bytes that the client may send beyond the current read."""
+        self._reading = 0
         self._received = bytearray()
         self._headers = self._trailers = b""
         self._unsent: bytes | memoryview = b""
@@ -46,27 +50,39 @@ class Stream:
 
     # For the handler.
 
+    @property
+    def unread_bytes(self) -> int:
+        """The buffered request bytes that no read is waiting for."""
+        return max(0, len(self._received) - self._reading)
+
     async def read(self, size: int) -> bytes:
         """The request's next `size` bytes; fewer only at its end."""
-        while len(self._received) < size and not self.request_ended:
+        self._reading = size
+        while (missing := size - len(self._received)) > 0 and not self.request_ended:
             self._reader = self._future()
-            if self._receive_window < self._full_window // 2:
-                self._carrier.grant(self, self._full_window - self._receive_window)
-                self._receive_window = self._full_window
+            if self._receive_window < missing + self.read_ahead // 2:
+                increment = missing + self.read_ahead - self._receive_window
+                self._receive_window += increment
+                self._carrier.grant(self, increment)
             await self._reader
+        if self.closed or self._trailers:  # the rest of the request was discarded
+            raise asyncio.CancelledError
+        self._reading = 0
         data = bytes(self._received[:size])
         del self._received[:size]
         return data
 
     def send(self, headers: bytes, body: bytes, trailers: bytes = b"") -> None:
         """Queue header blocks and data; any may be empty. Trailers end the response."""
-        if self._closed or self._trailers:
+        if self.closed or self._trailers:
             return
         if body:
             assert not self._unsent, "drain before the next body"
             self._unsent = memoryview(body)
         self._headers += headers
         self._trailers = trailers
+        if trailers:
+            self._received.clear()
         self._carrier.schedule(self)
 
     async def drain(self) -> None:
@@ -77,7 +93,7 @@ class Stream:
 
     def cancel(self) -> None:
         """Drop whatever has not gone out yet."""
-        if not self._closed:
+        if not self.closed:
             self._carrier.reset(self, frames.CANCEL)
 
     # For the connection.
@@ -90,14 +106,20 @@ class Stream:
     def receive(self, data: bytes, size: int, *, last: bool) -> None:
         """Part of the request; `size` counts its padding too."""
         self._receive_window -= size
+        if self.remaining_length is not None:
+            self.remaining_length -= len(data)
         if self.request_ended:
             self._carrier.reset(self, frames.STREAM_CLOSED)
         elif self._receive_window < 0:
             self._carrier.reset(self, frames.FLOW_CONTROL_ERROR)
-        else:
+        elif self.remaining_length and (last or self.remaining_length < 0):
+            self._carrier.reset(self, frames.PROTOCOL_ERROR)
+        elif not self._trailers:
             self._received += data
             self.request_ended = last
             _wake(self._reader)
+            if self.on_data is not None:
+                self.on_data()
 
     def take(self, most: int) -> tuple[list[bytes], int]:
         """The next frames, and how many bytes of the body are in them."""
@@ -118,16 +140,17 @@ class Stream:
         return taken, size
 
     def close(self) -> None:
-        self._closed = True
-        on_reset, self.on_reset = self.on_reset, None
-        if on_reset is not None and not self.response_ended:
-            on_reset()
+        self.closed = True
+        self._received.clear()
+        on_close, self.on_close, self.on_data = self.on_close, None, None
+        if on_close is not None:
+            on_close()
         for waiter in (self._reader, self._writer):
             if waiter is not None:
                 waiter.cancel()
 
     def _future(self) -> asyncio.Future[None]:
-        if self._closed:
+        if self.closed:
             raise asyncio.CancelledError
         return asyncio.get_running_loop().create_future()
 

@@ -17,11 +17,11 @@ from swarmd.errors import (
     UnavailableError,
 )
 from swarmd.rpc.authorize import rule_of
+from swarmd.rpc.budgets import MAX_MESSAGE_BYTES
 from swarmd.rpc.channel import dial_control, dial_manager, fetch_root
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.handlers import path
 from swarmd.rpc.limits import ANY_SIZE
-from swarmd.rpc.room import RECEIVE_LIMIT
 from swarmd.security.identity import MANAGER, WORKER, Caller
 from swarmd.security.root_ca import LEAST_EXPIRY_SECONDS, RootCA, digest
 from tests.integration.rpc.probe import (
@@ -130,8 +130,8 @@ async def test_a_large_reply_arrives_whole_where_the_client_takes_it(remote):
 @pytest.mark.parametrize(
     ("size", "code"),
     [
-        (RECEIVE_LIMIT - 100, grpc.StatusCode.UNIMPLEMENTED),
-        (RECEIVE_LIMIT + 100, grpc.StatusCode.RESOURCE_EXHAUSTED),
+        (MAX_MESSAGE_BYTES - 100, grpc.StatusCode.UNIMPLEMENTED),
+        (MAX_MESSAGE_BYTES + 100, grpc.StatusCode.RESOURCE_EXHAUSTED),
     ],
 )
 async def test_a_manager_receives_up_to_four_mebibytes(remote, size, code):

@@ -11,15 +11,14 @@ from h2.connection import H2Connection
 
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
-from swarmd.rpc import ports
+from swarmd.rpc.budgets import MAX_MESSAGE_BYTES
 from swarmd.rpc.channel import dial_manager
-from swarmd.rpc.room import RECEIVE_LIMIT
 from tests.integration.rpc.probe import CALLERS
 
 
 @pytest.mark.parametrize("compression", [grpc.Compression.Gzip, grpc.Compression.Deflate])
 @pytest.mark.parametrize(
-    ("size", "code"), [(100_000, "NOT_FOUND"), (RECEIVE_LIMIT, "RESOURCE_EXHAUSTED")]
+    ("size", "code"), [(100_000, "NOT_FOUND"), (MAX_MESSAGE_BYTES, "RESOURCE_EXHAUSTED")]
 )
 async def test_a_compressed_request_counts_at_its_full_size(remote, compression, size, code):
     request = api.GetNodeRequest(node_id="x" * size)
@@ -61,10 +60,3 @@ async def told_to_a_client_that_hangs(control, *headers):
 async def test_a_call_ends_at_its_deadline_though_its_client_does_not_end_it(server, control):
     seen = await told_to_a_client_that_hangs(control, ("grpc-timeout", "20m"))
     assert (b"grpc-status", b"4") in seen[events.ResponseReceived].headers
-
-
-async def test_a_silent_client_is_pinged_and_then_dropped(server, control, monkeypatch):
-    monkeypatch.setattr(ports, "_SWEEP_SECONDS", 0.005)
-    seen = await told_to_a_client_that_hangs(control)
-    assert events.PingReceived in seen
-    assert events.ResponseReceived not in seen

@@ -113,9 +113,9 @@ async def test_the_end_of_a_channel_ends_its_connection(server, silent, tunnels)
     await ask_in_vain(tunnels, silent)
     async with opened(tunnels, silent) as channel:
         await ask(channel)
-        (session,) = server._ports._peers
+        (session,) = server._ports._clients
     async with asyncio.timeout(60):
-        while session in server._ports._peers:  # noqa: ASYNC110  no event tells
+        while session in server._ports._clients:  # noqa: ASYNC110  no event tells
             await asyncio.sleep(0.01)
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd.errors import NotFoundError, PermissionDeniedError, UnavailableError
-from swarmd.rpc.authorize import NOBODY, Authorizer, Rule, Standing, rule_of
+from swarmd.rpc.authorize import Authorizer, Rule, Standing, rule_of
 from swarmd.rpc.forward import metadata_of
 from swarmd.rpc.handlers import path, services
 from swarmd.security.identity import MANAGER, WORKER, Caller, Identity, Peer
@@ -11,6 +11,7 @@ from swarmd.security.identity import MANAGER, WORKER, Caller, Identity, Peer
 NODE = Identity("me", MANAGER, "c1")
 MANAGERS = Rule(frozenset({MANAGER}), insecure=False)
 NODES = Rule(frozenset({MANAGER, WORKER}), insecure=False)
+NOBODY = Rule(frozenset(), insecure=False)
 ANYONE = Rule(frozenset(), insecure=True)
 FORMER_TOO = Rule(frozenset({MANAGER}), insecure=False, former_too=True)
 ADDR = "10.0.0.9:777"

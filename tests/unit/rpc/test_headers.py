@@ -24,6 +24,11 @@ def test_metadata_is_text_or_bytes_and_nothing_that_could_not_be_passed_on():
     assert expected == headers.parse([*CALL, *sent]).metadata
 
 
+def test_binary_metadata_is_split_at_commas():
+    request = headers.parse([*CALL, (b"a-bin", b"YQ, YWI=")])
+    assert [("a-bin", b"a"), ("a-bin", b"ab")] == request.metadata
+
+
 @pytest.mark.parametrize(
     ("header", "words"),
     [

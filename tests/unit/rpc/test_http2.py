@@ -7,28 +7,31 @@ from random import Random
 
 import pytest
 from h2 import events
+from h2.config import H2Configuration
 from h2.connection import H2Connection
+from h2.exceptions import H2Error
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from swarmd.rpc.http2 import connection, frames
-from swarmd.rpc.http2.connection import Connection
+from swarmd.rpc.http2 import frames
+from swarmd.rpc.http2.connection import Connection, Limits
 from swarmd.rpc.http2.frames import ProtocolError, frame
 
 REQUEST = [(":method", "POST"), (":scheme", "https"), (":path", "/a"), (":authority", "b")]
 HEADERS = frames.header_block([(":status", "200")])
 TRAILERS = frames.header_block([("grpc-status", "0")])
 WINDOW = 1 << 16
+LIMITS = Limits(streams=4, control_burst=100, control_rate=0)
 
 
 class Pair:
     """A client and our server, joined in memory."""
 
-    def __init__(self, random=None):
+    def __init__(self, random=None, limits=LIMITS):
         self.random = random or Random(0)
         self.streams, self.headers, self.written = {}, {}, []
         self.events, self.bodies = [], defaultdict(bytes)
-        self.server = Connection(self.written.append, self.accept, most_streams=4, window=WINDOW)
+        self.server = Connection(self.written.append, self.accept, limits)
         self.client = H2Connection()
         self.client.initiate_connection()
         self.exchange()
@@ -142,8 +145,8 @@ async def test_a_reset_cancels_the_reader_and_frees_the_place():
         assert reader.cancelled()
 
 
-def opening(number):
-    return frame(frames.HEADERS, frames.END_HEADERS, number, frames.header_block(REQUEST))
+def opening(number, fields=REQUEST):
+    return frame(frames.HEADERS, frames.END_HEADERS, number, frames.header_block(fields))
 
 
 def test_one_stream_too_many_is_refused():
@@ -167,6 +170,21 @@ def test_a_stream_that_overruns_its_window_is_reset():
 
 UNFINISHED = frame(frames.HEADERS, 0, 1)
 BREACHES = {
+    "a lower stream ID": (opening(5) + opening(3), frames.PROTOCOL_ERROR),
+    "priority on stream 0": (frame(frames.PRIORITY, 0, 0, b"abcde"), frames.PROTOCOL_ERROR),
+    "a self-dependency": (frame(frames.PRIORITY, 0, 1, b"\0\0\0\1\0"), frames.PROTOCOL_ERROR),
+    "an ack with payload": (frame(frames.SETTINGS, 1, 0, bytes(6)), frames.FRAME_SIZE_ERROR),
+    "ENABLE_PUSH 2": (frames.settings({frames.ENABLE_PUSH: 2}), frames.PROTOCOL_ERROR),
+    "MAX_FRAME_SIZE 1": (frames.settings({frames.MAX_FRAME_SIZE: 1}), frames.PROTOCOL_ERROR),
+    "a short GOAWAY": (frame(frames.GOAWAY, 0, 0, bytes(4)), frames.FRAME_SIZE_ERROR),
+    "an endless HPACK integer": (
+        frame(frames.HEADERS, frames.END_HEADERS, 1, b"\xff" * 16_000),
+        frames.COMPRESSION_ERROR,
+    ),
+    "empty continuations": (
+        UNFINISHED + frame(frames.CONTINUATION, 0, 1) * 65,
+        frames.ENHANCE_YOUR_CALM,
+    ),
     "a frame too long": (frame(frames.DATA, 0, 1, bytes(20_000))[:9], frames.FRAME_SIZE_ERROR),
     "a short ping": (frame(frames.PING, 0, 0, b"x"), frames.FRAME_SIZE_ERROR),
     "half a setting": (frame(frames.SETTINGS, 0, 0, b"abc"), frames.FRAME_SIZE_ERROR),
@@ -177,7 +195,7 @@ BREACHES = {
     "interrupted headers": (UNFINISHED + opening(3), frames.PROTOCOL_ERROR),
     "a huge window": (frames.window_update(0, frames.LARGEST), frames.FLOW_CONTROL_ERROR),
     "endless headers": (
-        UNFINISHED + frame(frames.CONTINUATION, 0, 1, bytes(frames.LONGEST)) * 5,
+        UNFINISHED + frame(frames.CONTINUATION, 0, 1, bytes(frames.LONGEST)) * 9,
         frames.ENHANCE_YOUR_CALM,
     ),
     "headers that inflate": (
@@ -197,13 +215,110 @@ def test_a_breach_ends_the_connection_with_its_code(name):
     assert [code] == [one.error_code for one in pair.seen(events.ConnectionTerminated)]
 
 
-def test_a_client_that_pings_and_never_reads_is_dropped(monkeypatch):
-    monkeypatch.setattr(connection, "MOST_UNREAD", 10)
-    pair, pings = Pair(), frame(frames.PING, 0, 0, bytes(8)) * 11
+def test_a_client_that_pings_and_never_reads_is_dropped():
+    pair, pings = Pair(limits=Limits(4, 6, 10**9)), frame(frames.PING, 0, 0, bytes(8)) * 11
     pair.server.receive(pings)
     pair.server.pause()
     with pytest.raises(ProtocolError, match="does not read"):
         pair.server.receive(pings)
+
+
+def test_first_frame_must_be_settings():
+    with pytest.raises(ProtocolError, match="must be SETTINGS"):
+        Connection([].append, pytest.fail, LIMITS).receive(frames.PREFACE + opening(1))
+
+
+def test_trailers_are_sent_while_the_connection_window_is_empty():
+    pair = Pair()
+    large, waiting, rejected = (pair.open(end_stream=True) for _ in range(3))
+    large.send(HEADERS, bytes(frames.FIRST_WINDOW), TRAILERS)
+    waiting.send(HEADERS, b"later", TRAILERS)
+    rejected.send(b"", b"", HEADERS + TRAILERS)
+    assert (False, True) == (waiting.response_ended, rejected.response_ended)
+    pair.exchange()
+    assert b"later" == pair.bodies[waiting.id]
+
+
+def with_field(name, value):
+    return opening(1, [*REQUEST, (name, value)])
+
+
+MALFORMED = {
+    "two paths": with_field(":path", "/b"),
+    "a response pseudo-header": with_field(":status", "200"),
+    "a late pseudo-header": opening(1, [*REQUEST[:3], ("a", "b"), REQUEST[3]]),
+    "no scheme": opening(1, [REQUEST[0], *REQUEST[2:]]),
+    "an empty path": opening(1, (dict(REQUEST) | {":path": ""}).items()),
+    "upper case": with_field("Name", "x"),
+    "a newline": with_field("name", "a\nb"),
+    "connection": with_field("connection", "close"),
+    "te": with_field("te", "gzip"),
+    "an invalid length": with_field("content-length", "x"),
+    "a short body": with_field("content-length", "2") + frame(frames.DATA, 1, 1, b"x"),
+    "a long body": with_field("content-length", "0") + frame(frames.DATA, 0, 1, b"x"),
+    "trailers without END_STREAM": opening(1) + opening(1, [("a", "b")]),
+}
+
+
+@pytest.mark.parametrize("name", MALFORMED)
+def test_request_that_h2_rejects_is_reset(name):
+    reference = H2Connection(H2Configuration(client_side=False))
+    with pytest.raises(H2Error):
+        reference.receive_data(frames.PREFACE + frames.settings({}) + MALFORMED[name])
+    pair = Pair()
+    pair.server.receive(MALFORMED[name] + opening(3))
+    assert frames.reset(1, frames.PROTOCOL_ERROR) == pair.sent()
+    assert [3] == [stream.id for stream in pair.streams.values() if not stream.closed]
+
+
+FLOODS = {
+    "resets": lambda number: opening(number) + frames.reset(number, frames.CANCEL),
+    "refused streams": opening,
+    "malformed requests": lambda number: opening(number, []),
+    "pings": lambda _: frame(frames.PING, 0, 0, bytes(8)),
+    "settings": lambda _: frames.settings({}),
+    "priorities": lambda _: frame(frames.PRIORITY, 0, 1, bytes(5)),
+    "unknown frames": lambda _: frame(99, 0, 0),
+    "empty data": lambda _: frame(frames.DATA, 0, 1),
+    "tiny window updates": lambda _: frames.window_update(0, 1),
+}
+
+
+@pytest.mark.parametrize("name", FLOODS)
+def test_frame_flood_closes_the_connection(name):
+    pair = Pair()
+    pair.server.receive(opening(1) + b"".join(map(FLOODS[name], range(3, 150, 2))))
+    with pytest.raises(ProtocolError, match="too many") as caught:
+        pair.server.receive(b"".join(map(FLOODS[name], range(151, 300, 2))))
+    assert frames.ENHANCE_YOUR_CALM == caught.value.code
+
+
+def test_window_changes_cost_more_with_many_streams():
+    pair = Pair(limits=LIMITS._replace(streams=1_000))
+    pair.server.receive(b"".join(map(opening, range(1, 2_000, 2))))
+    changes = [frames.settings({frames.INITIAL_WINDOW_SIZE: size}) for size in range(6)]
+    with pytest.raises(ProtocolError, match="too many window size changes"):
+        pair.server.receive(b"".join(changes))
+
+
+def test_proxy_may_reset_any_number_of_streams():
+    pair = Pair(limits=LIMITS._replace(is_proxy=True))
+    pair.server.receive(b"".join(map(FLOODS["resets"], range(1, 1_000, 2))))
+    assert 500 == len(pair.streams)
+
+
+def test_pings_after_data_and_later_cancellations_are_free():
+    pair = Pair()
+    download = pair.open()
+    download.send(HEADERS, b"")
+    for _ in range(200):
+        download.send(b"", b"x")
+        pair.client.ping(bytes(8))
+        pair.exchange()
+    for _ in range(200):
+        pair.client.reset_stream(pair.open().id)
+    assert 200 == len(pair.seen(events.PingAckReceived))
+    assert not pair.seen(events.ConnectionTerminated)
 
 
 PAYLOADS = st.binary(max_size=12) | st.binary(min_size=4, max_size=4)
@@ -215,7 +330,7 @@ FRAMES = st.builds(frame, st.integers(0, 10), st.integers(0, 63), st.integers(0,
 def test_any_frames_are_served_or_refused_and_leave_no_stream_behind(noise):
     pair, reset = Pair(), []
     stream = pair.open()
-    stream.on_reset = lambda: reset.append(stream)
+    stream.on_close = lambda: reset.append(stream)
     with contextlib.suppress(ProtocolError):
         pair.server.receive(b"".join(noise))
     pair.server.close()
