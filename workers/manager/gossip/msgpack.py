@@ -46,8 +46,8 @@ class Reader:
 
     def _value(self) -> Value:
         kind = self._number(1)
-        if kind < 0x80:  # noqa: PLR2004
-            return kind
+        if not 0x80 <= kind < 0xE0:  # noqa: PLR2004 - a positive or negative fixint
+            return int.from_bytes([kind], signed=True)
         if kind & 0xE0 == 0xA0:  # noqa: PLR2004
             return self.take(kind & 0x1F)
         if kind in _RAW:
