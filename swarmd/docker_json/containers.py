@@ -78,21 +78,21 @@ def _refused(what: str, why: str) -> InvalidArgumentError:
 
 _BIND: Final[Table] = (
     Field("Propagation", "propagation", Word(PROPAGATIONS)),
-    Field("NonRecursive", "nonrecursive", FLAG, hidden=True, since=40),
-    Field("CreateMountpoint", "createmountpoint", FLAG, hidden=True, since=42),
-    Field("ReadOnlyNonRecursive", "readonlynonrecursive", FLAG, hidden=True, since=44),
-    Field("ReadOnlyForceRecursive", "readonlyforcerecursive", FLAG, hidden=True, since=44),
+    Field("NonRecursive", "nonrecursive", FLAG, hidden=True),
+    Field("CreateMountpoint", "createmountpoint", FLAG, hidden=True),
+    Field("ReadOnlyNonRecursive", "readonlynonrecursive", FLAG, hidden=True),
+    Field("ReadOnlyForceRecursive", "readonlyforcerecursive", FLAG, hidden=True),
 )
 _VOLUME: Final[Table] = (
     Field("NoCopy", "nocopy", FLAG),
     Field("Labels", "labels", PAIRS),
     Field("DriverConfig", "driver_config", Object(DRIVER)),
-    Field("Subpath", "subpath", TEXT, since=45),
+    Field("Subpath", "subpath", TEXT),
 )
 _TMPFS: Final[Table] = (
     Field("SizeBytes", "size_bytes", NUMBER),
     Field("Mode", "mode", NUMBER),
-    Field("Options", "options", _TmpfsOptions(), hidden=True, since=46),
+    Field("Options", "options", _TmpfsOptions(), hidden=True),
 )
 _MOUNT: Final[Table] = (
     Field("Type", "type", Word(MOUNT_TYPES)),
@@ -109,7 +109,7 @@ _HEALTH: Final[Table] = (
     Field("Timeout", "timeout", DURATION),
     Field("Retries", "retries", NUMBER),
     Field("StartPeriod", "start_period", DURATION),
-    Field("StartInterval", "start_interval", DURATION, since=44),
+    Field("StartInterval", "start_interval", DURATION),
 )
 _DNS: Final[Table] = (
     Field("Nameservers", "nameservers", TEXTS),
@@ -129,12 +129,12 @@ _SECRET: Final[Table] = (
 )
 _CONFIG: Final[Table] = (
     Field("File", "file", Object(_FILE, filled=True)),
-    Field("Runtime", "runtime", Object(()), hidden=True, since=40),
+    Field("Runtime", "runtime", Object(()), hidden=True),
     Field("ConfigID", "config_id", TEXT, kept=True),
     Field("ConfigName", "config_name", TEXT, kept=True),
 )
 _CREDENTIAL_SPEC: Final[Table] = (
-    Field("Config", "config", TEXT, kept=True, since=40),
+    Field("Config", "config", TEXT, kept=True),
     Field("File", "file", TEXT, kept=True),
     Field("Registry", "registry", TEXT, kept=True),
 )
@@ -153,9 +153,9 @@ _APPARMOR: Final[Table] = (Field("Mode", "mode", Word(APPARMOR_MODES)),)
 _PRIVILEGES: Final[Table] = (
     Field("CredentialSpec", "credential_spec", _Credentials(_CREDENTIAL_SPEC, null=True)),
     Field("SELinuxContext", "selinux_context", Object(_SELINUX, null=True)),
-    Field("Seccomp", "seccomp", Object(_SECCOMP), since=44),
-    Field("AppArmor", "apparmor", Object(_APPARMOR), since=44),
-    Field("NoNewPrivileges", "no_new_privileges", FLAG, since=44),
+    Field("Seccomp", "seccomp", Object(_SECCOMP)),
+    Field("AppArmor", "apparmor", Object(_APPARMOR)),
+    Field("NoNewPrivileges", "no_new_privileges", FLAG),
 )
 _ULIMIT: Final[Table] = (
     Field("Name", "name", TEXT, kept=True),
@@ -172,7 +172,7 @@ CONTAINER: Final[Table] = (
     Field("Dir", "dir", TEXT),
     Field("User", "user", TEXT),
     Field("Groups", "groups", TEXTS),
-    Field("Init", "init", MAYBE_FLAG, since=37),
+    Field("Init", "init", MAYBE_FLAG),
     Field("StopSignal", "stop_signal", TEXT),
     Field("StopGracePeriod", "stop_grace_period", DURATION, kept=True),
     Field("TTY", "tty", FLAG),
@@ -183,12 +183,12 @@ CONTAINER: Final[Table] = (
     Field("Hosts", "hosts", TEXTS),
     Field("DNSConfig", "dns_config", Object(_DNS, filled=True)),
     Field("Secrets", "secrets", Objects(_SECRET)),
-    Field("Configs", "configs", _Configs(_CONFIG), since=30),
+    Field("Configs", "configs", _Configs(_CONFIG)),
     Field("Isolation", "isolation", Word(ISOLATIONS)),
-    Field("Sysctls", "sysctls", PAIRS, since=40),
-    Field("CapabilityAdd", "capability_add", TEXTS, since=41),
-    Field("CapabilityDrop", "capability_drop", TEXTS, since=41),
-    Field("Ulimits", "ulimits", Objects(_ULIMIT), since=41),
-    Field("OomScoreAdj", "oom_score_adj", NUMBER, since=46),
+    Field("Sysctls", "sysctls", PAIRS),
+    Field("CapabilityAdd", "capability_add", TEXTS),
+    Field("CapabilityDrop", "capability_drop", TEXTS),
+    Field("Ulimits", "ulimits", Objects(_ULIMIT)),
+    Field("OomScoreAdj", "oom_score_adj", NUMBER),
     Field("Privileges", "privileges", Object(_PRIVILEGES), hidden=True),
 )

@@ -173,7 +173,7 @@ class Word:
     def read(self, holder: Any, name: str, given: Any, place: Place) -> None:
         if not isinstance(given, str):
             raise place.refuse(given, "string")
-        setattr(holder, name, self._words.value(given))
+        setattr(holder, name, self._words.value(given, place.path))
 
 
 class _Texts:
@@ -266,8 +266,9 @@ class Told:
         value = self._tell(holder)
         return value if value or kept or whole else None
 
-    def read(self, holder: Any, name: str, given: Any, place: Place) -> None:
-        """Pass it over: clients may send back what they were told."""
+    def read(self, holder: Any, name: str, given: Any, place: Place) -> None:  # noqa: ARG002
+        if given:
+            place.warnings.append(f"unsupported field {place.path} is ignored")
 
 
 class Unseen:

@@ -1,9 +1,10 @@
 """Networks: as lists and inspect show them, as tasks are on them, and how one is asked for."""
 
+from collections.abc import Mapping
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import networks
+from swarmd.api import addresses, networks
 from swarmd.docker_json.kinds import (
     FLAG,
     PAIRS,
@@ -17,6 +18,7 @@ from swarmd.docker_json.kinds import (
 )
 from swarmd.docker_json.pieces import ANNOTATIONS, DRIVER, META
 from swarmd.docker_json.tables import Field, Place, Shape, Table, fill, lowered
+from swarmd.errors import InvalidArgumentError
 
 _IPV4_SINCE: Final = 48
 _IPAM_CONFIG: Final[Table] = (
@@ -87,6 +89,9 @@ def network(one: api.Network, minor: int, *, inspected: bool = False) -> Shape:
     made = whole_network(one)
     del made["ID"]
     pools = [{name: text for name, text in each.items() if text} for each in made["IPAM"]["Config"]]
+    for pool, config in zip(pools, one.ipam.configs or one.spec.ipam.configs, strict=True):
+        if config.reserved:
+            pool["AuxiliaryAddresses"] = dict(config.reserved)
     made |= {
         "Created": when(one.meta.created_at),
         "EnableIPv6": one.spec.ipv6_enabled,
@@ -111,6 +116,7 @@ _NEW_POOL: Final[Table] = (
     Field("Subnet", "subnet", TEXT),
     Field("IPRange", "range", TEXT),
     Field("Gateway", "gateway", TEXT),
+    Field("AuxiliaryAddresses", "reserved", PAIRS),
 )
 _NEW_IPAM: Final[Table] = (
     Field("Driver", "driver.name", TEXT),
@@ -130,14 +136,31 @@ _NEW: Final[Table] = (
 )
 
 
-def read_network(given: Any, minor: int) -> api.NetworkSpec:
+def read_network(given: Any, warnings: list[str]) -> api.NetworkSpec:
     """What POST /networks/create asks for; raises InvalidArgumentError."""
     spec = api.NetworkSpec()
-    place = Place(minor, "NetworkCreate")
-    fill(_NEW, spec, given, place)
+    place = Place(warnings, "NetworkCreate")
+    # Duplicate names are always rejected, so CheckDuplicate needs no handling.
+    fill(_NEW, spec, given, place, ("CheckDuplicate", "ConfigFrom", "EnableIPv4", "Scope"))
+    _check_supported(lowered(given), spec)
     spec.driver_config.SetInParent()
     if name := lowered(lowered(given).get("configfrom")).get("network"):
         spec.network = str(name)
     if spec.HasField("ipam") and not spec.ipam.driver.name:
         spec.ipam.driver.name = "default"
     return spec
+
+
+def _check_supported(values: Mapping[str, Any], spec: api.NetworkSpec) -> None:
+    if values.get("enableipv4") is False:
+        raise InvalidArgumentError("IPv4 cannot be disabled on a swarm network")
+    if values.get("configonly"):
+        raise InvalidArgumentError("a config-only network requires a Docker Engine on this node")
+    if (scope := values.get("scope")) not in (None, "", "swarm", "global"):
+        raise InvalidArgumentError(f'invalid scope "{scope}" for a swarm network: use "swarm"')
+    for config in spec.ipam.configs:
+        for name, address in config.reserved.items():
+            if addresses.parse(address) is None:
+                raise InvalidArgumentError(
+                    f"auxiliary address {name}={address} is not an IP address"
+                )

@@ -71,8 +71,8 @@ NODE: Final[Table] = (
 )
 
 
-def read_node(given: Any, minor: int) -> api.NodeSpec:
+def read_node(given: Any, warnings: list[str]) -> api.NodeSpec:
     """What a node is to be; its role and availability must be said. Raises InvalidArgumentError."""
     spec = api.NodeSpec()
-    fill(_SPEC, spec, {"Role": "", "Availability": ""} | dict(given), Place(minor, "NodeSpec"))
+    fill(_SPEC, spec, {"Role": "", "Availability": ""} | dict(given), Place(warnings, "NodeSpec"))
     return spec

@@ -7,11 +7,11 @@ from swarmd.docker_json.kinds import DATA, Object, Told, Unseen
 from swarmd.docker_json.pieces import ANNOTATIONS, DRIVER, META
 from swarmd.docker_json.tables import Field, Place, Table, fill
 
-_TEMPLATING: Final = Field("Templating", "templating", Object(DRIVER), since=37)
+_TEMPLATING: Final = Field("Templating", "templating", Object(DRIVER))
 _SECRET_SPEC: Final[Table] = (
     *ANNOTATIONS,
     Field("Data", "data", Unseen(DATA)),
-    Field("Driver", "driver", Object(DRIVER), since=31),
+    Field("Driver", "driver", Object(DRIVER)),
     _TEMPLATING,
 )
 _CONFIG_SPEC: Final[Table] = (
@@ -24,15 +24,15 @@ SECRET: Final[Table] = (*META, Field("Spec", "spec", Object(_SECRET_SPEC, filled
 CONFIG: Final[Table] = (*META, Field("Spec", "spec", Object(_CONFIG_SPEC, filled=True), kept=True))
 
 
-def read_secret(given: Any, minor: int) -> api.SecretSpec:
+def read_secret(given: Any, warnings: list[str]) -> api.SecretSpec:
     """What a secret is to be; raises InvalidArgumentError."""
     spec = api.SecretSpec()
-    fill(_SECRET_SPEC, spec, given, Place(minor, "SecretSpec"))
+    fill(_SECRET_SPEC, spec, given, Place(warnings, "SecretSpec"))
     return spec
 
 
-def read_config(given: Any, minor: int) -> api.ConfigSpec:
+def read_config(given: Any, warnings: list[str]) -> api.ConfigSpec:
     """What a config is to be; raises InvalidArgumentError."""
     spec = api.ConfigSpec()
-    fill(_CONFIG_SPEC, spec, given, Place(minor, "ConfigSpec"))
+    fill(_CONFIG_SPEC, spec, given, Place(warnings, "ConfigSpec"))
     return spec

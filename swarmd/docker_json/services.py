@@ -26,8 +26,6 @@ from swarmd.docker_json.tasks import SERVICE_TEMPLATE, check_runtime
 from swarmd.docker_json.words import FAILURE_ACTIONS, ORDERS, UPDATE_STATES
 from swarmd.errors import InvalidArgumentError
 
-_JOBS_SINCE: Final = 41
-_SERVICE_NETWORKS_UNTIL: Final = 43
 _REPLICATED: Final[Table] = (Field("Replicas", "replicas", NUMBER, kept=True),)
 _JOB: Final[Table] = (
     Field("MaxConcurrent", "max_concurrent", NUMBER, kept=True),
@@ -36,8 +34,8 @@ _JOB: Final[Table] = (
 _MODES: Final[Table] = (
     Field("Replicated", "replicated", Object(_REPLICATED)),
     Field("Global", "global", Object(())),
-    Field("ReplicatedJob", "replicated_job", Object(_JOB), since=_JOBS_SINCE),
-    Field("GlobalJob", "global_job", Object(()), since=_JOBS_SINCE),
+    Field("ReplicatedJob", "replicated_job", Object(_JOB)),
+    Field("GlobalJob", "global_job", Object(())),
 )
 
 
@@ -74,14 +72,14 @@ _UPDATE_CONFIG: Final[Table] = (
     Field("FailureAction", "failure_action", Word(FAILURE_ACTIONS)),
     Field("Monitor", "monitor", DURATION),
     Field("MaxFailureRatio", "max_failure_ratio", RATIO, kept=True),
-    Field("Order", "order", Word(ORDERS), since=29),
+    Field("Order", "order", Word(ORDERS)),
 )
 _SPEC: Final[Table] = (
     *ANNOTATIONS,
     Field("TaskTemplate", "task", Object(SERVICE_TEMPLATE, filled=True), kept=True),
     Field("Mode", "", _Mode()),
     Field("UpdateConfig", "update", Object(_UPDATE_CONFIG)),
-    Field("RollbackConfig", "rollback", Object(_UPDATE_CONFIG), since=28),
+    Field("RollbackConfig", "rollback", Object(_UPDATE_CONFIG)),
     Field("Networks", "networks", Objects(ATTACHMENT), hidden=True),
     Field("EndpointSpec", "endpoint", Object(ENDPOINT_SPEC, filled=True)),
 )
@@ -120,13 +118,15 @@ STATUS: Final[Table] = (
 """Of a service's counts, which a list has with `status=true`."""
 
 
-def read_service(given: Any, minor: int) -> api.ServiceSpec:
-    """What a service is to be, as a client of API 1.`minor` asks; raises InvalidArgumentError."""
+def read_service(given: Any, warnings: list[str]) -> api.ServiceSpec:
+    """Parse a service spec. Raises InvalidArgumentError."""
     spec = api.ServiceSpec()
     check_runtime(lowered(given).get("tasktemplate"))
-    fill(_SPEC, spec, given, Place(minor, "ServiceSpec"))
+    fill(_SPEC, spec, given, Place(warnings, "ServiceSpec"))
     if spec.WhichOneof("mode") is None:
         set_usual_mode(spec)
-    if spec.task.networks or minor > _SERVICE_NETWORKS_UNTIL:
+    if spec.task.networks:
+        if spec.networks and spec.networks != spec.task.networks:
+            warnings.append("ServiceSpec.Networks is ignored because TaskTemplate.Networks is set")
         spec.ClearField("networks")
     return spec

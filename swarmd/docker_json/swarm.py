@@ -49,18 +49,6 @@ _CA: Final[Table] = (
     Field("SigningCAKey", "signing_ca_key", Unseen(TEXT_DATA), hidden=True),
 )
 _TASK_DEFAULTS: Final[Table] = (Field("LogDriver", "log_driver", Object(DRIVER)),)
-
-
-class _TaskDefaults(Object):
-    """Docker drops them, both ways."""
-
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:
-        return super().show(holder, name, kept=kept, whole=whole) if whole else {}
-
-    def read(self, holder: Any, name: str, given: Any, place: Place) -> None:
-        """Pass it over."""
-
-
 _ENCRYPTION: Final[Table] = (Field("AutoLockManagers", "auto_lock_managers", FLAG, kept=True),)
 _SPEC: Final[Table] = (
     *ANNOTATIONS,
@@ -68,7 +56,7 @@ _SPEC: Final[Table] = (
     Field("Raft", "raft", Object(_RAFT), kept=True, hidden=True),
     Field("Dispatcher", "dispatcher", Object(_DISPATCHER, filled=True), kept=True),
     Field("CAConfig", "ca_config", Object(_CA, filled=True), kept=True),
-    Field("TaskDefaults", "task_defaults", _TaskDefaults(_TASK_DEFAULTS, filled=True), kept=True),
+    Field("TaskDefaults", "task_defaults", Object(_TASK_DEFAULTS, filled=True), kept=True),
     Field("EncryptionConfig", "encryption_config", Object(_ENCRYPTION, filled=True), kept=True),
 )
 _TOKENS: Final[Table] = (
@@ -96,10 +84,10 @@ def swarm(one: api.Cluster, root: api.NodeTLSInfo) -> Shape:
     return {**shown(CLUSTER, one), "TLSInfo": shown(TLS_INFO, root)}
 
 
-def read_swarm(given: Any, minor: int) -> api.ClusterSpec:
+def read_swarm(given: Any, warnings: list[str]) -> api.ClusterSpec:
     """What the cluster is to be, as a whole; raises InvalidArgumentError."""
     spec = api.ClusterSpec()
-    fill(_SPEC, spec, given, Place(minor, "Spec"))
+    fill(_SPEC, spec, given, Place(warnings, "Spec"))
     name = spec.annotations.name or defaults.CLUSTER_NAME
     if name != defaults.CLUSTER_NAME:
         raise InvalidArgumentError(f'swarm spec must be named "{defaults.CLUSTER_NAME}"')

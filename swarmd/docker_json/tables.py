@@ -4,7 +4,7 @@ A shape is a table with a line for each field: Docker's name, where the message 
 kind of value it is. `shown` makes JSON of a message by it, `fill` a message of JSON.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any, Final, Protocol
 
 from swarmd.errors import InvalidArgumentError
@@ -33,10 +33,10 @@ class Field:
     """A line of a table.
 
     `kept` fields stand in Docker's replies even if they are 0 or empty. `hidden` ones are not
-    among those that swarmctl shows. Requests may have them since API 1.`since`.
+    among those that swarmctl shows.
     """
 
-    __slots__ = ("hidden", "kept", "kind", "name", "parents", "since", "target")
+    __slots__ = ("hidden", "kept", "kind", "name", "parents", "target")
 
     def __init__(
         self,
@@ -46,30 +46,35 @@ class Field:
         *,
         kept: bool = False,
         hidden: bool = False,
-        since: int = 0,
     ) -> None:
         self.name = name
         *self.parents, self.target = path.split(".")
         self.kind = kind
         self.kept = kept
         self.hidden = hidden
-        self.since = since
 
 
 Table = tuple[Field, ...]
 
 
 class Place:
-    """Where in a request's body a value stands, and the minor version of the API it is for."""
+    """The path of a value in a request body, and the list that collects the request's warnings."""
 
-    __slots__ = ("minor", "path")
+    __slots__ = ("path", "warnings")
 
-    def __init__(self, minor: int, path: str) -> None:
-        self.minor = minor
+    def __init__(self, warnings: list[str], path: str) -> None:
+        self.warnings = warnings
         self.path = path
 
     def within(self, name: str) -> "Place":
-        return Place(self.minor, f"{self.path}.{name}")
+        return Place(self.warnings, f"{self.path}.{name}")
+
+    def warn_unknown(self, given: Mapping[str, Any], known: Collection[str]) -> None:
+        """Warn about other fields, unless they are empty: Go clients send every zero value."""
+        names = {name.lower() for name in known}
+        for name, value in given.items():
+            if value and name.lower() not in names:
+                self.warnings.append(f"unsupported field {self.path}.{name} is ignored")
 
     def refuse(self, given: Any, wanted: str) -> InvalidArgumentError:
         """What to raise for a value of another type than the one that is `wanted`."""
@@ -117,18 +122,21 @@ def lowered(given: Any) -> Mapping[str, Any]:
     return {str(name).lower(): value for name, value in given.items()}
 
 
-def fill(table: Table, message: Any, given: Any, place: Place) -> None:
-    """Put JSON's values into the message.
+def fill(
+    table: Table, message: Any, given: Any, place: Place, handled: Collection[str] = ()
+) -> None:
+    """Copy JSON values into the message, whatever API version the client uses.
 
-    What is null or unknown is passed over, and so are fields that are younger than the client's
-    version of the API. Raises InvalidArgumentError.
+    Fields that are neither in the table nor `handled` by the caller produce a warning.
+    Raises InvalidArgumentError.
     """
     if not isinstance(given, Mapping):
         raise place.refuse(given, place.path.rpartition(".")[2])
+    place.warn_unknown(given, [*handled, *(field.name for field in table)])
     values = lowered(given)
     for field in table:
         value = values.get(field.name.lower())
-        if value is None or field.since > place.minor:
+        if value is None:
             continue
         holder = message
         for parent in field.parents:

@@ -38,8 +38,8 @@ _LIMITS: Final[Table] = (
 _REQUIREMENTS: Final[Table] = (
     Field("Limits", "limits", Object(_LIMITS, filled=True)),
     Field("Reservations", "reservations", Object(RESOURCES, filled=True)),
-    Field("SwapBytes", "swap_bytes", MAYBE_NUMBER, since=52),
-    Field("MemorySwappiness", "memory_swappiness", MAYBE_NUMBER, since=52),
+    Field("SwapBytes", "swap_bytes", MAYBE_NUMBER),
+    Field("MemorySwappiness", "memory_swappiness", MAYBE_NUMBER),
 )
 
 
@@ -55,13 +55,15 @@ class _Requirements(Object):
         return made
 
     def read(self, holder: Any, name: str, given: Any, place: Place) -> None:
-        super().read(holder, name, given, place)
         limits = lowered(given).get("limits")
-        if limits is not None:
-            fill(_PIDS, holder.container, limits, place.within("Limits"))
+        if isinstance(limits, dict):
+            fill(_PIDS, holder.container, limits, place.within("Limits"), handled=limits)
+            others = {key: value for key, value in limits.items() if key.lower() != "pids"}
+            given = {key: others if value is limits else value for key, value in given.items()}
+        super().read(holder, name, given, place)
 
 
-_PIDS: Final[Table] = (Field("Pids", "pidsLimit", NUMBER, since=41),)
+_PIDS: Final[Table] = (Field("Pids", "pidsLimit", NUMBER),)
 _RESTART: Final[Table] = (
     Field("Condition", "condition", Word(CONDITIONS)),
     Field("Delay", "delay", DURATION, kept=True),
@@ -77,7 +79,7 @@ PLATFORM: Final[Table] = (
 _PLACEMENT: Final[Table] = (
     Field("Constraints", "constraints", TEXTS),
     Field("Preferences", "preferences", Objects(_PREFERENCE)),
-    Field("MaxReplicas", "max_replicas", NUMBER, since=40),
+    Field("MaxReplicas", "max_replicas", NUMBER),
     Field("Platforms", "platforms", Objects(PLATFORM)),
 )
 TEMPLATE: Final[Table] = (

@@ -12,6 +12,7 @@ from swarmd.docker_json.words import (
     VOLUME_SCOPES,
     VOLUME_SHARINGS,
 )
+from swarmd.errors import InvalidArgumentError
 
 _MOUNT: Final[Table] = (
     Field("FsType", "fs_type", TEXT),
@@ -94,15 +95,31 @@ VOLUME: Final[Table] = (
 )
 
 
-def read_volume(given: Any, minor: int) -> api.VolumeSpec:
+def read_volume(given: Any, warnings: list[str]) -> api.VolumeSpec:
     """What POST /volumes/create asks for; raises InvalidArgumentError."""
     spec = api.VolumeSpec()
-    place = Place(minor, "VolumeCreate")
-    fill(_ASKED, spec, given, place)
-    fill(_SPEC, spec, lowered(given).get("clustervolumespec") or {}, place)
+    place = Place(warnings, "VolumeCreate")
+    fill(_ASKED, spec, given, place, handled=("ClusterVolumeSpec",))
+    fill(
+        _SPEC,
+        spec,
+        lowered(given).get("clustervolumespec") or {},
+        place.within("ClusterVolumeSpec"),
+    )
     return spec
 
 
-def read_availability(given: Any) -> Any:
-    """All that PUT /volumes/{name} may change; raises InvalidArgumentError."""
-    return VOLUME_AVAILABILITIES.value(lowered(lowered(given).get("spec")).get("availability", ""))
+def update_volume(spec: api.VolumeSpec, given: Any, warnings: list[str]) -> None:
+    """Apply the body of PUT /volumes/{name}. Raises InvalidArgumentError."""
+    place, values = Place(warnings, "VolumeUpdate"), lowered(given).get("spec") or {}
+    place.warn_unknown(given, ("Spec",))
+    requested = api.VolumeSpec()
+    fill(_SPEC, requested, values, place.within("Spec"))
+    old, new = shown(_SPEC, spec, whole=True), shown(_SPEC, requested, whole=True)
+    for name in new:
+        if lowered(values).get(name.lower()) and new[name] != old[name]:
+            if name != "Availability":
+                raise InvalidArgumentError(
+                    f"cannot change {name}: only Availability can be updated"
+                )
+            spec.availability = requested.availability

@@ -16,9 +16,8 @@ def label(enum: Any, value: int) -> str:
 class Words:
     """An enum's words, both ways.
 
-    An empty word stands for the first value, or is the first of those that are `refused`: then
-    this is the sentence, with a place for the word. Without one, all that is unknown counts as
-    the first value.
+    Words are case-insensitive. An empty word means `empty`, or is invalid if that is None.
+    `refused` is Docker's error message for an invalid word, if it has one.
     """
 
     def __init__(
@@ -43,13 +42,15 @@ class Words:
     def word(self, value: int) -> str:
         return self._words.get(value, str(value))
 
-    def value(self, word: str) -> Any:
+    def value(self, word: str, field: str = "value") -> Any:
         """Raises InvalidArgumentError, in Docker's words."""
         if not word and self._empty is not None:
             return self._empty
-        if word not in self._values and self._refused:
+        if (canonical := word.lower().replace("_", "-")) in self._values:
+            return self._values[canonical]
+        if self._refused:
             raise InvalidArgumentError(self._refused.format(f'"{word}"', word))
-        return self._values.get(word, 0)
+        raise InvalidArgumentError(f'invalid {field} "{word}": must be one of {", ".join(self)}')
 
 
 _Condition = api.RestartPolicy.RestartCondition

@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, Final
 
 from swarmd import api
+from swarmd.api import times
 from swarmd.api.protos import watch_pb2_grpc
 from swarmd.errors import InvalidArgumentError
 from swarmd.rpc.lists import KEPT
@@ -64,7 +65,9 @@ class WatchServicer(watch_pb2_grpc.WatchServicer):
         async with self._store.watch(*selects, resume_from=resume_from) as watcher:
             yield api.WatchMessage()
             if all_kept:
-                for message in messages(await watcher.next() if watcher.has_news else ()):
+                for message in messages(
+                    await watcher.next() if watcher.has_news else (), stamp=True
+                ):
                     yield message
                 yield api.WatchMessage()
             async for events in watcher:
@@ -72,12 +75,18 @@ class WatchServicer(watch_pb2_grpc.WatchServicer):
                     yield message
 
 
-def _messages(events: Iterable[Event], *, with_old: bool) -> Iterator[api.WatchMessage]:
-    """One for each transaction."""
+def _messages(
+    events: Iterable[Event], *, with_old: bool, stamp: bool = False
+) -> Iterator[api.WatchMessage]:
+    """Yield one message per transaction. `stamp` puts the time of a removal in `updated_at`."""
     message = api.WatchMessage()
     for event in events:
         if isinstance(event, Committed):
             message.version.index = event.version
+            for change in message.events:
+                if stamp and change.action == _REMOVE:
+                    removed = getattr(change.object, change.object.WhichOneof("Object") or "")
+                    removed.meta.updated_at.CopyFrom(times.timestamp(event.time))
             yield message
             message = api.WatchMessage()
         else:

@@ -9,9 +9,8 @@ then published on the nodes of its tasks.
 from collections.abc import Mapping
 
 from swarmd import api
+from swarmd.api import routing_mesh
 from swarmd.api.networks import is_predefined
-
-_HOST: api.PortConfig.PublishMode.ValueType = api.PortConfig.PublishMode.HOST
 
 
 def adapt(
@@ -34,13 +33,4 @@ def adapt(
         kept = [one for one in spec.task.networks if one not in lost]
         del spec.task.networks[:]
         spec.task.networks.extend(kept)
-    meshed = [one for one in spec.endpoint.ports if one.publish_mode != _HOST]
-    for port in meshed:
-        port.publish_mode = _HOST
-    if meshed:
-        numbers = ", ".join(str(one.published_port or one.target_port) for one in meshed)
-        told.append(
-            f"there is no routing mesh: port {numbers} is published on the nodes that run a task"
-            " (mode=host), and on no others"
-        )
-    return told
+    return [*told, *routing_mesh.fall_back(spec.endpoint.ports)]

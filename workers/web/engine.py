@@ -8,23 +8,28 @@ status, value = await engine.ask("GET", "/info") # … or its answer is one part
 import asyncio
 import contextlib
 import json
+import os
 import re
-from functools import partial
-from http.client import HTTPConnection, HTTPException
+import ssl
+from collections.abc import AsyncGenerator, Mapping
+from functools import cached_property, partial
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
 from typing import Any, Final, Self
-from urllib.parse import urlsplit
+from urllib.parse import urlencode, urlsplit
 
+from swarmd.clock import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.rpc.unix_http import UnixConnection
-from workers.web.http import Request, TakenOver, Wire
+from workers.web.http import HttpError, Request, TakenOver, Wire
 
 _SOCKET: Final = Path("/var/run/docker.sock")
 _SCHEMES: Final = frozenset({"unix", "tcp", "http"})
 _SECONDS: Final = 30.0
 _CHUNK: Final = 1 << 16
-_PATH: Final = re.compile(r"/v[\d.]+(/.*)")
+_PATH: Final = re.compile(r"/v([\d.]+)(/.*)")
 
 
 class Engine:
@@ -33,7 +38,7 @@ class Engine:
     def __init__(self, address: str) -> None:
         self.address = address
         self._parts = urlsplit(address)
-        self._version: tuple[int, int] | None = None
+        self._versions: list[str] | None = None
 
     @classmethod
     def of(cls, config: NodeConfig) -> Self | None:
@@ -50,18 +55,81 @@ class Engine:
         except (OSError, HTTPException, ValueError) as error:
             raise self._silent(error) from error
 
+    async def result(self, method: str, path: str) -> Any:
+        """Return the JSON of a successful response, or raise the engine's error as HttpError."""
+        status, value = await self.ask(method, path)
+        if status >= HTTPStatus.BAD_REQUEST:
+            raise HttpError(status, str(value.get("message") if isinstance(value, dict) else value))
+        return value
+
     async def take_over(self, request: Request) -> TakenOver:
         """Have the engine answer this request, whatever comes of it: a stream, an upgrade."""
-        newest = await self._newest()
+        path = request.path
+        if versioned := _PATH.fullmatch(path):
+            path = f"/v{await self._supported(versioned[1])}{versioned[2]}"
+        return TakenOver(partial(_relay, *await self._open(), _head(request, path)))
+
+    async def events(self, query: Mapping[str, str], version: str) -> AsyncGenerator[Any, None]:
+        """Yield the engine's events until it ends the stream."""
+        version = await self._supported(version)
+        reader, writer, _ = await self._open()
         try:
-            reader, writer = await (
-                asyncio.open_unix_connection(self._parts.path)
-                if self._parts.scheme == "unix"
-                else asyncio.open_connection(self._parts.hostname, self._parts.port or 2375)
-            )
+            # HTTP/1.0 makes the engine send plain lines instead of chunks.
+            target = f"/v{version}/events?{urlencode(query)}"
+            writer.write(f"GET {target} HTTP/1.0\r\nHost: docker\r\n\r\n".encode())
+            status = (await reader.readuntil(b"\r\n\r\n")).splitlines()[0]
+            if b" 200" not in status:
+                raise UnavailableError(f"the Docker Engine rejected {target}: {status!r}")
+            async for line in reader:
+                yield json.loads(line)
+        except (OSError, EOFError, ValueError) as error:
+            raise self._silent(error) from error
+        finally:
+            writer.close()
+
+    async def _open(
+        self,
+    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter, asyncio.WriteTransport]:
+        """Connect, and return the streams and the transport below any TLS layer."""
+        tls = self._tls
+        try:
+            async with time_limit(_SECONDS):
+                reader, writer = await (
+                    asyncio.open_unix_connection(self._parts.path)
+                    if self._parts.scheme == "unix"
+                    else asyncio.open_connection(self._parts.hostname, self._port)
+                )
+                raw = writer.transport
+                if tls:
+                    await writer.start_tls(tls, server_hostname=self._parts.hostname)
         except OSError as error:
             raise self._silent(error) from error
-        return TakenOver(partial(_relay, reader, writer, _head(request, newest)))
+        return reader, writer, raw
+
+    @property
+    def _port(self) -> int:
+        return self._parts.port or (2376 if self._tls else 2375)
+
+    @cached_property
+    def _tls(self) -> ssl.SSLContext | None:
+        """Read DOCKER_TLS_VERIFY and DOCKER_CERT_PATH as the agent's Docker SDK does."""
+        verify, path = os.environ.get("DOCKER_TLS_VERIFY"), os.environ.get("DOCKER_CERT_PATH")
+        if self._parts.scheme != "tcp" or not (verify or path):
+            return None
+        directory = Path(path) if path else Path.home() / ".docker"
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        try:
+            context.load_cert_chain(directory / "cert.pem", directory / "key.pem")
+            if verify:
+                context.load_verify_locations(directory / "ca.pem")
+            else:
+                context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        except OSError as error:
+            raise UnavailableError(
+                f"cannot load ca.pem, cert.pem and key.pem from {directory}: {error};"
+                " check DOCKER_CERT_PATH"
+            ) from error
+        return context
 
     def _ask(self, method: str, path: str, body: Any) -> tuple[int, Any]:
         with contextlib.closing(self._connection()) as connection:
@@ -75,28 +143,26 @@ class Engine:
     def _connection(self) -> HTTPConnection:
         if self._parts.scheme == "unix":
             return UnixConnection(self._parts.path)
-        host, port = self._parts.hostname or "", self._parts.port or 2375
-        return HTTPConnection(host, port, timeout=_SECONDS)
+        host = self._parts.hostname or ""
+        if self._tls:
+            return HTTPSConnection(host, self._port, timeout=_SECONDS, context=self._tls)
+        return HTTPConnection(host, self._port, timeout=_SECONDS)
 
-    async def _newest(self) -> tuple[int, int]:
-        """The newest version of the API that it speaks: an older engine refuses a newer path."""
-        if self._version is None:
-            _, facts = await self.ask("GET", "/version")
-            major, _, minor = str((facts or {}).get("ApiVersion", "1.24")).partition(".")
-            self._version = int(major), int(minor)
-        return self._version
+    async def _supported(self, version: str) -> str:
+        """Return the closest API version that the engine accepts."""
+        if self._versions is None:
+            facts = await self.result("GET", "/version") or {}
+            self._versions = [
+                str(facts.get(key, "1.24")) for key in ("MinAPIVersion", "ApiVersion")
+            ]
+        return sorted([version, *self._versions], key=lambda text: [*map(int, text.split("."))])[1]
 
     def _silent(self, error: Exception) -> UnavailableError:
         return UnavailableError(f"the Docker Engine at {self.address} does not answer: {error}")
 
 
-def _head(request: Request, newest: tuple[int, int]) -> bytes:
-    """The request as the engine is to see it: one for this connection alone, in its version."""
-    path = request.path
-    if versioned := _PATH.fullmatch(path):
-        asked = tuple(map(int, path[2:].partition("/")[0].split(".")))
-        major, minor = min(asked, newest)
-        path = f"/v{major}.{minor}{versioned[1]}"
+def _head(request: Request, path: str) -> bytes:
+    """Encode the request head for a connection that serves only this request."""
     headers = dict(request.headers)
     if "upgrade" not in headers:
         headers["connection"] = "close"
@@ -106,7 +172,11 @@ def _head(request: Request, newest: tuple[int, int]) -> bytes:
 
 
 async def _relay(
-    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, head: bytes, client: Wire
+    reader: asyncio.StreamReader,
+    writer: asyncio.StreamWriter,
+    raw: asyncio.WriteTransport,
+    head: bytes,
+    client: Wire,
 ) -> None:
     """Copy both ways; either side may end its half, as `docker exec -i` does, and still read."""
 
@@ -115,7 +185,11 @@ async def _relay(
             writer.write(data)
             await writer.drain()
         with contextlib.suppress(OSError):
-            writer.write_eof()
+            # asyncio cannot half-close TLS, so flush that layer and half-close the TCP connection.
+            if writer.transport is not raw:
+                writer.transport.set_write_buffer_limits(1, 0)
+                await writer.drain()
+            raw.write_eof()
 
     writer.write(head)
     asking = asyncio.create_task(ask())
@@ -125,6 +199,6 @@ async def _relay(
         client.end()
     finally:
         asking.cancel()
-        writer.close()
+        raw.abort()
         with contextlib.suppress(asyncio.CancelledError, OSError):
             await asking

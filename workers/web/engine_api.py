@@ -1,9 +1,12 @@
 """Docker's Engine API: a request's version, its handler, and errors in Docker's shape."""
 
+import json
 import re
 import sys
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, Final
+from urllib.parse import parse_qs
 
 from swarmd import __version__, logs
 from swarmd.errors import Status, SwarmError
@@ -18,9 +21,12 @@ from workers.web.http import (
     Response,
     error_response,
 )
+from workers.web.queries import TrackedQuery
 from workers.web.routes import NEWEST, OLDEST, Call, Route, Routes, Version
 
 log = logs.get_logger(__name__)
+_MAX_WARNINGS: Final = 10
+_MAX_WARNING_LENGTH: Final = 250
 _READS: Final = frozenset({"GET", "HEAD"})
 _VERSIONED: Final = re.compile(r"/v(\d{1,9})(?:\.(\d{1,9}))?(/.*)")
 
@@ -74,6 +80,8 @@ class EngineApi:
         version, path = split_version(request.path)
         found = self._first.find(request.method, path) or self._all().find(request.method, path)
         handler, names = found or (None, {})
+        query = TrackedQuery(request.query)
+        request = replace(request, query=query)
         call = Call(request=request, host=self._host, names=names, version=version, path=path)
         if handler is not None:
             answer = await handler(call)
@@ -86,7 +94,7 @@ class EngineApi:
         if request.method not in _READS:
             told = logs.fields(by=request.caller, request=f"{request.method} {path}")
             log.info("a client of the Engine API changed something", extra=told)
-        return answer
+        return _with_warnings(answer, call, query) if isinstance(answer, Response) else answer
 
     def _all(self) -> Routes:
         """Those of the swarm bring in gRPC: a ping is answered before that is there."""
@@ -95,6 +103,25 @@ class EngineApi:
 
             self._routes = Routes(ROUTES)
         return self._routes
+
+
+def _with_warnings(response: Response, call: Call, query: TrackedQuery) -> Response:
+    """Report ignored input in a header, because most responses have no field for warnings."""
+    warnings = [
+        *call.warnings,
+        *(f"query parameter {name} is ignored" for name in sorted(query.unread)),
+    ]
+    for name, values in parse_qs(call.request.raw_query).items():
+        if len(set(values)) > 1:
+            warnings.append(f"query parameter {name} is repeated: only the first value is used")
+    if not warnings:
+        return response
+    texts = [json.dumps(warning[:_MAX_WARNING_LENGTH]) for warning in warnings[:_MAX_WARNINGS]]
+    if call.request.method not in _READS:
+        about = logs.fields(path=call.path, warnings=", ".join(texts))
+        log.warning("part of an Engine API request had no effect", extra=about)
+    header = ", ".join(f"299 - {text}" for text in texts)
+    return replace(response, headers={**response.headers, "Warning": header})
 
 
 def split_version(path: str) -> tuple[Version, str]:

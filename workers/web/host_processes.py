@@ -4,45 +4,87 @@ They are shown as what they are: no image, no file system, no network of their o
 any other container is the engine's business.
 """
 
+import asyncio
 import contextlib
+import json
+import math
 import shlex
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from http import HTTPStatus
 from typing import Any, Final
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 import humanize
 import psutil
 
 from swarmd import api
-from swarmd.api import images, tasks, times
+from swarmd.api import defaults, host_tasks, images, tasks, times
+from swarmd.clock import time_limit
 from swarmd.docker_json.kinds import NO_TIME, when
 from swarmd.docker_json.tables import Shape
-from swarmd.errors import UnavailableError
-from workers.web import logs, of_engine, queries
+from swarmd.errors import InvalidArgumentError, UnavailableError
+from workers.web import container_filters, logs, of_engine, queries
 from workers.web.http import Answer, HttpError, Response, json_response
 from workers.web.routes import Call, Handler, Route
+from workers.web.timestamps import NANO, nanoseconds
 
-_KNOWN: Final = frozenset({"id", "name", "label", "status"})
+_POLL_SECONDS: Final = 0.05
+_CLOCK_SLACK_SECONDS: Final = 2.0
+_SIZES: Final = {"SizeRw": 0, "SizeRootFs": 0}  # a host task has no image layers
 _TITLES: Final = ("UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD")
 
 
 async def listed(call: Call) -> Response:
-    """The engine's containers, and then ours."""
-    found: list[Any] = []
+    """List the engine's containers and this node's host tasks, newest first."""
+    query = call.request.query
+    wanted = dict(queries.filters(query, of_engine.CONTAINER_FILTERS))
+    wanted |= {name: [query[name]] for name in ("before", "since") if query.get(name)}
+    container_filters.validate(wanted)
+    limit, size = max(queries.integer(query, "limit") or 0, 0), queries.is_set(query, "size")
+    everything = queries.is_set(query, "all") or bool(limit) or "status" in wanted
+    local = await _here(call) if call.host.is_manager() else []
+    local.sort(key=lambda task: times.seconds(task.meta.created_at), reverse=True)
+    # The engine cannot resolve the name of a host task, so those bounds are applied here.
+    before = await _created(call, local, wanted, "before") or math.inf
+    since = await _created(call, local, wanted, "since")
+    containers: list[Shape] = []
     if call.host.engine is not None:
-        status, theirs = await call.host.engine.ask("GET", f"/containers/json{call.request.suffix}")
-        if not isinstance(theirs, list):
-            return json_response(theirs, status)
-        found = theirs
-    wanted = queries.filters(call.request.query, of_engine.CONTAINER_FILTERS)
-    if not wanted.keys() - _KNOWN and call.host.is_manager():
-        ended = queries.is_set(call.request.query, "all") or "status" in wanted
-        shapes = [_summary(one) for one in await _here(call) if ended or tasks.is_running(one)]
-        found += [one for one in shapes if _fits(one, wanted)]
-    return json_response(found)
+        forwarded = {"all": everything, "size": size, "filters": json.dumps(wanted)}
+        theirs = await call.host.engine.result("GET", f"/containers/json?{urlencode(forwarded)}")
+        containers += [item for item in theirs if int(since) <= item["Created"] <= before]
+    for task in local:
+        summary = _summary(task) | (_SIZES if size else {})
+        if (
+            (everything or tasks.is_running(task))
+            and since < times.seconds(task.meta.created_at) < before
+            and container_filters.matches(task, summary, wanted)
+        ):
+            containers.append(summary)
+    containers.sort(key=lambda item: item["Created"], reverse=True)
+    return json_response(containers[: limit or None])
+
+
+async def _created(
+    call: Call, local: Sequence[api.Task], wanted: dict[str, Sequence[str]], name: str
+) -> float:
+    """Return the creation time of the container that a filter names, or 0 without that filter.
+
+    If it is a host task, the filter is removed from `wanted`.
+    """
+    if name not in wanted:
+        return 0
+    reference, *others = wanted[name]
+    if others:
+        raise HttpError(400, f"invalid filter '{name}': only one container may be given")
+    if task := await _resolve(call, local, reference):
+        del wanted[name]
+        return times.seconds(task.meta.created_at)
+    if call.host.engine is None:
+        raise HttpError(404, f"No such container: {reference}")
+    details = await call.host.engine.result("GET", f"/containers/{quote(reference, safe='')}/json")
+    return nanoseconds(details["Created"], name) / NANO
 
 
 async def _here(call: Call) -> list[api.Task]:
@@ -54,16 +96,6 @@ async def _here(call: Call) -> list[api.Task]:
         for one in found
         if images.is_host(one.spec.container.image) and one.status.container.container_id
     ]
-
-
-def _fits(one: Shape, wanted: queries.Filters) -> bool:
-    labels = [*one["Labels"], *(f"{name}={value}" for name, value in one["Labels"].items())]
-    return (
-        all(value in labels for value in wanted.get("label", ()))
-        and any(one["Id"].startswith(value) for value in wanted.get("id", [""]))
-        and any(value in one["Names"][0] for value in wanted.get("name", [""]))
-        and one["State"] in wanted.get("status", [one["State"]])
-    )
 
 
 def _name(task: api.Task) -> str:
@@ -152,18 +184,22 @@ def _whole(task: api.Task) -> Shape:
     }
 
 
-async def inspect(_: Call, task: api.Task) -> Response:
-    return json_response(_whole(task))
+async def inspect(call: Call, task: api.Task) -> Response:
+    return json_response(
+        _whole(task) | (_SIZES if queries.is_set(call.request.query, "size") else {})
+    )
 
 
 async def log(call: Call, task: api.Task) -> Response:
     return await logs.response(call, api.LogSelector(task_ids=[task.id]), tty=False)
 
 
-async def top(_: Call, task: api.Task) -> Response:
+async def top(call: Call, task: api.Task) -> Response:
     """Its processes, as `ps -ef` shows them."""
+    if (arguments := call.request.query.get("ps_args") or "-ef") != "-ef":
+        raise HttpError(400, f"unsupported ps options {arguments!r}: host tasks support only -ef")
     try:
-        rows = list(_processes(psutil.Process(task.status.container.pid)))
+        rows = list(_processes(_main_process(task)))
     except psutil.NoSuchProcess as error:
         raise HttpError(409, f"container {task.id} is not running") from error
     return json_response({"Titles": _TITLES, "Processes": rows})
@@ -184,10 +220,65 @@ def _processes(first: psutil.Process) -> Iterator[list[str]]:
         ]
 
 
-async def stop(call: Call, task: api.Task) -> Response:
-    """As with any container of a service: it ends, and another takes its place."""
-    await (await call.cluster()).call("RemoveTask", api.RemoveTaskRequest(task_id=task.id))
+def _main_process(task: api.Task) -> psutil.Process:
+    """Return the task's process. Raises NoSuchProcess if it has exited or its PID was reused."""
+    pid = task.status.container.pid
+    if pid > 0 and not tasks.is_terminal(task):
+        process = psutil.Process(pid)
+        if process.create_time() <= times.seconds(task.status.timestamp) + _CLOCK_SLACK_SECONDS:
+            return process
+    raise psutil.NoSuchProcess(pid)
+
+
+def _signal(name: str) -> int:
+    try:
+        return host_tasks.stop_signal(name)
+    except InvalidArgumentError as error:
+        raise HttpError(400, f"invalid signal: {name}") from error
+
+
+async def kill(call: Call, task: api.Task) -> Response:
+    """Signal the main process. If it exits, the service's restart policy applies."""
+    number = _signal(call.request.query.get("signal") or "KILL")
+    try:
+        _main_process(task).send_signal(number)
+    except psutil.NoSuchProcess as error:
+        raise HttpError(409, f"container {task.id} is not running") from error
     return Response(status=204)
+
+
+async def stop(call: Call, task: api.Task) -> Response:
+    """Remove the task, so that its service replaces it.
+
+    The agent uses the service's stop signal and grace period, so overrides are applied first.
+    """
+    name, timeout = call.request.query.get("signal"), queries.integer(call.request.query, "t")
+    if name or timeout is not None:
+        number = _signal(name or task.spec.container.stop_signal)
+        seconds = defaults.stop_grace(task.spec) if timeout is None else timeout
+        with contextlib.suppress(psutil.NoSuchProcess):
+            process = _main_process(task)
+            process.send_signal(number)
+            try:
+                async with time_limit(seconds if seconds >= 0 else None):
+                    while process.is_running():  # noqa: ASYNC110  not a child, so it is polled
+                        await asyncio.sleep(_POLL_SECONDS)
+            except TimeoutError:
+                process.kill()
+    cluster = await call.cluster()
+    if await cluster.get("task", task.id):
+        await cluster.call("RemoveTask", api.RemoveTaskRequest(task_id=task.id))
+    return Response(status=204)
+
+
+async def _resolve(call: Call, local: Sequence[api.Task], reference: str) -> api.Task | None:
+    """Find a host task by ID or name, or by an ID prefix that the engine does not know."""
+    reference = reference.removeprefix("/")
+    exact = [task for task in local if reference in {task.id, _name(task)}]
+    matching = exact or [task for task in local if task.id.startswith(reference)]
+    if len(matching) == 1 and (exact or not await _is_theirs(call, reference)):
+        return matching[0]
+    return None
 
 
 async def _is_theirs(call: Call, wanted: str) -> bool:
@@ -204,12 +295,9 @@ def _ours_or_theirs(handler: Any) -> Handler:
     """The handler for a host task of that name; else the engine answers."""
 
     async def answer(call: Call) -> Answer:
-        wanted = call.names["id"].removeprefix("/")
-        found = await _here(call) if call.host.is_manager() else []
-        exact = [one for one in found if wanted in {one.id, _name(one)}]
-        matching = exact or [one for one in found if one.id.startswith(wanted)]
-        if len(matching) == 1 and (exact or not await _is_theirs(call, wanted)):
-            done: Answer = await handler(call, matching[0])
+        local = await _here(call) if call.host.is_manager() else []
+        if task := await _resolve(call, local, call.names["id"]):
+            done: Answer = await handler(call, task)
             return done
         return await of_engine.answer(call)
 
@@ -223,5 +311,5 @@ ROUTES: Final = (
     Route("GET", "/containers/{id}/top", _ours_or_theirs(top)),
     Route("POST", "/containers/{id}/stop", _ours_or_theirs(stop)),
     Route("POST", "/containers/{id}/restart", _ours_or_theirs(stop)),
-    Route("POST", "/containers/{id}/kill", _ours_or_theirs(stop)),
+    Route("POST", "/containers/{id}/kill", _ours_or_theirs(kill)),
 )

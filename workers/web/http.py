@@ -55,6 +55,8 @@ class Request:
     async def json(self) -> Any:
         """The body, by Docker's rules: an empty one is an empty object."""
         kind = self.headers.get("content-type", "")
+        if (encoding := self.headers.get("content-encoding", "identity")) != "identity":
+            raise HttpError(415, f"unsupported Content-Encoding {encoding}: send plain JSON")
         data = await self.read()
         if not data.strip():
             return {}
@@ -62,9 +64,12 @@ class Request:
             reason = f"unsupported Content-Type header ({kind}): must be '{_JSON}'"
             raise HttpError(400, reason)
         try:
-            return json.loads(data)
+            body = json.loads(data)
         except (ValueError, RecursionError) as error:
             raise HttpError(400, f"invalid JSON: {error}") from error
+        if not isinstance(body, dict | None):
+            raise HttpError(400, "invalid JSON: the request body must be an object")
+        return body or {}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,7 +108,9 @@ App = Callable[[Request], Awaitable[Answer]]
 def json_response(value: Any, status: int = 200) -> Response:
     """The value as Docker writes it: dense, and with a newline at its end."""
     text = json.dumps(value, ensure_ascii=False, separators=(",", ":"))
-    return Response(status=status, headers={"Content-Type": _JSON}, body=text.encode() + b"\n")
+    return Response(
+        status=status, headers={"Content-Type": _JSON}, body=text.encode(errors="replace") + b"\n"
+    )
 
 
 def error_response(status: int, message: str) -> Response:

@@ -20,7 +20,7 @@ _RELEASE: Final = "PRETTY_NAME"
 async def info(call: Call) -> Response:
     facts = _own()
     if call.host.engine is not None:
-        _, theirs = await call.host.engine.ask("GET", "/info")
+        theirs = await call.host.engine.result("GET", "/info")
         facts |= theirs or {}
     return json_response(facts | {"Swarm": await _swarm(call)})
 

@@ -2,23 +2,26 @@
 
 import re
 import struct
+import time
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 from urllib.parse import quote_plus
 
 from google.protobuf.timestamp_pb2 import Timestamp
-from grpc import aio
+from grpc import StatusCode, aio
 
 from swarmd import api
 from workers.web import queries
+from workers.web.cluster import Cluster
 from workers.web.http import HttpError, Response
 from workers.web.routes import Call, Route
+from workers.web.timestamps import NANO, nanoseconds
 
 _HEAD: Final = struct.Struct(">BxxxI")
 _SERVERS_ERROR: Final = 3
 _MULTIPLEXED_SINCE: Final = 42
-_SECONDS: Final = re.compile(r"\d{1,11}(\.\d{1,9})?", re.ASCII)
+_DELIVERY_SECONDS: Final = 2.0  # for lines written just before `until`
 _LINES: Final = re.compile(r"\d{1,18}", re.ASCII)
 
 
@@ -79,11 +82,8 @@ def _tail(text: str) -> int:
 
 
 def _since(text: str) -> Timestamp | None:
-    if not _SECONDS.fullmatch(text):
-        raise HttpError(400, f"invalid value for since: {text!r} is no Unix time")
-    seconds, _, fraction = text.partition(".")
-    stamp = Timestamp(seconds=int(seconds), nanos=int(fraction.ljust(9, "0")))
-    return stamp if stamp.seconds or stamp.nanos else None
+    seconds, nanos = divmod(nanoseconds(text, "since"), NANO)
+    return Timestamp(seconds=seconds, nanos=nanos) if seconds or nanos else None
 
 
 async def of_service(call: Call) -> Response:
@@ -105,6 +105,9 @@ async def of_task(call: Call) -> Response:
 async def response(call: Call, selector: api.LogSelector, *, tty: bool) -> Response:
     query = call.request.query
     request = api.SubscribeLogsRequest(selector=selector, options=_options(query))
+    until = nanoseconds(query.get("until", ""), "until")
+    if 0 < until <= time.time_ns():
+        request.options.follow = False
     form = _Form(
         timestamps=queries.is_set(query, "timestamps"),
         details=queries.is_set(query, "details"),
@@ -113,17 +116,30 @@ async def response(call: Call, selector: api.LogSelector, *, tty: bool) -> Respo
     kind = "multiplexed" if call.minor >= _MULTIPLEXED_SINCE and not tty else "raw"
     return Response(
         headers={"Content-Type": f"application/vnd.docker.{kind}-stream"},
-        body=_lines((await call.cluster()).logs.SubscribeLogs(request), form),
+        body=_lines(await call.cluster(), request, form, until),
     )
 
 
-async def _lines(subscription: Any, form: _Form) -> AsyncIterator[bytes]:
+async def _lines(
+    cluster: Cluster, request: api.SubscribeLogsRequest, form: _Form, until: int
+) -> AsyncIterator[bytes]:
     """What comes, as it comes; an error in the midst is told where the lines are."""
+    timeout = None
+    if until and request.options.follow:
+        timeout = until / NANO - time.time() + _DELIVERY_SECONDS
+    subscription = cluster.logs.SubscribeLogs(request, timeout=timeout)
     try:
         async for reply in subscription:
-            yield b"".join(map(form.line, reply.messages))
+            lines = [
+                form.line(message)
+                for message in reply.messages
+                if not until or message.timestamp.ToNanoseconds() <= until
+            ]
+            if lines:
+                yield b"".join(lines)
     except aio.AioRpcError as error:
-        yield form.failure(error.details() or str(error.code()))
+        if timeout is None or error.code() is not StatusCode.DEADLINE_EXCEEDED:
+            yield form.failure(error.details() or str(error.code()))
     finally:
         subscription.cancel()
 

@@ -52,7 +52,7 @@ async def inspect(call: Call) -> Response:
 async def update(call: Call) -> Response:
     body = await call.request.json()
     version = queries.version(call.request.query, "node")
-    spec = read_node(body, call.minor)
+    spec = read_node(body, call.warnings)
     cluster = await call.cluster()
     node = await cluster.find("node", call.names["id"])
     spec.membership = node.spec.membership  # Docker's clients do not know it

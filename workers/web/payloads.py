@@ -18,7 +18,7 @@ class Payloads:
 
     kind: str
     table: Table
-    read: Callable[[Any, int], Any]
+    read: Callable[[Any, list[str]], Any]
     filters: Sequence[str]
 
     async def listed(self, call: Call) -> Response:
@@ -47,14 +47,14 @@ class Payloads:
         return json_response(shown(self.table, found))
 
     async def create(self, call: Call) -> Response:
-        spec = self.read(await call.request.json(), call.minor)
+        spec = self.read(await call.request.json(), call.warnings)
         reply = await (await call.cluster()).call(*self._request("Create", spec=spec))
         return json_response({"ID": getattr(reply, self.kind).id}, 201)
 
     async def update(self, call: Call) -> Response:
         body = await call.request.json()
         version = api.Version(index=queries.version(call.request.query, self.kind))
-        spec = self.read(body, call.minor)
+        spec = self.read(body, call.warnings)
         cluster = await call.cluster()
         found = await cluster.find(self.kind, call.names["id"])
         known = {f"{self.kind}_id": found.id, f"{self.kind}_version": version}

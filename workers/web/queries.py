@@ -1,7 +1,8 @@
 """What a request's query says, by Docker's rules; each raises HttpError, in Docker's words."""
 
 import json
-from collections.abc import Collection, Mapping, Sequence
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from workers.web.http import HttpError
@@ -11,6 +12,31 @@ _NO: Final = frozenset({"", "0", "no", "false", "none"})
 _TRUE: Final = frozenset({"1", "t", "T", "TRUE", "true", "True"})
 _FALSE: Final = frozenset({"0", "f", "F", "FALSE", "false", "False"})
 _LARGEST: Final = (1 << 64) - 1
+
+
+class TrackedQuery(Mapping[str, str]):
+    """Query parameters that record which of them a handler has read."""
+
+    def __init__(self, values: Mapping[str, str]) -> None:
+        self._values = values
+        self.unread = {name for name, value in values.items() if value}
+
+    def __getitem__(self, name: str) -> str:
+        self.unread.discard(name)
+        return self._values[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._values)
+
+    def __len__(self) -> int:
+        return len(self._values)
+
+
+def integer(query: Mapping[str, str], name: str) -> int | None:
+    text = query.get(name, "")
+    if text and not re.fullmatch(r"-?[0-9]{1,10}", text):
+        raise HttpError(400, f"invalid value for {name}: {text!r} is not an integer")
+    return int(text) if text else None
 
 
 def is_set(query: Mapping[str, str], name: str) -> bool:
@@ -67,7 +93,7 @@ def filters(query: Mapping[str, str], known: Collection[str]) -> Filters:
 
 def _values(given: Any) -> list[str]:
     if isinstance(given, dict):
-        return [str(one) for one, wanted in given.items() if wanted]
+        return list(given)  # a set of values: Docker does not read the booleans
     if isinstance(given, list) and all(isinstance(one, str) for one in given):
         return given
     raise HttpError(400, "invalid filter")
@@ -75,4 +101,46 @@ def _values(given: Any) -> list[str]:
 
 def labels(wanted: Sequence[str]) -> dict[str, str]:
     """What SwarmKit's filters take for `a=b` and `c`: an empty value stands for any."""
-    return {name: value for name, _, value in (one.partition("=") for one in wanted)}
+    required: dict[str, str] = {}
+    for name, _, value in (selector.partition("=") for selector in wanted):
+        if value and required.get(name, "") not in ("", value):
+            raise HttpError(400, f"conflicting filters for label '{name}': all must match at once")
+        required[name] = value or required.get(name, "")
+    return required
+
+
+def has_labels(actual: Mapping[str, str], selectors: Sequence[str]) -> bool:
+    """Return whether every `key` or `key=value` selector matches."""
+    parts = (selector.partition("=") for selector in selectors)
+    return all(name in actual and value in ("", actual[name]) for name, _, value in parts)
+
+
+def matches(
+    wanted: Filters, object_labels: Mapping[str, str], tests: Mapping[str, Callable[[str], bool]]
+) -> bool:
+    """Return whether all label selectors match, and at least one value of each other filter."""
+    return has_labels(object_labels, wanted.get("label", ())) and all(
+        any(map(test, wanted[name])) for name, test in tests.items() if name in wanted
+    )
+
+
+def search(pattern: str, text: str) -> bool:
+    """Match a filter value that Docker treats as a regular expression."""
+    try:
+        return pattern == text or bool(re.search(pattern, text))
+    except re.error as error:
+        raise HttpError(400, f"invalid filter pattern {pattern!r}: {error}") from error
+
+
+def check_choices(wanted: Filters, name: str, choices: Sequence[str]) -> None:
+    for value in wanted.get(name, ()):
+        if value not in choices:
+            raise HttpError(400, f"invalid filter '{name}={value}': use {', '.join(choices)}")
+
+
+def boolean_filter(wanted: Filters, name: str) -> bool | None:
+    """Return the value of a boolean filter, or None if it is absent."""
+    values = {is_true({name: value}, name) for value in wanted.get(name, ())}
+    if len(values) > 1:
+        raise HttpError(400, f"invalid filter '{name}': cannot be both true and false")
+    return values.pop() if values else None

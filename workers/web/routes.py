@@ -1,7 +1,7 @@
 """Which handler answers which method and path (pure)."""
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote
 
@@ -25,6 +25,8 @@ class Call:
     names: Mapping[str, str]
     version: Version = NEWEST
     path: str = ""  # without the version
+    warnings: list[str] = field(default_factory=list)
+    """Parts of the request that had no effect. Sent in the Warning header and logged."""
 
     @property
     def minor(self) -> int:

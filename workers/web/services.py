@@ -4,7 +4,7 @@ from random import SystemRandom
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, images, networks
+from swarmd.api import defaults, routing_mesh, service_warnings
 from swarmd.docker_json.services import SERVICE, STATUS, read_service
 from swarmd.docker_json.tables import Shape, shown
 from workers.web import queries
@@ -16,12 +16,14 @@ from workers.web.routes import Call, Route
 
 _FILTERS: Final = ("name", "id", "label", "mode", "runtime")
 _AUTHORIZATION: Final = "x-registry-auth"
+_MODES: Final = ("replicated", "global", "replicated-job", "global-job")
 _SOURCES: Final = ("spec", "previous-spec")
 
 
 async def listed(call: Call) -> Response:
     query = call.request.query
     wanted, counted = queries.filters(query, _FILTERS), queries.is_true(query, "status")
+    queries.check_choices(wanted, "mode", _MODES)
     cluster = await call.cluster()
     found = await cluster.list(
         "service",
@@ -61,24 +63,26 @@ async def inspect(call: Call) -> Response:
 async def create(call: Call) -> Response:
     body = await call.request.json()
     cluster = await call.cluster()
-    spec = read_service(body, call.minor)
-    told = await _settle(cluster, spec)
+    spec = read_service(body, call.warnings)
+    call.warnings.extend([*await _settle(cluster, spec), *service_warnings.of_spec(spec)])
     spec.annotations.name = spec.annotations.name or made_up(SystemRandom())
     if given := call.request.headers.get(_AUTHORIZATION, ""):
         spec.task.container.pull_options.registry_auth = given
     reply = await cluster.call("CreateService", api.CreateServiceRequest(spec=spec))
-    made = {"ID": reply.service.id} | ({"Warnings": told} if told else {})
+    made = {"ID": reply.service.id} | ({"Warnings": call.warnings} if call.warnings else {})
     return json_response(made, 201)
 
 
 async def update(call: Call) -> Response:
     body, query = await call.request.json(), call.request.query
     version, source = queries.version(query, "service"), query.get("registryAuthFrom") or "spec"
+    if (rollback := query.get("rollback") or "none") not in ("none", "previous"):
+        raise HttpError(400, f"invalid rollback '{rollback}': use previous or none")
     if source not in _SOURCES:
         raise HttpError(400, f"invalid registryAuthFrom '{source}'")
     cluster = await call.cluster()
-    spec = read_service(body, call.minor)
-    told = await _settle(cluster, spec)
+    spec = read_service(body, call.warnings)
+    call.warnings.extend([*await _settle(cluster, spec), *service_warnings.of_spec(spec)])
     service = await cluster.find("service", call.names["id"])
     _keep_credentials(spec, service, call.request.headers.get(_AUTHORIZATION, ""), source)
     if 0 < service.spec_version.index < version:
@@ -87,10 +91,10 @@ async def update(call: Call) -> Response:
     request = api.UpdateServiceRequest(
         service_id=service.id, service_version=api.Version(index=version), spec=spec
     )
-    if query.get("rollback") == "previous":
+    if rollback == "previous":
         request.rollback = api.UpdateServiceRequest.Rollback.PREVIOUS
     await cluster.call("UpdateService", request)
-    return json_response({"Warnings": told or None})
+    return json_response({"Warnings": call.warnings or None})
 
 
 async def remove(call: Call) -> Response:
@@ -115,9 +119,7 @@ async def _settle(cluster: Cluster, spec: api.ServiceSpec) -> list[str]:
         named[found.id] = found
     if not (named or spec.endpoint.ports):
         return []
-    drivers = {one for node in await cluster.list("node") for one in networks.carried_by(node)}
-    is_process = images.is_host(spec.task.container.image)
-    carried = networks.NODES in drivers if is_process else bool(drivers)
+    carried = routing_mesh.is_available(spec, await cluster.list("node"))
     return adapt(spec, named, carried=carried)
 
 

@@ -21,6 +21,12 @@ from workers.web.http import HttpError, Response, json_response
 from workers.web.routes import Call, Route
 
 _CALL_SECONDS: Final = 30.0
+_RAFT_DEFAULTS: Final = {
+    "snapshot_interval": 10000,
+    "log_entries_for_slow_followers": 500,
+    "election_tick": 10,
+    "heartbeat_tick": 1,
+}
 _MEMBER: Final = (
     'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join'
     " another one."
@@ -56,7 +62,7 @@ async def update(call: Call) -> Response:
         manager_join_token=queries.is_true(query, "rotateManagerToken"),
         manager_unlock_key=queries.is_true(query, "rotateManagerUnlockKey"),
     )
-    spec = read_swarm(body, call.minor)
+    spec = read_swarm(body, call.warnings)
     cluster = await call.cluster()
     found = await cluster.swarm()
     _keep(found.spec, spec)
@@ -71,9 +77,17 @@ async def update(call: Call) -> Response:
 
 
 def _keep(old: api.ClusterSpec, new: api.ClusterSpec) -> None:
-    """What Docker's clients do not send stays as it is."""
+    """Keep the settings that the client omitted, and reject changes that would have no effect."""
     new.acceptance_policy.CopyFrom(old.acceptance_policy)
-    new.task_defaults.CopyFrom(old.task_defaults)
+    if not new.task_defaults.HasField("log_driver"):
+        new.task_defaults.CopyFrom(old.task_defaults)
+    elif not new.task_defaults.log_driver.ByteSize():
+        new.task_defaults.ClearField("log_driver")
+    for field, value in new.raft.ListFields():
+        if value not in (getattr(old.raft, field.name), _RAFT_DEFAULTS.get(field.name)):
+            reason = "swarmd does not use SwarmKit's Raft log; omit this setting"
+            raise HttpError(400, f"cannot set Raft {field.name} to {value}: {reason}")
+    new.raft.CopyFrom(old.raft)
 
 
 async def unlock_key(call: Call) -> Response:

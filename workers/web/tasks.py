@@ -32,7 +32,7 @@ async def listed(call: Call) -> Response:
         service_ids=ids["service"],
         node_ids=ids["node"],
         desired_states=states,
-        up_to_date=wanted.get("_up-to-date") == ["true"],
+        up_to_date=queries.boolean_filter(wanted, "_up-to-date"),
         runtimes=wanted.get("runtime", ["container"]),
     )
     return json_response([_shape(one, call.minor) for one in found])

@@ -4,7 +4,7 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.docker_json.tables import lowered, shown
-from swarmd.docker_json.volumes import VOLUME, read_availability, read_volume
+from swarmd.docker_json.volumes import VOLUME, read_volume, update_volume
 from swarmd.errors import NotFoundError
 from workers.web import queries
 from workers.web.http import Answer, HttpError, Response, json_response
@@ -14,14 +14,30 @@ _SINCE: Final = 42
 
 
 async def listed(call: Call) -> Response:
+    wanted = queries.filters(call.request.query, ("name", "driver", "label", "dangling"))
+    dangling = queries.boolean_filter(wanted, "dangling")
     found: dict[str, Any] = {"Volumes": [], "Warnings": None}
     if call.host.engine is not None:
-        _, answer = await call.host.engine.ask("GET", f"/volumes{call.request.suffix}")
+        answer = await call.host.engine.result("GET", f"/volumes{call.request.suffix}")
         found |= answer or {}
     if call.minor >= _SINCE and call.host.is_manager():
         ours = await (await call.cluster()).list("volume")
+        ours = [volume for volume in ours if _matches(volume, wanted, dangling)]
         found["Volumes"] = [*(shown(VOLUME, one) for one in ours), *(found["Volumes"] or ())]
     return json_response(found)
+
+
+def _matches(volume: api.Volume, wanted: queries.Filters, dangling: bool | None) -> bool:
+    spec = volume.spec
+    return queries.matches(
+        wanted,
+        spec.annotations.labels,
+        {
+            "name": lambda value: queries.search(value, spec.annotations.name),
+            "driver": lambda value: value == spec.driver.name,
+            "dangling": lambda _: dangling != bool(volume.publish_status),
+        },
+    )
 
 
 async def _find(call: Call) -> Any:
@@ -49,7 +65,7 @@ async def create(call: Call) -> Response:
             raise HttpError(501, "this node has no Docker Engine that could make a volume")
         status, answer = await call.host.engine.ask("POST", "/volumes/create", body)
         return json_response(answer, status)
-    spec = read_volume(body, call.minor)
+    spec = read_volume(body, call.warnings)
     reply = await (await call.cluster()).call("CreateVolume", api.CreateVolumeRequest(spec=spec))
     return json_response(shown(VOLUME, reply.volume), 201)
 
@@ -59,7 +75,7 @@ async def update(call: Call) -> Response:
     body, version = await call.request.json(), queries.version(call.request.query, "volume")
     cluster = await call.cluster()
     found = await cluster.find("volume", call.names["name"])
-    found.spec.availability = read_availability(body)
+    update_volume(found.spec, body, call.warnings)
     known = api.Version(index=version)
     await cluster.call(
         "UpdateVolume",
@@ -69,12 +85,14 @@ async def update(call: Call) -> Response:
 
 
 async def remove(call: Call) -> Answer:
+    force = queries.is_set(call.request.query, "force")
     if found := await _find(call):
-        force = queries.is_set(call.request.query, "force")
         request = api.RemoveVolumeRequest(volume_id=found.id, force=force)
         await (await call.cluster()).call("RemoveVolume", request)
         return Response(status=204)
     if call.host.engine is None:
+        if force:
+            return Response(status=204)
         raise HttpError(404, f"get {call.names['name']}: no such volume")
     return await call.host.engine.take_over(call.request)
 

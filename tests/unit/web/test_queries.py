@@ -6,12 +6,14 @@ from workers.web import queries
 from workers.web.http import HttpError
 
 
-@pytest.mark.parametrize("text", ['{"name":{"web":true}}', '{"name":["web"]}'])
+@pytest.mark.parametrize(
+    "text", ['{"name":{"web":true}}', '{"name":{"web":false}}', '{"name":["web"]}']
+)
 def test_filters_come_in_two_forms(text):
     assert {"name": ["web"]} == queries.filters({"filters": text}, ["name"])
 
 
-@pytest.mark.parametrize("text", ["", "{}", "null", '{"name":{}}', '{"name":{"web":false}}'])
+@pytest.mark.parametrize("text", ["", "{}", "null", '{"name":{}}'])
 def test_no_filter_is_none(text):
     assert {} == queries.filters({"filters": text}, ["name"])
 

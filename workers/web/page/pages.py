@@ -7,7 +7,7 @@ from typing import Final
 
 from swarmd.clock import Clock
 from workers.web.host import Host
-from workers.web.http import Answer, App, Request, Response, json_response
+from workers.web.http import Answer, App, HttpError, Request, Response, json_response
 from workers.web.page.links import Links, Rights
 from workers.web.routes import Call, Route
 from workers.web.server import Server
@@ -34,7 +34,9 @@ class Pages:
 
     async def _create(self, call: Call) -> Response:
         given = await call.request.json()
-        read_only = isinstance(given, dict) and bool(given.get("ReadOnly"))
+        if unknown := [name for name in given if name.lower() != "readonly"]:
+            raise HttpError(400, f"unknown field {unknown[0]}: only ReadOnly is supported")
+        read_only = any(given.values())
         return json_response({"Link": self._link(Rights(read_only))}, 201)
 
     async def _end(self, _: Call) -> Response:
