@@ -33,7 +33,7 @@ async def main(node_id: str, directory: str) -> None:
         started = clock.monotonic()
         match word:
             case "learn":
-                await discovery._learn([FollowResponse.FromString(Path(name).read_bytes())])
+                await discovery.apply([FollowResponse.FromString(Path(name).read_bytes())])
                 mesh.look()
                 await mesh._wait_done(mesh._wanted)
             case "tasks":

@@ -62,6 +62,7 @@ class Discovery:
         self._clock = clock
         self._random = random
         self._changed = asyncio.Event()
+        self._save_lock = asyncio.Lock()
         self._take([_read(path)])
 
     def tasks_of(self, service_id: str) -> Sequence[FoundTask]:
@@ -88,7 +89,7 @@ class Discovery:
                 async for message in follow(FollowRequest()):
                     messages.append(message)
                     if not message.more:
-                        await self._learn(messages)
+                        await self.apply(messages)
                         messages = []
                         backoff.reset()
                         if failures >= _FAILURES_BEFORE_WARNING:
@@ -109,7 +110,8 @@ class Discovery:
             )
             await self._clock.sleep(backoff.next())
 
-    async def _learn(self, messages: Iterable[FollowResponse]) -> None:
+    async def apply(self, messages: Iterable[FollowResponse]) -> None:
+        """Apply the changes, save the result and notify watchers."""
         self._take(messages)
         everything = FollowResponse(
             complete=True,
@@ -119,7 +121,8 @@ class Discovery:
             tasks=self.tasks.values(),
         )
         try:
-            await asyncio.to_thread(_keep, self._path, everything)
+            async with self._save_lock:
+                await asyncio.to_thread(_keep, self._path, everything)
         except OSError as error:
             about = fields(file=self._path, reason=error)
             log.warning("cannot save where services are: names may be old", extra=about)

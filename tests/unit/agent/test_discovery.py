@@ -105,6 +105,6 @@ async def test_broken_stream_is_reported_once(tmp_path, channel, manager, caplog
 
 async def test_deleted_service_leaves_no_index_entry(tmp_path):
     discovery = new(tmp_path)
-    await discovery._learn([FollowResponse(tasks=[FoundTask(id="a", service_id="web")])])
-    await discovery._learn([FollowResponse(removed=["a", "web"])])
+    await discovery.apply([FollowResponse(tasks=[FoundTask(id="a", service_id="web")])])
+    await discovery.apply([FollowResponse(removed=["a", "web"])])
     assert {} == discovery._of_services
