@@ -18,6 +18,7 @@ from swarmd.api import network_addresses
 from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
+from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.turns import in_turns
 
 Key = str | int | tuple[str, int]
@@ -172,6 +173,7 @@ OWN_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("breaker", "breakers", Breaker, {}, unique=None),
     Kind("journal", "journal", JournalPage, _JOURNAL_INDEXES, unique=None),
     Kind("backup", "backups", LastBackup, {}, unique=None),
+    Kind("pin", "pins", Pin, {"service": lambda pin: (pin.service_id,)}, unique=None),
 )
 ALL_KINDS: Final = (*KINDS, *OWN_KINDS)
 KIND_BY_NAME: Final[Mapping[str, Kind[Any]]] = {kind.name: kind for kind in ALL_KINDS}

@@ -14,6 +14,7 @@ from swarmd.api import defaults, kinds
 from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
+from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,
@@ -235,6 +236,7 @@ class ReadTx:
     breakers: ReadTable[Breaker]
     journal: ReadTable[JournalPage]
     backups: ReadTable[LastBackup]
+    pins: ReadTable[Pin]
 
     def __init__(self, tables: Mapping[str, Table[Any]]) -> None:
         for table in tables.values():
@@ -260,6 +262,7 @@ class WriteTx(ReadTx):
     breakers: WriteTable[Breaker]
     journal: WriteTable[JournalPage]
     backups: WriteTable[LastBackup]
+    pins: WriteTable[Pin]
 
     def __init__(
         self, tables: Mapping[str, Table[Any]], now: api.Meta, room: Room = ENDLESS
