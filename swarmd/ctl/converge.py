@@ -34,6 +34,7 @@ _PATIENCE_SECONDS: Final = 5.0
 """Without a word for so long where something is amiss; then it is said why."""
 _LONG_SECONDS: Final = 30.0
 """… and for so long where all goes its way."""
+_TRANSIENT_SECONDS: Final = 3.0
 _SETTLE_SECONDS: Final = 0.05
 
 
@@ -102,6 +103,7 @@ class _Wait:
     _since: float = field(default_factory=time.monotonic)
     _begun: float = field(default_factory=time.monotonic)
     _advised: float = 0.0  # when it was last said why it waits
+    _reasons: dict[str, float] = field(default_factory=dict)  # and when each first appeared
 
     async def run(self) -> None:
         async with changes(self.control, [self.service_id]) as changed:
@@ -133,7 +135,11 @@ class _Wait:
     async def _advise(self, service: api.Service, progress: Progress) -> float:
         """Say why it waits, if that was long enough; the seconds until it is looked at again."""
         patience = _PATIENCE_SECONDS if progress.reasons else _LONG_SECONDS
-        left = max(self._begun, self._advised) + patience - time.monotonic()
+        now = time.monotonic()
+        self._reasons = {reason: self._reasons.get(reason, now) for reason in progress.reasons}
+        left = max(self._begun, self._advised) + patience - now
+        if self._reasons:  # a healthy start also waits briefly, for its network for example
+            left = max(left, min(self._reasons.values()) + _TRANSIENT_SECONDS - now)
         if left > 0:
             return left
         self.display.advise(service, await why_it_waits(self.control, service, progress))

@@ -6,7 +6,9 @@ from typing import Any, Final
 import click
 
 from swarmd import api
+from swarmd.api import restarts
 from swarmd.api import tasks as questions
+from swarmd.api.words import counted
 from swarmd.ctl.connection import Control
 from swarmd.ctl.filtering import Test, filter_option, filtered, has_label, is_id
 from swarmd.ctl.formats import list_format_option, show_list
@@ -98,11 +100,11 @@ async def show_ps(
 ) -> None:
     """Show these tasks as the flags of `ps_options` say."""
     names = Names(control)
-    services, nodes = (
-        ({}, {}) if no_resolve else (await names.of("service"), await names.of("node"))
-    )
+    services, nodes = await names.of("service"), await names.of("node")
     named = [Named(one, services, nodes) for one in tasks]
     wanted = sorted(filtered(named, filters, FILTERS), key=Named.order)
+    if no_resolve:
+        wanted = [Named(entry.task, {}, {}) for entry in wanted]
     indent = _BEFORE if form.startswith("table") else ""
     brief = on_terminal() and form == "table" and not no_trunc
     rows, last = [], ""
@@ -118,15 +120,21 @@ async def show_ps(
 def _row(one: Named, *, whole: bool, brief: bool) -> dict[str, Any]:
     """`brief` is for terminals, which show an error in full."""
     task, status = one.task, one.task.status
-    error = status.err if whole else _short(status.err)
+    # The message of a pinned task ends with the command that releases it.
+    error = (
+        status.err if whole or status.err.startswith(questions.PINNED_TO) else _short(status.err)
+    )
     age = ago_briefly if brief else ago
+    detail = age(status.timestamp)
+    if count := restarts.local_restarts(status):
+        detail += f" ({counted(count, 'local restart')})"
     image = task.spec.container.image
     return {
         "ID": one.id if whole else one.id[:_SHORT_ID],
         "Image": image if whole else short_image(image),
         "Node": one.node,
         "DesiredState": questions.state_name(task.desired_state).title(),
-        "CurrentState": state(questions.state_name(status.state).title(), age(status.timestamp)),
+        "CurrentState": state(questions.state_name(status.state).title(), detail),
         "Error": brief_error(status.err) if brief else f'"{error}"' if error else "",
         "Ports": ports_of(task),
     }

@@ -16,7 +16,6 @@ from swarmd.ctl.filtering import filter_option, filtered
 from swarmd.ctl.formats import inspect_format_option, list_format_option, show_list, show_objects
 from swarmd.ctl.output import ago, ago_briefly, on_terminal, quiet_option, show_page, state
 from swarmd.ctl.ps import FILTERS, Named, ps_options, show_ps
-from swarmd.ctl.reading import with_reading
 from swarmd.ctl.resolve import Names, list_all, name_of, resolve, tasks_of
 from swarmd.ctl.rows import brief_error
 from swarmd.ctl.service_logs import logs_options, show_logs
@@ -55,11 +54,12 @@ def task() -> None:
 @filter_option(FILTERS)
 @quiet_option
 @list_format_option
-@with_reading
+@with_control
 async def ls(
     control: Control, all_tasks: bool, filters: tuple[str, ...], quiet: bool, form: str
 ) -> None:
     """List tasks"""
+    all_tasks = all_tasks or any(text.startswith("desired-state=") for text in filters)
     tasks = _wanted(await list_all(control, "task"), all_tasks=all_tasks)
     if filters:
         names = Names(control)
