@@ -7,7 +7,7 @@ means ANY after 5 s. An update config that is there with parallelism 0 means all
 from typing import Final
 
 from swarmd import api
-from swarmd.api import times
+from swarmd.api import images, times
 
 STOP_GRACE_SECONDS: Final = 10.0
 RESTART_DELAY_SECONDS: Final = 5.0
@@ -48,6 +48,11 @@ def restart_delay(spec: api.TaskSpec) -> float:
     return RESTART_DELAY_SECONDS
 
 
+def restarts_immediately(spec: api.TaskSpec) -> bool:
+    """Return whether this is a host process without an explicit restart delay."""
+    return images.is_host(spec.container.image) and not spec.restart.HasField("delay")
+
+
 def stop_grace(spec: api.TaskSpec) -> float:
     """Seconds that a container or process has between its stop signal and its kill."""
     if spec.container.HasField("stop_grace_period"):
@@ -65,6 +70,10 @@ def interpolate(spec: api.ServiceSpec) -> api.ServiceSpec:
     full = api.ServiceSpec()
     full.CopyFrom(spec)
     _interpolate_task(full.task)
+    is_job = spec.HasField("replicated_job") or spec.HasField("global_job")
+    if restarts_immediately(spec.task) and not is_job:
+        # Clients send this spec back in updates, which would make the default delay explicit.
+        full.task.restart.ClearField("delay")
     if not full.HasField("update"):
         full.update.CopyFrom(update_config())
     if not full.HasField("rollback"):

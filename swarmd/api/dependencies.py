@@ -5,38 +5,21 @@ runs already is not stopped when a dependency fails later.
 """
 
 from collections.abc import Collection, Iterable, Mapping
-from enum import StrEnum
 from graphlib import CycleError, TopologicalSorter
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, runs, services, tasks
-from swarmd.errors import InvalidArgumentError
+from swarmd.api import options, runs, services, tasks
+from swarmd.api.option_types import Condition as Condition  # noqa: PLC0414 - re-exported
 
-_STARTING: Final = api.TaskState.STARTING
 _RUNNING: Final = api.TaskState.RUNNING
 _COMPLETE: Final = api.TaskState.COMPLETE
-
-
-class Condition(StrEnum):
-    """What a dependency has to be."""
-
-    STARTED = "started"
-    HEALTHY = "healthy"
-    COMPLETED = "completed"
+_STARTED: Final = (api.TaskState.STARTING, _RUNNING, _COMPLETE, api.TaskState.FAILED)
 
 
 def read(spec: api.ServiceSpec) -> dict[str, Condition]:
-    """The services that it waits for, by name; raises InvalidArgumentError."""
-    found = {}
-    for entry in spec.annotations.labels.get(labels.DEPENDS_ON, "").replace(",", " ").split():
-        name, _, text = entry.partition("=")
-        if not name or (text and text not in list(Condition)):
-            raise InvalidArgumentError(
-                f"{labels.DEPENDS_ON}: {entry} is not NAME={'|'.join(Condition)}"
-            )
-        found[name] = Condition(text or Condition.STARTED)
-    return found
+    """Return the condition that each dependency must meet, by service name."""
+    return dict(options.of_service(spec).depends_on)
 
 
 def written(wanted: Mapping[str, Condition]) -> str:
@@ -54,9 +37,11 @@ def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Ta
         return True
     if condition is Condition.COMPLETED:
         return _has_completed(one, [task for task in found if _is_of_now(task, one)])
-    least = _STARTING if condition is Condition.STARTED else _RUNNING
+    states = _STARTED if condition is Condition.STARTED else (_RUNNING, _COMPLETE)
     return any(
-        least <= task.status.state <= _COMPLETE
+        task.status.state in states
+        and not tasks.was_interrupted(task)
+        and not tasks.is_unreachable(task)
         and (tasks.is_running(task) or _is_of_now(task, one))
         for task in found
     )

@@ -7,9 +7,14 @@ from collections.abc import Iterable
 from typing import Final
 
 from swarmd import api
+from swarmd.api.enums import enum_name
 
 QUORUM_PLUGIN: Final = "Quorum"
 """The type of the plugin by which a node says that it can be one of several managers."""
+
+SHUTTING_DOWN: Final = "node is shutting down"
+SHUT_DOWN: Final = "node was shut down"
+"""The status messages of a node during and after a clean shutdown."""
 
 
 def is_ready(node: api.Node | None) -> bool:
@@ -20,6 +25,11 @@ def is_ready(node: api.Node | None) -> bool:
 def is_down(node: api.Node | None) -> bool:
     """Its agent missed its heartbeats; what it runs is unknown."""
     return node is not None and node.status.state == api.NodeStatus.State.DOWN
+
+
+def announced_shutdown(node: api.Node | None) -> bool:
+    """Return whether the node is shutting down, or is down after a clean shutdown."""
+    return node is not None and node.status.message in (SHUTTING_DOWN, SHUT_DOWN)
 
 
 def is_active(node: api.Node | None) -> bool:
@@ -98,6 +108,18 @@ def can_keep_tasks(node: api.Node | None) -> bool:
 def can_take_tasks(node: api.Node | None) -> bool:
     """Its agent is there, and the operator lets it have more."""
     return is_ready(node) and is_active(node)
+
+
+def why_unavailable(node: api.Node) -> str:
+    """Return why the node accepts no new tasks, or "" if it does."""
+    if is_drained(node):
+        return "drained"
+    if is_paused(node):
+        return "paused"
+    if is_ready(node):
+        return ""
+    state = enum_name(api.NodeStatus.State, node.status.state).lower()
+    return f"{state}: {node.status.message}" if node.status.message else state
 
 
 def manager_node(node_id: str) -> api.Node:

@@ -28,7 +28,7 @@ _Condition = api.RestartPolicy.RestartCondition
 
 def should_restart(task: api.Task, attempts: int) -> bool:
     """Return whether the task runs again, given the attempts already used within its window."""
-    if tasks.was_interrupted(task):
+    if tasks.is_excused(task):
         return True
     condition = defaults.restart_condition(task.spec)
     if condition == _Condition.NONE:
@@ -51,12 +51,12 @@ def count_failures(task: api.Task, previous: int, uptime: float, last_delay: flo
     """Return the number of consecutive early failures, including this exit."""
     if task.status.state not in _FAILED or was_stable(task, uptime, last_delay):
         return 0
-    return previous + (not tasks.was_interrupted(task))
+    return previous + (not tasks.is_excused(task))
 
 
 def delay(task: api.Task, failures: int, uptime: float, rng: Random) -> float:
     """Return the seconds to wait before the restart; `failures` comes from `count_failures`."""
-    if tasks.was_stopped_by_shutdown(task):
+    if tasks.was_stopped_by_shutdown(task) or tasks.was_skipped(task):
         return 0.0
     base = _base_delay(task, failures, uptime)
     if failures <= FAILURES_BEFORE_BACKOFF or task.spec.restart.max_attempts:
@@ -78,8 +78,7 @@ def _base_delay(task: api.Task, failures: int, uptime: float) -> float:
 
 
 def _restarts_immediately(task: api.Task) -> bool:
-    has_delay = task.spec.restart.HasField("delay")
-    return tasks.is_host_process(task) and not has_delay and not tasks.is_of_job(task)
+    return defaults.restarts_immediately(task.spec) and not tasks.is_of_job(task)
 
 
 def attempts_used(task: api.Task) -> int:

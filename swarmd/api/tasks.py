@@ -3,7 +3,7 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.api import constraints, images, labels, times
+from swarmd.api import images, labels, options, times
 
 PINNED_TO: Final = "pinned to "
 """The prefix of the status error of a task that waits for the node it is pinned to."""
@@ -17,6 +17,7 @@ _FAILED: Final = api.TaskState.FAILED
 _WITH_ITS_ENGINE: Final = "is gone, and the task with it"
 _SHUTDOWN: Final = api.TaskState.SHUTDOWN
 _REJECTED: Final = api.TaskState.REJECTED
+_STARTED: Final = frozenset({api.TaskState.STARTING, _RUNNING, _COMPLETE, _FAILED})
 _STOPPED_BY_SHUTDOWN: Final = "stopped by node shutdown"
 _STOPPING: Final = "stopping for node shutdown"
 _NODE_SPECIFIC_ERRORS: Final = ("command: ", "dir: ", "user: ", "groups: ", "env-file: ")
@@ -119,6 +120,21 @@ def lacks_prerequisite(task: api.Task) -> bool:
     return rejected and is_host_process(task)
 
 
+def was_skipped(task: api.Task) -> bool:
+    """Return whether the manager responds to the task's rejection by trying another node."""
+    return labels.SKIPPED in task.annotations.labels
+
+
+def is_excused(task: api.Task) -> bool:
+    """Return whether the task's end counts neither as a failure nor as a restart attempt."""
+    return was_interrupted(task) or was_skipped(task)
+
+
+def has_started(task: api.Task) -> bool:
+    """Return whether the status shows that the node started the task."""
+    return task.status.state in _STARTED or was_stopped_by_shutdown(task)
+
+
 def cannot_move(task: api.Task) -> bool:
     """Return whether a replacement for this task can only run on the same node."""
     is_global = is_of_service(task) and not is_of_job(task) and task.slot == 0
@@ -127,13 +143,16 @@ def cannot_move(task: api.Task) -> bool:
 
 def is_pinned(task: api.Task) -> bool:
     """Return whether `swarmd.pin` or a constraint ties the task to a single node."""
-    if task.service_annotations.labels.get("swarmd.pin") == "true":
-        return True
-    try:
-        parsed = constraints.parse(task.spec.placement.constraints)
-    except constraints.InvalidConstraintError:
-        return False
-    return any(rule.equal and rule.key in ("node.id", "node.hostname") for rule in parsed)
+    return options.of_task(task).pin or bool(node_constraint(task.spec))
+
+
+def node_constraint(spec: api.TaskSpec) -> str:
+    """Return the constraint that names a single node, or "" if there is none."""
+    for expression in spec.placement.constraints:
+        key, operator, _ = expression.partition("==")
+        if operator and key.strip() in ("node.id", "node.hostname"):
+            return expression
+    return ""
 
 
 def is_removable(task: api.Task) -> bool:

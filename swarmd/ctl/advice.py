@@ -71,6 +71,8 @@ async def why_it_waits(control: Control, service: api.Service, progress: Progres
 
 def no_node(name: str, placement: Placement) -> str:
     """Why no node takes the tasks of the service called that, and the command that helps."""
+    if placement.reason.startswith(task_questions.PINNED_TO):
+        return placement.reason
     if not placement.nodes:
         return f"{placement.reason} (swarmctl explain {name})"
     against: defaultdict[str, list[str]] = defaultdict(list)

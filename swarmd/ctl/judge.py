@@ -181,7 +181,8 @@ def _slot(service: api.Service, there: Sequence[api.Task], steady: Collection[st
     if _waits_in_vain(last):
         return _Slot(Standing.FAILED, last)
     ended = [one for one in there if one.status.state in _OUTCOMES and one.desired_state > goal]
-    runs = last.status.state == _State.RUNNING
+    ended = [task for task in ended if not tasks.was_skipped(task)]
+    runs = last.status.state == _State.RUNNING and not tasks.is_unreachable(last)
     if not (runs and last.id in steady):
         if _is_loop(service, ended, last):
             return _Slot(Standing.FAILED, ended[-1], loops=True)

@@ -21,5 +21,6 @@ def takes_updates(spec: api.TaskSpec, node: api.Node | None) -> bool:
         node is not None
         and nodes.can_keep_tasks(node)
         and not nodes.is_paused(node)
+        and not nodes.announced_shutdown(node)
         and satisfies(spec, node)
     )

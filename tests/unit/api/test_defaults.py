@@ -23,7 +23,7 @@ def test_a_monitor_of_zero_is_not_an_unset_one():
 
 def test_interpolation_says_what_was_unsaid_and_keeps_what_was_said():
     spec = api.ServiceSpec(
-        task={"container": {"image": "host"}, "restart": {"max_attempts": 3}},
+        task={"container": {"image": "nginx"}, "restart": {"max_attempts": 3}},
         update={"parallelism": 0},
     )
     before = spec.SerializeToString()

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.api import labels
+from swarmd.api import labels, services
 from swarmd.ctl.judge import Verdict, judge
 from workers.manager.orchestrators import restart_policy
 
@@ -259,10 +259,12 @@ def live(one: api.Service, slot: int, ends: list[State.ValueType]) -> Life:
     for at, end in enumerate(ends, start=1):
         ended = task(slot, end, err="because", at=at)
         ended.spec.CopyFrom(one.spec.task)
+        if services.is_job(one):
+            ended.job_iteration.SetInParent()
         if history:
             restart_policy.mark(ended, restart)
         history.append(ended)
-        if not restart_policy.is_restarted(ended, one, history):
+        if not restart_policy.is_restarted(ended, history):
             return Life(history, is_over=True)
         restart = restart_policy.next_restart(ended, one, api.Node(id=NODE), Random(at))
     successor = task(slot, at=len(ends) + 1)

@@ -10,7 +10,8 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from swarmd import api
-from swarmd.api import said
+from swarmd.api import labels, said
+from swarmd.api.nodes import is_of_another_kind
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, by
 from workers.manager.dispatcher.messages import whole
@@ -72,8 +73,10 @@ class AssignmentSet:
         elif known is None:
             self._use(tx, task)
         if known is None or not same_to_agent(known, task):
-            key = (_TASK, task.id)
-            self._changes[key] = _change(api.Assignment(task=whole(task)), _UPDATE)
+            is_restart = labels.RESTART_ATTEMPT in task.annotations.labels
+            node = tx.nodes.get(self._node_id) if is_restart else None
+            sent = whole(task, restarts_locally=node is not None and not is_of_another_kind(node))
+            self._changes[_TASK, task.id] = _change(api.Assignment(task=sent), _UPDATE)
 
     def _remove(self, task_id: str) -> None:
         known = self._tasks.pop(task_id, None)

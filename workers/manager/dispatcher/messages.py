@@ -43,14 +43,21 @@ def tasks_message(view: ReadTx, node_id: str) -> api.TasksMessage:
     return api.TasksMessage(tasks=assigned)
 
 
-def whole(task: api.Task) -> api.Task:
-    """The task, with every part that an engine reads, and without what managers noted on it."""
+def whole(task: api.Task, *, restarts_locally: bool = False) -> api.Task:
+    """The task, with every part that an engine reads, and without what managers noted on it.
+
+    An agent that `restarts_locally` also receives the restart counters.
+    """
     is_generic = task.spec.HasField("generic")
     if not (task.networks or is_generic or task.annotations.labels):
         return task
     own = api.Task()
     own.CopyFrom(task)
     labels.drop_ours(own)
+    if restarts_locally:
+        for name in (labels.RESTART_ATTEMPT, labels.RESTART_FAILURES, labels.RESTART_DELAY):
+            if name in task.annotations.labels:
+                own.annotations.labels[name] = task.annotations.labels[name]
     for attachment in own.networks:
         networks.complete(attachment)
     if is_generic:

@@ -2,11 +2,12 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import times, vitals
+from swarmd.api import nodes, shutdown, tasks, times, vitals
 from swarmd.api.protos import dispatcher_pb2_grpc
 from swarmd.clock import Clock
 from swarmd.errors import PermissionDeniedError, Status, SwarmError
@@ -43,9 +44,15 @@ from workers.manager.dispatcher.status_updates import NodeReport, StatusUpdates
 
 _BATCH_CHANGES: Final = 100
 _BATCH_SECONDS: Final = 0.1
+_BURST_SECONDS: Final = 10 * _BATCH_SECONDS
 _EVENTS_A_TURN: Final = 500
 _UNKNOWN_MESSAGE: Final = 'Node moved to "unknown" state due to leadership change in cluster'
 _State = api.NodeStatus.State
+_STATUS_BY_PHASE: Final = {
+    None: NodeReport(_State.READY),
+    shutdown.Phase.STOPPING: NodeReport(_State.DISCONNECTED, nodes.SHUTTING_DOWN),
+    shutdown.Phase.STOPPED: NodeReport(_State.DOWN, nodes.SHUT_DOWN),
+}
 
 log = get_logger(__name__)
 
@@ -125,7 +132,8 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
             self._updates.report_node(node_id, NodeReport(_State.READY, copies.warning(host)))
             async for session_id in self._copies.dismiss(node_id, host, first):
                 yield self._message(context, session_id)
-        session_id = await self._register(node_id, request, host)
+        phase = shutdown.from_metadata(context.invocation_metadata())
+        session_id = await self._register(node_id, request, host, phase)
         with self._session_feeds.open(node_id) as feed:
             while True:
                 async with self._limit:
@@ -143,6 +151,8 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         within = self._period()
         self._hear(node_id, request.session_id, within)
         self._sessions.note_vitals(node_id, vitals.heard(context.invocation_metadata()))
+        if phase := shutdown.from_metadata(context.invocation_metadata()):
+            await self._shut_down(node_id, phase)
         return api.HeartbeatResponse(period=times.duration(within))
 
     async def Assignments(
@@ -194,10 +204,10 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
             return api.UpdateTaskStatusResponse()
         node_id = caller(context).node_id
         self._hear(node_id, request.session_id)
-        tasks = self._store.view().tasks
+        view = self._store.view()
         known = []
         for update in request.updates:
-            task = tasks.get(update.task_id)
+            task = view.tasks.get(update.task_id)
             if task is not None and task.node_id != node_id:
                 message = "cannot update a task not assigned this node"
                 raise PermissionDeniedError(message)
@@ -224,7 +234,9 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         view, agent = self._store.view(), caller(context)
         return session_message(view, agent, session_id, self._node_id, self._reached_port)
 
-    async def _register(self, node_id: str, request: api.SessionRequest, addr: str) -> str:
+    async def _register(
+        self, node_id: str, request: api.SessionRequest, addr: str, phase: shutdown.Phase | None
+    ) -> str:
         self._check_running()
         known = self._sessions.is_valid(node_id, request.session_id)
         if not known:
@@ -232,7 +244,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         description = request.description if request.HasField("description") else None
         if description is not None:
             check_description(description)
-        report = NodeReport(_State.READY, addr=addr, description=description)
+        report = replace(_STATUS_BY_PHASE[phase], addr=addr, description=description)
         if self._store.view().nodes.get(node_id) is None:
             raise NodeNotFoundError
         # So that it is not taken for lost while this is written.
@@ -242,8 +254,10 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self._check_running()
         if known:
             self._sessions.resume(node_id, addr)
+            self._sessions.note_shutdown(node_id, phase)
             return request.session_id
         session_id = self._sessions.register(node_id, addr)
+        self._sessions.note_shutdown(node_id, phase)
         self._wake(node_id)  # streams of the session before end
         log.info("agent registered", extra=fields(node=node_id, addr=addr))
         if description is not None:
@@ -273,7 +287,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         """Any call of a session counts as a heartbeat; only to one is it told the next's period."""
         self._check(node_id, session_id)
         told_period = self._sessions.hear(node_id, within) or self._period()
-        if self._sessions.forget_copies(node_id):
+        if self._sessions.forget_copies(node_id) and not self._sessions.shutdown_phase(node_id):
             self._updates.report_node(node_id, NodeReport(_State.READY))
         self._heartbeats.set(node_id, GRACE_PERIODS * told_period)
 
@@ -288,7 +302,8 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
     ) -> AsyncIterator[list[str]]:
         """Ids of tasks and volumes that changed, for as long as the session is valid.
 
-        At once where the last message was sent a while ago, else gathered: 100 of them, or 100 ms.
+        The rate is limited to one batch per 100 changes or 100 ms. Idle time allows a short burst,
+        so the few consecutive changes that restart a task are not delayed.
         """
         while True:
             await feed.wait()
@@ -297,7 +312,8 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
             if pause > 0 and len(feed.changed) < _BATCH_CHANGES:
                 await self._clock.sleep(pause)
                 self._check(node_id, session_id)
-            sent_at = self._clock.monotonic()
+            now = self._clock.monotonic()
+            sent_at = min(now, max(sent_at + _BATCH_SECONDS, now - _BURST_SECONDS))
             yield feed.take(_BATCH_CHANGES)
 
     # --- nodes that come and go
@@ -316,6 +332,26 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         if written is not None:
             await written.wait()
 
+    async def _shut_down(self, node_id: str, phase: shutdown.Phase) -> None:
+        """Store the phase, after the task statuses that the node has reported."""
+        if self._sessions.shutdown_phase(node_id) is shutdown.Phase.STOPPED:
+            phase = shutdown.Phase.STOPPED  # heartbeats can overtake each other
+        self._sessions.note_shutdown(node_id, phase)
+        if phase is shutdown.Phase.STOPPED:
+            await self._updates.flush()
+            self._check_running()
+            self._interrupt_tasks(node_id)
+        await self._updates.report_node(node_id, _STATUS_BY_PHASE[phase]).wait()
+
+    def _interrupt_tasks(self, node_id: str) -> None:
+        """Record the shutdown on tasks that the node never started, so they use no attempt."""
+        for task in self._store.view().tasks.find(by.node(node_id)):
+            is_due = tasks.is_wanted_job(task) and task.desired_state > api.TaskState.READY
+            if is_due and tasks.is_assigned(task) and not tasks.has_started(task):
+                status = api.TaskStatus(timestamp=times.timestamp(self._clock.now()))
+                tasks.mark_stopped_by_shutdown(status, task.id)
+                self._updates.report_task(task.id, status)
+
     async def _expire(self) -> None:
         while True:
             for node_id in await self._heartbeats.next_due():
@@ -328,7 +364,10 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         message = "heartbeat failure"
         if not registration.session_id:
             message += ' for node in "unknown" state'
-        log.warning("node is down", extra=fields(node=node_id, reason=message))
+        if registration.shutdown:
+            message = nodes.SHUT_DOWN
+        else:
+            log.warning("node is down", extra=fields(node=node_id, reason=message))
         self._updates.report_node(node_id, NodeReport(_State.DOWN, message))
         self._orphans.node_lost(node_id)
         self._wake(node_id)

@@ -8,6 +8,7 @@ from random import Random
 from typing import Final
 
 from swarmd import ids
+from swarmd.api.shutdown import Phase
 from swarmd.api.vitals import Vitals
 from swarmd.clock import Clock
 from swarmd.errors import Status, SwarmError, UnavailableError
@@ -62,6 +63,7 @@ class Registration:
     proof: asyncio.Event | None = None  # set when the agent comes back with this very session
     vitals: Vitals | None = None  # by its last heartbeat
     period: float = 0.0  # within which it is to send the next, as it was told; 0 before the first
+    shutdown: Phase | None = None
 
 
 class Sessions:
@@ -159,6 +161,13 @@ class Sessions:
 
     def note_vitals(self, node_id: str, vitals: Vitals | None) -> None:
         self._nodes[node_id].vitals = vitals
+
+    def shutdown_phase(self, node_id: str) -> Phase | None:
+        """Return the last shutdown phase that the node announced in its session."""
+        return self._nodes[node_id].shutdown
+
+    def note_shutdown(self, node_id: str, phase: Phase | None) -> None:
+        self._nodes[node_id].shutdown = phase
 
     def vitals(self) -> dict[str, Vitals]:
         """How each node fares, of those that say so."""

@@ -7,12 +7,13 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import times
+from swarmd.api import labels, tasks, times
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError, TooLargeError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Store, WriteTx
+from workers.manager import affinity
 
 _LONGEST_PAUSE_SECONDS: Final = 0.1
 _FIRST_RETRY_SECONDS: Final = 0.1
@@ -82,6 +83,11 @@ class StatusUpdates:
         self._batch.unpublished[volume_id, node_id] = None
         self._reported.set()
 
+    async def flush(self) -> None:
+        """Wait until everything reported so far has been written."""
+        self._reported.set()
+        await self._batch.written.wait()
+
     async def run(self) -> None:
         """Write what is reported, until cancelled.
 
@@ -139,10 +145,11 @@ class StatusUpdates:
 
     def _changes(self, batch: _Batch) -> Iterator[Callable[[WriteTx], None]]:
         now = self._clock.now()
-        for node_id, report in batch.nodes.items():
-            yield _node_change(node_id, report)
+        # Tasks first: once a node is down, its tasks are replaced according to their last status.
         for task_id, status in batch.tasks.items():
             yield _task_change(task_id, status, self._manager_id, now)
+        for node_id, report in batch.nodes.items():
+            yield _node_change(node_id, report)
         for volume_id, node_id in batch.unpublished:
             yield _volume_change(volume_id, node_id)
 
@@ -150,10 +157,12 @@ class StatusUpdates:
 def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: float) -> bool:
     """Give the task, which is ours to edit, that status; False where it has nothing new."""
     before = task.status
-    if before.state > status.state:
-        return False  # states only go forward: this one was overtaken
     after = api.TaskStatus()
     after.CopyFrom(status)
+    if tasks.reports_shutdown(after):  # reported as a failure for the sake of older managers
+        after.state, after.err = api.TaskState.SHUTDOWN, ""
+    if before.state > after.state:
+        return False  # states only go forward: this one was overtaken
     after.applied_by = before.applied_by
     after.applied_at.CopyFrom(before.applied_at)
     if not before.HasField("applied_at"):
@@ -182,6 +191,9 @@ def _task_change(
             return  # deleted meanwhile
         task = tx.tasks.copy(task_id)
         if apply_status(task, status, manager_id, now):
+            # Decided here so that every watcher of this change treats the rejection alike.
+            if tasks.is_wanted_job(task) and affinity.can_skip_node(tx, task):
+                task.annotations.labels[labels.SKIPPED] = "true"
             tx.tasks.update(task)
 
     return change

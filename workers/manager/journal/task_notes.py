@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, nodes, runs, services, tasks
+from swarmd.api import defaults, labels, nodes, restarts, runs, services, tasks
 from swarmd.api.enums import enum_name
 from swarmd.api.words import counted
 from swarmd.store import Created, Deleted, ReadTx, Updated
@@ -35,6 +35,8 @@ def matters(event: Any) -> bool:
         return True
     status = new.status
     state = status.state
+    if state >= _RUNNING and _new_local_restarts(new, old):
+        return True
     if state in _TOLD:
         return bool(state != old.status.state)
     return bool(state == _PENDING and status.err and status.err != old.status.err)
@@ -54,8 +56,11 @@ def notes(changes: Sequence[Any], tx: ReadTx) -> Iterable[Note]:
 
 def _updated(change: Updated[api.Task], made: dict[Place, api.Task], tx: ReadTx) -> Iterable[Note]:
     new, old = change.object, change.old
+    if count := _new_local_restarts(new, old):
+        yield _note(new, "restarted", f"{counted(count, 'time')} by its node, without a manager")
     if new.desired_state > _COMPLETE >= old.desired_state:
         successor = made.pop(_place(new), None) or made.pop((*_place(new)[:2], ""), None)
+        successor = successor or tx.tasks.get(change.why)  # a replacement that was prepared first
         yield _stopped(new, successor, tx)
     elif new.status.state == _ASSIGNED > old.status.state:
         yield _note(new, "placed", change.why)
@@ -65,10 +70,19 @@ def _updated(change: Updated[api.Task], made: dict[Place, api.Task], tx: ReadTx)
         yield _note(new, "waits", new.status.err)
 
 
+def _new_local_restarts(new: api.Task, old: api.Task) -> int:
+    count = restarts.local_restarts(new.status)
+    return max(0, count - restarts.local_restarts(old.status)) if count else 0
+
+
 def _stopped(task: api.Task, successor: api.Task | None, tx: ReadTx) -> Note:
     service = tx.services.get(task.service_id)
     lost = _node_lost(task, tx.nodes.get(task.node_id))
     by_node = task.node_id if lost else ""
+    if successor is not None and tasks.was_skipped(task):
+        return _note(task, "moved", _ended(task), successor=successor)
+    if successor is None and tasks.was_stopped_by_shutdown(task):
+        return _note(task, "stopped", _ended(task), by_node)
     if successor is not None and labels.UPDATE in successor.annotations.labels:
         return _note(task, "replaced", _by_update(successor, service), successor=successor)
     if successor is not None:
@@ -117,6 +131,8 @@ def _by_update(task: api.Task, service: api.Service | None) -> str:
 
 def _ended(task: api.Task) -> str:
     status = task.status
+    if tasks.was_stopped_by_shutdown(task):
+        return "its node was shut down"
     if status.state in _FAILED:
         word = tasks.state_name(status.state).lower()
         told = status.err or f"exit code {status.container.exit_code}"

@@ -13,6 +13,7 @@ one concern of all. orchestrator.py runs them as one component of the leader.
     restarts.py          replaces what ended; starts the replacement once its delay ran
     restart_governor.py  holds services whose tasks die everywhere alike; restart_api.py answers
     waiting.py           which dependencies the tasks of a service wait for
+    pins.py              stores the node of each pinned replica
     removals.py          tells the tasks of removed services to go
     loop.py              what these have in common; portions.py: plans longer than one turn
 
@@ -24,5 +25,5 @@ from a service).
 
 What they know stands in the store, in part as labels of the tasks (swarmd.update,
 swarmd.restart.*): another leader goes on where this one stopped, between any two commits.
-Imports: store, api, base, and workers.manager.dirty and fit.
+Imports: store, api, base, and workers.manager.affinity, dirty and fit.
 """

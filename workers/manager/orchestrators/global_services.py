@@ -6,7 +6,7 @@ from random import Random
 from typing import Any
 
 from swarmd import api, ids
-from swarmd.api import nodes, services, tasks
+from swarmd.api import labels, nodes, options, services, tasks
 from swarmd.clock import Clock
 from swarmd.store import (
     Created,
@@ -21,7 +21,7 @@ from swarmd.store import (
     the_cluster,
 )
 from swarmd.turns import in_turns
-from workers.manager import fit
+from workers.manager import affinity, fit
 from workers.manager.dirty import is_dirty
 from workers.manager.orchestrators import (
     new_task,
@@ -31,6 +31,7 @@ from workers.manager.orchestrators import (
     restarts,
     slots,
     updater,
+    waiting,
 )
 from workers.manager.orchestrators.loop import Change, Loop
 from workers.manager.orchestrators.slots import Slot
@@ -112,6 +113,9 @@ class GlobalServices(Loop):
         for node in filter(None, map(tx.nodes.get, node_ids)):
             changes += plan_node(tx, node, found, self.clock.now(), self.random)
         await self.commit(changes)
+        for service in found:
+            if options.of_service(service.spec).depends_on:  # it may have resumed an old version
+                self._updates.request(service.id)
 
     def _matters(self, event: Any) -> bool:
         if isinstance(event, Deleted):
@@ -128,8 +132,8 @@ def plan_service(tx: ReadTx, service: api.Service, now: float, random: Random) -
         there = grouped.pop(node.id, [])
         slot = restart_policy.filling(there, service)
         if not nodes.can_keep_tasks(node) or not fit.satisfies(service.spec.task, node):
-            changes += _shut_down(slot)
-        elif not slot and not nodes.is_paused(node):
+            changes += [partial(_evict, task_id=task.id) for task in slots.wanted(slot)]
+        elif not slot and fit.takes_updates(service.spec.task, node):
             changes.append(_add(tx, template, node, there, random))
     for left in grouped.values():
         changes += _shut_down(left)
@@ -149,9 +153,9 @@ def plan_node(
     for service in found:
         slot = [task for task in there if task.service_id == service.id]
         if not nodes.can_keep_tasks(node):
-            changes += _shut_down(slot)
+            changes += [partial(_evict, task_id=task.id) for task in slots.wanted(slot)]
         elif fit.takes_updates(service.spec.task, node):
-            clean, superseded = _sort(restart_policy.filling(slot, service), service, node)
+            clean, superseded = _sort(tx, restart_policy.filling(slot, service), service, node)
             changes += _shut_down(superseded)
             if not clean:
                 template = new_task.template(service, the_cluster(tx), now)
@@ -178,7 +182,7 @@ def restart_global(tx: WriteTx, task_id: str, now: float, random: Random) -> api
     service = tx.services.get(task.service_id) if task is not None else None
     if task is None or service is None or not services.is_global(service):
         return None
-    if not recovery.needs_restart(tx, task):
+    if not recovery.needs_restart(tx, task) or affinity.keep_for_node(tx, task):
         return None
     if not fit.takes_updates(service.spec.task, tx.nodes.get(task.node_id)):
         return updater.shut_down(tx, task_id)
@@ -192,11 +196,17 @@ def delete(tx: WriteTx, task_id: str) -> None:
         tx.tasks.delete(task_id)
 
 
-def _sort(filling: Slot, service: api.Service, node: api.Node) -> tuple[Slot, Slot]:
+def _sort(tx: ReadTx, filling: Slot, service: api.Service, node: api.Node) -> tuple[Slot, Slot]:
     """The task that may stay, if any, and those that it, or a new one, supersedes."""
-    dirty = [task for task in filling if is_dirty(service, task, node)]
+    dirty = [
+        task
+        for task in filling
+        if is_dirty(service, task, node) and not waiting.keeps_version(tx, service, task)
+    ]
     clean = [task for task in filling if task not in dirty]
-    return clean[:1], dirty + clean[1:]
+    # An old task that runs until its replacement is prepared is stopped by DelayedStarts.
+    replaced_id = clean[0].annotations.labels.get(labels.REPLACES) if clean else None
+    return clean[:1], [task for task in dirty if task.id != replaced_id] + clean[1:]
 
 
 def _add(tx: ReadTx, template: api.Task, node: api.Node, before: Slot, random: Random) -> Change:
@@ -207,7 +217,14 @@ def _add(tx: ReadTx, template: api.Task, node: api.Node, before: Slot, random: R
         task_id=ids.new_id(random),
         node_id=node.id,
         waits=restarts.any_stops_still(tx, before),
+        history=before,
     )
+
+
+def _evict(tx: WriteTx, task_id: str) -> None:
+    task = tx.tasks.get(task_id)
+    if task is not None and not affinity.keep_for_node(tx, task):
+        updater.shut_down(tx, task_id)
 
 
 def _shut_down(slot: Collection[api.Task]) -> list[Change]:

@@ -14,9 +14,10 @@ from swarmd import api
 from swarmd.api import nodes, runs, services, tasks
 from swarmd.store import ReadTable
 from workers.manager import fit
-from workers.manager.orchestrators import restart_breaker, restart_policy, slots
+from workers.manager.orchestrators import restart_policy, slots
 from workers.manager.orchestrators.slots import Slot
 
+_MAX_ERROR_CHARS: Final = 200
 _OUTCOMES: Final = frozenset({api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTED})
 
 
@@ -40,7 +41,7 @@ def replicated(
     grouped = slots.by_number(current)
     ended = [task for task in current if _has_failed(task) or _is_stranded(task, there)]
     plan.restart = ended
-    given_up = [task for task in ended if not _again(task, service, grouped[task.slot])]
+    given_up = [task for task in ended if not restart_policy.is_restarted(task, grouped[task.slot])]
     at_work = sum(map(_is_at_work, current)) - len(given_up)
     spec = service.spec.replicated_job
     free = (number for number in range(spec.total_completions) if number not in grouped)
@@ -62,9 +63,19 @@ def global_job(
             continue
         if nodes.can_take_tasks(node) and not _is_taken(grouped.get(node.id, [])):
             plan.new_nodes.append(node.id)
-        if not nodes.can_keep_tasks(node):
+        if not nodes.can_keep_tasks(node) and not _resumes_on(service, node):
             _leave(plan, grouped.get(node.id, []))
     return plan
+
+
+def _resumes_on(service: api.Service, node: api.Node) -> bool:
+    """Return whether a global job waits for a node that was shut down.
+
+    A scheduled job does not, because that would block its later runs on all other nodes.
+    """
+    return nodes.announced_shutdown(node) and not (
+        nodes.is_drained(node) or runs.has_schedule(service)
+    )
 
 
 def plan(service: api.Service, found: Sequence[api.Task], there: ReadTable[api.Node]) -> JobPlan:
@@ -80,17 +91,22 @@ def result(service: api.Service, found: Sequence[api.Task], lacks: JobPlan) -> s
     if lacks.new_slots or lacks.new_nodes or lacks.restart or any(map(_is_at_work, current)):
         return None
     grouped = slots.by_node(current) if services.is_per_node(service) else slots.by_number(current)
-    last = [slots.newest(slot) for slot in grouped.values() if not _is_done(slot)]
-    return next(filter(None, map(_failure, last)), "")
+    unfinished = [slot for slot in grouped.values() if not _is_done(slot)]
+    return next(filter(None, map(_failure, unfinished)), "")
 
 
 def _is_done(slot: Slot) -> bool:
     return any(tasks.has_completed(task) for task in slot)
 
 
-def _failure(task: api.Task) -> str:
+def _failure(slot: Slot) -> str:
+    task = slots.newest(slot)
     if task.status.state in _OUTCOMES:
-        return restart_breaker.way_of(task.status)
+        exit_code = task.status.container.exit_code
+        error = " ".join(task.status.err.split())[:_MAX_ERROR_CHARS]
+        return f"exit code {exit_code}" if exit_code else error or "no reason given"
+    if any(map(tasks.was_stopped_by_shutdown, slot)):
+        return "interrupted by a node shutdown"
     # What a drained node was to run once is nobody's failure.
     return "" if tasks.is_terminal(task) else "its node is lost"
 
@@ -131,7 +147,3 @@ def _is_stranded(task: api.Task, there: ReadTable[api.Node]) -> bool:
 
 def _is_at_work(task: api.Task) -> bool:
     return tasks.is_wanted_job(task) and task.status.state != api.TaskState.COMPLETE
-
-
-def _again(task: api.Task, service: api.Service, slot: Slot) -> bool:
-    return restart_policy.is_restarted(task, service, slot)

@@ -88,14 +88,21 @@ def _new(
 
     Those of an earlier iteration are in no way, but for a job with a schedule.
     """
-    if labels.CRON not in template.service_annotations.labels:
-        found = [task for task in found if task.job_iteration == template.job_iteration]
+    scheduled = labels.CRON in template.service_annotations.labels
     numbered, on_node = slots.by_number(found), slots.by_node(found)
 
     def make(before: slots.Slot, **place: Any) -> Change:
-        waits = restarts.any_stops_still(tx, before)
+        blocking = (
+            task for task in before if scheduled or task.job_iteration == template.job_iteration
+        )
+        waits = restarts.any_stops_still(tx, blocking)
         return partial(
-            new_task.create, template=template, task_id=ids.new_id(random), waits=waits, **place
+            new_task.create,
+            template=template,
+            task_id=ids.new_id(random),
+            waits=waits,
+            history=before,
+            **place,
         )
 
     yield from (make(numbered.get(number, []), slot=number) for number in plan.new_slots)

@@ -4,12 +4,14 @@ Besides what SwarmKit writes, a task bears labels of ours, from which another le
 is: the update that made it, and the restart that did, with its delay.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from swarmd import api
 from swarmd.api import breakers, labels, services, times
-from swarmd.store import WriteTx
-from workers.manager.orchestrators import waiting
+from swarmd.store import ReadTx, WriteTx
+from workers.manager import affinity
+from workers.manager.orchestrators import slots, waiting
 
 UPDATE_LABEL: Final = labels.UPDATE
 CREATED: Final = "created"
@@ -55,18 +57,36 @@ def create(
     node_id: str = "",
     *,
     waits: bool = False,
+    history: Sequence[api.Task] = (),
 ) -> api.Task | None:
     """Make the task, unless its service is gone by now.
 
     It waits in READY where its slot is not free yet, and while a breaker holds its service.
+    `history` has the earlier tasks of the slot.
     """
     service = tx.services.get(template.service_id)
     if service is None:
         return None
     made = from_template(template, task_id, slot=slot, node_id=node_id)
+    if history:
+        inherit(tx, made, slots.newest(history), service)
     if waits or breakers.holds(tx.breakers.get(service.id), service):
         made.desired_state = api.TaskState.READY
     return put(tx, made, service)
+
+
+def inherit(tx: ReadTx, task: api.Task, previous: api.Task, service: api.Service) -> None:
+    """Make a new task continue from the previous task of its slot."""
+    if waiting.keeps_version(tx, service, previous):
+        for name in ("spec", "spec_version", "service_annotations", "log_driver"):
+            task.ClearField(name)
+            if previous.HasField(name):
+                getattr(task, name).CopyFrom(getattr(previous, name))
+        task.endpoint.ClearField("spec")
+        if previous.endpoint.HasField("spec"):
+            task.endpoint.spec.CopyFrom(previous.endpoint.spec)
+    affinity.inherit(task, previous)
+    waiting.mark_start_reason(task, previous, service)
 
 
 def put(tx: WriteTx, made: api.Task, service: api.Service) -> api.Task:
@@ -75,7 +95,7 @@ def put(tx: WriteTx, made: api.Task, service: api.Service) -> api.Task:
     Watchers see both states, as ever; the store writes one row in one commit, and not two. It waits
     in READY for those that its service depends on.
     """
-    if waiting.unmet(tx, service):
+    if waiting.blocking(tx, service, made):
         made.desired_state = api.TaskState.READY
     task = tx.tasks.create(made)
     if services.needs_allocation(service):

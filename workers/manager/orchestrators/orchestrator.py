@@ -9,6 +9,7 @@ from workers.manager.orchestrators.cronjobs import CronJobs
 from workers.manager.orchestrators.global_services import GlobalServices
 from workers.manager.orchestrators.jobs import Jobs
 from workers.manager.orchestrators.loop import Loop
+from workers.manager.orchestrators.pins import Pins
 from workers.manager.orchestrators.removals import Removals
 from workers.manager.orchestrators.replicated import Replicated
 from workers.manager.orchestrators.restart_governor import RestartGovernor
@@ -26,6 +27,7 @@ class Orchestrator:
             Removals(store, clock, random),
             DelayedStarts(store, clock, random),
             RestartGovernor(store, clock, random),
+            Pins(store, clock, random),
             updater,
             Replicated(store, clock, random, updater),
             GlobalServices(store, clock, random, updater),

@@ -6,7 +6,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from swarmd import api, ids
-from swarmd.api import nodes, services, tasks
+from swarmd.api import images, nodes, services, tasks
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import (
@@ -22,6 +22,7 @@ from swarmd.store import (
     the_cluster,
 )
 from swarmd.turns import in_turns
+from workers.manager import affinity
 from workers.manager.orchestrators import new_task, news, recovery, restart_policy, restarts, slots
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.portions import PortionLoop
@@ -40,12 +41,13 @@ class Replicated(PortionLoop):
         self._updater = updater
         self._to_restart: dict[str, None] = {}
         self._to_reconcile: dict[str, None] = {}
+        self._pinned: dict[str, None] = {}  # tasks that wait for a node that is down
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
             Select(api.Service, where=news.of_service(services.is_replicated)),
             Select(api.Task, where=self._matters),
-            Select(api.Node, where=_loses_tasks),
+            Select(api.Node, where=_affects_tasks),
         )
 
     async def look(self) -> None:
@@ -59,6 +61,9 @@ class Replicated(PortionLoop):
         if not isinstance(event, Created | Updated | Deleted):
             return
         one = event.object
+        if not isinstance(one, api.Task):  # a changed service or node may release them
+            self._to_restart.update(self._pinned)
+            self._pinned.clear()
         if isinstance(one, api.Service):
             self._to_reconcile[one.id] = None
         elif isinstance(one, api.Node):
@@ -81,6 +86,10 @@ class Replicated(PortionLoop):
             now = self.clock.now()
             change = partial(restart_replicated, now=now, random=self.random)
             await self.commit([partial(change, task_id=task_id) for task_id in to_restart])
+            tx = self.store.view()
+            for task in filter(None, map(tx.tasks.get, to_restart)):
+                if tasks.is_wanted(task) and tasks.is_unreachable(task):
+                    self._pinned[task.id] = None
 
     async def _reconcile(self, service_id: str) -> None:
         tx = self.store.view()
@@ -99,6 +108,8 @@ class Replicated(PortionLoop):
         self._updater.request(service_id)
 
     def _note_node(self, tx: ReadTx, node_id: str) -> None:
+        if nodes.can_keep_tasks(tx.nodes.get(node_id)):
+            return
         for task in tx.tasks.find(by.node(node_id)):
             if recovery.needs_restart(tx, task):
                 self._to_restart[task.id] = None
@@ -133,17 +144,30 @@ def plan(
     # The new task continues the slot, and its history.
     continued = {number: dead.pop(number, []) for number in missing}
     yield from _add(tx, service, continued, now, random)
-    for slot in slots.surplus(list(filled.values()), replicas):
+    for slot in _surplus(service, filled):
         # Its past goes too: an ended task that is not restarted would fill the slot again.
         yield from (partial(remove, task_id=task.id) for task in there.all[slot[0].slot])
     for slot in dead.values():
         yield from (partial(forget, task_id=task.id) for task in slot)
 
 
+def _surplus(service: api.Service, filled: Mapping[int, Slot]) -> list[Slot]:
+    """Return the slots to remove: the highest, if files or ports depend on the slot number."""
+    replicas, spec = service.spec.replicated.replicas, service.spec.task
+    container = spec.container
+    texts = (*container.command, *container.args, *container.env, container.dir)
+    numbered = tasks.node_constraint(spec) or any(".Task.Slot" in text for text in texts)
+    if affinity.has_pins(service) or (numbered and images.is_host(container.image)):
+        return [filled[number] for number in sorted(filled)[replicas:]]
+    return slots.surplus(list(filled.values()), replicas)
+
+
 def restart_replicated(tx: WriteTx, task_id: str, now: float, random: Random) -> Any:
     """Restart the task if a replicated service has it."""
     task = tx.tasks.get(task_id)
     if task is None or not services.is_replicated(tx.services.get(task.service_id)):
+        return None
+    if not recovery.needs_restart(tx, task) or affinity.keep_for_node(tx, task):
         return None
     return restarts.restart(tx, task_id, now, random)
 
@@ -159,8 +183,8 @@ def forget(tx: WriteTx, task_id: str) -> None:
         remove(tx, task_id)
 
 
-def _loses_tasks(event: Any) -> bool:
-    return isinstance(event, Deleted) or not nodes.can_keep_tasks(event.object)
+def _affects_tasks(event: Any) -> bool:
+    return news.is_node_news(event) or not nodes.can_keep_tasks(event.object)
 
 
 async def _sort(found: Sequence[api.Task], service: api.Service) -> There:
@@ -185,4 +209,5 @@ def _add(
             task_id=ids.new_id(random),
             slot=number,
             waits=restarts.any_stops_still(tx, before),
+            history=before,
         )

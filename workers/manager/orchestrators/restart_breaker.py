@@ -22,7 +22,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, services, tasks
+from swarmd.api import defaults, options, restarts, services, tasks
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.backoff import Backoff
 from workers.manager.orchestrators import restart_policy
@@ -126,7 +126,7 @@ class Streak:
     @property
     def proof_seconds(self) -> float:
         """How long a task has to run to count as well."""
-        return min(restart_policy.WELL_SECONDS, max(PROOF_SECONDS, 2 * self.longest_seconds))
+        return min(restarts.STABLE_SECONDS, max(PROOF_SECONDS, 2 * self.longest_seconds))
 
 
 def needed(places: int) -> int:
@@ -141,7 +141,7 @@ def is_exempt(service: api.Service) -> bool:
         services.is_job(service)
         or defaults.restart_condition(spec) == api.RestartPolicy.RestartCondition.NONE
         or spec.restart.max_attempts > 0
-        or service.spec.annotations.labels.get(labels.BREAKER, "").lower() == "off"
+        or not options.of_service(service.spec).breaker
     )
 
 
@@ -152,7 +152,7 @@ def counts(task: api.Task, service: api.Service) -> bool:
     """
     return (
         task.status.state in _FAILED
-        and not tasks.went_with_its_engine(task)
+        and not tasks.is_excused(task)
         and task.status.HasField("applied_at")
         and task.spec_version.index == service.spec_version.index
         and not services.update_under_way(service)
@@ -163,7 +163,7 @@ def counts(task: api.Task, service: api.Service) -> bool:
 def death_of(task: api.Task, service: api.Service) -> Death | None:
     """The death of a task that `counts`; None where it ran well before."""
     lived = tasks.lived_seconds(task)
-    if restart_policy.ran_well(task, lived):
+    if restarts.was_stable(task, lived, restart_policy.of(task).delay_seconds):
         return None
     way = way_of(task.status)
     return Death(place_of(task, service), task.node_id, way, tasks.since(task), lived)
@@ -199,6 +199,6 @@ def note(streak: Streak, task: api.Task, service: api.Service) -> None:
 
 def hold_seconds(times_opened: int, random: Random) -> float:
     """How long it stays open when it was opened so often in a row."""
-    backoff = Backoff(FIRST_HOLD_SECONDS, restart_policy.CEILING_SECONDS, random)
+    backoff = Backoff(FIRST_HOLD_SECONDS, restarts.MAX_BACKOFF_SECONDS, random)
     backoff.failures = times_opened - 1
     return backoff.next()

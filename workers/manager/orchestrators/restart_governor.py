@@ -14,6 +14,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import breakers, services, tasks, times
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.restarts import MAX_BACKOFF_SECONDS
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, WriteTx, by
@@ -159,7 +160,7 @@ class RestartGovernor(TimedLoop):
         self, tx: ReadTx, service: api.Service, breaker: Breaker, now: float
     ) -> list[Change]:
         held_until = times.seconds(breaker.next_at)
-        if now < held_until <= now + restart_policy.CEILING_SECONDS:  # else the clock was set back
+        if now < held_until <= now + MAX_BACKOFF_SECONDS:  # else the clock was set back
             self._wake_at[breaker.id] = held_until
             return []
         scene = look_at(tx, service, now)
@@ -172,7 +173,7 @@ class RestartGovernor(TimedLoop):
             self._wake_at[breaker.id] = now + breaker.proof_seconds
             return []
         due, delay = tasks.start_time(first), restart_policy.of(first).delay_seconds
-        if now < due <= now + delay + restart_policy.CEILING_SECONDS:
+        if now < due <= now + delay + MAX_BACKOFF_SECONDS:
             self._wake_at[breaker.id] = due
             return []
         log.info("trying one task of a held service", extra=fields(service=breaker.id))

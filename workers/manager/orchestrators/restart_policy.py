@@ -1,11 +1,6 @@
-"""Restart or not, and when (pure).
+"""Applies the rules of swarmd.api.restarts to the history of a slot (pure).
 
-The conditions, attempts and windows are SwarmKit's. The back-off is ours: a task that fails soon
-after its start, again and again, waits longer each time, up to five minutes, until one ran well.
-One that died with its host or its engine says nothing either way, and is no attempt.
-A policy with max_attempts ends by itself, so its delay stays as it was asked for.
-
-What was restarted how often stands in labels of the replacement: a new leader reads it there.
+Attempts and failures are stored in labels of the replacement, where a new leader reads them.
 """
 
 from collections.abc import Sequence
@@ -14,21 +9,12 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, labels, nodes, services, tasks, times
-from swarmd.backoff import Backoff
+from swarmd.api import labels, nodes, restarts, services, tasks, times
 from workers.manager.orchestrators import slots
-
-PATIENCE: Final = 2  # this many quick failures are restarted after the spec's own delay
-CEILING_SECONDS: Final = 300.0
-FLOOR_SECONDS: Final = 1.0  # what a delay of nothing doubles from
-WELL_SECONDS: Final = 60.0  # a task that runs this long, and longer than its delay, ran well
 
 ATTEMPT_LABEL: Final = labels.RESTART_ATTEMPT
 FAILURES_LABEL: Final = labels.RESTART_FAILURES
 DELAY_LABEL: Final = labels.RESTART_DELAY
-
-_Condition = api.RestartPolicy.RestartCondition
-_FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +26,7 @@ class Restart:
     delay_seconds: float = 0.0
 
     def __str__(self) -> str:
-        if self.failures <= PATIENCE:
+        if self.failures <= restarts.FAILURES_BEFORE_BACKOFF:
             return ""
         return f"restart {self.failures} in {self.delay_seconds:.0f} s (crash-looping)"
 
@@ -69,29 +55,26 @@ def announce(task: api.Task, restart: Restart, held: str = "") -> None:
         task.status.message = f"{told}: restart held ({held})" if held else f"{told}: {restart}"
 
 
-def is_restarted(task: api.Task, service: api.Service, slot: Sequence[api.Task]) -> bool:
-    """May this task be replaced? `slot` holds it and those that were there before."""
-    condition = defaults.restart_condition(task.spec)
-    if condition == _Condition.NONE:
-        return False
-    completed = task.status.state == api.TaskState.COMPLETE
-    if completed and (condition == _Condition.ON_FAILURE or services.is_job(service)):
-        return False
-    allowed = task.spec.restart.max_attempts
-    blameless = tasks.went_with_its_engine(task)
-    return allowed == 0 or blameless or _attempts(task, slot) < allowed
+def is_restarted(task: api.Task, slot: Sequence[api.Task]) -> bool:
+    """Return whether the task is replaced; `slot` holds it and its predecessors."""
+    return restarts.should_restart(task, _attempts(task, slot))
 
 
 def next_restart(
-    task: api.Task, service: api.Service, node: api.Node | None, random: Random
+    task: api.Task, successor: api.Service | api.Task, node: api.Node | None, random: Random
 ) -> Restart:
-    """The restart that replaces this task, without a delay if it failed with its node."""
-    same = _same_version(task, service)
+    """Return the restart that replaces this task, without a delay if its node is lost.
+
+    Counting starts over if `successor` has another spec version.
+    """
+    same = task.spec_version.index == successor.spec_version.index
     before = of(task) if same else Restart()
-    failures = _quick_failures(task, before)
+    attempts = restarts.attempts_used(task) if same else 0
+    uptime = tasks.lived_seconds(task)
+    failures = restarts.count_failures(task, before.failures, uptime, of(task).delay_seconds)
     lost = nodes.is_drained(node) or nodes.is_down(node) or (node is None and task.node_id != "")
-    delay = 0.0 if lost else _delay(task.spec, failures, random)
-    return Restart(before.attempt + (not tasks.went_with_its_engine(task)), failures, delay)
+    delay = 0.0 if lost else restarts.delay(task, failures, uptime, random)
+    return Restart(attempts + (not tasks.is_excused(task)), failures, delay)
 
 
 def filling(slot: Sequence[api.Task], service: api.Service) -> slots.Slot:
@@ -106,7 +89,7 @@ def filling(slot: Sequence[api.Task], service: api.Service) -> slots.Slot:
     if wanted or not kept or services.rolling_back(service):
         return wanted
     last = slots.newest(kept)
-    return [] if is_restarted(last, service, kept) else [last]
+    return [] if is_restarted(last, kept) else [last]
 
 
 def mark_held(task: api.Task, now: float) -> None:
@@ -119,38 +102,14 @@ def mark_held(task: api.Task, now: float) -> None:
 def _attempts(task: api.Task, slot: Sequence[api.Task]) -> int:
     window = times.seconds(task.spec.restart.window)
     if not window:
-        return of(task).attempt
+        return restarts.attempts_used(task)
     ended = tasks.since(task)
-    return sum(
-        of(other).attempt > 0
-        and other.spec_version == task.spec_version
-        and ended - window < tasks.created(other) < ended
-        for other in slot
-    )
-
-
-def ran_well(task: api.Task, lived: float) -> bool:
-    """Long enough that its end was no failure to start; `lived` is in seconds."""
-    return lived >= max(WELL_SECONDS, of(task).delay_seconds)
-
-
-def _quick_failures(task: api.Task, before: Restart) -> int:
-    if task.status.state not in _FAILED:
-        return 0
-    if ran_well(task, tasks.lived_seconds(task)):
-        return 0
-    return before.failures + (not tasks.went_with_its_engine(task))
-
-
-def _delay(spec: api.TaskSpec, failures: int, random: Random) -> float:
-    asked = defaults.restart_delay(spec)
-    if failures <= PATIENCE or spec.restart.max_attempts:
-        return asked
-    # The first one is twice what was asked for, and half of it at least: never shorter than asked.
-    backoff = Backoff(2 * max(asked, FLOOR_SECONDS), CEILING_SECONDS, random)
-    backoff.failures = failures - PATIENCE - 1
-    return max(asked, backoff.next())
-
-
-def _same_version(task: api.Task, service: api.Service) -> bool:
-    return task.spec_version.index == service.spec_version.index
+    history = [other for other in slot if other.spec_version == task.spec_version]
+    attempts, excused = 0, False
+    for other in sorted(history, key=tasks.created):
+        # The times of local restarts are unknown, so they count from the task's creation.
+        if ended - window < tasks.created(other) < ended:
+            attempts += of(other).attempt > 0 and not excused
+            attempts += restarts.local_restarts(other.status)
+        excused = tasks.is_excused(other)
+    return attempts

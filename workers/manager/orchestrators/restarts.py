@@ -14,6 +14,7 @@ from typing import Any, Final
 from swarmd import api, ids
 from swarmd.api import breakers, defaults, labels, nodes, runs, services, tasks
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.restarts import MAX_BACKOFF_SECONDS
 from swarmd.clock import Clock
 from swarmd.store import (
     Created,
@@ -27,8 +28,10 @@ from swarmd.store import (
     by,
     the_cluster,
 )
-from workers.manager.orchestrators import new_task, restart_policy, waiting
-from workers.manager.orchestrators.loop import TimedLoop
+from workers.manager import affinity
+from workers.manager.dirty import is_dirty
+from workers.manager.orchestrators import new_task, recovery, restart_policy, waiting
+from workers.manager.orchestrators.loop import Change, TimedLoop
 
 OLD_TASK_SECONDS: Final = 60.0  # so long after its grace period, what does not stop is in no way
 _READY: Final = api.TaskState.READY
@@ -56,14 +59,19 @@ def restart(tx: WriteTx, task_id: str, now: float, random: Random) -> api.Task |
         return None
     node = tx.nodes.get(task.node_id)
     slot = neighbours(tx, service, task)
-    again = restart_policy.is_restarted(task, service, slot) and not _is_left(task, service, slot)
-    how = restart_policy.next_restart(task, service, node, random) if again else None
+    if not restart_policy.is_restarted(task, slot) or _is_left(task, service, slot):
+        _give_up(tx, task, None, "")
+        return None
+    made = replacement(tx, task, service, now, random)
+    how = restart_policy.next_restart(task, made, node, random)
     breaker = tx.breakers.get(service.id)
     held = breaker.reason if breaker and breakers.holds(breaker, service) else ""
     _give_up(tx, task, how, held)
-    if how is None:
-        return None
-    made = replacement(tx, task, service, now, random)
+    if tasks.was_skipped(task) and new_task.is_of_update(task, service):
+        new_task.mark_update(made, service)
+    if (old := _still_to_replace(tx, task)) is not None:
+        made.annotations.labels[labels.REPLACES] = old.id
+        made.desired_state = _READY
     restart_policy.mark(made, how)
     if how.delay_seconds or held or _stops_still(task, tx):
         made.desired_state = _READY
@@ -71,15 +79,42 @@ def restart(tx: WriteTx, task_id: str, now: float, random: Random) -> api.Task |
 
 
 def _is_left(task: api.Task, service: api.Service, slot: Iterable[api.Task]) -> bool:
-    """Another of its slot does the work while an update is paused, and nobody would end one."""
-    return services.update_paused(service) and any(
-        one.id != task.id and tasks.is_wanted(one) and not tasks.is_terminal(one) for one in slot
-    )
+    """Return whether another task fills the slot: its replacement, or any in a paused update."""
+    others = [other for other in slot if other.id != task.id and tasks.is_wanted(other)]
+    if any(other.annotations.labels.get(labels.REPLACES) == task.id for other in others):
+        return True
+    return services.update_paused(service) and not all(map(tasks.is_terminal, others))
+
+
+def _still_to_replace(tx: ReadTx, task: api.Task) -> api.Task | None:
+    """Return the task that keeps running until this one is prepared, if any."""
+    old = tx.tasks.get(task.annotations.labels.get(labels.REPLACES, ""))
+    return old if old is not None and tasks.is_wanted(old) and not tasks.is_terminal(old) else None
+
+
+def _stop_replaced(tx: WriteTx, task_id: str) -> None:
+    """Stop the old task now that this one is prepared, unless the service changed again."""
+    task = tx.tasks.get(task_id)
+    service = tx.services.get(task.service_id) if task is not None else None
+    if task is None or service is None or task.desired_state != _READY:
+        return
+    old = _still_to_replace(tx, task)
+    if old is not None and not is_dirty(service, task, tx.nodes.get(task.node_id)):
+        old = tx.tasks.copy(old.id)
+        old.desired_state = api.TaskState.SHUTDOWN
+        tx.tasks.update(old, why=task.id)  # the journal names the replacement
+
+
+def _cannot_start(tx: ReadTx, task: api.Task) -> bool:
+    """Return whether a waiting task will be replaced as soon as it stops waiting."""
+    return recovery.needs_restart(tx, task) and not affinity.waits_for_node(tx, task)
 
 
 def _give_up(tx: WriteTx, task: api.Task, how: restart_policy.Restart | None, held: str) -> None:
     old = tx.tasks.copy(task.id)
     old.desired_state = api.TaskState.SHUTDOWN
+    if old.status.err.startswith(tasks.PINNED_TO):
+        old.status.err = ""
     if how is not None:
         restart_policy.announce(old, how, held)  # the replacement's own is soon overwritten
     tx.tasks.update(old)
@@ -91,7 +126,9 @@ def replacement(
     """A task of the service as it is now, for the slot of that one."""
     made = new_task.template(service, the_cluster(tx), now)
     node_id = task.node_id if services.is_per_node(service) else ""
-    return new_task.from_template(made, ids.new_id(random), slot=task.slot, node_id=node_id)
+    made = new_task.from_template(made, ids.new_id(random), slot=task.slot, node_id=node_id)
+    new_task.inherit(tx, made, task, service)
+    return made
 
 
 def any_stops_still(tx: ReadTx, slot: Iterable[api.Task]) -> bool:
@@ -117,6 +154,8 @@ class DelayedStarts(TimedLoop):
         self._held: dict[str, float] = {}  # tasks that wait for another one to stop, and until when
         self._held_at: defaultdict[Place, set[str]] = defaultdict(set)  # … and where
         self._waits_for: defaultdict[str, set[str]] = defaultdict(set)  # tasks, by a dependency
+        self._replacing: dict[str, str] = {}  # waiting tasks, by the running task they replace
+        self._prepared: list[str] = []
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
@@ -131,6 +170,7 @@ class DelayedStarts(TimedLoop):
         self._held.clear()
         self._held_at.clear()
         self._waits_for.clear()
+        self._replacing.clear()
         self._to_check = {
             task.id for task in self.store.view().tasks.find(by.desired_state(_READY))
         }
@@ -141,7 +181,7 @@ class DelayedStarts(TimedLoop):
         if isinstance(event.object, Breaker):
             self._to_check.update(_waiting(self.store.view(), event.object.id))
         elif isinstance(event.object, api.Node):
-            self._to_check.update(self._held)
+            self._to_check.update(self._held, self._replacing.values(), *self._waits_for.values())
         elif isinstance(event.object, api.Service):
             self._to_check.update(self._waits_for.pop(event.object.spec.annotations.name, ()))
             self._to_check.update(_waiting(self.store.view(), event.object.id))
@@ -150,6 +190,8 @@ class DelayedStarts(TimedLoop):
 
     def _note_task(self, task: api.Task) -> None:
         self._to_check.update(self._waits_for.pop(task.service_annotations.name, ()))
+        if task.id in self._replacing:
+            self._to_check.add(self._replacing.pop(task.id))
         if task.desired_state == _READY:
             self._to_check.add(task.id)
         else:
@@ -168,27 +210,29 @@ class DelayedStarts(TimedLoop):
             self._to_check.add(heapq.heappop(self._delayed)[1])
         checked, self._to_check = self._to_check, set()
         due = [task_id for task_id in checked if self._is_due(task_id, now)]
-        if due:
-            await self.commit([partial(start_unheld, task_id=task_id, now=now) for task_id in due])
+        prepared, self._prepared = self._prepared, []
+        changes: list[Change] = [partial(_stop_replaced, task_id=task_id) for task_id in prepared]
+        changes += [partial(start_unheld, task_id=task_id, now=now) for task_id in due]
+        if changes:
+            await self.commit(changes)
 
     def _matters(self, event: Any) -> bool:
         task: api.Task = event.object
-        if task.service_annotations.name in self._waits_for:
+        if task.service_annotations.name in self._waits_for or task.id in self._replacing:
             return True
         if task.desired_state == _READY:
-            return not (isinstance(event, Updated) and event.old.desired_state == _READY)
+            is_new = not (isinstance(event, Updated) and event.old.desired_state == _READY)
+            return is_new or task.status.state >= _READY
         return bool(self._held) and _place(task) in self._held_at
 
     def _is_waited_for(self, event: Any) -> bool:
-        """Others wait for it, or its own tasks are to wait for others than before."""
+        """Return whether others wait for the service, or its own waiting tasks are affected."""
         if event.object.spec.annotations.name in self._waits_for:
             return True
-        return isinstance(event, Updated) and _dependencies(event.object) != _dependencies(
-            event.old
-        )
+        return isinstance(event, Updated) and event.object.spec != event.old.spec
 
     def _is_lost(self, event: Any) -> bool:
-        return bool(self._held) and (isinstance(event, Deleted) or nodes.is_down(event.object))
+        return isinstance(event, Deleted) or not nodes.can_keep_tasks(event.object)
 
     def _is_due(self, task_id: str, now: float) -> bool:
         tx = self.store.view()
@@ -199,7 +243,10 @@ class DelayedStarts(TimedLoop):
             return False
         if breakers.holds(tx.breakers.get(service.id), service):
             return False  # looked at again when the breaker changes
-        if unmet := waiting.unmet(tx, service):
+        resumes_elsewhere = labels.START_REASON in task.annotations.labels and _cannot_start(
+            tx, task
+        )
+        if not resumes_elsewhere and (unmet := waiting.blocking(tx, service, task)):
             for name in unmet:
                 self._waits_for[name].add(task_id)
             return False  # looked at again when one of these changes
@@ -207,13 +254,22 @@ class DelayedStarts(TimedLoop):
         # one whose clock was set back by more than any delay not at all.
         delay, left = restart_policy.of(task).delay_seconds, tasks.start_time(task) - now
         waits = min(left, delay)
-        if waits > 0 and left <= delay + restart_policy.CEILING_SECONDS:
+        if waits > 0 and left <= delay + MAX_BACKOFF_SECONDS:
             heapq.heappush(self._delayed, (now + waits, task_id))
+            return False
+        return self._slot_is_free(tx, service, task, now)
+
+    def _slot_is_free(self, tx: ReadTx, service: api.Service, task: api.Task, now: float) -> bool:
+        old = _still_to_replace(tx, task)
+        if old is not None and not _cannot_start(tx, task):
+            self._replacing[old.id] = task.id
+            if task.status.state >= _READY:
+                self._prepared.append(task.id)
             return False
         stopping = stops_still(tx, service, task)
         if not stopping or self._held_long_enough(task, stopping, now):
-            self._held.pop(task_id, None)
-            self._held_at[_place(task)].discard(task_id)
+            self._held.pop(task.id, None)
+            self._held_at[_place(task)].discard(task.id)
             return True
         return False
 
@@ -231,17 +287,13 @@ def _waiting(tx: ReadTx, service_id: str) -> list[str]:
     return [task.id for task in found]
 
 
-def _dependencies(service: api.Service) -> str:
-    return service.spec.annotations.labels.get(labels.DEPENDS_ON, "")
-
-
 def _place(task: api.Task) -> Place:
     return task.service_id, task.slot
 
 
 def slot_is_free(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
     """Whether every task that this one replaces has stopped."""
-    return not stops_still(tx, service, task)
+    return _still_to_replace(tx, task) is None and not stops_still(tx, service, task)
 
 
 def stops_still(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:

@@ -21,7 +21,7 @@ from enum import Enum, auto
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, services, tasks, times
+from swarmd.api import defaults, labels, services, tasks, times
 from workers.manager.dirty import is_dirty
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import is_of_update
@@ -186,8 +186,8 @@ class Rollout:
         """
         if task.status.state == api.TaskState.COMPLETE:
             ends = task.spec.restart.max_attempts and key in self.ended_well
-            return not ends and restart_policy.is_restarted(task, self.service, slot)
-        return task.status.state in _FAILURES and not tasks.went_with_its_engine(task)
+            return not ends and restart_policy.is_restarted(task, slot)
+        return task.status.state in _FAILURES and not tasks.is_excused(task)
 
     def _ended_soon(self, task: api.Task) -> bool:
         if task.id not in self.ran:
@@ -197,7 +197,7 @@ class Rollout:
         return ran is None or _seconds_between(ran, task) <= self._counts_seconds
 
     def _place(self, key: Key, made: api.Task) -> None:
-        if made.status.state >= api.TaskState.RUNNING:
+        if made.status.state >= api.TaskState.RUNNING and not tasks.was_skipped(made):
             self._arrived[key] = tasks.since(self.ran.get(made.id) or made)
         elif tasks.is_wanted(made):
             self._under_way.add(key)
@@ -206,6 +206,9 @@ class Rollout:
 
     def _see_surplus(self, key: Key, filling: Slot, clean: Slot) -> None:
         kept = max(clean, key=lambda task: (tasks.is_running(task), task.desired_state))
+        replaced_id = kept.annotations.labels.get(labels.REPLACES)
+        if not tasks.is_running(kept) and any(task.id == replaced_id for task in filling):
+            return  # DelayedStarts stops the old task once this one is prepared
         if tasks.is_running(kept) or not _starts_first(self._config):
             self._surplus[key] = [task for task in filling if task is not kept]
         else:

@@ -11,7 +11,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import services, tasks, times
+from swarmd.api import labels, services, tasks, times
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import Event, ReadTx, Select, Store, WriteTx, by
@@ -106,7 +106,8 @@ class Updater(TimedLoop):
     async def _advance(self, rollout: Rollout, now: float) -> None:
         service = rollout.service
         step = rollout.step(now)
-        if step.replace and not waiting.is_update_next(self.store.view(), service):
+        replaced = [task for slot in step.replace for task in slot]
+        if replaced and not waiting.is_update_next(self.store.view(), service, replaced):
             self._wake_at[service.id] = now + _DEPENDENCIES_SECONDS
             return
         changes = self._changes(service, step, now)
@@ -185,13 +186,28 @@ def replace(
     wanted = {task.id for task in slots.wanted(slot)}
     if wanted != {task.id for task in slots.wanted(neighbours(tx, service, slot[0]))}:
         return None  # it was restarted, scaled away or updated meanwhile
-    made = replacement(tx, slot[0], service, now, random)
+    old = tx.tasks.get(_kept(slot)) or slot[0]
+    if waiting.keeps_version(tx, service, old):
+        return None  # a dependency changed meanwhile
+    made = replacement(tx, old, service, now, random)
     made.desired_state = api.TaskState.READY
     new_task.mark_update(made, service)
     kept = _kept(slot) if update_plan.starts_first(service) else ""
+    if not kept and _prepares_first(old, made):
+        kept = made.annotations.labels[labels.REPLACES] = old.id
     for task_id in wanted - {kept}:
         shut_down(tx, task_id)
     return new_task.put(tx, made, service)
+
+
+def _prepares_first(old: api.Task, new: api.Task) -> bool:
+    """Return whether the old task runs until a node has accepted the new one's files and user.
+
+    Cluster volumes and generic resources cannot be assigned to both tasks at once.
+    """
+    exclusive = bool(old.volumes or old.assigned_generic_resources)
+    running = tasks.is_running(old) and tasks.is_wanted(old)
+    return tasks.is_host_process(new) and running and not exclusive
 
 
 def _kept(slot: Slot) -> str:

@@ -6,11 +6,12 @@ many tasks it would hold up the loop. So it answers whether or not this manager 
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Self
 
 from swarmd import api
+from swarmd.api import nodes, tasks
 from swarmd.api.protos.explain_pb2 import (
     ExplainNodeRequest,
     ExplainNodeResponse,
@@ -23,6 +24,7 @@ from swarmd.api.protos.explain_pb2 import (
 from swarmd.api.protos.explain_pb2_grpc import ExplainServicer
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, Store, by
+from workers.manager import affinity
 from workers.manager.scheduler import verdicts
 from workers.manager.scheduler.node_info import Kind, NodeInfo, is_wanted, kind_of
 from workers.manager.scheduler.node_set import NodeSet
@@ -43,10 +45,12 @@ class View:
     tasks: Sequence[api.Task]
     services: Sequence[api.Service]
     volumes: Sequence[api.Volume]
+    pins: Mapping[str, str]  # node IDs, by affinity.pin_id
 
     @classmethod
     def of(cls, tx: ReadTx) -> Self:
-        return cls(tx.nodes.find(), tx.tasks.find(), tx.services.find(), tx.volumes.find())
+        pins = {pin.id: pin.node_id for pin in tx.pins.find()}
+        return cls(tx.nodes.find(), tx.tasks.find(), tx.services.find(), tx.volumes.find(), pins)
 
     def picture(self, besides: str = "") -> NodeSet:
         return verdicts.picture(self.nodes, self.tasks, self.volumes, besides)
@@ -107,7 +111,7 @@ def of_node(view: View, node: api.Node) -> ExplainNodeResponse:
     assert info is not None, "the view has every node"
     offered = node.description.resources
     return ExplainNodeResponse(
-        closed=verdicts.closed(node),
+        closed=nodes.why_unavailable(node),
         nano_cpus=offered.nano_cpus,
         free_nano_cpus=info.free_cpus,
         memory_bytes=offered.memory_bytes,
@@ -126,7 +130,8 @@ def of_node(view: View, node: api.Node) -> ExplainNodeResponse:
 def _placement(view: View, picture: NodeSet, group: Sequence[api.Task], most: int) -> Placement:
     candidates = list(picture)
     if group[0].node_id:  # a task of a global service has nowhere else to go
-        candidates = [info for task in group if (info := picture.get(task.node_id))]
+        node_ids = dict.fromkeys(task.node_id for task in group)
+        candidates = list(filter(None, map(picture.get, node_ids)))
     return _on(view, picture, group, candidates, most)
 
 
@@ -137,7 +142,8 @@ def _on(
     candidates: Sequence[NodeInfo],
     most: int,
 ) -> Placement:
-    question = Question(group[0], picture.demand(group[0]), picture, view.name_of)
+    pinned_to = view.pins.get(affinity.pin_id(group[0]), "")
+    question = Question(group[0], picture.demand(group[0]), picture, view.name_of, pinned_to)
     found = verdicts.placement(question, candidates, most)
     found.alike = len(group)
     return found
@@ -145,9 +151,9 @@ def _on(
 
 def _kinds(found: Iterable[api.Task]) -> list[list[api.Task]]:
     """The waiting tasks, grouped by kind, the largest groups first."""
-    groups: defaultdict[Kind, list[api.Task]] = defaultdict(list)
+    groups: defaultdict[tuple[Kind, str], list[api.Task]] = defaultdict(list)
     for task in filter(_waits, found):
-        groups[kind_of(task)].append(task)
+        groups[kind_of(task), _pin_message(task)].append(task)
     return sorted(groups.values(), key=len, reverse=True)[:MOST_KINDS]
 
 
@@ -166,7 +172,11 @@ def _shares(view: View, info: NodeInfo) -> list[ExplainNodeResponse.Share]:
 
 
 def _waits(task: api.Task) -> bool:
-    return task.status.state == _PENDING and is_wanted(task)
+    return (task.status.state == _PENDING or bool(_pin_message(task))) and is_wanted(task)
+
+
+def _pin_message(task: api.Task) -> str:
+    return task.status.err if task.status.err.startswith(tasks.PINNED_TO) else ""
 
 
 def _most(asked: int) -> int:

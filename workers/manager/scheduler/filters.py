@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks
+from swarmd.api import networks, options
 from swarmd.api.engines import EngineKind, engine_of
 from workers.manager import constraints
 from workers.manager.scheduler.node_info import Demand, NodeInfo
@@ -58,6 +58,7 @@ def named_filters(
         "resources": _resources(demand),
         "plugin": _plugins(task),
         "engine": _engine(task),
+        "version": _version(task),
         "constraint": _constraints(task),
         "platform": _platform(task),
         "host port": _host_ports(demand),
@@ -198,6 +199,19 @@ def _engine(task: api.Task) -> Filter | None:
     if engine_of(task) is EngineKind.SUPERVISOR:
         return _NEEDS_HOST
     return _NEEDS_DOCKER
+
+
+def _version(task: api.Task) -> Filter | None:
+    """Reject nodes whose agent would ignore one of the task's options."""
+    required = options.node_requirements(task)
+    if not required:
+        return None
+    names = ", ".join(option.label for option in required)
+    return Filter(
+        lambda node: all(options.is_supported(option, node.node) for option in required),
+        f"swarmd is too old for {names} on {{}}",
+        ("version", names),
+    )
 
 
 def _constraints(task: api.Task) -> Filter | None:

@@ -163,9 +163,9 @@ class NodeInfo:
             room = min(room, self.generic.capacity(demand.generic, room))
         return room
 
-    def record_failure(self, kind: Kind, now: float) -> int:
+    def record_failure(self, kind: Kind, now: float, weight: int = 1) -> int:
         """A task of this kind failed here; gives how many did so lately."""
-        self.failures.setdefault(kind, deque()).append(now)
+        self.failures.setdefault(kind, deque()).extend([now] * weight)
         for old in [old for old in self.failures if not self.recent_failures(old, now)]:
             del self.failures[old]
         return self.recent_failures(kind, now)

@@ -2,6 +2,7 @@
 
 from collections.abc import Hashable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import contextmanager
 from typing import Final
 
 from swarmd import api
@@ -87,6 +88,20 @@ class NodeSet:
         frees_volumes = self.volumes.let_go(task_id)
         info = self._nodes.get(node_id)
         return (info is not None and info.let_go(task_id)) or frees_volumes
+
+    @contextmanager
+    def without(self, node_id: str, task_id: str) -> Iterator[None]:
+        """Treat the ports and reservations of a task as free for the duration of the block."""
+        info = self._nodes.get(node_id)
+        held = info.tasks.get(task_id) if info is not None else None
+        if info is None or held is None:
+            yield
+            return
+        info.let_go(task_id)
+        try:
+            yield
+        finally:
+            info.hold(task_id, held)
 
     def demand(self, task: api.Task) -> Demand:
         """What the task takes: worked out once for all that are alike."""

@@ -10,6 +10,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from swarmd import api
+from swarmd.api import labels
 from workers.manager.scheduler.filters import explain, filters_for, sift
 from workers.manager.scheduler.node_info import Demand, Held, NodeInfo
 from workers.manager.scheduler.node_set import NodeSet
@@ -37,19 +38,26 @@ class Placement:
     elsewhere: str = ""  # why the assigned ones are not on the nodes that did not fit, likewise
 
 
-def place(nodes: NodeSet, tasks: Sequence[api.Task], now: float) -> Placement:
-    """Nodes for as many of these alike tasks as fit, spread as their spec prefers."""
+def place(
+    nodes: NodeSet, tasks: Sequence[api.Task], now: float, skipped: frozenset[str] = frozenset()
+) -> Placement:
+    """Nodes for as many of these alike tasks as fit, spread as their spec prefers.
+
+    The `skipped` nodes are used only if no other node fits.
+    """
     if mounts(tasks[0]):
-        return _place_one_by_one(nodes, tasks, now)
-    return _place(nodes, tasks, now)
+        return _place_one_by_one(nodes, tasks, now, skipped)
+    return _place(nodes, tasks, now, skipped)
 
 
-def _place_one_by_one(nodes: NodeSet, tasks: Sequence[api.Task], now: float) -> Placement:
+def _place_one_by_one(
+    nodes: NodeSet, tasks: Sequence[api.Task], now: float, skipped: frozenset[str]
+) -> Placement:
     """What volumes one task gets decides which are left for the next."""
     assigned: list[Assignment] = []
     elsewhere = ""
     for number, task in enumerate(tasks):
-        placed = _place(nodes, [task], now)
+        placed = _place(nodes, [task], now, skipped)
         if not placed.assigned:
             return Placement(assigned, tasks[number:], placed.reason, elsewhere)
         assigned += placed.assigned
@@ -57,11 +65,15 @@ def _place_one_by_one(nodes: NodeSet, tasks: Sequence[api.Task], now: float) -> 
     return Placement(assigned, elsewhere=elsewhere)
 
 
-def _place(nodes: NodeSet, tasks: Sequence[api.Task], now: float) -> Placement:
+def _place(
+    nodes: NodeSet, tasks: Sequence[api.Task], now: float, skipped: frozenset[str]
+) -> Placement:
     task, demand = tasks[0], nodes.demand(tasks[0])
     filters = filters_for(task, demand, nodes.volumes, nodes.full_networks)
     deal = partial(_deal, demand=demand, now=now)
     (fitting, rejected), preferences = nodes.fitting(filters), task.spec.placement.preferences
+    if skipped:
+        fitting = [node for node in fitting if node.id not in skipped] or fitting
     if preferences:
         room = {node.id: node.room(demand) for node in fitting}
         dealt = tree(nodes, room, demand.kind.service_id, preferences).deal(len(tasks), deal)
@@ -76,13 +88,16 @@ def _place(nodes: NodeSet, tasks: Sequence[api.Task], now: float) -> Placement:
     return Placement(assigned, tasks[len(assigned) :], explain(rejected), elsewhere)
 
 
-def place_here(nodes: NodeSet, task: api.Task) -> Placement:
-    """As `place`, for a task whose node is given (a global service's)."""
-    node = nodes.get(task.node_id)
+def place_here(nodes: NodeSet, task: api.Task, node_id: str = "") -> Placement:
+    """Place the task on the given node, by default the one it was created for."""
+    node = nodes.get(node_id or task.node_id)
     if node is None:
         return Placement(left=[task])
     demand = nodes.demand(task)
-    fitting, rejected = sift([node], filters_for(task, demand, nodes.volumes, nodes.full_networks))
+    filters = filters_for(task, demand, nodes.volumes, nodes.full_networks)
+    # The task it replaces stops before this one starts, so the two never compete.
+    with nodes.without(node.id, task.annotations.labels.get(labels.REPLACES, "")):
+        fitting, rejected = sift([node], filters)
     if not fitting:
         return Placement(left=[task], reason=explain(rejected))
     return Placement(_assign([(node, 1)], [task], demand, nodes.volumes))

@@ -1,21 +1,25 @@
 """Scheduler.run: pending tasks become committed decisions."""
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from random import Random
-from typing import Final
+from typing import Any, Final
 
 from swarmd import api
+from swarmd.api import nodes, tasks
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, by
 from swarmd.store.events import AnyChange
 from swarmd.turns import in_turns
+from workers.manager import affinity
 from workers.manager.address_book import AddressBook, NoAddressError
 from workers.manager.scheduler import decisions
 from workers.manager.scheduler.backlog import Backlog
 from workers.manager.scheduler.decisions import Decision
-from workers.manager.scheduler.node_info import MAX_FAILURES, is_wanted, kind_of
+from workers.manager.scheduler.node_info import MAX_FAILURES, NodeInfo, is_wanted, kind_of
 from workers.manager.scheduler.node_set import NodeSet
 from workers.manager.scheduler.placement import Placement, place, place_here
 
@@ -24,6 +28,8 @@ _RUNNING: Final = api.TaskState.RUNNING
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 _COMMIT_DECISIONS: Final = 2_000  # commit at this many, so that agents start before all is planned
 _LONGEST_PAUSE_SECONDS: Final = 1.0
+
+_Movable = defaultdict[frozenset[str], list[api.Task]]  # by the nodes that they skip
 
 log = get_logger(__name__)
 
@@ -46,6 +52,7 @@ class Scheduler:
             Select(api.Task),
             Select(api.Node),
             Select(api.Service, actions={Deleted}),
+            Select(api.Service, actions={Updated}, where=_releases_pins),
             Select(api.Volume, where=_concerns_us),
         )
 
@@ -105,12 +112,45 @@ class Scheduler:
             yield from self._end_unwanted(group)
             for task in filter(is_wanted, group):
                 yield from self._carry_out(place_here(self._nodes, task), "")
+        # Replacements go first, so that other tasks do not take the resources they left behind.
+        movable: list[_Movable] = []
         for group in self._unassigned.take_due():
             yield from self._end_unwanted(group)
-            wanted = list(filter(is_wanted, group))
-            if wanted:
-                placed = place(self._nodes, wanted, self._clock.monotonic())
+            movable.append(defaultdict(list))
+            yield from self._place_on_previous_nodes(group, movable[-1])
+        for groups in movable:
+            for skipped, group in groups.items():
+                placed = place(self._nodes, group, self._clock.monotonic(), skipped)
                 yield from self._carry_out(placed, "no suitable node")
+
+    def _place_on_previous_nodes(
+        self, group: Sequence[api.Task], movable: _Movable
+    ) -> Iterator[Decision]:
+        """Decide on the tasks that stay with their node, and add the others to `movable`."""
+        tx = self._store.view()
+        has_pins = affinity.has_pins(tx.services.get(group[0].service_id))
+        for task in filter(is_wanted, group):
+            wants = affinity.of(tx, task) if has_pins or task.annotations.labels else affinity.NONE
+            placed = self._place_on_previous_node(tx, task, wants) if wants.node_id else None
+            if placed is None:
+                movable[wants.skipped].append(task)
+            else:
+                yield from self._carry_out(placed, "")
+
+    def _place_on_previous_node(
+        self, tx: ReadTx, task: api.Task, wants: affinity.Affinity
+    ) -> Placement | None:
+        """Assign the task to its node or let it wait for that node; return None if it moves."""
+        placed = place_here(self._nodes, task, wants.node_id)
+        if placed.assigned:
+            return placed
+        node = self._nodes.get(wants.node_id)
+        if node is not None and (reason := _temporary_obstacle(tx, task, node)):
+            return replace(placed, reason=reason)
+        if wants.pinned:
+            reason = affinity.pin_message(tx, task, wants.node_id, placed.reason)
+            return replace(placed, reason=reason)
+        return None
 
     def _end_unwanted(self, group: Iterable[api.Task]) -> Iterator[Decision]:
         for task in group:
@@ -126,7 +166,7 @@ class Scheduler:
             yield decisions.assign(assignment, placement.elsewhere, now, self._addresses)
         sentence = _sentence(prefix, placement.reason)
         for task in placement.left:
-            if self._is_worth_a_word(task):
+            if sentence.startswith(tasks.PINNED_TO) or self._is_worth_a_word(task):
                 decision = decisions.explain(task, sentence, now)
                 if decision is not None:
                     yield decision
@@ -165,6 +205,8 @@ class Scheduler:
                 self._nodes.drop(node.id)
             case Deleted(api.Service() as service):
                 self._nodes.forget_kinds(service.id)
+            case Updated(api.Service()):
+                self._retry_all()
             case Deleted(api.Volume() as volume):
                 self._nodes.volumes.drop(volume)
                 self._retry_all()
@@ -223,12 +265,30 @@ class Scheduler:
         ours = self._nodes.holds(task) and task.id not in self._of_given_node
         if node is None or not ours or task.status.state not in _FAILED:
             return
-        failures = node.record_failure(kind_of(task), self._clock.monotonic())
+        # A missing file does not appear on a retry: make the node the last choice at once.
+        weight = MAX_FAILURES if tasks.lacks_prerequisite(task) else 1
+        failures = node.record_failure(kind_of(task), self._clock.monotonic(), weight)
         if failures == MAX_FAILURES:
             details = fields(node=node.id, service=task.service_id, failures=failures)
             log.warning(
                 "node is the last choice for this service after its failures", extra=details
             )
+
+
+def _temporary_obstacle(tx: ReadTx, task: api.Task, node: NodeInfo) -> str:
+    """Return why the task should wait for its previous node instead of moving, or ""."""
+    hostname = node.node.description.hostname or node.id
+    if node.node.status.state == api.NodeStatus.State.UNKNOWN and nodes.is_active(node.node):
+        return f"waiting for {hostname} to reconnect"
+    stopping = node.ready and any(
+        other.id in node.tasks and not is_wanted(other)
+        for other in tx.tasks.find(by.slot(task.service_id, task.slot))
+    )
+    return f"waiting for the previous task to stop on {hostname}" if stopping else ""
+
+
+def _releases_pins(event: Any) -> bool:
+    return affinity.has_pins(event.old) and not affinity.has_pins(event.object)
 
 
 def _concerns_us(event: AnyChange) -> bool:

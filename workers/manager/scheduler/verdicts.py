@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from swarmd import api
-from swarmd.api import networks, nodes, tasks
+from swarmd.api import kinds, networks, nodes, options, tasks
 from swarmd.api.engines import engine_of
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.explain_pb2 import FilterVerdict, NodeVerdict, Placement
@@ -31,6 +31,7 @@ class Question:
     demand: Demand
     nodes: NodeSet
     name_of: Callable[[str], str]  # of a service, by its id
+    pinned_to: str = ""  # a node ID
 
 
 def picture(
@@ -54,15 +55,19 @@ def picture(
 def placement(question: Question, candidates: Sequence[NodeInfo], most: int) -> Placement:
     """The verdicts on these nodes, those that come closest first, and the sentence over all."""
     asked = filters.named_filters(question.task, question.demand, question.nodes.volumes)
+    if question.pinned_to:
+        asked["pin"] = Filter(lambda node: node.id == question.pinned_to, "{} excluded by the pin")
     fitting, rejected = filters.sift(candidates, asked.values())
     refusals = {node.id: _refusing(asked, node) for node in candidates}
     closest = sorted(candidates, key=lambda node: (len(refusals[node.id]), _hostname(node)))
+    error = question.task.status.err
+    reason = error if error.startswith(tasks.PINNED_TO) else filters.explain(rejected)
     return Placement(
         task_id=question.task.id,
         alike=1,
         spec_version=question.task.spec_version.index,
         said=question.task.status.err,
-        reason="" if fitting else filters.explain(rejected),
+        reason="" if fitting else reason,
         nodes=[_of_node(question, asked, node, refusals[node.id]) for node in closest[:most]],
         node_count=len(candidates),
         fitting_count=len(fitting),
@@ -91,18 +96,6 @@ def _of_node(
 
 def _hostname(node: NodeInfo) -> str:
     return node.node.description.hostname or node.id
-
-
-def closed(node: api.Node) -> str:
-    """Why no task at all comes to this node; empty where some may."""
-    if nodes.is_drained(node):
-        return "drained"
-    if nodes.is_paused(node):
-        return "paused"
-    if nodes.is_ready(node):
-        return ""
-    state = enum_name(api.NodeStatus.State, node.status.state).lower()
-    return f"{state}: {node.status.message}" if node.status.message else state
 
 
 def _resources(question: Question, node: NodeInfo) -> str:
@@ -146,6 +139,14 @@ def _plugins(question: Question, node: NodeInfo) -> str:
 
 def _engine(question: Question, node: NodeInfo) -> str:
     return f"needs {engine_of(question.task)}, has {', '.join(sorted(node.engines))}"
+
+
+def _version(question: Question, node: NodeInfo) -> str:
+    return "; ".join(
+        f"{option.label} requires swarmd {kinds.SINCE[option.feature]}"
+        for option in options.node_requirements(question.task)
+        if not options.is_supported(option, node.node)
+    )
 
 
 def _constraints(question: Question, node: NodeInfo) -> str:
@@ -199,10 +200,12 @@ def _encryption(_: Question, node: NodeInfo) -> str:
 
 
 _DETAILS: Final[Mapping[str, Callable[[Question, NodeInfo], str]]] = {
-    "ready": lambda _, node: closed(node.node),
+    "ready": lambda _, node: nodes.why_unavailable(node.node),
+    "pin": lambda _question, _node: "the replica is pinned to another node",
     "resources": _resources,
     "plugin": _plugins,
     "engine": _engine,
+    "version": _version,
     "constraint": _constraints,
     "platform": _platform,
     "host port": _host_ports,

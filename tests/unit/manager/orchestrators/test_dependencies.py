@@ -61,7 +61,7 @@ async def test_a_new_leader_waits_on_and_then_goes_on():
         assert 1 == len(cluster.running(web))
 
 
-async def test_what_runs_is_not_stopped_when_a_dependency_fails_but_waits_after_its_own_end():
+async def test_failed_dependency_neither_stops_a_task_nor_blocks_its_restart():
     async with Cluster() as cluster:
         await cluster.create(db := service("db"), web := service("web", on="db=healthy"))
         await cluster.lead()
@@ -71,10 +71,6 @@ async def test_what_runs_is_not_stopped_when_a_dependency_fails_but_waits_after_
         await cluster.advance(30)
         assert [first.id] == [task.id for task in cluster.running(web)]
         await cluster.report(first, State.FAILED)
-        await cluster.advance(30)
-        assert [] == cluster.running(web)
-        cluster.behaviour = behaves()
-        await cluster.settle()
         assert 1 == len(cluster.running(web))
 
 

@@ -9,6 +9,7 @@ from workers.manager.orchestrators.global_services import succeed
 
 Availability = api.NodeSpec.Availability
 NodeState = api.NodeStatus.State
+NGINX = builders.container("nginx")
 
 
 def availability(value):
@@ -100,7 +101,11 @@ async def test_a_node_that_is_active_again_waits_for_the_task_that_stops_there_s
 
 async def test_a_lost_nodes_task_is_shut_down_and_made_anew_when_it_is_back():
     async with Cluster() as cluster:
-        await begin(cluster, node := builders.node(id="a"), web := builders.service(replicas=None))
+        await begin(
+            cluster,
+            node := builders.node(id="a"),
+            web := builders.service(container_spec=NGINX, replicas=None),
+        )
         await cluster.change(node, state(NodeState.DOWN))
         assert [] == cluster.wanted(web)
         await cluster.change(node, state(NodeState.READY))
@@ -108,7 +113,7 @@ async def test_a_lost_nodes_task_is_shut_down_and_made_anew_when_it_is_back():
 
 
 async def test_a_task_that_is_never_restarted_stays_away_when_its_node_is_back():
-    once = api.TaskSpec(container=builders.container())
+    once = api.TaskSpec(container=NGINX)
     once.restart.condition = api.RestartPolicy.RestartCondition.NONE
     async with Cluster() as cluster:
         web = builders.service(replicas=None, task_spec=once)
@@ -141,7 +146,11 @@ async def test_a_failed_task_on_a_paused_node_is_not_restarted():
 
 async def test_a_failed_task_is_restarted_on_its_node_after_the_delay():
     async with Cluster() as cluster:
-        await begin(cluster, builders.node(id="a"), web := builders.service(replicas=None))
+        await begin(
+            cluster,
+            builders.node(id="a"),
+            web := builders.service(container_spec=NGINX, replicas=None),
+        )
         await cluster.report(cluster.running(web)[0], State.FAILED)
         await cluster.advance(4.9)
         assert [] == cluster.running(web)

@@ -11,6 +11,7 @@ from workers.manager.orchestrators import portions
 
 Availability = api.NodeSpec.Availability
 NodeState = api.NodeStatus.State
+NGINX = builders.container("nginx")
 
 
 def with_restart(**policy):
@@ -123,7 +124,7 @@ async def test_a_removed_task_is_made_anew():
 
 async def test_a_failed_task_is_replaced_after_its_delay():
     async with Cluster() as cluster:
-        await cluster.create(web := builders.service(replicas=1))
+        await cluster.create(web := builders.service(container_spec=NGINX, replicas=1))
         await cluster.lead()
         (first,) = cluster.tasks(web)
         await cluster.report(first, State.FAILED)
@@ -138,7 +139,7 @@ async def test_a_failed_task_is_replaced_after_its_delay():
 
 async def test_a_replacement_that_fails_while_it_waits_is_not_replaced_before_its_start():
     async with Cluster() as cluster:
-        await cluster.create(web := builders.service(replicas=1))
+        await cluster.create(web := builders.service(container_spec=NGINX, replicas=1))
         await cluster.lead()
         await cluster.report(cluster.tasks(web)[0], State.FAILED)
         await cluster.report(cluster.tasks(web)[1], State.REJECTED)
@@ -209,7 +210,7 @@ async def test_restarts_before_the_window_do_not_count():
 
 async def test_a_crash_looping_slot_waits_longer_each_time_and_says_so():
     async with Cluster() as cluster:
-        await cluster.create(web := builders.service(replicas=1))
+        await cluster.create(web := builders.service(container_spec=NGINX, replicas=1))
         cluster.behaviour = lambda task: State.FAILED
         await cluster.lead()
         await cluster.advance(3600)
@@ -312,7 +313,7 @@ async def test_a_new_leader_finds_what_ended_meanwhile():
 
 async def test_a_new_leader_starts_what_waits_neither_sooner_nor_later():
     async with Cluster() as cluster:
-        await cluster.create(web := builders.service(replicas=1))
+        await cluster.create(web := builders.service(container_spec=NGINX, replicas=1))
         await cluster.lead()
         await cluster.report(cluster.tasks(web)[0], State.FAILED)
         await cluster.advance(3)

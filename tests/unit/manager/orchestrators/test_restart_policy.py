@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.api import tasks, times
+from swarmd.api import restarts, services, tasks, times
 from tests import builders
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.restart_policy import Restart
@@ -19,6 +19,8 @@ def ended(service, state=State.FAILED, after=1.0, restart=NEVER_MADE, created=10
     """A task that ended so long after its start."""
     task = builders.task(service, state=state)
     task.meta.created_at.CopyFrom(times.timestamp(created))
+    if services.is_job(service):
+        task.job_iteration.SetInParent()
     if restart.attempt:
         restart_policy.mark(task, restart)
     end = created + restart.delay_seconds + after
@@ -27,7 +29,7 @@ def ended(service, state=State.FAILED, after=1.0, restart=NEVER_MADE, created=10
 
 
 def service(**policy):
-    spec = api.TaskSpec(container=builders.container())
+    spec = api.TaskSpec(container=builders.container("nginx"))
     if policy:
         spec.restart.MergeFrom(api.RestartPolicy(**policy))
     return builders.service(task_spec=spec)
@@ -41,7 +43,7 @@ def job():
 
 def restarted(web, state, slot=()):
     task = ended(web, state)
-    return restart_policy.is_restarted(task, web, [*slot, task])
+    return restart_policy.is_restarted(task, [*slot, task])
 
 
 def test_without_a_policy_any_end_is_restarted():
@@ -67,17 +69,17 @@ def test_a_jobs_completed_task_is_never_restarted():
 def test_attempts_are_counted_from_the_slots_first_task():
     web = service(condition=Condition.ANY, max_attempts=2)
     fresh, second = ended(web), ended(web, restart=Restart(2, 0, 0))
-    assert restart_policy.is_restarted(fresh, web, [fresh])
-    assert not restart_policy.is_restarted(second, web, [fresh, second])
+    assert restart_policy.is_restarted(fresh, [fresh])
+    assert not restart_policy.is_restarted(second, [fresh, second])
 
 
 def test_only_restarts_in_the_window_count():
     web = service(condition=Condition.ANY, max_attempts=1, window=times.duration(30))
     old = ended(web, created=100, restart=Restart(1, 0, 0))
     new = ended(web, created=200, restart=Restart(2, 0, 0), after=100)
-    assert restart_policy.is_restarted(new, web, [old, new])
+    assert restart_policy.is_restarted(new, [old, new])
     soon = ended(web, created=200, restart=Restart(2, 0, 0), after=10)
-    assert not restart_policy.is_restarted(soon, web, [old, soon])
+    assert not restart_policy.is_restarted(soon, [old, soon])
 
 
 def test_a_new_version_begins_to_count_anew():
@@ -129,9 +131,9 @@ def test_who_died_with_its_host_is_no_nearer_to_a_crash_loop():
 def test_who_died_with_its_engine_is_started_again_after_the_last_attempt():
     web = service(condition=Condition.ON_FAILURE, max_attempts=2)
     task = ended(web, restart=Restart(2, 0, 0))
-    assert not restart_policy.is_restarted(task, web, [task])
+    assert not restart_policy.is_restarted(task, [task])
     task.status.err = tasks.gone(task.id, "Docker Engine")
-    assert restart_policy.is_restarted(task, web, [task])
+    assert restart_policy.is_restarted(task, [task])
     assert 2 == restart_policy.next_restart(task, web, None, Random(0)).attempt
 
 
@@ -160,8 +162,8 @@ def test_a_delay_is_never_shorter_than_asked_nor_beyond_the_ceiling(asked, failu
     task = ended(web, restart=Restart(failures + 1, failures, asked))
     following = restart_policy.next_restart(task, web, None, Random(seed))
     assert following.delay_seconds >= asked - 1e-6
-    assert following.delay_seconds <= max(asked, restart_policy.CEILING_SECONDS) + 1e-6
-    if following.failures <= restart_policy.PATIENCE:
+    assert following.delay_seconds <= max(asked, restarts.MAX_BACKOFF_SECONDS) + 1e-6
+    if following.failures <= restarts.FAILURES_BEFORE_BACKOFF:
         assert abs(asked - following.delay_seconds) < 1e-6
 
 
@@ -174,7 +176,7 @@ def test_a_crash_loop_slows_down_step_by_step(seed):
         delays.append(how.delay_seconds)
     assert [5, 5] == delays[:2]
     assert all(later >= sooner for sooner, later in pairwise(delays[:7]))
-    assert delays[-1] >= restart_policy.CEILING_SECONDS / 2
+    assert delays[-1] >= restarts.MAX_BACKOFF_SECONDS / 2
 
 
 def test_a_slot_without_tasks_lacks_one():

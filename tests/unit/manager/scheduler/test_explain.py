@@ -185,7 +185,7 @@ async def test_every_filter_has_its_detail():
     task.spec.resources.reservations.nano_cpus = 1
     picture = verdicts.picture([node("n1")], (), ())
     asked = named_filters(task, picture.demand(task), picture.volumes)
-    assert set(verdicts._DETAILS) == set(asked)
+    assert set(verdicts._DETAILS) == {*asked, "pin", "version"}
 
 
 async def test_ten_thousand_replicas_of_an_impossible_service_are_one_answer(store):

@@ -1,0 +1,120 @@
+"""Stores the node of each replica of a service with `swarmd.pin`."""
+
+from collections.abc import Sequence
+from functools import partial
+from random import Random
+from typing import Any, Final
+
+from swarmd import api
+from swarmd.api import kinds, options, runs, tasks
+from swarmd.api.protos.pins_pb2 import Pin
+from swarmd.clock import Clock
+from swarmd.store import Created, Deleted, Event, Select, Store, Updated, WriteTx, by
+from workers.manager import affinity
+from workers.manager.orchestrators.loop import Change, Loop
+
+_KIND: Final = "pin"
+_LABEL: Final = options.OPTIONS["pin"].label
+
+
+class Pins(Loop):
+    """Pins a replica when it starts, and deletes pins with the option or the service."""
+
+    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
+        super().__init__(store, clock, random)
+        self._changes: list[Change] = []
+
+    def selects(self) -> Sequence[Select[Any]]:
+        return (
+            Select(api.Service, {Updated, Deleted}, _changes_pins),
+            Select(api.Task, {Updated}, self._starts_pinned_task),
+            Select(api.Node, {Updated}, _may_complete_upgrade),
+        )
+
+    async def look(self) -> None:
+        self._reconcile_all()
+
+    def note(self, event: Event) -> None:
+        if not isinstance(event, Created | Updated | Deleted):
+            return
+        if isinstance(event.object, api.Task):
+            self._changes.append(partial(_store_pin, task=event.object))
+            self._changes.append(partial(_sync_label, task_id=event.object.id))
+        elif isinstance(event.object, api.Service):
+            self._reconcile(event.object.id)
+        else:
+            self._reconcile_all()
+
+    async def act(self) -> None:
+        changes, self._changes = self._changes, []
+        await self.commit(changes)
+
+    def _reconcile_all(self) -> None:
+        tx = self.store.view()
+        service_ids = {service.id for service in tx.services.find() if affinity.has_pins(service)}
+        for service_id in sorted(service_ids | {pin.service_id for pin in tx.pins.find()}):
+            self._reconcile(service_id)
+
+    def _reconcile(self, service_id: str) -> None:
+        tx = self.store.view()
+        history = sorted(tx.tasks.find(by.service(service_id)), key=tasks.created)
+        self._changes += [partial(_sync_label, task_id=task.id) for task in history]
+        if affinity.has_pins(tx.services.get(service_id)):
+            newest = {task.slot: task for task in history if tasks.has_started(task)}
+            self._changes += [partial(_store_pin, task=task) for task in newest.values()]
+        else:
+            pins = tx.pins.find(by.service(service_id))
+            self._changes += [partial(_delete_pin, pin_id=pin.id) for pin in pins]
+
+    def _starts_pinned_task(self, event: Any) -> bool:
+        task: api.Task = event.object
+        starts = tasks.has_started(task) and not tasks.has_started(event.old)
+        return starts and affinity.has_pins(self.store.view().services.get(task.service_id))
+
+
+def _changes_pins(event: Any) -> bool:
+    """Return whether a service gained or lost the option, or was removed with it."""
+    had_pins = isinstance(event, Updated) and affinity.has_pins(event.old)
+    return affinity.has_pins(event.object) != had_pins
+
+
+def _may_complete_upgrade(event: Any) -> bool:
+    new, old = event.object, event.old
+    is_manager = old.role == api.NodeRole.MANAGER
+    changed = new.role != old.role or kinds.reads(new, _KIND) != kinds.reads(old, _KIND)
+    return bool(is_manager and changed)
+
+
+def _store_pin(tx: WriteTx, task: api.Task) -> None:
+    if not affinity.has_pins(tx.services.get(task.service_id)) or runs.is_aftermath(task):
+        return
+    pin_id = affinity.pin_id(task)
+    stored = tx.pins.get(pin_id)
+    if stored is None:
+        if not kinds.unaware(_KIND, tx.nodes.find(by.role(api.NodeRole.MANAGER))):
+            tx.pins.create(Pin(id=pin_id, service_id=task.service_id, node_id=task.node_id))
+    elif stored.node_id != task.node_id and tasks.is_wanted_job(task):
+        # The replica moved before the option was set, or under an older manager.
+        pin = tx.pins.copy(pin_id)
+        pin.node_id = task.node_id
+        tx.pins.update(pin)
+
+
+def _delete_pin(tx: WriteTx, pin_id: str) -> None:
+    if tx.pins.get(pin_id) is not None:
+        tx.pins.delete(pin_id)
+
+
+def _sync_label(tx: WriteTx, task_id: str) -> None:
+    """Copy the option to a current task: its agent needs it after a reboot without a manager."""
+    task = tx.tasks.get(task_id)
+    service = tx.services.get(task.service_id) if task is not None else None
+    if task is None or service is None or not tasks.is_wanted(task):
+        return
+    pinned = affinity.has_pins(service)
+    if options.of_task(task).pin != pinned:
+        task = tx.tasks.copy(task_id)
+        task.service_annotations.labels.pop(_LABEL, None)
+        if pinned:
+            task.service_annotations.labels[_LABEL] = "true"
+        tx.tasks.update(task)
