@@ -33,6 +33,11 @@ MANY: Final = frozenset(
 DEFAULT_QUOTA_BYTES: Final = 8 << 30
 
 
+def flag_name(option: str) -> str:
+    """Return the command-line flag for a NodeConfig field or a SWARMD_* variable."""
+    return "--" + option.removeprefix("SWARMD_").lower().replace("_", "-")
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
     """The options of `swarmd run`, each named as its flag; ticks are in seconds."""
@@ -70,6 +75,11 @@ class NodeConfig:
     networks: str = ""
     autolock: bool = False
     unlock_key: str = field(default="", repr=False)
+
+    def public_options(self) -> dict[str, Any]:
+        """Return the options as JSON values, without the join token and the unlock key."""
+        options = {item.name: getattr(self, item.name) for item in fields(self) if item.repr}
+        return dict(json.loads(json.dumps(options, default=str)))
 
     def to_json(self) -> str:
         """One line, for the pipe to a worker. Never log it: it can hold a token and a key.

@@ -303,7 +303,7 @@ def node_options(command: Command) -> Command:
 def node_config(values: Mapping[str, Any]) -> NodeConfig:
     """What the options say; raises click.UsageError for what does not fit together."""
     heartbeat = values["heartbeat_tick"]
-    election = values["election_tick"] or _HEARTBEATS_TO_ELECT * heartbeat
+    election = values["election_tick"] or round(_HEARTBEATS_TO_ELECT * heartbeat, 9)
     if not election > heartbeat:  # nor is anything more than "nan"
         raise click.UsageError("--election-tick must be more than --heartbeat-tick.")
     _check_unlock_key(values["unlock_key"])

@@ -5,6 +5,8 @@
     crew.py     the workers of a node, as the plan wants them; their stop order
     errors.py   what the calls of a Node raise
     plan.py     what is known of the node to the workers that should exist (pure)
+    option_warnings.py
+                options that have no effect on this node
     phases.py   the phases of a node, as a table
     listeners.py
                 the sockets of the web worker, which is there while somebody calls

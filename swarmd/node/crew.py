@@ -48,6 +48,12 @@ class Crew:
             supervisor, _ = self._members[name]
             supervisor.brief(brief)
 
+    def send(self, name: str, message: Down) -> None:
+        """Send a message to one subprocess, if it is running."""
+        if name in self._members:
+            supervisor, _ = self._members[name]
+            supervisor.send(message)
+
     def tell_others(self, sender: str, message: Down) -> None:
         """Pass on what one worker said to the others."""
         for name, (supervisor, _) in self._members.items():

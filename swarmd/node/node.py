@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from random import Random, SystemRandom
-from typing import Any
+from typing import Any, Final
 
 import swarmd
 from swarmd import logs
@@ -30,6 +30,8 @@ from swarmd.ipc.messages import (
     Networked,
     NodeChanged,
     Quorum,
+    StopTasks,
+    TasksStopped,
     UnlockKey,
     Up,
     encode,
@@ -47,6 +49,7 @@ from swarmd.node.errors import (
 from swarmd.node.foreign import refuse_raft_log
 from swarmd.node.listeners import Listeners
 from swarmd.node.lock import StateDirLostError, hold_lock, wait_lost
+from swarmd.node.option_warnings import option_warnings
 from swarmd.node.phases import NodeEvent, NodePhase, after
 from swarmd.node.report import describe, keep_report
 from swarmd.quorum_file import is_shared
@@ -59,6 +62,7 @@ from swarmd.supervision.supervisor import Observers, Supervisor, WorkerState
 from swarmd.supervision.template import Template
 
 log = logs.get_logger(__name__)
+_STOP_TASKS_ATTEMPTS: Final = 3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -94,6 +98,8 @@ class Node:
         self._report_change: Callable[[], None] = lambda: None
         self._begun_at = 0.0
         self._started = 0.0
+        self._stopping_tasks = False
+        self._warnings: list[str] = []
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
@@ -148,8 +154,14 @@ class Node:
         self._level = level
         self._changed.set()
 
+    def shut_down(self) -> None:
+        """Begin to stop the tasks and then the node. A later stop request ends the wait."""
+        self.ask_to_stop()
+        self._stopping_tasks = True
+
     def ask_to_stop(self) -> None:
         """Begin the stop path, without waiting for its end."""
+        self._stopping_tasks = False
         if not self.closed.is_set():
             self.stopped.set()
             self._changed.set()
@@ -184,12 +196,16 @@ class Node:
                 self._state_dir.node_report, self._describe, self._means.random
             ) as report:
                 self._report_change = report.change
-                watch = asyncio.create_task(self._end_when_lost(lock), name="state directory")
-                try:
-                    async with Listeners(self._config) as listeners:
-                        await self._live(lock, listeners)
-                finally:
-                    watch.cancel()
+                async with asyncio.TaskGroup() as group:
+                    watch = group.create_task(self._end_when_lost(lock), name="state directory")
+                    try:
+                        async with Listeners(self._config) as listeners:
+                            await self._live(lock, listeners)
+                    except SwarmError as error:
+                        self._error = self._error or error
+                        self._finish()
+                    finally:
+                        watch.cancel()
 
     async def _end_when_lost(self, lock: int) -> None:
         await wait_lost(lock, self._state_dir.lock, self._means.clock)
@@ -213,13 +229,47 @@ class Node:
             while not (self.stopped.is_set() or self._error or crew.error):
                 self._changed.clear()
                 crew.apply(plan.briefs(self._facts, configure, LogLevel(self._level)))
+                self._update_warnings()
                 self._look_whether_ready()
                 await self._changed.wait()
             self._move(NodeEvent.STOP if self.stopped.is_set() else NodeEvent.FAIL)
+            await self._stop_tasks(crew)
             self._means.template.close()
             await crew.stop()
         self._error = self._error or crew.error
         self._finish()
+
+    async def _stop_tasks(self, crew: Crew) -> None:
+        """Wait for the agent to stop the tasks, if requested, while the manager and DNS still run.
+
+        Grace periods are unbounded, so there is no timeout. If the agent cannot stop the tasks,
+        the requester stops them after the node has exited.
+        """
+        requested: set[int] = set()
+        while self._stopping_tasks and not (self._error or crew.error):
+            self._changed.clear()
+            agent = self._workers.get(plan.AGENT_WORKER)
+            if agent is None or agent.version not in ("", swarmd.__version__):
+                return
+            if agent.pid and "tasks" in agent.facts:
+                if agent.pid not in requested:
+                    if len(requested) == _STOP_TASKS_ATTEMPTS:
+                        return
+                    requested.add(agent.pid)
+                    crew.send(agent.name, StopTasks())
+            elif self._facts.locked or not self.ready.is_set():
+                return  # the agent may never start managing tasks
+            await self._changed.wait()
+
+    def _update_warnings(self) -> None:
+        warnings = option_warnings(self._config, self._facts)
+        if warnings == self._warnings:
+            return
+        for warning in warnings:
+            if warning not in self._warnings:
+                log.warning("option not applied", extra=logs.fields(reason=warning))
+        self._warnings = warnings
+        self._report_change()
 
     def _supervisor(self, name: str, lock: int, listeners: Listeners | None) -> Supervisor:
         means, command = self._means, self._means.command(name)
@@ -252,6 +302,9 @@ class Node:
             self._facts = plan.with_lock(self._facts, message)
             self._changed.set()
             self._report_change()
+        elif isinstance(message, TasksStopped):
+            self._stopping_tasks = False
+            self._changed.set()
         elif isinstance(message, Quorum):
             self._facts = replace(self._facts, quorum=message.shared)
             self._changed.set()
@@ -287,6 +340,8 @@ class Node:
             "started": self._started,
             **_supervisord(os.environ),
             "control_api": str(self._config.listen_control_api),
+            "options": self._config.public_options(),
+            "warnings": self._warnings,
             **describe(self._facts, self._phase, self._workers.values(), self._error),
         }
 

@@ -4,6 +4,8 @@
     node_id, cluster_id, role, remote_addr
     phase                   starting, locked, ready, degraded, stopping, stopped
     ready, reason           whether it is ready now; why not, or why it ended
+    cannot_boot             whether it exited because of an error that a restart cannot fix
+    options, warnings       the options in use, without secrets, and those that have no effect
     supervisord, program    the URL of the supervisord that runs swarmd, and its name there
     control_api             the control socket's path
     processes               name, state, pid, since, restarts, last_exit, reason, facts of each
@@ -22,6 +24,7 @@ from typing import Any, Final
 
 from swarmd import logs
 from swarmd.backoff import Backoff
+from swarmd.errors import CannotBootError
 from swarmd.node.phases import NodePhase
 from swarmd.node.plan import OPTIONAL, NodeFacts, missing
 from swarmd.state_dir import replace_file
@@ -49,6 +52,7 @@ def describe(
         "phase": _phase(facts, phase, lacks),
         "ready": was_ready and not lacks,
         "reason": str(error) if error else _reason(lacks, workers) if phase in _UP else "",
+        "cannot_boot": isinstance(error, CannotBootError),
         "processes": [_process(worker) for worker in workers],
     }
 
@@ -126,10 +130,10 @@ async def keep_report(
 ) -> AsyncIterator[ReportWriter]:
     """Keep the file true while the block runs, and as it is left."""
     report = ReportWriter(path, snapshot, random)
-    writer = asyncio.create_task(report.run(), name="node report")
     report.change()
-    try:
-        yield report
-    finally:
-        report.close()
-        await writer
+    async with asyncio.TaskGroup() as group:
+        group.create_task(report.run(), name="node report")
+        try:
+            yield report
+        finally:
+            report.close()

@@ -9,8 +9,9 @@ from swarmd import logs
 from swarmd.clock import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, ExitStatus, SwarmError
+from swarmd.node.errors import NodeBrokenError
 from swarmd.node.node import Means, Node
-from swarmd.node.notify import notify
+from swarmd.node.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.node.signals import Wish, Wishes, listen_for_signals, watch_supervisord
 from swarmd.own_process import settle_in
 
@@ -33,18 +34,22 @@ async def run_node(
     node, wishes = Node(config, means), Wishes()
     with listen_for_signals(wishes):
         await node.start()
-        helpers = [
-            asyncio.create_task(_fulfil(wishes, node, reload or (lambda: config))),
-            asyncio.create_task(watch_supervisord(wishes, os.environ)),
-            asyncio.create_task(_notify_ready(node)),
-            asyncio.create_task(_notify_stopping(node)),
-        ]
         try:
-            error = await node.err()
-        finally:
-            for helper in helpers:
-                helper.cancel()
-            await asyncio.wait(helpers)
+            async with asyncio.TaskGroup() as group:
+                background = [
+                    group.create_task(_fulfil(wishes, node, reload or (lambda: config))),
+                    group.create_task(watch_supervisord(wishes, os.environ)),
+                    group.create_task(_notify_ready(node)),
+                    group.create_task(_notify_stopping(node)),
+                ]
+                error = await node.err()
+                for task in background:
+                    task.cancel()
+        except ExceptionGroup as failures:
+            log.exception("node failed unexpectedly")
+            node.ask_to_stop()
+            await node.err()
+            error = NodeBrokenError(f"internal error: {failures.exceptions[0]!r}")
     return _exit_status(error)
 
 
@@ -54,6 +59,9 @@ async def _fulfil(wishes: Wishes, node: Node, reload: Callable[[], NodeConfig]) 
             case Wish.STOP:
                 log.info("stopping the node")
                 node.ask_to_stop()
+            case Wish.SHUT_DOWN:
+                log.info("stopping the tasks and then the node")
+                node.shut_down()
             case Wish.KILL:
                 node.kill()
                 # A process can be out of reach even of SIGKILL, in a call to a dead disk, say.
@@ -95,12 +103,20 @@ async def _notify_ready(node: Node) -> None:
 
 async def _notify_stopping(node: Node) -> None:
     await node.stopped.wait()
-    notify(STOPPING="1", STATUS="stopping")
+    if os.environ.get("SUPERVISOR_ENABLED"):
+        # STOPPING=1 applies to the whole unit: systemd would kill supervisord and the tasks.
+        notify(STATUS="stopping")
+    else:
+        notify(STOPPING="1", STATUS="stopping")
+    while True:
+        await asyncio.sleep(EXTEND_INTERVAL_SECONDS)
+        extend_timeout()
 
 
 def _exit_status(error: SwarmError | None) -> ExitStatus:
     if error is None:
         log.info("node is stopped")
         return ExitStatus.CLEAN
+    notify(STATUS=str(error))
     log.error("node ended", extra=logs.fields(reason=error))
     return ExitStatus.CANNOT_BOOT if isinstance(error, CannotBootError) else ExitStatus.FAILED

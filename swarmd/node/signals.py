@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
+from swarmd.ipc.shutdown import SHUTDOWN_SIGNAL
 from swarmd.supervision.exits import wait_gone
 
 _SAME_WISH_SECONDS: Final = 0.25
@@ -17,6 +18,7 @@ _SAME_WISH_SECONDS: Final = 0.25
 
 class Wish(enum.Enum):
     STOP = enum.auto()
+    SHUT_DOWN = enum.auto()  # stop the tasks, then the node
     KILL = enum.auto()  # a second signal: somebody does not want to wait
     RELOAD = enum.auto()
 
@@ -28,6 +30,7 @@ class Wishes:
         self._queue: asyncio.Queue[Wish] = asyncio.Queue()
         self._monotonic = monotonic
         self._stop_asked_at: float | None = None
+        self._shutting_down = False
 
     async def next(self) -> Wish:
         return await self._queue.get()
@@ -37,9 +40,14 @@ class Wishes:
         now = self._monotonic()
         if self._stop_asked_at is None:
             self._stop_asked_at = now
-            self._queue.put_nowait(Wish.STOP)
+            if not self._shutting_down:  # supervisord follows a shutdown request with SIGTERM
+                self._queue.put_nowait(Wish.STOP)
         elif now - self._stop_asked_at >= _SAME_WISH_SECONDS:
             self._queue.put_nowait(Wish.KILL)
+
+    def shut_down(self) -> None:
+        self._shutting_down = True
+        self._queue.put_nowait(Wish.SHUT_DOWN)
 
     def reload(self) -> None:
         self._queue.put_nowait(Wish.RELOAD)
@@ -51,7 +59,7 @@ class Wishes:
 
 @contextlib.contextmanager
 def listen_for_signals(wishes: Wishes) -> Iterator[None]:
-    """Take SIGINT, SIGTERM and SIGHUP while the block runs, and none of them after it.
+    """Handle the node's signals while the block runs, and ignore them afterwards.
 
     The process is about to exit then: a late Ctrl+C must not tear its last words.
     """
@@ -60,6 +68,7 @@ def listen_for_signals(wishes: Wishes) -> Iterator[None]:
         signal.SIGINT: wishes.stop,
         signal.SIGTERM: wishes.stop,
         signal.SIGHUP: wishes.reload,
+        SHUTDOWN_SIGNAL: wishes.shut_down,
     }
     for number, handler in handlers.items():
         loop.add_signal_handler(number, handler)
