@@ -43,6 +43,11 @@ class StateDir:
         return self.root / "join.json"
 
     @property
+    def force_new_cluster(self) -> Path:
+        """Marks a pending --force-new-cluster. The node deletes it, so it applies only once."""
+        return self.root / "force-new-cluster"
+
+    @property
     def root_ca(self) -> Path:
         return self.root / "certificates" / "swarm-root-ca.crt"
 

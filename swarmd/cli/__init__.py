@@ -7,6 +7,10 @@ web_options.py       … and for what the web worker serves
 settings_file.py     the TOML file of --config: keys, types, words for what is wrong
 completion.py        completion
 service.py           start, stop, restart, reload
+lifecycle.py         start and stop the node, its tasks and its supervisord
+preflight.py         resolve and validate the options of the next start
+systemd.py           find and control the systemd unit
+unit.py              the commands that the unit runs
 membership.py        join, leave
 stepping_down.py     one of several managers becomes a worker, before it leaves
 containers.py        ends the containers of a node that does not run

@@ -1,5 +1,6 @@
 """Containers and networks of a node that does not run: programs of the agent's end them."""
 
+import os
 import subprocess
 import sys
 import time
@@ -7,6 +8,7 @@ from typing import Final, Literal
 
 from swarmd.errors import UnavailableError
 from swarmd.state_dir import StateDir
+from swarmd.supervision.environment import with_import_path
 
 _CONTAINERS: Final = "workers.agent.executors.docker.leftovers"
 _NETWORKS: Final = "workers.agent.networks.leftovers"
@@ -27,7 +29,8 @@ def end_networks(place: StateDir, deadline: float) -> None:
 def _run(words: tuple[str, ...], what: str, deadline: float) -> None:
     try:
         done = subprocess.run(  # noqa: S603  our own program
-            [sys.executable, "-m", *words],
+            [sys.executable, "-P", "-m", *words],
+            env=with_import_path(os.environ),
             capture_output=True,
             text=True,
             timeout=max(1.0, deadline - time.monotonic()),

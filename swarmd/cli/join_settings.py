@@ -5,11 +5,12 @@ The node removes it once it has joined.
 """
 
 import json
-from dataclasses import asdict, dataclass, field, replace
-from typing import Final, Self
+from dataclasses import asdict, dataclass, field
+from typing import Any, Final, Self
 
 import click
 
+from swarmd.cli.options import is_explicit
 from swarmd.config import NodeConfig
 from swarmd.state_dir import StateDir, make_private, replace_file
 
@@ -57,9 +58,9 @@ class JoinSettings:
         replace_file(state_dir.join_settings, json.dumps(asdict(self)).encode())
 
 
-def with_join_settings(config: NodeConfig) -> NodeConfig:
-    """The options, with what an earlier command left to be joined, where they say nothing."""
-    if config.join_addr:
-        return config
-    found = JoinSettings.load(StateDir(config.state_dir))
-    return replace(config, **asdict(found)) if found else config
+def with_join_settings(ctx: click.Context, pending: JoinSettings | None = None) -> dict[str, Any]:
+    """Return the parsed options with a pending join, which overrides the configuration file."""
+    values = dict(ctx.params)
+    if not is_explicit(ctx, "join_addr"):
+        pending = pending or JoinSettings.load(StateDir(values["state_dir"]))
+    return values | asdict(pending) | {"join_token_file": None} if pending else values

@@ -1,33 +1,70 @@
-"""The options of the last start, which a stop, a restart and an upgrade do not forget."""
+"""The options saved by `swarmd start` and `swarmd join`, which apply to every later start.
 
+They are stored as SWARMD_* variables in STATE_DIR/supervisord.conf, where all releases read them.
+The node's parent process imports this module, so it must not import supervisor.
+"""
+
+import configparser
+import re
 from collections.abc import Iterable, Mapping
+from pathlib import Path
 from typing import Final
 
-from swarmd.cli.supervisord import ADVERTISED, has_moved, options_before
-from swarmd.state_dir import StateDir
+from swarmd.config import flag_name
+from swarmd.rpc.sockets import is_own_host
+from swarmd.spelling import from_supervisor_value
+from swarmd.state_dir import StateDir, supervisord_socket
 
-_PLACE: Final = "SWARMD_STATE_DIR"
-_ONCE: Final = frozenset({"SWARMD_FORCE_NEW_CLUSTER"})
-_FIRST: Final = frozenset({"SWARMD_ROOT_CA_CERT", "SWARMD_ROOT_CA_KEY"})  # the files may be gone
-
-
-def last_options(place: StateDir) -> dict[str, str]:
-    """The last start's options that the next start keeps; empty without a last start."""
-    done = _ONCE | _FIRST if place.root_ca.exists() else _ONCE
-    if has_moved(place):
-        done |= {ADVERTISED}  # the address that others are to be told is to be found anew
-    found = options_before(place)
-    return {name: value for name, value in found.items() if name not in {*done, _PLACE}}
+PROGRAM: Final = "swarmd"
+ADVERTISED: Final = "SWARMD_ADVERTISE_REMOTE_API"
+FORCE_NEW_CLUSTER: Final = "SWARMD_FORCE_NEW_CLUSTER"
+STATE_DIR: Final = "SWARMD_STATE_DIR"
+OWN_HOST: Final = "advertises_own_host"
+_FIRST_START_ONLY: Final = ("SWARMD_ROOT_CA_CERT", "SWARMD_ROOT_CA_KEY")  # the files may be gone
 
 
-def changed(given: Mapping[str, str], before: Mapping[str, str]) -> str:
-    """The flags of what is given now and was not, or otherwise, before."""
-    names = (name for name, value in given.items() if before.get(name) != value)
-    return flags(name for name in names if name != _PLACE)
+def conf_path(state_dir: StateDir) -> Path:
+    """Return the path of the generated supervisord configuration."""
+    return state_dir.root / "supervisord.conf"
+
+
+def options_before(state_dir: StateDir) -> dict[str, str]:
+    """Return all variables of the last start."""
+    text = _setting(state_dir, f"program:{PROGRAM}", "environment")
+    pairs = re.findall(r'(\w+)="([^"]*)"', text)
+    return {name: from_supervisor_value(value) for name, value in pairs}
+
+
+def last_options(state_dir: StateDir) -> dict[str, str]:
+    """Return the saved options that still apply."""
+    expired = {FORCE_NEW_CLUSTER, STATE_DIR}
+    if state_dir.root_ca.exists():
+        expired.update(_FIRST_START_ONLY)
+    advertised_host = _setting(state_dir, PROGRAM, OWN_HOST)
+    if advertised_host and not is_own_host(advertised_host):
+        expired.add(ADVERTISED)  # the host has lost this address
+    return {name: value for name, value in options_before(state_dir).items() if name not in expired}
+
+
+def supervised_options(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the saved options if the state directory's own supervisord started this process.
+
+    The systemd unit's supervisord reads its configuration from /etc, so it does not pass them.
+    """
+    url = environment.get("SUPERVISOR_SERVER_URL")
+    if not url or environment.get("SUPERVISOR_PROCESS_NAME") != PROGRAM:
+        return {}
+    socket = Path(url.removeprefix("unix://"))
+    state_dir = StateDir(Path(environment.get(STATE_DIR, socket.parent)))
+    return last_options(state_dir) if socket == supervisord_socket(state_dir.root) else {}
 
 
 def flags(names: Iterable[str]) -> str:
-    """Variables as the flags that people type."""
-    return ", ".join(
-        "--" + name.removeprefix("SWARMD_").lower().replace("_", "-") for name in sorted(names)
-    )
+    """Format option or variable names as a list of flags."""
+    return ", ".join(sorted(map(flag_name, names)))
+
+
+def _setting(state_dir: StateDir, section: str, key: str) -> str:
+    conf = configparser.RawConfigParser()
+    conf.read(conf_path(state_dir), encoding="utf-8")
+    return conf.get(section, key, fallback="")

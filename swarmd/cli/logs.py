@@ -1,6 +1,7 @@
 """What swarmd and its workers logged under supervisord: the file, its end, and what follows."""
 
 import os
+import re
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -11,9 +12,11 @@ import click
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.errors import ExitStatus
+from swarmd.node.plan import STOP_ORDER
 from swarmd.state_dir import StateDir
 
 _POLL_SECONDS: Final = 0.05
+_RECORD: Final = re.compile(r'\d{4}-\S+\s+\w+\s+(\w+)|\{.*?"process": "(\w+)"')
 
 
 @click.command(short_help="Show what swarmd and its workers logged.")
@@ -21,7 +24,11 @@ _POLL_SECONDS: Final = 0.05
 @STATE_DIR_OPTION
 @click.option("-f", "--follow", is_flag=True, help="Go on with what is written from now on.")
 @click.option("-n", "--lines", type=click.IntRange(min=0), default=100, show_default=True)
-@click.option("--worker", type=click.Choice(("manager", "agent")), help="One worker's lines only.")
+@click.option(
+    "--worker",
+    type=click.Choice(("swarmd", *sorted(STOP_ORDER))),
+    help="Show only the lines of this process.",
+)
 def logs(
     config: Path | None,  # noqa: ARG001
     state_dir: Path,
@@ -64,11 +71,18 @@ def _told_log(place: StateDir) -> Path | None:
 
 
 def _of_worker(worker: str | None) -> Callable[[str], bool]:
-    """Lines as swarmd/logs.py writes them: the process is the third word, or a JSON field."""
+    """Return a filter for one process's records, including continuation lines (tracebacks)."""
     if worker is None:
         return lambda _: True
-    field = f'"process": "{worker}"'
-    return lambda line: line.split(maxsplit=3)[2:3] == [worker] or field in line
+    process = ""
+
+    def matches(line: str) -> bool:
+        nonlocal process
+        if record := _RECORD.match(line):
+            process = record[1] or record[2]
+        return process == worker
+
+    return matches
 
 
 def last_lines(path: Path, count: int) -> list[str]:

@@ -3,6 +3,7 @@
 import asyncio
 import difflib
 import importlib
+import os
 import signal
 import sys
 from typing import Any, Final
@@ -10,12 +11,20 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
-from swarmd import __version__
+from swarmd import __version__, logs
 from swarmd.cli.join_settings import with_join_settings
-from swarmd.cli.options import COMMAND_FOLLOWS, node_config, node_options, with_live_changes
+from swarmd.cli.last_options import supervised_options
+from swarmd.cli.options import (
+    COMMAND_FOLLOWS,
+    node_config,
+    node_options,
+    source_warnings,
+    with_live_changes,
+)
 from swarmd.config import NodeConfig
 from swarmd.errors import InvalidArgumentError
 from swarmd.own_output import own_output
+from swarmd.state_dir import StateDir
 
 _LATE: Final = {
     "chaos": "swarmd.cli.chaos",
@@ -32,6 +41,7 @@ _LATE: Final = {
     "stop": "swarmd.cli.service",
     "store": "swarmd.cli.store",
     "supervisord-config": "swarmd.cli.supervisord_config",
+    "unit": "swarmd.cli.unit",
     "unlock": "swarmd.cli.unlock",
 }
 _FUNCTIONS: Final = {"import": "import_swarm", "supervisord-config": "supervisord_config"}
@@ -63,6 +73,7 @@ class LateGroup(click.Group):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """click's own; a command that follows reads the settings file itself."""
+        os.environ.update(supervised_options(os.environ))
         ctx.meta[COMMAND_FOLLOWS] = bool(args) and not args[0].startswith("-")
         return super().parse_args(ctx, args)
 
@@ -108,7 +119,7 @@ class LateGroup(click.Group):
 def main(ctx: click.Context, /, **values: Any) -> None:
     """Run a node of a swarm cluster. Alone, swarmd does what `swarmd run` does."""
     if ctx.invoked_subcommand is None:
-        _run(ctx, values)
+        _run(ctx)
     if ctx.invoked_subcommand != "run" and signal.getsignal(signal.SIGINT) is signal.SIG_DFL:
         signal.signal(
             signal.SIGINT, signal.default_int_handler
@@ -124,9 +135,9 @@ def main(ctx: click.Context, /, **values: Any) -> None:
 @main.command()
 @node_options
 @click.pass_context
-def run(ctx: click.Context, /, **values: Any) -> None:
+def run(ctx: click.Context, /, **_: Any) -> None:
     """Run the node in the foreground, until Ctrl+C."""
-    _run(ctx, values)
+    _run(ctx)
 
 
 @main.command()
@@ -142,11 +153,19 @@ def show_help(ctx: click.Context) -> None:
     click.echo(ctx.find_root().get_help())
 
 
-def _run(ctx: click.Context, values: dict[str, Any]) -> None:
+def _run(ctx: click.Context) -> None:
     # Here, and not above: the other commands have no use for the parent's code.
     from swarmd.node import run_node  # noqa: PLC0415
 
-    config = with_join_settings(node_config(values))
+    values = with_join_settings(ctx)
+    marker = StateDir(values["state_dir"]).force_new_cluster
+    if marker.exists():
+        marker.unlink()
+        values["force_new_cluster"] = True
+    config = node_config(values)
+    logs.set_up("swarmd", config.log_level, config.log_format)
+    for warning in source_warnings(ctx):
+        logs.get_logger(__name__).warning(warning)
 
     def reload() -> NodeConfig:
         try:

@@ -1,6 +1,10 @@
 """join and leave: which cluster a node is of."""
 
+import os
 import shutil
+import subprocess
+import sys
+import tempfile
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -8,9 +12,17 @@ from typing import Any
 
 import click
 
+from swarmd.cli import preflight
 from swarmd.cli import supervisord as sv
 from swarmd.cli.containers import end_containers, end_networks
-from swarmd.cli.last_options import last_options
+from swarmd.cli.join_settings import JoinSettings
+from swarmd.cli.lifecycle import (
+    end_supervisords,
+    reported_errors,
+    start_node,
+    stop_node,
+    stop_tasks,
+)
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.options import (
     CONFIG_OPTION,
@@ -18,24 +30,21 @@ from swarmd.cli.options import (
     environment,
     node_config,
     node_options,
+    source_warnings,
 )
-from swarmd.cli.service import (
-    end_supervisords,
-    kept_options,
-    start_node,
-    stop_node,
-    stop_tasks,
-    timeout_option,
-    wait_ready,
-)
+from swarmd.cli.service import saved_options, shutdown_deadline, timeout_option
 from swarmd.cli.stepping_down import step_down
+from swarmd.config import NodeConfig
 from swarmd.errors import CorruptStateError, InvalidArgumentError, UnavailableError
 from swarmd.quorum_file import QuorumFile
+from swarmd.rpc.channel import node_at
 from swarmd.security import join_tokens
 from swarmd.security.certificates import BadCertificateError, identity_of, parse_chain
 from swarmd.security.identity import MANAGER, WORKER, Identity
 from swarmd.security.root_ca import digest
 from swarmd.state_dir import StateDir
+from swarmd.supervision.environment import own_environment
+from swarmd.supervision.exits import last_error
 
 
 @click.command(short_help="Have this node join a cluster.")
@@ -52,22 +61,112 @@ def join(ctx: click.Context, /, force: bool, timeout: float, **values: Any) -> N
     state_dir = StateDir(config.state_dir)
     if not config.join_addr:
         raise click.UsageError("--join-addr and --join-token (or --join-token-file) are needed.")
+    if config.force_new_cluster:
+        raise click.UsageError("--force-new-cluster cannot be combined with joining a cluster.")
+    root_digest = _root_digest(config.join_token)
+    if not force:
+        _refuse_same_cluster(state_dir, root_digest)
+    _refuse_foreground(state_dir)
+    member = membership(state_dir)
+    if member and not force:
+        role = "the manager" if member.role == MANAGER else "a worker"
+        raise click.ClickException(
+            f"this node is {role} of cluster {member.cluster_id}: `swarmd leave` first, or give"
+            " --force"
+        )
+    for warning in source_warnings(ctx):
+        preflight.warn(warning)
+    with reported_errors():
+        settings = JoinSettings.of(config)
+        saved = preflight.options_to_save(saved_options(state_dir) | environment(ctx))
+        next_config = preflight.check_start(state_dir, saved, settings)
+        supervisord = sv.supervisord_of(state_dir, NodeReport.read(state_dir).facts)
+        if member:
+            _switch_cluster(next_config, member, timeout)
+        else:
+            stop_node(state_dir, time.monotonic() + timeout)
+            settings.save(state_dir)
+        start_node(supervisord, state_dir, saved, timeout)
+
+
+def check_already_joined(config: NodeConfig, *, explicit: bool) -> None:
+    """Report join options that name another cluster than the one this node belongs to.
+
+    This is an error for flags and variables, and a warning for the configuration file.
+    """
+    state_dir = StateDir(config.state_dir)
+    member = membership(state_dir)
+    if member is None or not state_dir.root_ca.exists():
+        return
+    if not _is_other_cluster(config, member):
+        if explicit and config.join_token:
+            click.echo(
+                f"node {member.node_id} is already in this cluster and keeps its role and"
+                " availability; use `swarmctl node` to change them"
+            )
+        return
+    message = (
+        f"cannot join {config.join_addr}: this node already belongs to cluster {member.cluster_id}."
+        " To leave that cluster and delete its local state, use `swarmd join --force` with the"
+        " same options"
+    )
+    if explicit:
+        raise click.ClickException(message)
+    preflight.warn(message)
+
+
+def _is_other_cluster(config: NodeConfig, member: Identity) -> bool:
+    own_root = digest(StateDir(config.state_dir).root_ca.read_bytes())
+    if config.join_token and _root_digest(config.join_token) == own_root:
+        return False
+    # A token of the same cluster also has another digest after a root CA rotation.
+    manager = node_at(config.join_addr)
+    return manager.cluster_id != member.cluster_id if manager else bool(config.join_token)
+
+
+def _root_digest(token: str) -> str:
     try:
-        token = join_tokens.parse(config.join_token)
+        return join_tokens.parse(token).root_digest
     except InvalidArgumentError as error:
         raise click.UsageError("the join token is malformed.") from error
-    if not force:
-        _refuse_same_cluster(state_dir, token.root_digest)
-    _refuse_foreground(state_dir)
-    deadline = time.monotonic() + timeout
+
+
+def _switch_cluster(config: NodeConfig, member: Identity, timeout: float) -> None:
+    """Obtain a certificate from the new cluster, and only then leave the current one."""
+    state_dir = StateDir(config.state_dir)
+    manager = node_at(config.join_addr)
+    if manager and manager.node_id == member.node_id:
+        raise click.ClickException(f"--join-addr {config.join_addr} is this node's own address")
+    report = NodeReport.read(state_dir)
+    preflight.check_listeners(config, report, manager=False)
+    with tempfile.TemporaryDirectory(prefix=".join.", dir=state_dir.root) as directory:
+        staging = StateDir(Path(directory))
+        _enroll(replace(config, state_dir=staging.root), timeout)
+        if (enrolled := membership(staging)) and enrolled.role == MANAGER:
+            preflight.check_listeners(config, report, manager=True)
+        _as_worker(state_dir, member, time.monotonic() + timeout, force=True)
+        _leave(state_dir, member, shutdown_deadline(timeout), force=True)
+        JoinSettings.of(config).save(state_dir)
+        staging.root_ca.parent.replace(state_dir.root_ca.parent)
+
+
+def _enroll(config: NodeConfig, timeout: float) -> None:
     try:
-        _leave_first(state_dir, deadline, force=force)
-        options = kept_options(config, {**last_options(state_dir), **environment(ctx)})
-        supervisord = sv.supervisord_of(state_dir, NodeReport.read(state_dir).facts)
-        start_node(supervisord, state_dir, options)
-    except (UnavailableError, OSError) as error:
-        raise click.ClickException(str(error)) from error
-    wait_ready(supervisord, state_dir, max(deadline - time.monotonic(), 1.0))
+        subprocess.run(
+            [sys.executable, "-m", "workers.agent.pre_enrollment"],
+            input=config.to_json(),
+            env=own_environment(os.environ),
+            cwd="/",
+            capture_output=True,
+            text=True,
+            timeout=timeout,
+            check=True,
+        )
+    except subprocess.CalledProcessError as error:
+        raise UnavailableError(f"{last_error(error.stderr)}. Nothing was changed") from error
+    except subprocess.TimeoutExpired as error:
+        reason = f"{config.join_addr} issued no certificate within {timeout:g} s"
+        raise UnavailableError(f"{reason}. Nothing was changed") from error
 
 
 @click.command(short_help="Leave the cluster, and forget what this node was.")
@@ -90,7 +189,7 @@ def leave(config: Path | None, state_dir: Path, force: bool, timeout: float) -> 
     is_copy = "is a copy" in NodeReport.read(place).refused
     try:
         member = _as_worker(place, member, deadline, force=force)
-        _leave(place, member, deadline, force=force)
+        _leave(place, member, shutdown_deadline(timeout), force=force)
     except (UnavailableError, OSError) as error:
         raise click.ClickException(str(error)) from error
     if member is None:
@@ -167,28 +266,13 @@ def _refuse_foreground(place: StateDir) -> None:
         )
 
 
-def _leave_first(place: StateDir, deadline: float, *, force: bool) -> None:
-    """Be of no cluster, with no node at work; a cluster is left only with `force`."""
-    member = membership(place)
-    if member is None:
-        stop_node(place, deadline)
-        return
-    if not force:
-        role = "the manager" if member.role == MANAGER else "a worker"
-        raise click.ClickException(
-            f"this node is {role} of cluster {member.cluster_id}: `swarmd leave` first, or give"
-            " --force"
-        )
-    _leave(place, member, deadline, force=True)
-
-
 def _leave(place: StateDir, member: Identity | None, deadline: float, *, force: bool) -> None:
     if not force and (place.store.exists() or (member and member.role == MANAGER)):
         raise click.ClickException(
             "this node is its cluster's manager: without it the cluster is lost, with all its"
             " services and secrets. Give --force if that is meant"
         )
-    stop_node(place, deadline)
+    stop_node(place, deadline, with_tasks=True)
     _end_containers(place, deadline, force=force)
     stop_tasks(place, deadline)
     end_supervisords(place, deadline)

@@ -34,10 +34,38 @@ class NodeReport:
     @property
     def refused(self) -> str:
         """Why the managers do not take this host for its node; empty where they do."""
-        processes = self.facts.get("processes", ())
-        return next(
-            (one["facts"].get("refused", "") for one in processes if one["name"] == "agent"), ""
-        )
+        return self.fact("agent", "refused")
+
+    def fact(self, subprocess: str, name: str) -> str:
+        """Return a status value reported by a subprocess, or an empty string."""
+        for process in self.facts.get("processes", ()):
+            if process["name"] == subprocess:
+                return str(process["facts"].get(name, ""))
+        return ""
+
+    @property
+    def warnings(self) -> list[str]:
+        """Problems that do not prevent the node from running."""
+        if not self.alive:
+            return []
+        warnings = [
+            self.fact("agent", "manager_error"),
+            self.fact("agent", "waiting_tasks"),
+            *self.facts.get("warnings", ()),
+            *self.fact("manager", "option_warnings").splitlines(),
+        ]
+        return [warning for warning in warnings if warning]
+
+    @property
+    def summary(self) -> str:
+        """The node's phase, and the reason if it is not ready."""
+        parts = (self.facts.get("phase", "starting"), self.facts.get("reason"))
+        return ": ".join(filter(None, parts))
+
+    @property
+    def locked(self) -> bool:
+        """Whether the node is waiting for its unlock key."""
+        return self.alive and self.facts.get("phase") == "locked"
 
     @property
     def ready(self) -> bool:

@@ -4,6 +4,7 @@ Each can be given as a flag, as a `SWARMD_*` variable or as a key of the TOML fi
 names, in that order of precedence. The key of `--state-dir` is `state-dir`.
 """
 
+import difflib
 import os
 import re
 import socket
@@ -25,19 +26,22 @@ from swarmd.config import (
     DEFAULT_STATE_DIR,
     MANY,
     NodeConfig,
+    flag_name,
 )
 from swarmd.errors import InvalidArgumentError
-from swarmd.logs import LEVELS
+from swarmd.logs import LEVELS, fields, get_logger
 from swarmd.security import unlock_key
 from swarmd.state_dir import StateDir
 from swarmd.text import NotTextError, bare, decode, is_unicode
 
+log = get_logger(__name__)
 DEFAULT_CONFIG: Final = Path("/etc/swarmd/swarmd.toml")
 
 _HEARTBEATS_TO_ELECT: Final = 6
 _LEAST_QUOTA: Final = 16 << 20
 _EXPLICIT: Final = (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT)
 _GO_ON: Final = frozenset({"status", "stop", "logs"})  # whatever a newer file says beside
+_OTHER_VARIABLES: Final = ("SWARMD_QUICKSTART", "SWARMD_SUPERVISOR", "SWARMD_TASK_", "SWARMD_TEST_")
 _LONGEST_TOKEN: Final = 4096
 COMMAND_FOLLOWS: Final = "swarmd.command_follows"
 """Set in the context's `meta` where swarmd's own options stand before no command's."""
@@ -113,6 +117,27 @@ def _default_config() -> Path | None:
         return None
 
 
+def _hostname(ctx: click.Context, param: click.Parameter, value: str) -> str:
+    """Use the system's hostname if the value is empty, as SwarmKit does."""
+    if re.search(r"[\x00-\x1f\x7f]", value.strip()):
+        raise click.BadParameter(f"{value!r} contains a control character", ctx, param)
+    return value.strip() or socket.gethostname()
+
+
+def _optional_address(ctx: click.Context, param: click.Parameter, value: str) -> str:
+    if value and not value.isdecimal():  # a port alone listens on every address
+        Address().convert(value, param, ctx)
+    return value
+
+
+def _advertised_address(ctx: click.Context, param: click.Parameter, value: str) -> str:
+    if not value or re.fullmatch(r"([0-9a-fA-F]*:){2,7}[0-9a-fA-F.]*(%\w+)?", value):
+        return value  # unset, or an IPv6 address without a port
+    if not re.fullmatch(r"(\[[\w:.%]+\]|[\w.-]+)(:\d{1,5})?", value):
+        raise click.BadParameter(f"{value!r} is not HOST or HOST:PORT", ctx, param)
+    return value
+
+
 def _check_labels(
     ctx: click.Context, param: click.Parameter, value: tuple[str, ...]
 ) -> tuple[str, ...]:
@@ -178,7 +203,7 @@ _NODE_OPTIONS: Final = (
         show_default=True,
         help="A line of key=value pairs, or a JSON object a line.",
     ),
-    _option("--hostname", default=socket.gethostname, help="Override the node's host name."),
+    _option("--hostname", default="", callback=_hostname, help="Override the node's host name."),
     _option(
         "--listen-control-api",
         type=Socket(),
@@ -202,11 +227,22 @@ _NODE_OPTIONS: Final = (
     ),
     _option(
         "--advertise-remote-api",
+        callback=_advertised_address,
         default="",
         help="Address that other nodes should use instead of the one listened on.",
     ),
-    _option("--listen-metrics", default="", help="Address of Prometheus metrics, /metrics."),
-    _option("--listen-debug", default="", help="Address of the debug pages, /debug/."),
+    _option(
+        "--listen-metrics",
+        default="",
+        callback=_optional_address,
+        help="Serve Prometheus metrics at HOST:PORT/metrics (managers only).",
+    ),
+    _option(
+        "--listen-debug",
+        default="",
+        callback=_optional_address,
+        help="Serve debug pages at HOST:PORT/debug/ (managers only).",
+    ),
     _option(
         "--engine-addr",
         multiple=True,
@@ -332,7 +368,7 @@ def _join_token(values: Mapping[str, Any]) -> str:
     address, token, path = (values[name] for name in ("join_addr", "join_token", "join_token_file"))
     if token and path:
         raise click.UsageError("--join-token and --join-token-file exclude each other.")
-    if path:
+    if path and (path == "-" or Path(path).exists() or not _is_member(values["state_dir"])):
         token = _read_token(path)
     if bool(address) != bool(token) and not (address and _is_member(values["state_dir"])):
         raise click.UsageError("--join-addr and a join token go together: give both.")
@@ -364,12 +400,54 @@ def with_live_changes(config: NodeConfig, ctx: click.Context) -> NodeConfig:
     """
     path: Path | None = ctx.params["config"]
     settings = check(path, ctx, read_settings(path)) if path else {}
+    previous = ctx.default_map or {}
+    for key in unknown(settings):
+        log.warning("unknown configuration key", extra=fields(file=path, key=key))
     changes = {}
     for option in ctx.command.params:
         name = option.name or ""
-        if name in LIVE and name in settings and ctx.get_parameter_source(name) not in _EXPLICIT:
-            changes[name] = option.type_cast_value(ctx, settings[name])
+        if settings.get(name) == previous.get(name):
+            continue
+        if name in LIVE and not is_explicit(ctx, name):
+            changes[name] = option.type_cast_value(ctx, settings.get(name, option.default))
+        else:
+            problem = "is overridden" if is_explicit(ctx, name) else "requires `swarmd restart`"
+            log.warning("option not applied", extra=fields(reason=f"{flag_name(name)} {problem}"))
     return replace(config, **changes)
+
+
+def is_explicit(ctx: click.Context, name: str) -> bool:
+    """Return whether an option was set by a flag or an environment variable."""
+    return ctx.get_parameter_source(name) in _EXPLICIT
+
+
+def option_name(variable: str) -> str:
+    """Return the name of the option that a SWARMD_* variable sets."""
+    return variable.removeprefix("SWARMD_").lower()
+
+
+def source_warnings(ctx: click.Context) -> list[str]:
+    """Return warnings about unknown variables and misplaced configuration keys."""
+    known = [
+        option_name(param.envvar) for param in ctx.command.params if isinstance(param.envvar, str)
+    ]
+    warnings = []
+    for variable in sorted(os.environ.keys() - without_options().keys()):
+        name = option_name(variable)
+        if (name not in known or not variable.isupper()) and not variable.startswith(
+            _OTHER_VARIABLES
+        ):
+            similar = difflib.get_close_matches(name, known, n=1)
+            hint = f"; did you mean SWARMD_{similar[0].upper()}?" if similar else ""
+            warnings.append(f"ignoring unknown environment variable {variable}{hint}")
+    settings, path = ctx.default_map or {}, ctx.params["config"]
+    if settings.get("force_new_cluster"):
+        warnings.append(f"force-new-cluster in {path} removes all other managers at every start")
+    state_dir = ctx.params["state_dir"]
+    from_variable = ctx.get_parameter_source("state_dir") is ParameterSource.ENVIRONMENT
+    if from_variable and Path(settings.get("state_dir", state_dir)).absolute() != state_dir:
+        warnings.append(f"SWARMD_STATE_DIR={state_dir} overrides state-dir in {path}")
+    return warnings
 
 
 def environment(ctx: click.Context) -> dict[str, str]:
@@ -380,7 +458,7 @@ def environment(ctx: click.Context) -> dict[str, str]:
     given: dict[str, str] = {}
     for option in ctx.command.params:
         name, variable = option.name or "", option.envvar
-        if not isinstance(variable, str) or ctx.get_parameter_source(name) not in _EXPLICIT:
+        if not isinstance(variable, str) or not is_explicit(ctx, name):
             continue
         value = ctx.params[name]
         if name == "unlock_key":

@@ -16,8 +16,8 @@ import click
 from swarmd import api
 from swarmd.api import times
 from swarmd.cli.failures import reported_failures
+from swarmd.cli.lifecycle import count_tasks
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
-from swarmd.cli.service import count_tasks
 from swarmd.clock import SystemClock
 from swarmd.errors import PermissionDeniedError
 from swarmd.node.lock import hold_lock

@@ -87,7 +87,9 @@ def _typed(option: click.Option, value: Any) -> Any:
         if not isinstance(value, bool):
             raise click.BadParameter(f"{value!r} is neither true nor false")
         return value
-    return _number_or_text(value)
+    if isinstance(option.type, click.IntRange) and isinstance(value, float) and value.is_integer():
+        value = int(value)
+    return str(_number_or_text(value))  # parsed like a flag, so that 1.5 is not truncated to 1
 
 
 def _texts(value: Any, *, pairs: bool) -> list[str]:

@@ -32,6 +32,7 @@ from swarmd.cli import status_page
 from swarmd.cli import supervisord as sv
 from swarmd.cli.node_report import NodeReport, former_node
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
+from swarmd.cli.systemd import UNIT, find_unit
 from swarmd.cli.tasks_here import TaskHere, by_service, last_line
 from swarmd.clock import time_limit
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
@@ -98,9 +99,16 @@ def gather(place: StateDir) -> dict[str, Any]:
     if state == "ready" and quorum.get("quorum", "").startswith("none"):
         away = quorum.get("away", "")
         state, reason = "degraded", _NO_QUORUM + (f" ({away} cannot be reached)" if away else "")
+    manager_error = report.fact("agent", "manager_error")
+    if manager_error and facts.get("role") == "worker" and state in ("ready", "starting"):
+        state, reason = "degraded" if state == "ready" else state, manager_error
+    unit = find_unit(place)
     return {
         "state": state,
         "reason": reason,
+        "warnings": [warning for warning in report.warnings if warning != reason],
+        "local_restarts": int(_of_agent("local_restarts", processes) or 0),
+        "unit": unit and {"name": UNIT, "state": unit.active_state, "enabled": unit.enabled},
         "node": {
             "id": facts.get("node_id", ""),
             "cluster_id": facts.get("cluster_id", ""),

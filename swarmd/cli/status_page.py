@@ -79,14 +79,23 @@ def _head(facts: dict[str, Any]) -> Table:
         "networks": _networks(facts.get("networks", "")),
         "ports": _ports(facts.get("ports", "")),
         "held": "\n".join(node.get("held", ())),
-        "warnings": "\n".join(node.get("warnings", ())),
+        "warnings": "\n".join([*facts.get("warnings", ()), *node.get("warnings", ())]),
+        "local restarts": str(facts.get("local_restarts") or ""),
+        "unit": _unit(facts.get("unit")),
         "control": facts["control_api"],
         "state dir": facts["state_dir"],
     }
     for name, value in pairs.items():
         if value:
-            head.add_row(name, value)
+            head.add_row(name, Text(value) if isinstance(value, str) else value)
     return head
+
+
+def _unit(unit: dict[str, Any] | None) -> str:
+    if unit is None:
+        return ""
+    boot = "enabled" if unit["enabled"] else "not started at boot (`systemctl enable swarmd`)"
+    return f"{unit['name']}: {unit['state']}, {boot}"
 
 
 def _version(versions: dict[str, str]) -> str:

@@ -15,17 +15,18 @@ import time
 import xmlrpc.client
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from http.client import HTTPException
 from pathlib import Path
 from typing import Any, Final
 
 import click
-from supervisor import datatypes
 from supervisor.xmlrpc import Faults, SupervisorTransport
 
+from swarmd.cli.last_options import ADVERTISED, OWN_HOST, PROGRAM, conf_path
 from swarmd.cli.options import without_options
 from swarmd.errors import UnavailableError
 from swarmd.rpc.sockets import is_own_host, split_host_port
-from swarmd.spelling import from_supervisor_value, supervisor_value
+from swarmd.spelling import supervisor_value
 from swarmd.state_dir import (
     StateDir,
     make_private,
@@ -34,9 +35,6 @@ from swarmd.state_dir import (
     supervisord_socket,
 )
 
-PROGRAM: Final = "swarmd"
-ADVERTISED: Final = "SWARMD_ADVERTISE_REMOTE_API"
-_OWN_HOST: Final = "advertises_own_host"
 _BOOT_SECONDS: Final = 15.0
 _STOP_SECONDS: Final = 40.0  # longer than stopwaitsecs, after which it is killed
 _POLL_SECONDS: Final = 0.05
@@ -117,23 +115,6 @@ def _quoted(name: str, text: str) -> str:
     return _value(text)
 
 
-def options_before(state_dir: StateDir) -> dict[str, str]:
-    """The SWARMD_* options of the last start, as its configuration file has them; or none."""
-    conf = configparser.RawConfigParser()
-    conf.read(conf_path(state_dir))
-    text = conf.get(f"program:{PROGRAM}", "environment", fallback="")
-    found = datatypes.dict_of_key_value_pairs(text).items()
-    return {name: from_supervisor_value(value) for name, value in found}
-
-
-def has_moved(state_dir: StateDir) -> bool:
-    """Whether the address that the last start advertised was this host's own, and is no more."""
-    conf = configparser.RawConfigParser()
-    conf.read(conf_path(state_dir))
-    own = conf.get(PROGRAM, _OWN_HOST, fallback="")
-    return bool(own) and not is_own_host(own)
-
-
 @dataclass(frozen=True, slots=True)
 class Supervisord:
     """One supervisord, by its unix socket; every call is blocking, and raises UnavailableError."""
@@ -146,7 +127,7 @@ class Supervisord:
         """Whether one runs there, with our plugin or without."""
         try:
             self.call("supervisor.getState")
-        except UnavailableError:
+        except (UnavailableError, xmlrpc.client.Fault):  # a fault means that it is shutting down
             return False
         return True
 
@@ -159,7 +140,7 @@ class Supervisord:
             call = getattr(call, name)
         try:
             return call(*arguments)
-        except (OSError, xmlrpc.client.ProtocolError, ValueError) as error:
+        except (OSError, HTTPException, xmlrpc.client.ProtocolError, ValueError) as error:
             message = f"no supervisord answers at {self.socket_path}: {error}"
             raise UnavailableError(message) from error
         finally:
@@ -199,10 +180,6 @@ class Supervisord:
         return Path(path) if path else None
 
 
-def conf_path(state_dir: StateDir) -> Path:
-    return state_dir.root / "supervisord.conf"
-
-
 def supervisord_of(place: StateDir, facts: Mapping[str, Any]) -> Supervisord:
     """The supervisord that runs swarmd, or ran it last; else the one that `swarmd start` makes.
 
@@ -211,7 +188,8 @@ def supervisord_of(place: StateDir, facts: Mapping[str, Any]) -> Supervisord:
     """
     url, ours = str(facts.get("supervisord", "")), supervisord_socket(place.root)
     path = Path(url.removeprefix("unix://"))
-    if url.startswith("unix://") and path not in (ours, place.own_supervisord_socket):
+    own_sockets = (ours.resolve(), place.own_supervisord_socket.resolve())
+    if url.startswith("unix://") and path.resolve() not in own_sockets:
         found = Supervisord(path, str(facts.get("program") or PROGRAM))
         if found.answers() and found.program():
             return found
@@ -226,7 +204,7 @@ def supervisords(place: StateDir) -> Iterator[Supervisord]:
             yield supervisord
 
 
-def launch(state_dir: StateDir, variables: Mapping[str, str]) -> Supervisord:
+def launch(state_dir: StateDir) -> Supervisord:
     """Start a supervisord for this state directory; returns when it answers.
 
     Its conf starts the program too. Raises UnavailableError with its own words when it fails.
@@ -234,7 +212,6 @@ def launch(state_dir: StateDir, variables: Mapping[str, str]) -> Supervisord:
     supervisord = Supervisord(make_socket_directory(state_dir.root))
     if _is_there_already(supervisord, state_dir):
         return supervisord
-    write_conf(state_dir, variables)
     command = [sys.executable, "-m", "supervisor.supervisord", "-c", str(conf_path(state_dir))]
     done = subprocess.run(  # noqa: S603 - our own interpreter and our own file
         command,
@@ -319,26 +296,13 @@ def write_conf(state_dir: StateDir, variables: Mapping[str, str]) -> None:
     text = render(shipped.read_text(encoding="utf-8"), state_dir, variables)
     told = variables.get(ADVERTISED, "")
     for host in filter(is_own_host, (told, split_host_port(told)[0])):
-        text += f"\n[{PROGRAM}]\n{_OWN_HOST}={host}\n"  # supervisord does not read it
+        text += f"\n[{PROGRAM}]\n{OWN_HOST}={host}\n"  # supervisord does not read it
     head = f"; Generated by each `swarmd start`: change {shipped} instead, or give it options.\n"
     replace_file(conf_path(state_dir), (head + text).encode())
 
 
-def start_program(
-    supervisord: Supervisord, state_dir: StateDir, variables: Mapping[str, str]
-) -> None:
-    """Start swarmd under a supervisord that runs, with the options as they are now.
-
-    Raises UsageError for options when that supervisord was started with a file of the operator's.
-    """
-    conf = supervisord.conf()
-    if conf == conf_path(state_dir):
-        write_conf(state_dir, variables)
-    elif set(variables) - {"SWARMD_STATE_DIR"}:
-        message = (
-            f"supervisord runs with {conf}: set options there, or in a file named by --config."
-        )
-        raise click.UsageError(message)
+def start_program(supervisord: Supervisord, state_dir: StateDir) -> None:
+    """Start swarmd under a running supervisord, with its current configuration file."""
     if supervisord.socket_path != supervisord_socket(state_dir.root):
         supervisord.call("supervisor.startProcess", supervisord.name, False)
         return

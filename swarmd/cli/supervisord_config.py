@@ -6,6 +6,7 @@ from typing import Any
 import click
 
 from swarmd.cli import supervisord as sv
+from swarmd.cli.last_options import FORCE_NEW_CLUSTER, PROGRAM
 from swarmd.cli.options import environment, node_config, node_options
 from swarmd.errors import UnavailableError
 from swarmd.state_dir import StateDir
@@ -31,6 +32,8 @@ def supervisord_config(ctx: click.Context, /, **values: Any) -> None:
     given = environment(ctx)
     if "SWARMD_JOIN_TOKEN" in given:
         raise click.UsageError("the token would lie in that file: give --join-token-file")
+    if FORCE_NEW_CLUSTER in given:
+        raise click.UsageError("--force-new-cluster applies once: pass it to `swarmd start`")
     conf = configparser.RawConfigParser()
     try:
         conf.read_string(sv.render(sv.shipped_conf().read_text(encoding="utf-8"), place, given))
@@ -40,6 +43,6 @@ def supervisord_config(ctx: click.Context, /, **values: Any) -> None:
         raise click.ClickException(message) from error
     except (OSError, UnavailableError) as error:
         raise click.ClickException(str(error)) from error
-    section = f"program:{sv.PROGRAM}"
+    section = f"program:{PROGRAM}"
     lines = (f"{name}={value}" for name, value in conf.items(section))
     click.echo("\n".join([f"{_HEAD}[{section}]", *lines]))

@@ -70,29 +70,27 @@ class Listeners:
 
     def _listen(self, address: str) -> None:
         if address.startswith(TCP):
-            self._check_tls(address)
+            check_tls(address, self._config.engine_api_tls)
             self._files[bind_remote(address.removeprefix(TCP))] = None
         else:
             path = Path(address.removeprefix("unix://"))
             self._files[bind_control(path, self._config.control_group, _ENGINE_API)] = path
-
-    def _check_tls(self, address: str) -> None:
-        """Without certificates of its clients, it would give the cluster to whoever calls."""
-        directory = self._config.engine_api_tls
-        if not directory:
-            raise CannotBootError(
-                f"--listen-engine-api {address}: give --engine-api-tls too, a directory"
-                f" with {', '.join(ENGINE_API_TLS_FILES)}: who calls has to show a certificate of"
-                " that CA"
-            )
-        missing = [name for name in ENGINE_API_TLS_FILES if not (Path(directory) / name).is_file()]
-        if missing:
-            raise CannotBootError(
-                f"--engine-api-tls {directory}: {', '.join(missing)} is not there"
-            )
 
     def _close(self) -> None:
         for listener, path in self._files.items():
             with contextlib.suppress(OSError):
                 remove_control(path, listener) if path else listener.close()
         self._files.clear()
+
+
+def check_tls(address: str, directory: str) -> None:
+    """Without certificates of its clients, it would give the cluster to whoever calls."""
+    if not directory:
+        raise CannotBootError(
+            f"--listen-engine-api {address}: give --engine-api-tls too, a directory"
+            f" with {', '.join(ENGINE_API_TLS_FILES)}: who calls has to show a certificate of"
+            " that CA"
+        )
+    missing = [name for name in ENGINE_API_TLS_FILES if not (Path(directory) / name).is_file()]
+    if missing:
+        raise CannotBootError(f"--engine-api-tls {directory}: {', '.join(missing)} is not there")

@@ -3,7 +3,7 @@
 import shutil
 import sys
 
-from swarmd.cli.supervisord import conf_path, options_before
+from swarmd.cli.last_options import conf_path, options_before
 from swarmd.errors import ExitStatus
 from swarmd.state_dir import StateDir
 from tests.cluster import RealNode
@@ -14,7 +14,8 @@ def test_a_node_keeps_its_options_and_runs_the_version_that_starts_it() -> None:
         node.start()
         again = node.swarmd("start", "--label", "zone=a")
         assert "not applied: --label" in again.stderr
-        assert "runs already" in again.stdout
+        assert ExitStatus.FAILED == again.returncode
+        assert "runs already" in node.swarmd("start").stdout
         service = node.create_service("sleep", "1000", replicas=2)
         tasks = node.wait_running(service, 2)
         assert "2 tasks go on" in node.swarmd("stop").stdout

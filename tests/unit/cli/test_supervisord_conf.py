@@ -8,8 +8,8 @@ import click
 import pytest
 from supervisor.options import ServerOptions
 
-from swarmd.cli.last_options import last_options
-from swarmd.cli.supervisord import PROGRAM, conf_path, options_before, render, write_conf
+from swarmd.cli.last_options import PROGRAM, conf_path, last_options, options_before
+from swarmd.cli.supervisord import render, write_conf
 from swarmd.state_dir import StateDir
 from tests.reference import ROOT
 

@@ -1,0 +1,294 @@
+"""Start and stop a node, its tasks and its supervisord, through systemd if it has a unit."""
+
+import contextlib
+import functools
+import os
+import re
+import signal
+import sys
+import threading
+import time
+import xmlrpc.client
+from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import Future
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import click
+
+from swarmd.cli import supervisord as sv
+from swarmd.cli.containers import end_containers, end_networks
+from swarmd.cli.logs import last_lines, log_path
+from swarmd.cli.node_report import NodeReport
+from swarmd.cli.preflight import warn
+from swarmd.cli.systemd import find_unit, start_unit, systemctl
+from swarmd.errors import ExitStatus, SwarmError, UnavailableError
+from swarmd.ipc.shutdown import request_shutdown
+from swarmd.state_dir import StateDir, supervisord_socket
+from swarmd.supervision.exits import is_gone, last_error
+
+NO_TIMEOUT: Final = 14 * 86400.0  # finite, because subprocess and threading reject infinity
+_POLL_SECONDS: Final = 0.05
+_END_SECONDS: Final = 10.0
+_TRACEBACK_LINES: Final = 60
+_ENDED: Final = frozenset({"FATAL", "EXITED", "STOPPED", "UNKNOWN", "BACKOFF"})
+_TASK_NAME: Final = re.compile(r"\w+\.[0-9a-z]{25}")  # SLOT.ID
+
+
+@dataclass(frozen=True, slots=True)
+class StartFailure:
+    """Why a node exited before it was ready."""
+
+    reason: str
+    cannot_boot: bool = False
+    stopped_by_user: bool = False
+
+
+@contextlib.contextmanager
+def reported_errors() -> Iterator[None]:
+    """Convert expected errors to command-line errors. The main group reports PermissionError."""
+    try:
+        yield
+    except PermissionError:
+        raise
+    except (SwarmError, OSError, xmlrpc.client.Fault) as error:
+        raise click.ClickException(str(error)) from error
+
+
+def settled_report(state_dir: StateDir, deadline: float) -> NodeReport:
+    """Wait for a node that is stopping to exit, and return the report."""
+    _wait(
+        lambda: not NodeReport.read(state_dir).leaves, deadline, "the previous swarmd has not ended"
+    )
+    return NodeReport.read(state_dir)
+
+
+def start_node(
+    supervisord: sv.Supervisord,
+    state_dir: StateDir,
+    saved: Mapping[str, str],
+    timeout: float,
+    *,
+    was: str = "",
+) -> None:
+    """Save the options, start the node and wait until it is ready."""
+    begin = time.monotonic()
+    managed = supervisord.socket_path == supervisord_socket(state_dir.root)
+    if managed:
+        sv.write_conf(state_dir, saved)
+    running = supervisord.answers()
+    unit = find_unit(state_dir) if managed else None
+    if unit and unit.active_state not in ("active", "reloading"):
+        if running and unit.active_state == "activating":
+            sv.start_program(supervisord, state_dir)
+        start_unit(timeout)
+        if not unit.enabled:
+            click.echo("To start swarmd at boot, run `systemctl enable swarmd`.", err=True)
+    elif running:
+        sv.start_program(supervisord, state_dir)
+    elif unit:
+        raise UnavailableError(sv.unreachable(unit.main_pid, unit.config.socket))
+    else:
+        sv.launch(state_dir)
+    wait_ready(supervisord, state_dir, timeout, begin=begin, was=was)
+
+
+def wait_ready(
+    supervisord: sv.Supervisord, state_dir: StateDir, timeout: float, *, begin: float, was: str = ""
+) -> None:
+    """Wait until the node is ready or locked and print the result. `was` is its old version."""
+    with contextlib.closing(_Progress("starting swarmd")) as progress:
+        while True:
+            report = NodeReport.read(state_dir)
+            if report.ready or report.locked or time.monotonic() > begin + timeout:
+                break
+            progress.show(str(report.facts.get("reason") or "") if report.alive else "")
+            if failure := start_failure(supervisord, state_dir):
+                supervisord.stop_program()
+                if not count_tasks(state_dir):
+                    end_supervisords(state_dir, time.monotonic() + _END_SECONDS)
+                raise click.ClickException(f"swarmd did not start: {failure.reason}")
+            time.sleep(_POLL_SECONDS)
+    for warning in report.warnings:
+        warn(warning)
+    if report.ready:
+        spent = time.monotonic() - begin
+        version = f", version {report.facts.get('version')} (was {was})" if was else ""
+        click.echo(f"swarmd is ready: node {report.facts.get('node_id')} ({spent:.1f} s){version}")
+    elif report.locked:
+        click.echo("swarmd runs, and is locked: unlock it with `swarmd unlock`")
+    else:
+        reason = report.facts.get("reason") or "no reason given"
+        message = f"swarmd is not ready after {timeout:g} s: {reason}; see `swarmd logs`"
+        raise click.ClickException(message)
+
+
+def start_failure(supervisord: sv.Supervisord, state_dir: StateDir) -> StartFailure | None:
+    """Return the reason if supervisord has seen the node exit."""
+    try:
+        info = supervisord.program()
+    except UnavailableError:
+        return None
+    if info is None or info["statename"] not in _ENDED or not info["start"]:
+        return None
+    if info["statename"] == "STOPPED":
+        return StartFailure("it was stopped by another command", stopped_by_user=True)
+    facts = NodeReport.read(state_dir).facts
+    cannot_boot = info["exitstatus"] == ExitStatus.CANNOT_BOOT
+    if facts.get("phase") == "stopped" and facts.get("started", 0) >= info["start"]:
+        if not facts["reason"]:
+            return StartFailure("it was stopped by a signal", stopped_by_user=True)
+        return StartFailure(facts["reason"], facts.get("cannot_boot", cannot_boot))
+    logged = last_error("\n".join(last_lines(log_path(state_dir), _TRACEBACK_LINES)))
+    cannot_boot = cannot_boot or logged.startswith("Error: ")  # an invalid option
+    return StartFailure(logged.removeprefix("Error: ") or info["description"], cannot_boot)
+
+
+def shut_down(state_dir: StateDir, deadline: float) -> bool:
+    """Stop the tasks, the node and its networks. Return whether the node was running."""
+    was_running = stop_node(state_dir, deadline, with_tasks=True)
+    stop_tasks(state_dir, deadline)
+    end_containers(state_dir, "stop", deadline)
+    end_networks(state_dir, deadline)
+    return was_running
+
+
+def stop_node(state_dir: StateDir, deadline: float, *, with_tasks: bool = False) -> bool:
+    """Stop the node and return whether it was running.
+
+    With `with_tasks`, the node first stops its tasks if it can. The caller stops any that remain.
+    """
+    report = NodeReport.read(state_dir)
+    supervisord = sv.supervisord_of(state_dir, report.facts)
+    pid = report.pid
+    if with_tasks and pid and request_shutdown(pid):
+        _wait(functools.partial(is_gone, pid), deadline, "tasks have not stopped")
+        pid = 0
+    info = supervisord.program() if supervisord.answers() else None
+    if info and info["statename"] in ("RUNNING", "STARTING", "BACKOFF"):
+        if pid and _would_stop_unit(report, state_dir):
+            _kill_parent(supervisord, pid)
+        else:
+            supervisord.stop_program()
+    elif not report.alive:
+        return False
+    elif pid and not report.leaves:  # a second SIGTERM would kill it
+        os.kill(pid, signal.SIGTERM)
+    _wait(lambda: _has_ended(supervisord, state_dir), deadline, "swarmd has not stopped")
+    return True
+
+
+def _would_stop_unit(report: NodeReport, state_dir: StateDir) -> bool:
+    """Return whether the node sends STOPPING=1 on SIGTERM and systemd might accept it."""
+    if not report.facts.get("version", "").startswith(("0.1.", "0.2.")):
+        return False
+    unit = find_unit(state_dir)
+    if unit and unit.notify_access != "all":
+        return False
+    try:
+        return b"\0NOTIFY_SOCKET=" in b"\0" + Path(f"/proc/{report.pid}/environ").read_bytes()
+    except OSError:
+        return unit is not None
+
+
+def _kill_parent(supervisord: sv.Supervisord, pid: int) -> None:
+    """Stop the node without running its SIGTERM handler. Its subprocesses still exit cleanly."""
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        supervisord.stop_program()  # otherwise supervisord would restart it
+    finally:
+        os.kill(pid, signal.SIGKILL)
+
+
+def _has_ended(supervisord: sv.Supervisord, place: StateDir) -> bool:
+    """Its lock is free, and its supervisord has noticed: only then can it be started again."""
+    if NodeReport.read(place).alive:
+        return False
+    info = supervisord.program() if supervisord.answers() else None
+    return info is None or info["statename"] != "STOPPING"
+
+
+def count_tasks(place: StateDir) -> int:
+    """How many host processes of this node's tasks run."""
+    running = ("RUNNING", "STARTING", "STOPPING")
+    infos = (info for one in sv.supervisords(place) for info in one.tasks())
+    return sum(info["statename"] in running for info in infos if _TASK_NAME.fullmatch(info["name"]))
+
+
+def stop_tasks(place: StateDir, deadline: float) -> None:
+    """Stop the remaining host processes, each with its grace period."""
+    for supervisord in sv.supervisords(place):
+        try:
+            _within(deadline, functools.partial(supervisord.call, "swarmd.stopAllTasks"))
+        except xmlrpc.client.Fault as fault:
+            message = f"the supervisord at {supervisord.socket_path} cannot stop tasks: {fault}"
+            raise UnavailableError(message) from fault
+    _wait(lambda: count_tasks(place) == 0, deadline, "tasks have not stopped")
+
+
+def _within(deadline: float, call: Callable[[], Any]) -> None:
+    """Make a call that answers when all is done, and give up waiting for it at the deadline."""
+    outcome: Future[Any] = Future()
+
+    def run() -> None:
+        try:
+            outcome.set_result(call())
+        except Exception as error:  # noqa: BLE001 - raised again where the caller waits
+            outcome.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    try:
+        outcome.result(max(0.0, deadline - time.monotonic()))
+    except TimeoutError as error:
+        raise click.ClickException(
+            "tasks have not stopped in time: each is killed when its grace period ends"
+        ) from error
+
+
+def end_supervisords(state_dir: StateDir, deadline: float) -> None:
+    """Stop the supervisords that swarmd or its unit started. Containers keep running."""
+    unit = find_unit(state_dir)
+    for supervisord in sv.supervisords(state_dir):
+        conf, pid = supervisord.conf(), supervisord.call("supervisor.getPID")
+        in_unit = unit is not None and unit.main_pid == pid
+        if in_unit or (conf is not None and state_dir.root in conf.parents):
+            # Not `systemctl stop`, which would also stop the containers.
+            supervisord.call("supervisor.shutdown")
+            _wait(functools.partial(is_gone, pid), deadline, "supervisord has not ended")
+        if in_unit:
+            _wait(lambda: not _unit_is_active(state_dir), deadline, "the unit has not stopped")
+    if unit and not _unit_is_active(state_dir):
+        systemctl("stop")  # waits for the unit, and cancels a pending start or retry
+
+
+def _unit_is_active(state_dir: StateDir) -> bool:
+    unit = find_unit(state_dir)
+    return unit is not None and unit.active_state in ("active", "reloading")
+
+
+def _wait(condition: Callable[[], bool], deadline: float, failure: str) -> None:
+    while not condition():
+        if time.monotonic() > deadline:
+            message = f"{failure} in time: see `swarmd status` and `swarmd logs`"
+            raise click.ClickException(message)
+        time.sleep(_POLL_SECONDS)
+
+
+class _Progress:
+    """One line on a terminal, rewritten; nothing where there is no terminal."""
+
+    def __init__(self, what: str) -> None:
+        self._what = what
+        self._begin = time.monotonic()
+        self._on = sys.stderr.isatty()
+
+    def show(self, detail: str) -> None:
+        if self._on:
+            spent = time.monotonic() - self._begin
+            text = f"{self._what} … {spent:.1f} s" + (f" ({detail})" if detail else "")
+            click.echo(f"\r\033[K{text}", nl=False, err=True)
+
+    def close(self) -> None:
+        if self._on:
+            click.echo("\r\033[K", nl=False, err=True)

@@ -1,0 +1,111 @@
+"""Find and control the systemd unit that runs the node of a state directory."""
+
+import configparser
+import re
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final, Self
+
+from supervisor import datatypes
+
+from swarmd.cli.last_options import PROGRAM, STATE_DIR
+from swarmd.errors import UnavailableError
+from swarmd.state_dir import StateDir
+
+UNIT: Final = "swarmd.service"
+_PROPERTIES: Final = "ActiveState,UnitFileState,MainPID,NotifyAccess,StatusText,ExecStart"
+
+
+@dataclass(frozen=True, slots=True)
+class UnitConfig:
+    """The locations set in the unit's supervisord configuration."""
+
+    state_dir: StateDir
+    socket: Path
+
+    @classmethod
+    def read(cls, path: Path) -> Self:
+        """Parse a supervisord.conf. Raise UnavailableError if it is missing or invalid."""
+        conf = configparser.RawConfigParser(inline_comment_prefixes=(";", "#"), strict=False)
+        try:
+            text = path.read_text(encoding="utf-8-sig")
+            conf.read_string(text.replace("%(here)s", str(path.parent)))
+            socket = Path(conf.get("unix_http_server", "file"))
+            environment = conf.get(f"program:{PROGRAM}", "environment", fallback="")
+            variables = datatypes.dict_of_key_value_pairs(environment)
+        except (OSError, ValueError, configparser.Error) as error:
+            raise UnavailableError(f"cannot read {path}: {error}") from error
+        command = conf.get(f"program:{PROGRAM}", "command", fallback="")
+        flag = re.search(r"\s(?:--state-dir|-d)[=\s]+[\"']?([^\s\"']+)", command)
+        root = flag[1] if flag else variables.get(STATE_DIR, socket.parent)
+        return cls(StateDir(Path(root)), socket)
+
+
+@dataclass(frozen=True, slots=True)
+class Unit:
+    """The state of the unit at the time of the query."""
+
+    config: UnitConfig
+    active_state: str
+    enabled: bool
+    main_pid: int
+    notify_access: str
+    status_text: str
+
+
+def installed_unit() -> Unit | None:
+    """Return the unit, or None if systemd is not running or has no usable swarmd unit."""
+    try:
+        output = systemctl("show", f"--property={_PROPERTIES}")
+        properties = dict(line.partition("=")[::2] for line in output.splitlines())
+        conf = re.search(r" (?:--configuration|-c)[= ](\S+)", properties.get("ExecStart", ""))
+        if conf is None:
+            return None
+        config = UnitConfig.read(Path(conf[1]))
+    except UnavailableError:
+        return None
+    return Unit(
+        config=config,
+        active_state=properties.get("ActiveState", ""),
+        enabled=properties.get("UnitFileState") == "enabled",
+        main_pid=int(properties.get("MainPID", 0)),
+        notify_access=properties.get("NotifyAccess", ""),
+        status_text=properties.get("StatusText", ""),
+    )
+
+
+def find_unit(state_dir: StateDir) -> Unit | None:
+    """Return the unit if it is installed for this state directory."""
+    unit = installed_unit()
+    return (
+        unit if unit and unit.config.state_dir.root.resolve() == state_dir.root.resolve() else None
+    )
+
+
+def start_unit(timeout: float) -> None:
+    """Start the unit. If that fails, raise UnavailableError with the node's error."""
+    try:
+        systemctl("start", timeout=timeout)
+    except subprocess.TimeoutExpired:
+        return  # the job continues, and the caller reports what the node is waiting for
+    except UnavailableError as error:
+        unit = installed_unit()
+        if unit is None or not unit.status_text:
+            raise
+        retry = " (systemd will retry)" if unit.active_state == "activating" else ""
+        raise UnavailableError(unit.status_text + retry) from error
+
+
+def systemctl(*arguments: str, timeout: float | None = None) -> str:
+    """Run systemctl on the unit and return its output. Raise UnavailableError if it fails."""
+    command = ["systemctl", *arguments, UNIT]
+    try:
+        result = subprocess.run(  # noqa: S603
+            command, capture_output=True, errors="replace", timeout=timeout, check=False
+        )
+    except OSError as error:
+        raise UnavailableError(f"cannot run systemctl: {error.strerror}") from error
+    if result.returncode:
+        raise UnavailableError(f"`{' '.join(command)}` failed: {result.stderr.strip()}")
+    return result.stdout

@@ -1,0 +1,188 @@
+"""The commands that the systemd unit runs.
+
+supervisord is the unit's main process, so that the node can restart without affecting its tasks.
+Only these commands may notify systemd (NotifyAccess=exec): nodes before 0.3.0 send STOPPING=1 when
+they restart, which would make systemd kill the tasks.
+
+After `deploy/install --back` the unit still runs these commands from the newer release, so they
+must work with an older node and plugin.
+"""
+
+import contextlib
+import errno
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final, NoReturn
+
+import click
+
+from swarmd.cli import lifecycle
+from swarmd.cli import supervisord as sv
+from swarmd.cli.last_options import flags, last_options, supervised_options
+from swarmd.cli.node_report import NodeReport
+from swarmd.cli.systemd import UnitConfig
+from swarmd.errors import ExitStatus, UnavailableError
+from swarmd.node.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
+from swarmd.state_dir import StateDir
+from swarmd.supervision.exits import is_gone
+
+_READY_SECONDS: Final = 60.0  # less than the unit's TimeoutStartSec
+_POLL_SECONDS: Final = 0.1
+_MIN_FREE_BYTES: Final = 1 << 20
+_TRANSIENT_ERRORS: Final = (
+    os.strerror(errno.EADDRNOTAVAIL),
+    os.strerror(errno.ENOSPC),
+    os.strerror(errno.EDQUOT),
+    "Temporary failure in name resolution",
+)
+_CONFIGURATION: Final = click.option(
+    "--configuration", required=True, type=click.Path(path_type=Path), help="supervisord.conf"
+)
+
+
+@click.group(hidden=True)
+def unit() -> None:
+    """Internal commands of the systemd unit."""
+
+
+@unit.command()
+@click.argument("executable", type=click.Path(path_type=Path))
+@_CONFIGURATION
+def start(executable: Path, configuration: Path) -> None:
+    """Start supervisord, wait for the node, and make supervisord the unit's main process."""
+    cancelled = threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: cancelled.set())
+    try:
+        config = UnitConfig.read(configuration)
+    except UnavailableError as error:
+        _fail(str(error), retry=False)
+    state_dir, supervisord = config.state_dir, sv.Supervisord(config.socket)
+    adopted = supervisord.answers()
+    if adopted:
+        pid = supervisord.call("supervisor.getPID")
+        click.echo(f"adopting supervisord (pid {pid}), which was started outside the unit")
+        sv.start_program(supervisord, state_dir)
+    elif other := NodeReport.read(state_dir).pid:
+        _fail(f"a node (pid {other}) is running outside the unit: run `swarmd stop`", retry=False)
+    else:
+        pid = _spawn(executable, configuration, state_dir)
+    if saved := last_options(state_dir):
+        click.echo(f"using the options saved by `swarmd start`: {flags(saved)}")
+
+    failure = _wait_started(supervisord, pid, state_dir, cancelled)
+    if failure is None and not cancelled.is_set():
+        notify(MAINPID=str(pid), READY="1", STATUS="run `swarmd status` for the node's state")
+        return
+    if not adopted:
+        _abort(supervisord, pid, state_dir)
+    if failure is not None:
+        _fail(failure.reason, retry=_should_retry(failure, state_dir))
+
+
+@unit.command()
+@_CONFIGURATION
+def stop(configuration: Path) -> None:
+    """Stop the tasks and then the node. systemd stops supervisord afterwards."""
+    if not os.environ.get("MAINPID"):
+        return  # supervisord crashed, or exited after `swarmd stop`: containers keep running
+    with lifecycle.reported_errors():
+        config = UnitConfig.read(configuration)
+        with _extending_timeout(sv.Supervisord(config.socket)):
+            lifecycle.shut_down(config.state_dir, time.monotonic() + lifecycle.NO_TIMEOUT)
+
+
+@unit.command("exec", context_settings={"allow_interspersed_args": False})
+@click.argument("command", nargs=-1, required=True)
+def exec_with_saved_options(command: tuple[str, ...]) -> None:
+    """Run a release before 0.3.0 with the saved options, which it does not read itself."""
+    os.execve(command[0], command, os.environ | supervised_options(os.environ))  # noqa: S606
+
+
+def _spawn(executable: Path, configuration: Path, state_dir: StateDir) -> int:
+    """Start supervisord as an orphan, because systemd only waits for its own children."""
+    with contextlib.suppress(OSError):  # supervisord reports the error
+        sv.make_log_directory(state_dir)
+    if executable.resolve().parent != Path(sys.executable).parent.resolve():
+        # An older plugin would pass the unit's OOM protection on to the tasks.
+        with contextlib.suppress(OSError):
+            Path("/proc/self/oom_score_adj").write_text("0")
+    command = [str(executable), "--nodaemon", "--configuration", str(configuration)]
+    environment = {name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"}
+    in_background = ["/bin/sh", "-c", '"$@" >&2 & echo $!', "sh", *command]
+    return int(subprocess.check_output(in_background, env=environment))  # noqa: S603
+
+
+def _wait_started(
+    supervisord: sv.Supervisord, pid: int, state_dir: StateDir, cancelled: threading.Event
+) -> lifecycle.StartFailure | None:
+    """Wait for the node. One that is locked or waiting for other managers counts as started."""
+    deadline = time.monotonic() + _READY_SECONDS
+    while not cancelled.is_set():
+        if is_gone(pid):
+            return lifecycle.StartFailure("supervisord exited: see `journalctl -u swarmd`")
+        report = NodeReport.read(state_dir)
+        if report.ready or report.locked or time.monotonic() > deadline:
+            click.echo(f"swarmd is {report.summary}")
+            for warning in report.warnings:
+                click.echo(f"Warning: {warning}")
+            break
+        if failure := lifecycle.start_failure(supervisord, state_dir):
+            return None if failure.stopped_by_user else failure
+        time.sleep(_POLL_SECONDS)
+    return None
+
+
+def _abort(supervisord: sv.Supervisord, pid: int, state_dir: StateDir) -> None:
+    """Stop what was started. After a failed start, systemd skips ExecStop and sends SIGKILL."""
+    with _extending_timeout(supervisord):
+        deadline = time.monotonic() + lifecycle.NO_TIMEOUT
+        with contextlib.suppress(UnavailableError):
+            lifecycle.stop_node(state_dir, deadline, with_tasks=True)
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGTERM)
+        while not is_gone(pid):
+            extend_timeout()
+            time.sleep(_POLL_SECONDS)
+
+
+def _should_retry(failure: lifecycle.StartFailure, state_dir: StateDir) -> bool:
+    """Retry after a crash, on a full disk, and if the network or the manager is not up yet."""
+    options = NodeReport.read(state_dir).facts.get("options", {})
+    unattended_join = bool(options.get("join_addr")) and not state_dir.join_settings.exists()
+    return (
+        not failure.cannot_boot
+        or (unattended_join and not state_dir.node_certificate.exists())
+        or any(error in failure.reason for error in _TRANSIENT_ERRORS)
+        or shutil.disk_usage(state_dir.root).free < _MIN_FREE_BYTES
+    )
+
+
+def _fail(reason: str, *, retry: bool) -> NoReturn:
+    message = f"swarmd did not start: {reason}"
+    click.echo(message, err=True)
+    notify(STATUS=message)
+    sys.exit(ExitStatus.FAILED if retry else ExitStatus.CANNOT_BOOT)
+
+
+@contextlib.contextmanager
+def _extending_timeout(supervisord: sv.Supervisord) -> Iterator[None]:
+    """Extend systemd's timeout for as long as supervisord responds and enforces grace periods."""
+    finished = threading.Event()
+
+    def extend() -> None:
+        while not finished.wait(EXTEND_INTERVAL_SECONDS):
+            if supervisord.answers():
+                extend_timeout()
+
+    threading.Thread(target=extend, daemon=True).start()
+    try:
+        yield
+    finally:
+        finished.set()

@@ -1,0 +1,241 @@
+"""swarmd's commands and the unit's commands control the same node, with the same options."""
+
+import json
+import socket
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from swarmd import api
+from swarmd.cli.supervisord import render
+from swarmd.errors import ExitStatus
+from swarmd.state_dir import StateDir
+from tests.cluster import RealNode, free_port, wait
+from tests.fakes import systemctl
+from tests.reference import ROOT
+from tests.releases import Upgradable, checked_out, installed
+
+pytestmark = pytest.mark.timeout(300)
+
+
+class Host(Upgradable):
+    """A node with the layout of deploy/install and a stand-in for systemctl."""
+
+    def __init__(self):
+        super().__init__()
+        self.latest = installed(ROOT, self.root / "latest")
+        self.use(self.latest)
+        self.conf = self.root / "etc.conf"
+        self.configure()
+        unit = (ROOT / "deploy/swarmd.service").read_text()
+        unit = unit.replace("/etc/swarmd/supervisord.conf", str(self.conf))
+        (self.root / "unit").write_text(unit.replace("/opt/swarmd", str(self.root)))
+        self.unit = systemctl.Unit(self.root)
+        commands = self.root / "bin"
+        commands.mkdir()
+        for name, command in {
+            "systemctl": f"{sys.executable} -IS {systemctl.__file__} {self.root}",
+            "supervisord": f"{self.root}/current/bin/python -P -m supervisor.supervisord",
+        }.items():
+            (commands / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+            (commands / name).chmod(0o755)
+        self.environment["PATH"] = f"{commands}:{self.environment['PATH']}"
+        self.environment.pop("PYTHONPATH", None)
+
+    def configure(self, wrapper="", extra=""):
+        text = render((ROOT / "supervisord.conf").read_text(), StateDir(self.state_dir), {})
+        command = f"command={wrapper}{self.root}/current/bin/swarmd run"
+        lines = [command if line.startswith("command=") else line for line in text.splitlines()]
+        self.conf.write_text("\n".join([*lines, extra]))
+
+    def go_back(self):
+        previous = installed(checked_out("1ac778c", self.root / "source"), self.root / "previous")
+        self.use(previous)
+        self.configure(wrapper=f"{self.latest}/bin/swarmd unit exec ")
+
+    def systemctl(self, verb):
+        return self._command([f"{self.root}/bin/systemctl", verb]).returncode
+
+    def reboot(self):
+        assert (0, 0) == (self.systemctl("stop"), self.systemctl("start")), self.journal
+
+    def succeed(self, *arguments):
+        result = self.swarmd(*arguments)
+        assert 0 == result.returncode, result.stderr
+        return result
+
+    @property
+    def journal(self):
+        return (self.root / "journal").read_text()
+
+
+@pytest.fixture
+def host():
+    with Host() as node:
+        yield node
+
+
+def labels(manager, node_id):
+    node = manager.call("GetNode", api.GetNodeRequest(node_id=node_id)).node
+    return node.description.engine.labels
+
+
+def on_failure_service(node, on_term="true"):
+    started = node.root / "started"
+    script = f"trap '{on_term}; exit 0' TERM; touch {started}; sleep 999 & wait"
+    policy = api.RestartPolicy(condition="ON_FAILURE", max_attempts=1, delay={})
+    service = node.create_service(
+        "sh", "-c", script, task={"restart": policy}, stop_grace_period={"seconds": 300}
+    )
+    wait(started.exists, "the signal handler")
+    return service, node.wait_running(service, 1)
+
+
+def test_options_and_services_survive_restart_and_reboot(host):
+    host.succeed("start", "--label=rack=seven")
+    assert host.supervisord_pid() == host.unit.main_pid
+    service, tasks = on_failure_service(host)
+    host.succeed("restart")
+    host.succeed("stop")
+    host.succeed("start", "--force-new-cluster")
+    assert host.report["options"]["force_new_cluster"]
+    assert tasks == host.wait_running(service, 1)
+
+    for _ in range(2):
+        host.reboot()
+        wait(host.task_processes, "the service to resume")
+    assert not host.report["options"]["force_new_cluster"]
+    assert host.remote == host.report["remote_addr"]
+    assert "seven" == labels(host, host.report["node_id"])["rack"]
+    assert "active" == json.loads(host.succeed("status", "--json").stdout)["unit"]["state"]
+
+
+def test_failed_start_reports_the_reason_and_is_not_retried(host):
+    with socket.create_server(("127.0.0.1", int(host.remote.rpartition(":")[2]))):
+        result = host.swarmd("start")
+        assert host.unit.settings["RestartPreventExitStatus"] == str(host.systemctl("start"))
+    assert ExitStatus.FAILED == result.returncode
+    assert f"cannot listen on {host.remote}" in result.stderr
+    assert f"cannot listen on {host.remote}" in host.journal
+    assert "" == host.unit.notified("READY")
+    wait(lambda: not host.processes(), "all processes to exit")
+
+
+def test_stop_extends_the_timeout_and_keeps_the_manager_running(host):
+    host.start()
+    stopping, release = host.root / "stopping", host.root / "release"
+    on_failure_service(host, f"touch {stopping}; until rm {release}; do sleep 0.1; done")
+    with ThreadPoolExecutor() as pool:
+        stop = pool.submit(host.systemctl, "stop")
+        try:
+            wait(lambda: stopping.exists() and host.unit.notified("EXTEND_TIMEOUT_USEC"))
+            assert host.tasks()
+        finally:
+            release.touch()
+    assert 0 == stop.result(), host.journal
+    assert not release.exists()
+
+
+def test_event_listener_is_not_counted_as_a_task(host):
+    host.configure(extra="[eventlistener:crash.mail]\ncommand=sleep 999\nevents=TICK_3600\n")
+    host.start()
+    on_failure_service(host)
+    assert "1 task " in host.succeed("stop").stdout
+    host.succeed("stop", "--tasks", "--timeout=30")
+    assert 0 == host.unit.main_pid
+
+
+def test_unit_adopts_a_node_that_was_started_outside_it(host):
+    stand_in = host.root / "bin/systemctl"
+    stand_in.chmod(0o644)
+    host.start()
+    service, tasks = on_failure_service(host)
+    stand_in.chmod(0o755)
+    assert 0 == host.systemctl("start"), host.journal
+    assert host.supervisord_pid() == host.unit.main_pid
+    assert tasks == host.wait_running(service, 1)
+
+
+def test_join_validates_before_leaving_and_applies_options(host):
+    host.start()
+    service, tasks = on_failure_service(host)
+    with RealNode() as manager:
+        manager.run()
+        token = manager.ctl("cluster", "join-token", "-q", "worker").stdout.strip()
+        join = (f"--join-addr={manager.remote}", f"--join-token={token}")
+        result = host.swarmd("start", *join)
+        assert ExitStatus.FAILED == result.returncode
+        assert "swarmd join --force" in result.stderr
+        for option, error in {
+            f"--join-token={token[:-8]}00000000": "join token",
+            f"--join-addr={host.remote}": "own address",
+            '--label=a="b"': "--label",
+            "--engine-addr=ftp://engine": "--engine-addr",
+        }.items():
+            result = host.swarmd("join", "--force", *join, option)
+            assert result.returncode
+            assert error in result.stderr
+            assert tasks == host.running(service)
+
+        metrics = f"--listen-metrics=127.0.0.1:{free_port()}"
+        result = host.succeed("join", "--force", *join, "--label=a=b", metrics)
+        assert "--listen-metrics has no effect on a worker" in result.stderr
+        wait(lambda: "b" == labels(manager, host.report["node_id"]).get("a"), "the label")
+        assert host.supervisord_pid() == host.unit.main_pid
+    host.succeed("leave")
+    assert 0 == host.unit.main_pid
+
+
+def test_previous_release_keeps_tasks_and_saved_options(host):
+    host.start()
+    service, tasks = on_failure_service(host)
+    host.go_back()
+    host.succeed("restart")
+    assert tasks == host.wait_running(service, 1)
+    host.reboot()
+    assert ("0.2.0", host.remote) == (host.report["version"], host.report["remote_addr"])
+    host.wait_running(service, 1, besides=tasks)
+
+
+def test_upgrade_never_sends_stopping_even_if_the_unit_accepts_it(host):
+    host.start()
+    host.succeed("stop")
+    host.go_back()
+    (host.root / "bin/systemctl").unlink()
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
+        listener.bind(f"\0{host.root}")
+        environment = host.environment | {"NOTIFY_SOCKET": f"@{host.root}"}
+        subprocess.run(
+            [host.root / "bin/supervisord", "-c", host.conf], env=environment, check=True
+        )
+        host.wait_ready()
+        service, tasks = on_failure_service(host)
+        host.use(host.latest)
+        host.configure()
+        listener.settimeout(60)
+        assert b"READY=1" in listener.recv(4096)
+        for _ in range(2):  # stops the old node, then the new one
+            host.succeed("restart")
+            while b"READY=1" not in (message := listener.recv(4096)):
+                assert b"STOPPING=1" not in message
+    assert tasks == host.wait_running(service, 1)
+
+
+def test_invalid_configuration_does_not_stop_the_node(host):
+    config = host.root / "swarmd.toml"
+    config.write_text('hostname = ""\n')
+    host.succeed("start", f"--config={config}")
+    pid = host.pid
+    assert socket.gethostname() in host.ctl("node", "ls").stdout
+    config.write_text('engine-addr = "ftp://engine"\n')
+    for command in ("restart", "reload"):
+        assert "invalid --engine-addr" in host.swarmd(command).stderr
+    assert host.is_ready(pid)
+
+    config.write_text('data-path-port = 7777\nlisten-remote-api = "127.0.0.1:1"\n')
+    assert "`swarmd restart` to apply --data-path-port" in host.succeed("reload").stderr
+    warnings = host.succeed("restart").stderr
+    assert f"--listen-remote-api overrides {config}" in warnings
+    assert "--data-path-port has no effect" in warnings
