@@ -21,6 +21,7 @@ from workers.manager.addresses import OwnAddress, port_to_open
 from workers.manager.bootstrap import bootstrap
 from workers.manager.locked import wait_unlocked
 from workers.manager.manager import Manager
+from workers.manager.option_warnings import option_status
 from workers.manager.quorum.addresses import AddressBook
 from workers.manager.quorum.opening import open_quorum, shared_backend
 from workers.manager.quorum.part import Alone, OneOfSeveral, Part
@@ -47,6 +48,7 @@ async def main(link: ParentLink) -> None:
 
         def serving(address: str) -> None:
             link.report(NodeChanged(identity.node_id, identity.cluster_id, MANAGER, address))
+            link.report(option_status(link.config, part.store))
             if part.settled:
                 link.report(Ready())
 
