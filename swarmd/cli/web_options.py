@@ -30,6 +30,12 @@ def _address(text: str, ctx: click.Context, param: click.Parameter) -> str:
     return f"unix://{Path(path).absolute()}"
 
 
+def _tls_directory(ctx: click.Context, param: click.Parameter, value: str) -> str:
+    """Resolve the path, but keep an empty one from becoming the working directory."""
+    directory = click.Path(exists=True, file_okay=False, resolve_path=True)
+    return str(directory.convert(value, param, ctx)) if value else ""
+
+
 WEB_OPTIONS: Final[Mapping[str, Mapping[str, Any]]] = {
     "--listen-engine-api": {
         "multiple": True,
@@ -39,7 +45,8 @@ WEB_OPTIONS: Final[Mapping[str, Mapping[str, Any]]] = {
         " users.",
     },
     "--engine-api-tls": {
-        "type": click.Path(exists=True, file_okay=False, resolve_path=True),
+        "callback": _tls_directory,
+        "metavar": "DIRECTORY",
         "default": "",
         "help": "For tcp://: a directory with ca.pem, cert.pem and key.pem. Whoever has a"
         " certificate of that CA has full rights.",

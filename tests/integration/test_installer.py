@@ -1,0 +1,70 @@
+"""deploy/install in a DESTDIR, with the package downloads left out."""
+
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from tests.reference import ROOT
+
+WITHOUT_DOWNLOADS = """
+make_venv() { mkdir -p "$1/bin" && ln -s /bin/true "$1/bin/python" && echo "$1" >"$1/pyvenv.cfg"; }
+install_locked() { install -Dt "$1/lib/python3/site-packages/swarmd" supervisord.conf swarmd/*; }
+"""
+
+
+@pytest.fixture
+def install(tmp_path):
+    clone = tmp_path / "clone"
+    shutil.copytree(ROOT / "deploy", clone / "deploy")
+    for name in ("README.md", "CHANGELOG.md", "supervisord.conf"):
+        shutil.copy(ROOT / name, clone)
+    for name in ("docs", "swarmd"):
+        (clone / name).mkdir()
+    with (clone / "deploy/python.sh").open("a") as script:
+        script.write(WITHOUT_DOWNLOADS)
+
+    def run(*arguments, version="0.3.0"):
+        (clone / "swarmd/__init__.py").write_text(f'__version__ = "{version}"\n')
+        environment = os.environ | {"DESTDIR": str(tmp_path)}
+        subprocess.run([clone / "deploy/install", *arguments], env=environment, check=True)
+
+    return run
+
+
+@pytest.mark.parametrize("local_change", ["", "; a local change\n"])
+def test_back_keeps_the_unit_commands_and_passes_saved_options(install, tmp_path, local_change):
+    conf = tmp_path / "etc/swarmd/supervisord.conf"
+    install(version="0.2.0")
+    conf.write_text(conf.read_text() + local_change)
+    install()
+    upgraded = conf.read_text()
+    assert "command=/opt/swarmd/bin/swarmd run" in upgraded
+    assert upgraded.endswith(local_change)
+
+    install("--back")
+    assert (tmp_path / "opt/swarmd/current").resolve().name.startswith("0.2.0")
+    assert (tmp_path / "opt/swarmd/latest").resolve().name.startswith("0.3.0")
+    assert "latest/bin/swarmd unit exec /opt/swarmd/bin/swarmd run" in conf.read_text()
+    install("--back")
+    assert upgraded == conf.read_text()
+
+
+def test_needrestart_exemption_is_installed_and_removed(install, tmp_path):
+    install()
+    assert (
+        r"swarmd\.service$)} = 0" in (tmp_path / "etc/needrestart/conf.d/swarmd.conf").read_text()
+    )
+    install("--remove")
+    assert [] == [path for path in (tmp_path / "etc").rglob("*") if path.is_file()]
+
+
+def test_release_is_flushed_before_it_becomes_current(install, tmp_path, monkeypatch):
+    sync = tmp_path / "sync"
+    sync.write_text(f'#!/bin/sh\n[ "$1" != -f ] || echo $(ls "$2") >>{tmp_path}/flushed\n')
+    sync.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    install()
+    flushed = (tmp_path / "flushed").read_text().splitlines()
+    assert ["releases", "bin current latest releases"] == flushed
