@@ -392,7 +392,7 @@ def suggestion(label: str) -> str:
         for option in OPTIONS.values()
         for spelling in (option.label.removeprefix(PREFIX), option.name)
     }
-    name = label[len(PREFIX) : _MAX_QUOTED_CHARS].lower()
+    name = label[:_MAX_QUOTED_CHARS].partition(".")[2].lower()
     matches = difflib.get_close_matches(name, spellings, n=1)
     return f"; did you mean {spellings[matches[0]]}?" if matches else ""
 

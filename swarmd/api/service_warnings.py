@@ -12,10 +12,11 @@ from swarmd.api.options import Scope
 
 _DOCKER_RESTART_SECONDS: Final = 5
 _HOST_LOG_OPTIONS: Final = ("max-size", "max-file")
+_MTU: Final = "com.docker.network.driver.mtu"
 _NETWORK_OPTIONS: Final = (
     networks.CARRIER,
     networks.ENCRYPTED,
-    "com.docker.network.driver.mtu",
+    _MTU,
     "com.docker.network.driver.overlay.vxlanid_list",
 )
 
@@ -39,6 +40,8 @@ def of_network(network: api.Network) -> Iterator[str]:
         yield "config-from is ignored: only Docker Engine networks support it"
     for name in sorted(spec.driver_config.options.keys() - _NETWORK_OPTIONS):
         yield f"driver option {name!r} is ignored; supported: {', '.join(_NETWORK_OPTIONS)}"
+    if not (mtu := spec.driver_config.options.get(_MTU, "0")).isdecimal():
+        yield f"MTU {mtu!r} is ignored: it must be a number"
     for name in sorted(spec.ipam.driver.options):
         yield f"IPAM option {name!r} is ignored: the default IPAM driver has no options"
 
@@ -48,7 +51,10 @@ def _labels(spec: api.ServiceSpec) -> Iterator[str]:
     for label in sorted({*service, *container}):
         option = options.BY_LABEL.get(label)
         if option is None:
-            if label.lower().startswith(options.PREFIX):
+            if (
+                label.lower().startswith(options.PREFIX)
+                or label.replace("swarm.", options.PREFIX) in options.BY_LABEL
+            ):
                 yield f"unknown option {label} is ignored{options.suggestion(label)}"
         elif not (service.get(label) or container.get(label)):
             yield f"{label} is ignored because its value is empty"

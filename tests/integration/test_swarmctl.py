@@ -214,3 +214,13 @@ def test_a_shell_takes_the_context_of_a_node_in_any_directory(node: RealNode) ->
 
 def test_shells_get_their_completion(node: RealNode) -> None:
     assert "_SWARMCTL_COMPLETE" in "\n".join(said(node.ctl("completion", "bash")))
+
+
+def test_both_join_tokens_can_be_rotated_at_once(node: RealNode) -> None:
+    def tokens() -> set[str]:
+        return {said(node.ctl("cluster", "join-token", "-q", role))[0] for role in roles}
+
+    roles = ("worker", "manager")
+    before = tokens()
+    said(node.ctl("cluster", "update", *(f"--rotate-join-token={role}" for role in roles)))
+    assert before.isdisjoint(tokens())

@@ -14,7 +14,7 @@ KEY: Final = "x-swarmd"
 
 
 @dataclass(frozen=True, slots=True)
-class _OptionValue:
+class OptionValue:
     """The value of one option; its canonical form is the text of the label."""
 
     option: options.Option
@@ -39,7 +39,7 @@ class Labels(Pairs):
     def read(self, value: Any, place: Place, notes: Notes) -> dict[str, str | None]:
         if isinstance(value, dict):
             value = value | {
-                label: _OptionValue(option).read(value[label], (*place, label), notes)
+                label: OptionValue(option).read(value[label], (*place, label), notes)
                 for label, option in options.BY_LABEL.items()
                 if label in value
             }
@@ -47,7 +47,7 @@ class Labels(Pairs):
 
 
 SHAPE: Final = Fields(
-    {name: _OptionValue(option) for name, option in options.OPTIONS.items()}, nullable=True
+    {name: OptionValue(option) for name, option in options.OPTIONS.items()}, nullable=True
 )
 
 

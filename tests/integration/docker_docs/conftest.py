@@ -68,14 +68,20 @@ class Shape(dict[str, Any]):
 
 
 @pytest.fixture
-def swarm() -> Iterator[Swarm]:
+def network_driver() -> str:
+    """The node's overlay driver. Without one, the cluster has no routing mesh."""
+    return ""
+
+
+@pytest.fixture
+def swarm(network_driver: str) -> Iterator[Swarm]:
     with tempfile.TemporaryDirectory(prefix="swd") as name:
         swarm = Swarm(Path(name) / "c.sock")
         loop = asyncio.new_event_loop()
         thread = threading.Thread(target=loop.run_forever)
         thread.start()
         ready = threading.Event()
-        serving = asyncio.run_coroutine_threadsafe(_serve(swarm, ready), loop)
+        serving = asyncio.run_coroutine_threadsafe(_serve(swarm, ready, network_driver), loop)
         try:
             assert ready.wait(30)
             yield swarm
@@ -93,10 +99,12 @@ async def _idle() -> None:
     await asyncio.gather(*others, return_exceptions=True)
 
 
-async def _serve(swarm: Swarm, ready: threading.Event) -> None:
+async def _serve(swarm: Swarm, ready: threading.Event, network_driver: str) -> None:
     clock = SystemClock()
     async with Store(MemoryBackend(), clock) as store:
         node = builders.node("worker1", id=ME.identity.node_id)
+        if network_driver:
+            node.description.engine.plugins.add(type="Network", name=network_driver)
         ingress = builders.network("ingress")
         ingress.spec.ingress = True
         await stored.add(store, builders.cluster(), node, ingress)

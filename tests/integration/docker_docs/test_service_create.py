@@ -230,6 +230,7 @@ EXAMPLES = [
 
 
 @pytest.mark.timeout(120)
+@pytest.mark.parametrize("network_driver", ["overlay"])
 def test_each_example_asks_for_what_the_page_says(swarm: Swarm) -> None:
     for line, expected in EXAMPLES:
         swarm(line)

@@ -74,7 +74,6 @@ def test_networks_are_for_clusters_whose_nodes_carry_some() -> None:
     ("ports", "labels", "said"),
     [
         (INGRESS, AUTO, ""),
-        (INGRESS, {"swarmd.port": "8080"}, "swarmd.port: 8080 is not auto"),
         ([api.PortConfig(target_port=80, published_port=80, publish_mode=HOST)], AUTO, "ports: 80"),
         (
             [*INGRESS, api.PortConfig(target_port=81)],

@@ -52,8 +52,8 @@ def test_a_port_that_is_published_no_more_leaves_the_label():
     assert "" == said(made), "open everywhere again"
 
 
-def test_a_label_that_says_nothing_is_passed_over():
-    assert {"80/tcp": "eth0"} == listening.read("80/tcp=eth0,81/tcp=,=x,nonsense, ")
+def test_invalid_stored_address_is_read_as_loopback():
+    assert {"80/tcp": "eth0", "81/tcp": "127.0.0.1"} == listening.read("80/tcp=eth0,81/tcp=, ")
 
 
 def test_an_interface_means_its_addresses_on_each_node():
@@ -73,5 +73,6 @@ def test_an_address_that_no_node_can_have_is_named():
     ours, engine = node(networks.HOST_SUBNET, "10.0.0.0/24"), node("Network", "overlay")
     (sentence,) = listening.nowhere(spec(publish_add=asked), [ours])
     assert "port 81/tcp is open nowhere: no node is on a network with 10.9.9.9" == sentence
-    assert [] == list(listening.nowhere(spec(publish_add=asked), [ours, engine]))
+    first, *_ = listening.nowhere(spec(publish_add=asked), [ours, engine])
+    assert "Docker Engine nodes open port 80/tcp on all addresses, not only on 10.0.0.9" == first
     assert [] == list(listening.nowhere(spec(publish_add=asked), [api.Node()])), "it does not tell"

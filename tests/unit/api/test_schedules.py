@@ -66,17 +66,20 @@ def test_every_label_is_read():
 @pytest.mark.parametrize(
     ("told", "reason"),
     [
-        ({"cron": "0 3 30 2 *"}, "swarmd.cron=0 3 30 2 [*]: bad day-of-month"),
-        ({"cron": "0 0 */20 * 1L"}, "a schedule that never comes: '0 0 [*]/20 [*] 1L'"),
-        ({"cron": "@daily", "timezone": "Berlin"}, "swarmd.cron.timezone=Berlin: no time zone"),
-        ({"cron": "@daily", "overlap": "allow"}, "overlap=allow: there are skip, queue, replace"),
-        ({"cron": "@daily", "missed": "all"}, "missed=all: there are run, skip"),
-        ({"cron": "@daily", "keep": "-1"}, "keep=-1: not a number from 0 to 1000"),
-        ({"cron": "@daily", "timeout": "2 hours"}, "timeout=2 hours: not a duration"),
-        ({"cron": "@daily", "timeout": "0s"}, "timeout=0s: no run can end within that"),
-        ({"cron": "@daily", "paused": "maybe"}, "paused=maybe: neither true nor false"),
-        ({"cron": "@daily", "zone": "UTC"}, "swarmd.cron.zone is no label of a schedule"),
-        ({"keep": "3"}, "swarmd.cron.keep says how, but no swarmd.cron says when"),
+        ({"cron": "0 3 30 2 *"}, 'swarmd.cron "0 3 30 2 [*]": bad day-of-month'),
+        ({"cron": "0 0 */20 * 1L"}, "no date matches this schedule"),
+        ({"cron": "@daily", "timezone": "Berlin"}, 'swarmd.cron.timezone "Berlin": no time zone'),
+        (
+            {"cron": "@daily", "overlap": "allow"},
+            'overlap "allow": must be one of skip, queue, replace',
+        ),
+        ({"cron": "@daily", "missed": "all"}, 'missed "all": must be one of run, skip'),
+        ({"cron": "@daily", "keep": "-1"}, 'keep "-1": must be an integer from 0 to 1000'),
+        ({"cron": "@daily", "timeout": "2 hours"}, 'timeout "2 hours": not a duration'),
+        ({"cron": "@daily", "timeout": "0s"}, 'timeout "0s": must be greater than 0'),
+        ({"cron": "@daily", "paused": "maybe"}, 'paused "maybe": must be true or false'),
+        ({"cron": "@daily", "zone": "UTC"}, "did you mean swarmd.cron.timezone"),
+        ({"keep": "3"}, "keep .* requires swarmd.cron"),
     ],
 )
 def test_a_bad_label_is_refused_by_its_name(told, reason):
@@ -87,7 +90,7 @@ def test_a_bad_label_is_refused_by_its_name(told, reason):
 def test_only_jobs_have_our_labels():
     web = job(cron="@daily")
     web.replicated.replicas = 1
-    with pytest.raises(InvalidArgumentError, match="has to be replicated-job or global-job"):
+    with pytest.raises(InvalidArgumentError, match="use mode replicated-job or global-job"):
         schedules.check(web, NOW)
 
 
@@ -112,5 +115,5 @@ def test_a_service_that_swarm_cronjob_would_leave_alone_has_no_schedule():
 
 
 def test_a_service_for_swarm_cronjob_needs_a_time():
-    with pytest.raises(InvalidArgumentError, match="schedule=: five or six fields"):
+    with pytest.raises(InvalidArgumentError, match='schedule "": five or six fields'):
         schedules.read(for_swarm_cronjob(enable="true"))

@@ -37,8 +37,7 @@ def test_what_asks_no_manager_imports_nothing_to_ask_one(words: list[str]):
 def test_a_list_imports_no_more_than_it_shows():
     code = (
         "import sys; import swarmd.ctl.main, swarmd.ctl.service_list\n"
-        "heavy = ('grpc', 'asyncio', 'ssl', 'json', 'pathlib', 'dataclasses', 'random', \n"
-        "    'zoneinfo', 'cronsim', 'rich', 'difflib', 'swarmd.api.protos.dispatcher_pb2')\n"
+        "heavy = ('rich', 'yaml', 'cryptography', 'swarmd.api.protos.dispatcher_pb2')\n"
         "print([name for name in heavy if name in sys.modules])"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)

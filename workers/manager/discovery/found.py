@@ -1,10 +1,10 @@
 """What nodes are told of an object; None where it has nothing to do with our networks (pure)."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 from swarmd import api
-from swarmd.api import addresses, images, labels, listening, networks, tasks
+from swarmd.api import addresses, endpoints, labels, listening, networks, tasks
 from swarmd.api.protos.discovery_pb2 import FoundNetwork, FoundNode, FoundService, FoundTask
 from swarmd.rpc.sockets import split_host_port
 from swarmd.store import Created, Deleted, ReadTx, Updated
@@ -22,7 +22,7 @@ def network(one: api.Network) -> FoundNetwork | None:
 
 
 def node(one: api.Node) -> FoundNode | None:
-    own = _addresses(one.attachments)
+    own = endpoints.addresses(one.attachments)
     if not own:
         return None
     key = networks.wireguard_key(one)
@@ -48,17 +48,7 @@ def task(one: api.Task) -> FoundTask | None:
     """None also for one that takes no connections: it does not run yet, or is to end."""
     if not (one.networks and tasks.is_running(one) and tasks.is_wanted_job(one)):
         return None
-    own = _addresses(one.networks)
-    if not own or tasks.is_unreachable(one):
-        return None
-    return FoundTask(
-        id=one.id,
-        service_id=one.service_id,
-        slot=one.slot,
-        node_id=one.node_id,
-        addresses=own,
-        chosen_ports=_chosen_ports(one),
-    )
+    return None if tasks.is_unreachable(one) else endpoints.of_task(one)
 
 
 def of(tx: ReadTx, one: Any) -> Found | None:
@@ -99,14 +89,6 @@ def _is_ours(one: api.Network) -> bool:
     return one.driver_state.name == networks.NODES
 
 
-def _addresses(attachments: Iterable[api.NetworkAttachment]) -> dict[str, str]:
-    return {
-        one.network.id: one.addresses[0].partition("/")[0]
-        for one in attachments
-        if one.addresses and _is_ours(one.network)
-    }
-
-
 def _networks_of(tx: ReadTx, service: api.Service) -> Iterator[FoundService.Network]:
     spec = service.spec
     if networks.has_ingress_port(spec):
@@ -117,13 +99,6 @@ def _networks_of(tx: ReadTx, service: api.Service) -> Iterator[FoundService.Netw
         found = tx.networks.get(asked.target)
         if found is not None and _is_ours(found):
             yield FoundService.Network(id=found.id, aliases=asked.aliases)
-
-
-def _chosen_ports(one: api.Task) -> dict[int, int]:
-    """Of a host process; a container listens on those of its service, whatever its host has."""
-    if not images.is_host(one.spec.container.image):
-        return {}
-    return {each.target_port: each.published_port for each in one.status.port_status.ports}
 
 
 def _host(one: api.Node) -> str:

@@ -10,7 +10,7 @@ import yaml
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from swarmd.ctl.compose import reading, shapes, short_forms
+from swarmd.ctl.compose import reading, service_options, shapes, short_forms
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.format import FILE
 from swarmd.ctl.compose.project import load
@@ -55,6 +55,8 @@ LIKE: dict[type, Callable[[Any], st.SearchStrategy[Any]]] = {
         st.dictionaries(st.text(min_size=1, max_size=5), TEXTS | st.none(), max_size=3)
         | st.lists(st.from_regex("[a-z]{1,3}(=[^\0$]{0,5})?", fullmatch=True), max_size=3)
     ),
+    service_options.Labels: lambda _: like(shapes.Pairs()),
+    service_options.OptionValue: lambda s: st.just(s.option.example) | TEXTS,
     shapes.Fields: _fields,
     shapes.OneOf: lambda s: st.one_of(*map(like, s.shapes.values())),
     shapes.Turned: lambda s: like(s.shape),

@@ -59,7 +59,7 @@ def test_ports_are_published_on_all_nodes_but_a_host_process():
     assert [Mode.INGRESS, Mode.HOST] == modes
     assert [Mode.HOST] == [one.publish_mode for one in found.services["st_own"].endpoint.ports]
     (notice,) = found.notices
-    assert "ports of own are published on the nodes that run a task" in notice
+    assert "own.ports: there is no routing mesh: port 82" in notice
 
 
 def test_nodes_whose_containers_can_be_on_no_network_are_named():

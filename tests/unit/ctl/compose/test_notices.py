@@ -19,8 +19,8 @@ def test_what_is_not_honoured_is_named():
             "engine's default network, host processes on the host's"
         ),
         (
-            "there is no routing mesh: ports of web are published on the nodes that run a task "
-            "(mode: host), and on no others"
+            "0.yml:3: services.web.ports: there is no routing mesh: port 80 is published on the"
+            " nodes that run a task (mode=host), and on no others"
         ),
     ) == found.notices
 
@@ -127,7 +127,11 @@ def test_an_error_names_the_variable_that_was_missing(line: str, said: str):
 
 
 def test_keys_of_the_users_own_mean_nothing():
-    text = "x-a: [1]\nservices: {web: {image: host, x-b: {c: d}}}\nvolumes: {v: {x-c: 1}}"
+    text = """
+        x-a: [1]
+        services: {web: {image: a, volumes: [{type: volume, source: v, target: /v}], x-b: {c: d}}}
+        volumes: {v: {x-c: 1}}
+    """
     assert () == stack(text).notices
     cluster = stack(text.replace("x-c: 1", "x-cluster-spec: {}"))  # Docker's, for volumes to come
     assert ("ignoring unsupported option x-cluster-spec (v)",) == cluster.notices

@@ -57,7 +57,7 @@ def refused(text: str | bytes) -> str:
 def test_a_scalar_is_what_docker_takes_it_for(text: str, value: object):
     found = read(f"a: {text}\n")
     assert {"a": value} == found
-    assert type(value) is type(found["a"])
+    assert type(value) is (int if isinstance(found["a"], reading.Octal) else type(found["a"]))
 
 
 def test_anchors_and_merges_are_written_out():

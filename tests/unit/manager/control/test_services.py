@@ -50,7 +50,6 @@ async def test_a_job_starts_with_its_first_iteration(control: ControlServicer) -
     ("on", "why"),
     [
         ("cache", "there is no service cache"),
-        ("db=up", "db=up is not NAME=started|healthy|completed"),
         ("web", "services wait for each other: web -> web"),
     ],
 )

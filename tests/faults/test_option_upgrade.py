@@ -1,0 +1,47 @@
+"""Services with options stored by 0.2.0 keep their tasks across an upgrade and a downgrade."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.faults.test_upgrade import change_over
+from tests.reference import ROOT
+from tests.releases import Upgradable, checked_out, installed
+
+pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
+
+
+def umasks(tasks: dict[str, int]) -> list[str]:
+    statuses = "".join(Path(f"/proc/{pid}/status").read_text() for pid in tasks.values())
+    return sorted(re.findall(r"Umask:\s+(\d+)", statuses))
+
+
+def test_stored_options_do_not_restart_tasks() -> None:
+    with Upgradable() as node:
+        old = installed(checked_out("1ac778c", node.root / "source"), node.root / "old")
+        node.use(old)
+        node.start()
+        service = node.create_service("sleep", "10000", replicas=1)
+        original = node.wait_running(service, 1)
+
+        def update(*flags: str) -> str:
+            result = node.ctl("service", "update", "--update-monitor=1s", *flags, service)
+            assert result.returncode == 0, result.stderr
+            return result.stderr
+
+        # 0.2.0 accepts both labels, and applies neither to the running task.
+        update("--label-add=swarmd.umask=027", "--label-add=swarmd.stopasgroup=maybe")
+        change_over(node, installed(ROOT, node.root / "new"))
+        assert 'Warning: invalid swarmd.stopasgroup "maybe"' in update("--replicas=2")
+        scaled = node.wait_running(service, 2)
+        assert original.items() <= scaled.items()
+        assert ["0022", "0027"] == umasks(scaled)
+
+        update("--umask=077")
+        replaced = node.wait_running(service, 2)
+        assert ["0077", "0077"] == umasks(replaced)
+
+        change_over(node, old)
+        update("--replicas=3")
+        assert replaced.items() <= node.wait_running(service, 3).items()
