@@ -44,6 +44,8 @@ def resolve(user: str, groups: Sequence[str], supervisor_uid: int) -> Account:
         home=entry.pw_dir if entry else "/",
     )
     _check_reachable(account, supervisor_uid, asked=bool(user or groups))
+    if supervisor_uid and group and gid != os.getgid():
+        raise RejectedError(f"user: cannot switch to group {group}: the node does not run as root")
     return account
 
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from workers.agent.executors.errors import TemporaryError
-from workers.agent.executors.supervisor import command, own_supervisord
+from workers.agent.executors.supervisor import command, lookup, own_supervisord
 from workers.agent.executors.supervisor.health import HealthCheck, Result
 from workers.agent.executors.supervisor.leftovers import INSTANCE_MARK, TASK_MARK, instance_of
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
@@ -29,10 +29,12 @@ def child_of(
     `supervisord` is the server URL of the supervisord that runs the task.
     """
     name, search = check.argv[0], task.environment.get("PATH", DEFAULT_PATH)
+    directory = lookup.working_directory(task.directory, status.pid)
     return Child(
         settings=replace(
             task,
-            file=name if "/" in name else command.find(check.argv, search, task.directory),
+            file=name if "/" in name else command.find(check.argv, search, directory),
+            directory=directory,
             argv=list(check.argv),
         ),
         marks={TASK_MARK: task.id, INSTANCE_MARK: instance_of(supervisord)},

@@ -8,14 +8,15 @@ from pathlib import Path
 from workers.agent.executors.errors import RejectedError
 
 
-def find(argv: Sequence[str], search: str, directory: str) -> str:
+def find(argv: Sequence[str], search: str, directory: str, *, must_exist: bool = True) -> str:
     """The file that argv[0] names, on the task's own PATH or from its own directory.
 
-    Raises RejectedError where there is none that can be executed.
+    Raises RejectedError where there is none that can be executed, or if the directory
+    `must_exist` and does not.
     """
     if not argv:
         raise RejectedError("command: a host process needs a command or args")
-    if not Path(directory).is_dir():
+    if must_exist and not Path(directory).is_dir():
         raise RejectedError(f"dir: {directory} is not a directory on this host")
     name = argv[0]
     if "/" in name:

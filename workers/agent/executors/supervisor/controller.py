@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import tasks, times
+from swarmd.api import options, tasks, times
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from workers.agent.executors import MountedVolume
@@ -23,7 +23,7 @@ from workers.agent.executors.errors import (
     RejectedError,
     TemporaryError,
 )
-from workers.agent.executors.supervisor import account, command, health, output, program
+from workers.agent.executors.supervisor import command, health, lookup, output, program
 from workers.agent.executors.supervisor.checks import Checks, child_of
 from workers.agent.executors.supervisor.credentials import TaskCredentials
 from workers.agent.executors.supervisor.health import Health, HealthCheck, Verdict
@@ -45,8 +45,7 @@ class _Plan:
 
     container: api.ContainerSpec
     settings: ProgramSettings
-    account: account.Account
-    check: HealthCheck | None
+    context: lookup.TaskContext
 
 
 class SupervisorController:
@@ -74,45 +73,40 @@ class SupervisorController:
         self._checks = checks
         self._network = network
         self._volumes = volumes
+        self._plan: _Plan | None = None  # None if an earlier agent prepared the task
+        self._stop_requested = False
 
     async def update(self, task: api.Task) -> None:
         self._task = task
 
     async def prepare(self) -> None:
         """Check the spec against this host, make the task's directory, and add the program."""
-        if await self._link.status(self._task.id):
-            return
-        await asyncio.to_thread(self._network.choose_port)
-        plan = await self._plan()
-        assert self._link.info is not None, "the plan asked it"
-        uid = self._link.info.uid
-        mounts = program.mounts(plan.container, self._volumes, uid)
-        await asyncio.to_thread(self._make_directory, plan.settings.started_mark)
-        mounts += await asyncio.to_thread(self._network.mounts, uid)
-        await self._credentials.keep(plan.container, plan.account)
-        await self._link.add(replace(plan.settings, mounts=mounts))
+        if not await self._link.status(self._task.id):
+            plan = await asyncio.to_thread(self._prepare_files, await self._host())
+            await self._add_program(plan)
 
     async def start(self) -> None:
-        """Start, and return when exec worked and the health check, if any, has passed."""
-        known = await self._known()
-        if known.started:
-            raise AlreadyStartedError(f"task {self._task.id} was started before")
-        client = await self._link.connected()
-        await client.start(self._task.id)
+        """Start the process, and return once it is ready and its health check has passed."""
+        was_started = (await self._known()).started
+        service = options.of_task(self._task)
+        if not was_started:
+            if service.node_env_file and self._plan:
+                await self._reload_env_files()
+            client = await self._link.connected()
+            await client.start(self._task.id)
         status = await self._link.wait(self._task.id, lambda s: s.ended or s.state == "RUNNING")
-        if status.failure:
-            await self._credentials.discard()
-            raise ExecutorError(f"task: cannot start: {status.failure}")
-        if not status.ended and (plan := await self._health_plan()):
-            await self._watch(plan, Health(), {Verdict.HEALTHY, Verdict.UNHEALTHY})
+        if status.failure or (status.ended and service.notify):
+            await self._raise_for_exit(await self._ended())
+        if not status.ended:
+            await self._watch(Health(), {Verdict.HEALTHY, Verdict.UNHEALTHY})
+        if was_started:
+            raise AlreadyStartedError(f"task {self._task.id} was started before")
 
     async def wait(self) -> None:
         """Return when it ended with status 0; an unhealthy one is stopped and fails."""
-        status = await self._known()
-        if not status.ended and (plan := await self._health_plan()):
-            await self._watch(plan, Health(Verdict.HEALTHY), {Verdict.UNHEALTHY})
-        if error := exit_error(await self._ended(), program.exit_codes(self._task)):
-            raise error
+        if not (await self._known()).ended:
+            await self._watch(Health(Verdict.HEALTHY), {Verdict.UNHEALTHY})
+        await self._raise_for_exit(await self._ended())
 
     async def shutdown(self) -> None:
         """The stop signal, then after its grace period SIGKILL; returns when nothing is left."""
@@ -122,6 +116,13 @@ class SupervisorController:
     async def terminate(self) -> None:
         client = await self._link.connected()
         await self._end(client.kill)
+
+    async def reset(self) -> None:
+        """Discard the last run so that the task can run again, with the same logs and port."""
+        await self.terminate()
+        await self._link.release_id(self._task.id)
+        await asyncio.to_thread((self._directory / program.STARTED_MARK).unlink, missing_ok=True)
+        self._plan, self._stop_requested = None, False
 
     async def remove(self) -> None:
         await self.terminate()
@@ -156,38 +157,86 @@ class SupervisorController:
                 data=line.data,
             )
 
-    async def _plan(self) -> _Plan:
+    async def _host(self) -> HostInfo:
         await self._link.connected()
-        info = self._link.info
-        assert info is not None
+        assert self._link.info is not None
+        return self._link.info
+
+    async def _reload_env_files(self) -> None:
+        """Replace the prepared program: its files may have changed while it waited to start."""
+        try:
+            plan = await asyncio.to_thread(self._prepare_files, await self._host())
+        except RejectedError:
+            await self.terminate()
+            raise
+        if plan != self._plan:
+            await self._link.release_id(self._task.id)
+            await self._add_program(plan)
+
+    async def _add_program(self, plan: _Plan) -> None:
+        await self._credentials.keep(plan.container, plan.context.account)
+        await self._link.add(plan.settings)
+        self._plan = plan
+
+    def _prepare_files(self, host: HostInfo) -> _Plan:
+        """Resolve the spec against this host and create the task's directory. Blocks."""
+        self._network.choose_port()
         container = self._expand(self._task, self._network.port)
         program.check(self._task, container)
-        return await asyncio.to_thread(self._resolve, container, info)
+        context = lookup.for_new_task(container, options.of_task(self._task), host)
+        settings = self._settings(container, context, host.unavailable)
+        file = command.find(
+            settings.argv,
+            settings.environment.get("PATH", program.DEFAULT_PATH),
+            settings.directory,
+            must_exist=not context.creates(settings.directory),
+        )
+        mounts = program.mounts(container, self._volumes, host.uid)
+        self._make_directory(settings.started_mark)
+        mounts += self._network.mounts(host.uid)
+        return _Plan(container, replace(settings, file=file, mounts=mounts), context)
 
-    def _resolve(self, container: api.ContainerSpec, info: HostInfo) -> _Plan:
-        """Asks this host for the user and the command, and so is run in a thread."""
-        who = account.resolve(container.user, container.groups, info.uid)
-        search = program.environment(self._task, container, who).get("PATH", program.DEFAULT_PATH)
+    def _adopt(self, host: HostInfo, pid: int) -> _Plan:
+        """Rebuild the plan of a running task, without checking that it could start now. Blocks."""
+        container = self._expand(self._task, self._network.port)
+        try:
+            context = lookup.for_running_task(container, options.of_task(self._task), host, pid)
+        except OSError as error:
+            raise TemporaryError(f"cannot inspect process {pid}: {error.strerror}") from error
+        return _Plan(container, self._settings(container, context, {}), context)
+
+    def _settings(
+        self, container: api.ContainerSpec, context: lookup.TaskContext, unavailable: dict[str, str]
+    ) -> ProgramSettings:
         settings = program.settings(
             self._task,
             container,
-            who,
-            file=command.find(program.argv(container), search, container.dir or "/"),
+            context,
             directory=self._directory,
             credentials=self._credentials.directory(),
-            unavailable=info.unavailable,
+            unavailable=unavailable,
             port=self._network.port,
         )
-        return _Plan(container, settings, who, health.parse(container.healthcheck))
+        if variables := self._network.environment():
+            return replace(settings, environment=variables | settings.environment)
+        return settings
 
-    async def _health_plan(self) -> _Plan | None:
-        if health.parse(self._task.spec.container.healthcheck) is None:
-            return None
-        return await self._plan()
+    async def _raise_for_exit(self, status: ProgramStatus) -> None:
+        """Raise unless the process finished successfully. An interrupted process never has."""
+        was_interrupted = status.state == "STOPPED" and not self._stop_requested
+        if was_interrupted and await self._link.is_shutting_down():
+            raise _gone(self._task.id)
+        if error := exit_error(status, options.of_task(self._task).exit_codes):
+            raise error
+        if was_interrupted:
+            raise ExitError(status.exit_code, "task: stopped through supervisord")
 
-    async def _watch(self, plan: _Plan, known: Health, verdicts: set[Verdict]) -> None:
+    async def _watch(self, known: Health, verdicts: set[Verdict]) -> None:
         """Return at one of the verdicts, or raise how it ended; stop it where it is unhealthy."""
-        judging = asyncio.create_task(self._judge(plan, known, verdicts))
+        check = health.parse(self._task.spec.container.healthcheck)
+        if check is None:
+            return
+        judging = asyncio.create_task(self._judge(check, known, verdicts))
         ending = asyncio.create_task(self._ended())
         try:
             await asyncio.wait({judging, ending}, return_when=asyncio.FIRST_COMPLETED)
@@ -196,33 +245,34 @@ class SupervisorController:
                 waiting.cancel()
             await asyncio.gather(judging, ending, return_exceptions=True)
         if not ending.cancelled():
-            if error := exit_error(ending.result(), program.exit_codes(self._task)):
-                raise error
+            await self._raise_for_exit(ending.result())
             return
         found = judging.result()
         if found.verdict is Verdict.UNHEALTHY:
             await self.shutdown()
             raise ExecutorError(_unhealthy(found))
 
-    async def _judge(self, plan: _Plan, known: Health, verdicts: set[Verdict]) -> Health:
+    async def _judge(self, check: HealthCheck, known: Health, verdicts: set[Verdict]) -> Health:
         status = await self._link.wait(self._task.id, lambda s: s.started)
-        assert plan.check is not None
-        probe = partial(self._probe, plan, plan.check)
+        probe = partial(self._probe, check)
         async with aclosing(
-            health.follow(known, plan.check, probe, self._clock, status.started_at)
+            health.follow(known, check, probe, self._clock, status.started_at)
         ) as course:
             async for found in course:
                 if found.verdict in verdicts:
                     return found
         return known
 
-    async def _probe(self, plan: _Plan, check: HealthCheck) -> health.Result:
+    async def _probe(self, check: HealthCheck) -> health.Result:
         while True:
             status, client = await self._known(), await self._link.connected()
-            has_mounts = program.has_volumes(plan.container) or self._network.has_names
-            make_child = partial(child_of, supervisord=client.url, has_mounts=has_mounts)
             try:
-                child = await asyncio.to_thread(make_child, check, plan.settings, status)
+                if self._plan is None:
+                    host = await self._host()
+                    self._plan = await asyncio.to_thread(self._adopt, host, status.pid)
+                has_mounts = program.has_volumes(self._plan.container) or self._network.has_names
+                make_child = partial(child_of, supervisord=client.url, has_mounts=has_mounts)
+                child = await asyncio.to_thread(make_child, check, self._plan.settings, status)
                 return await self._checks.run(check, child)
             except RejectedError as error:
                 return health.Result(passed=False, said=str(error))
@@ -240,6 +290,7 @@ class SupervisorController:
         if status is None or status.ended:
             await self._credentials.discard()
             return
+        self._stop_requested = True
         try:
             await ask(self._task.id)
             await self._ended()

@@ -17,6 +17,7 @@ from swarmd.api import tasks
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
+from swarmd.system import libc
 from workers.agent.executors.errors import GoneError, TemporaryError
 from workers.agent.executors.supervisor.messages import (
     FIRST_PLUGIN,
@@ -26,7 +27,7 @@ from workers.agent.executors.supervisor.messages import (
     ProgramStatus,
 )
 from workers.agent.executors.supervisor.older_plugin import fitted
-from workers.agent.executors.supervisor.rpc import SupervisorClient
+from workers.agent.executors.supervisor.rpc import SupervisorClient, UnreachableError
 
 log = get_logger(__name__)
 
@@ -106,6 +107,21 @@ class Link:
         await client.remove(task_id)
         self._programs.pop(task_id, None)
 
+    async def release_id(self, task_id: str) -> None:
+        """Remove a program that is not running, and return once its ID can be added again."""
+        await self.remove(task_id)
+        # The plugin drops a program in its next loop iteration, and reports it until then.
+        await (await self.connected()).info()
+        self._programs.pop(task_id, None)
+
+    async def is_shutting_down(self) -> bool:
+        """Return whether the supervisord that reported the current states is exiting or gone."""
+        boot, client = self._boot, await self.connected()
+        try:
+            return await client.is_shutting_down(boot)
+        except UnreachableError:
+            return True
+
     async def status(self, task_id: str) -> ProgramStatus | None:
         """What is known of it; none where supervisord has no such task."""
         await self.connected()
@@ -179,7 +195,7 @@ class Link:
 def _notice_end(pid: int, rung: asyncio.Event) -> Iterator[None]:
     """Look at once when supervisord ends, as it cannot report its own end."""
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = libc.pidfd_open(pid)
     except OSError:  # it ended already, or this kernel has none: the next look will tell
         yield
         return

@@ -62,6 +62,14 @@ class ProgramSettings:
     mounts: list[tuple[str, str, bool]] = field(default_factory=list)  # source, target, read-only
     limits: Limits = field(default_factory=Limits)
     umask: int = 0o022
+    nice: int | None = None
+    capability_add: int = 0  # bit mask of ambient capabilities
+    capability_drop: int = 0  # bit mask to remove from the bounding set
+    runtime_directories: list[str] = field(default_factory=list)  # absolute paths
+    runtime_directory_mode: int = 0o755
+    notify: bool = False  # the program stays STARTING until it sends READY=1
+    notify_timeout: float = 0.0  # 0 means no limit
+    wait_for_children: bool = False
 
     def to_dict(self) -> dict[str, Any]:
         """What differs from the defaults; `limits` always, without which 0.1.0 refuses them."""
@@ -142,7 +150,12 @@ class PluginInfo:
         return cls(received["version"], frozenset(received["settings"]))
 
 
-_LATER: Final = frozenset({"stop_as_group", "umask"})  # the settings that came after 0.1.0
+_LATER: Final = frozenset(  # the settings that came after 0.1.0
+    {
+        *("stop_as_group", "umask", "nice", "capability_add", "capability_drop", "notify"),
+        *("notify_timeout", "runtime_directories", "runtime_directory_mode", "wait_for_children"),
+    }
+)
 FIRST_PLUGIN: Final = PluginInfo(  # it has no `getPlugin`
     "0.1.0", PluginInfo.of_this("").settings - _LATER
 )

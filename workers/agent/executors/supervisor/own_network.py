@@ -63,12 +63,16 @@ class OwnNetwork:
         if not supervisor_uid:
             try:
                 address = self._askers.note_process(self._directory, self._asker)
-                return [resolver.write(self._directory, address)]
+                return resolver.write(self._directory, address)
             except OSError as error:
                 reason = error
         about = fields(task=self._task.id, reason=reason)
         log.warning("a host process starts without the names of services", extra=about)
         return []
+
+    def environment(self) -> dict[str, str]:
+        """Return the variables that the task needs to resolve service names."""
+        return resolver.environment() if self.has_names else {}
 
     def forget(self) -> None:
         """The task is gone, with its directory."""
@@ -101,7 +105,7 @@ async def keep_resolvers(link: Link, tasks: Path, clock: Clock) -> None:
 
 
 async def _mount_again(directory: Path, pid: int) -> None:
-    if command := await asyncio.to_thread(resolver.mount_again, directory, pid):
+    for command in await asyncio.to_thread(resolver.mount_again, directory, pid):
         await _run(*command)
 
 

@@ -4,7 +4,6 @@ Runs in the child of supervisord, with the signals that supervisord handles bloc
 that a stop signal sent right after the fork is not lost. Names were looked up long before.
 """
 
-import ctypes
 import os
 import resource
 import signal
@@ -12,6 +11,8 @@ import stat
 from dataclasses import dataclass, fields
 from typing import Any, Final, NamedTuple, Self
 
+from swarmd.system.libc import LIBC
+from workers.agent.executors.supervisor import plugin_capabilities
 from workers.agent.executors.supervisor.messages import ProgramSettings
 from workers.agent.executors.supervisor.plugin_exec import explain
 from workers.agent.executors.supervisor.plugin_mounts import enter_mounts_of, mount_volumes
@@ -19,7 +20,7 @@ from workers.agent.executors.supervisor.plugin_mounts import enter_mounts_of, mo
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_NO_NEW_PRIVS: Final = 38
 _MOST_DESCRIPTORS: Final = 1 << 20
-_prctl = ctypes.CDLL(None, use_errno=True).prctl
+_prctl = LIBC.prctl
 HANDLED: Final = (  # by supervisord and its plugin, in Python: what it catches after a fork is lost
     signal.SIGTERM,
     signal.SIGINT,
@@ -74,6 +75,7 @@ class Child:
             self._session()
             self._streams(descriptors)
             self._limits()
+            self._set_priorities()
             self._mounts()
             self._identity()
             self._exec()
@@ -104,8 +106,22 @@ class Child:
             except (OSError, ValueError) as error:
                 message = f"cannot set ulimit {_ULIMITS[number]} to {soft}:{hard}: {error}"
                 raise ChildError(message) from error
-        if self.settings.oom_score_adj:
-            _put("/proc/self/oom_score_adj", str(self.settings.oom_score_adj).encode())
+
+    def _set_priorities(self) -> None:
+        # Write 0 too: tasks must not inherit the node's protection from the OOM killer.
+        try:
+            _put("/proc/self/oom_score_adj", b"%d" % self.settings.oom_score_adj)
+        except ChildError:
+            if self.settings.oom_score_adj:  # Lowering an inherited score to 0 needs privileges.
+                raise
+        if (nice := self.settings.nice) is not None:
+            try:
+                os.setpriority(os.PRIO_PROCESS, 0, nice)
+            except OSError as error:
+                raise ChildError(
+                    f"cannot set nice to {nice}: {error.strerror}; a value below the node's own"
+                    " requires root"
+                ) from error
 
     def _mounts(self) -> None:
         if self.sees_mounts_of:
@@ -115,11 +131,16 @@ class Child:
 
     def _identity(self) -> None:
         wanted = self.settings
-        if os.getuid() == 0:
-            self._give_streams()
-            os.setgroups(wanted.groups)
-            os.setresgid(wanted.gid, wanted.gid, wanted.gid)
-            os.setresuid(wanted.uid, wanted.uid, wanted.uid)
+        try:
+            plugin_capabilities.before_setuid(wanted.capability_add, wanted.capability_drop)
+            if os.getuid() == 0:
+                self._give_streams()
+                os.setgroups(wanted.groups)
+                os.setresgid(wanted.gid, wanted.gid, wanted.gid)
+                os.setresuid(wanted.uid, wanted.uid, wanted.uid)
+            plugin_capabilities.after_setuid(wanted.capability_add, wanted.capability_drop)
+        except OSError as error:
+            raise ChildError(f"cannot set user and capabilities: {error.strerror}") from error
         if wanted.no_new_privileges and _prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0):
             raise ChildError("cannot set no_new_privileges")
         die_with_parent(self.parent)  # last: a change of user would undo it

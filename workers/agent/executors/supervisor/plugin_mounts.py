@@ -11,6 +11,8 @@ import stat
 from collections.abc import Callable
 from typing import Any, Final
 
+from swarmd.system.libc import LIBC
+
 _CLONE_NEWNS: Final = 0x20000
 _MS_RDONLY: Final = 1
 _MS_REMOUNT: Final = 32
@@ -19,8 +21,7 @@ _MS_REC: Final = 16384
 _MS_SLAVE: Final = 1 << 19
 _MOST_LINKS: Final = 40  # the kernel's own
 _OTHERS_WRITE: Final = 0o022
-_libc = ctypes.CDLL(None, use_errno=True)
-_unshare, _setns, _mount = _libc.unshare, _libc.setns, _libc.mount
+_unshare, _setns, _mount = LIBC.unshare, LIBC.setns, LIBC.mount
 
 
 class MountError(Exception):

@@ -23,7 +23,9 @@ from workers.agent.executors.supervisor.cgroup import CgroupTree, TaskCgroup
 from workers.agent.executors.supervisor.leftovers import INSTANCE_MARK, TASK_MARK
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
 from workers.agent.executors.supervisor.plugin_child import HANDLED, Child, Descriptors
+from workers.agent.executors.supervisor.plugin_notify import NotifySocket
 from workers.agent.executors.supervisor.plugin_output import TaskOutput
+from workers.agent.executors.supervisor.plugin_runtime_directories import RuntimeDirectories
 from workers.agent.executors.supervisor.plugin_zygote import NoZygoteError, Zygote
 
 _SIGNAL_BASE: Final = 128
@@ -57,14 +59,15 @@ class Owner(Protocol):
     instance: str
     tree: CgroupTree
     zygote: Zygote
+    runtime_directories: RuntimeDirectories
 
     def changed(self, process: "TaskProcess") -> None:
         """Its state has changed."""
 
     def left_others(self, process: "TaskProcess") -> bool:
-        """It is to stop, and its process was reaped: whether its descendants have time left.
+        """Return whether the reaped process may have descendants, and watch them if so.
 
-        If so, its `end` is called when they are gone.
+        Its `end` is called when they have exited.
         """
 
     def left(self, process: "TaskProcess") -> None:
@@ -123,6 +126,9 @@ class TaskConfig(ProcessConfig):  # type: ignore[misc]
                 err: TaskOutput(process, ProcessCommunicationStderrEvent, err),
                 result: ExecDispatcher(process, result),
             }
+            if self.settings.notify:
+                process.notify = NotifySocket(self.settings.notify_timeout, process.is_own_sender)
+                dispatchers[process.notify.fileno()] = process.notify
             process.exec_pipe = dispatchers[result]
             undo.pop_all()
         return dispatchers, pipes
@@ -182,6 +188,7 @@ class ExecDispatcher:
 class TaskProcess(Subprocess):  # type: ignore[misc]
     """The one run of a task."""
 
+    pid: int
     pipes: dict[str, int]
     dispatchers: dict[int, Any]
 
@@ -192,6 +199,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self.number = 0  # of its last change
         self.exec_pipe: ExecDispatcher | None = None
         self.exec_is_over = False
+        self.notify: NotifySocket | None = None
         self.parent = 0
         self.wait_status = 0
         self.is_reaped = False
@@ -217,6 +225,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
     def _spawn(self) -> int | None:
         try:
             Path(self.settings.started_mark).touch()
+            self.config.owner.runtime_directories.acquire(self.settings)
             self.cgroup = self.config.owner.tree.create(self.settings.id, self.settings.limits)
         except OSError as error:
             self._fail(f"cannot prepare its start: {error}")
@@ -227,7 +236,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         if writer := self.pipes.pop("child_exec", None):
             os.close(writer)
         if pid is None:
-            self._close_exec_pipe()
+            self._close_channels()
             self.pipes, self.dispatchers = {}, {}
         return pid
 
@@ -257,6 +266,8 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
 
     def _child(self) -> Child:
         marks = {TASK_MARK: self.settings.id, INSTANCE_MARK: self.config.owner.instance}
+        if self.notify:
+            marks["NOTIFY_SOCKET"] = self.notify.address
         join = self.cgroup.join_files() if self.cgroup else []
         return Child(self.settings, marks, join, self.parent)
 
@@ -270,8 +281,28 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         return changed
 
     def transition(self) -> None:
-        if self.state != ProcessStates.STARTING or self.exec_is_over:
+        if self.state != ProcessStates.STARTING:
             super().transition()
+        elif self.notify and not self.notify.is_ready:
+            if self.notify.has_timed_out():
+                self._fail_unready(f"within the notify timeout ({self.settings.notify_timeout:g}s)")
+                self.stop()
+        elif self.exec_is_over:
+            super().transition()
+
+    def is_own_sender(self, pid: int, uid: int) -> bool:
+        """Return whether a notification comes from this task, its user or root.
+
+        The PID alone is not enough, because a helper process may have exited since it sent one.
+        """
+        if pid == self.pid or uid in (0, self.settings.uid):
+            return True
+        return self.cgroup is not None and pid in self.cgroup.members()
+
+    def _fail_unready(self, when: str) -> None:
+        if self.notify and not self.notify.is_ready and not self.failure:
+            status = f"; last status: {self.notify.status}" if self.notify.status else ""
+            self.failure = f"the process did not send READY=1 {when}{status}"
 
     def drain(self) -> None:
         for dispatcher in list(self.dispatchers.values()):  # the exec pipe takes itself out
@@ -286,6 +317,11 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             if self.is_reaped:
                 self.end()
                 return None
+        if self.is_reaped:  # The owner signals the remaining processes.
+            self.killing = True
+            self.delay = time.time() + self.settings.grace_seconds
+            self.change_state(ProcessStates.STOPPING)
+            return None
         message: str | None = super().kill(sig)
         return message
 
@@ -293,8 +329,8 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         """The process was reaped."""
         self.wait_status = sts
         self.is_reaped = True
-        is_stopping = self.state == ProcessStates.STOPPING and not self.is_killed
-        if not (is_stopping and self.config.owner.left_others(self)):
+        waits = self.state == ProcessStates.STOPPING or self.settings.wait_for_children
+        if self.is_killed or not waits or not self.config.owner.left_others(self):
             self.end()
 
     def end(self) -> None:
@@ -304,12 +340,16 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self.pid, signal.SIGKILL)
         super().finish(self.pid, self.wait_status)
-        self._close_exec_pipe()
+        if self.state == ProcessStates.EXITED and not self.wait_status:
+            self._fail_unready("before it exited")
+        self._close_channels()
         self.config.owner.left(self)
 
-    def _close_exec_pipe(self) -> None:
+    def _close_channels(self) -> None:
         if self.exec_pipe:
             self.exec_pipe.close()
+        if self.notify:
+            self.notify.close()
 
     def status(self) -> ProgramStatus:
         number = os.WTERMSIG(self.wait_status) if os.WIFSIGNALED(self.wait_status) else 0

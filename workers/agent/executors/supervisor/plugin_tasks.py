@@ -12,6 +12,7 @@ import secrets
 import signal
 import time
 from collections import deque
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
@@ -28,6 +29,8 @@ from workers.agent.executors.supervisor.leftovers import (
 )
 from workers.agent.executors.supervisor.messages import Changes, HostInfo, ProgramSettings
 from workers.agent.executors.supervisor.plugin_doorbell import Doorbell
+from workers.agent.executors.supervisor.plugin_runtime_directories import RuntimeDirectories
+from workers.agent.executors.supervisor.plugin_shutdown import stop_node_first
 from workers.agent.executors.supervisor.plugin_task import (
     TaskConfig,
     TaskGroup,
@@ -40,6 +43,7 @@ from workers.agent.executors.supervisor.plugin_zygote import Zygote
 _TURN_SECONDS: Final = 0.05  # of forking, before the loop goes round
 _LOOK_AGAIN_SECONDS: Final = 0.01
 _OTHERS_SECONDS: Final = 0.1  # between checks for processes that outlive their main process
+_BACKGROUND_SECONDS: Final = 0.5  # the same for tasks that are not stopping, which can take months
 _SETTLE_SECONDS: Final = 2.0  # SIGKILL works in less, but for a process stuck in the kernel
 
 
@@ -58,11 +62,13 @@ class Tasks:
         self.boot = secrets.token_hex(8)
         self.tree = CgroupTree.of_this_host(instance)
         self.zygote = Zygote()
+        self.runtime_directories = RuntimeDirectories()
         self.processes: dict[str, TaskProcess] = {}
         self.doorbell = Doorbell()
         self._number = 0
         self._to_start: deque[str] = deque()
         self._outliving: dict[str, set[int]] = {}  # id, and the pids that know of the stop
+        self._background: dict[str, float] = {}  # id, and when to check its processes next
         self._settling: dict[str, float] = {}  # id, and when to stop looking
         self._to_forget: set[str] = set()
         self._sweep()
@@ -143,7 +149,9 @@ class Tasks:
     def forget(self, task_id: str) -> None:
         self.processes.pop(task_id, None)
         self._outliving.pop(task_id, None)
+        self._background.pop(task_id, None)
         self._settling.pop(task_id, None)
+        self.runtime_directories.release(task_id)
         self._to_forget.discard(task_id)
 
     # What happens.
@@ -152,17 +160,25 @@ class Tasks:
         self._number += 1
         process.number = self._number
         self.doorbell.ring()
+        if process.state == ProcessStates.STOPPING and process.settings.id in self._background:
+            del self._background[process.settings.id]
+            self._outliving[process.settings.id] = set()
+            self._wakeup.now()
 
     def left_others(self, process: TaskProcess) -> bool:
-        """What still runs when the main process has gone is stopped in the time that is left."""
+        """Watch the processes that outlive the main one, and stop them if the task is stopping."""
         if process.cgroup and process.cgroup.is_empty():
             return False
-        self._outliving[process.settings.id] = set()
+        if process.state == ProcessStates.STOPPING:
+            self._outliving[process.settings.id] = set()
+        else:  # Not at once: a child's marks are unreadable while it is in exec.
+            self._background[process.settings.id] = time.monotonic() + _OTHERS_SECONDS
         self._wakeup.now()
         return True
 
     def left(self, process: TaskProcess) -> None:
         """Its process is reaped; it has ended when its descendants are gone too."""
+        self._background.pop(process.settings.id, None)
         self._settling[process.settings.id] = time.monotonic() + _SETTLE_SECONDS
         if process.cgroup and process.cgroup.is_empty():
             self._settle({process.settings.id})
@@ -172,6 +188,7 @@ class Tasks:
         deadline = time.monotonic() + _TURN_SECONDS
         while self._to_start and time.monotonic() < deadline:
             self._start_one(self._to_start.popleft())
+        self._check_background()
         self._stop_others()
         self._settle(set(self._settling))
         for task_id in [i for i in self._to_forget if self._may_go(i)]:
@@ -190,17 +207,41 @@ class Tasks:
         if process.state == ProcessStates.FATAL:
             self.left(process)
 
+    def _check_background(self) -> None:
+        """End the wait-for-children tasks whose last process has exited."""
+        now = time.monotonic()
+        due = [task_id for task_id, when in self._background.items() if when <= now]
+        for process, pids in self._members(due):
+            if not pids:
+                process.end()
+                continue
+            # Align the checks, so that all tasks share one wake-up.
+            next_check = (now // _BACKGROUND_SECONDS + 1) * _BACKGROUND_SECONDS
+            self._background[process.settings.id] = next_check
+            if process.pid not in pids:  # Report and signal a live PID, never a reused one.
+                process.pid = min(orphans(pids))
+                self.changed(process)
+        if self._background:
+            self._wakeup.within(max(min(self._background.values()) - now, _LOOK_AGAIN_SECONDS))
+
+    def _members(self, task_ids: Iterable[str]) -> Iterator[tuple[TaskProcess, list[int]]]:
+        """Yield each task with its PIDs. One scan of /proc serves all tasks without a cgroup."""
+        processes = [self.processes[task_id] for task_id in task_ids]
+        marks = [] if all(process.cgroup for process in processes) else list(marked(self.instance))
+        for process in processes:
+            if process.cgroup:
+                yield process, process.cgroup.members()
+            else:
+                yield process, [pid for pid, task_id in marks if task_id == process.settings.id]
+
     def _stop_others(self) -> None:
         """The stop signal goes to those without a parent in their task, as it went to the first.
 
         A parent knows how to stop its own children; they get the signal only when it has gone
-        first. One look at all processes serves every task that has no cgroup.
+        first.
         """
-        processes = [self.processes[task_id] for task_id in self._outliving]
-        marks = [] if all(one.cgroup for one in processes) else list(marked(self.instance))
-        for process in processes:
-            task_id, group = process.settings.id, process.cgroup
-            pids = group.members() if group else [pid for pid, of in marks if of == task_id]
+        for process, pids in self._members(self._outliving):
+            task_id = process.settings.id
             if not pids or process.is_killed:
                 del self._outliving[task_id]
                 process.end()
@@ -240,6 +281,7 @@ class Tasks:
 
     def _end(self, process: TaskProcess) -> None:
         process.settled = True
+        self.runtime_directories.release(process.settings.id)
         if process.settings.credentials:
             remove_tree(Path(process.settings.credentials))  # in memory: this takes no time
         self.changed(process)
@@ -263,7 +305,8 @@ class Tasks:
             self._supervisord.remove_process_group(group.config.name)
 
     def _on_stopping(self, _event: Any) -> None:
-        self.stop_all(forget=False)  # at once: supervisord would wait for one group after another
+        # All remaining tasks stop together; supervisord would wait for one group after another.
+        stop_node_first(self._supervisord, lambda: self.stop_all(forget=False))
 
     def _sweep(self) -> None:
         if not sweep(self.instance, self.tree):
@@ -272,6 +315,8 @@ class Tasks:
     def _clean_up(self) -> None:
         self._sweep()
         self.tree.close()
+        for task_id in self.processes:
+            self.runtime_directories.release(task_id)
 
     def _process(self, task_id: str) -> TaskProcess:
         process = self.processes.get(task_id)

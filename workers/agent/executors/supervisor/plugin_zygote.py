@@ -18,6 +18,7 @@ import signal
 import socket
 from typing import Final, NoReturn
 
+from swarmd.system import libc
 from workers.agent.executors.supervisor.plugin_child import (
     HANDLED,
     Child,
@@ -25,13 +26,13 @@ from workers.agent.executors.supervisor.plugin_child import (
     die_with_parent,
 )
 
-_WORKS: Final = platform.machine() in ("x86_64", "aarch64", "riscv64") and hasattr(os, "pidfd_open")
+_WORKS: Final = platform.machine() in ("x86_64", "aarch64", "riscv64")
 _CLONE_PARENT: Final = 0x8000
 _SYS_CLONE: Final = 56 if platform.machine() == "x86_64" else 220
 _MOST_BYTES: Final = 64 << 10  # of a request: what fits a socket's buffer for sure
 _ANSWER_SECONDS: Final = 2.0  # it takes a millisecond; a stuck one is given up
 _DESCRIPTORS: Final = 4
-_syscall = ctypes.CDLL(None, use_errno=True).syscall
+_syscall = libc.LIBC.syscall
 
 
 class NoZygoteError(Exception):
@@ -68,7 +69,7 @@ class Zygote:
         self._socket.close()
         self._socket = None
         with contextlib.suppress(ProcessLookupError):  # supervisord reaped it already
-            signal.pidfd_send_signal(self._handle, signal.SIGKILL)
+            libc.pidfd_send_signal(self._handle, signal.SIGKILL)
         os.close(self._handle)
 
     def abandon(self) -> None:
@@ -94,7 +95,7 @@ class Zygote:
         if pid == 0:
             _run(its, parent)
         its.close()
-        self._handle = os.pidfd_open(pid)
+        self._handle = libc.pidfd_open(pid)
         self._socket = ours
         return ours
 

@@ -8,21 +8,21 @@ from pathlib import Path
 from typing import Final, ParamSpec, TypeVar
 
 from swarmd import api
-from swarmd.api import defaults, host_tasks, labels, networks, resources
+from swarmd.api import defaults, host_tasks, networks, options, resources
 from swarmd.api.engines import EngineKind, engine_of
 from swarmd.errors import InvalidArgumentError
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import RejectedError
-from workers.agent.executors.supervisor.account import Account
+from workers.agent.executors.supervisor.lookup import TaskContext
 from workers.agent.executors.supervisor.messages import Limits, ProgramSettings
 
 CREDENTIALS: Final = "CREDENTIALS_DIRECTORY"  # systemd's name for it
 DEFAULT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+STARTED_MARK: Final = "started"
 _HOST: Final = api.PortConfig.PublishMode.HOST
 _OWN_NETWORK: Final = "host"
 _NANO: Final = 1_000_000_000
 _LONGEST_GRACE: Final = 1e8  # seconds, three years: longer ones overflow timers
-_YES: Final = ("true", "yes", "on", "1")  # as in supervisord's own files
 _T = TypeVar("_T")
 _P = ParamSpec("_P")
 
@@ -43,8 +43,6 @@ stop_signal = _rejecting(host_tasks.stop_signal)
 rlimits = _rejecting(host_tasks.rlimits)
 rotation = _rejecting(host_tasks.rotation)
 health_command = _rejecting(host_tasks.health_command)
-_umask = _rejecting(host_tasks.umask)
-_exit_codes = _rejecting(host_tasks.exit_codes)
 
 
 def accepts(task: api.Task) -> bool:
@@ -62,6 +60,7 @@ def check(task: api.Task, container: api.ContainerSpec) -> None:
                 " swarmd's nodes carry"
             )
     _rejecting(host_tasks.check)(task.spec, container, log_driver(task))
+    _rejecting(options.check_task)(task)
 
 
 def argv(container: api.ContainerSpec) -> list[str]:
@@ -78,11 +77,12 @@ def names(task: api.Task) -> tuple[str, str]:
 def environment(
     task: api.Task,
     container: api.ContainerSpec,
-    account: Account,
+    context: TaskContext,
     credentials: str = "",
     port: int = 0,
 ) -> dict[str, str]:
-    """What the process finds set: little, then the task's generic resources, then its own env."""
+    """Return the environment: defaults, generic resources, the spec's env, then env files."""
+    account = context.account
     found = {
         "PATH": DEFAULT_PATH,
         "HOME": account.home,
@@ -91,6 +91,8 @@ def environment(
     }
     if credentials:
         found[CREDENTIALS] = credentials
+    if context.runtime_directories:
+        found["RUNTIME_DIRECTORY"] = ":".join(context.runtime_directories)
     found |= resources.environment(task.assigned_generic_resources, "DOCKER_RESOURCE")
     for entry in container.env:
         name, equals, value = entry.partition("=")
@@ -98,6 +100,7 @@ def environment(
             found[name] = value
         else:
             found.pop(name, None)  # a name alone takes a variable away, as in Docker
+    found |= context.file_variables
     if port:  # also where the spec has one: it was written for a single task a node
         found["PORT"] = str(port)
     return found
@@ -118,20 +121,6 @@ def limits(task: api.Task, container: api.ContainerSpec, unavailable: Mapping[st
                 why = f"only a node that runs as root can set one ({why})"
             raise RejectedError(f"{controller} limit: {why}")
     return found
-
-
-def stops_as_group(task: api.Task, container: api.ContainerSpec) -> bool:
-    return _label(labels.STOP_AS_GROUP, task, container).lower() in _YES
-
-
-def exit_codes(task: api.Task) -> frozenset[int]:
-    """The exit codes that are no failure of the task."""
-    return _exit_codes(_label(labels.EXIT_CODES, task, task.spec.container))
-
-
-def _label(name: str, task: api.Task, container: api.ContainerSpec) -> str:
-    """What a label of its containers says, else one of the service."""
-    return container.labels.get(name) or task.service_annotations.labels.get(name, "")
 
 
 def has_volumes(container: api.ContainerSpec) -> bool:
@@ -179,9 +168,9 @@ def log_driver(task: api.Task) -> api.Driver:
 def settings(
     task: api.Task,
     container: api.ContainerSpec,
-    account: Account,
+    context: TaskContext,
     *,
-    file: str,
+    file: str = "",
     directory: Path,
     credentials: str,
     unavailable: Mapping[str, str],
@@ -193,6 +182,7 @@ def settings(
     which its node chose for it.
     """
     group, name = names(task)
+    account, service = context.account, options.of_task(task)
     kept = log_driver(task).name != "none"
     log_bytes, log_backups = rotation(log_driver(task))
     return ProgramSettings(
@@ -201,24 +191,32 @@ def settings(
         name=name,
         file=file,
         argv=argv(container),
-        environment=environment(task, container, account, credentials, port),
+        environment=environment(task, container, context, credentials, port),
         directory=container.dir or "/",
         uid=account.uid,
         gid=account.gid,
         groups=list(account.groups),
         stdout=str(directory / "stdout.log") if kept else "",
         stderr=str(directory / "stderr.log") if kept else "",
-        started_mark=str(directory / "started"),
+        started_mark=str(directory / STARTED_MARK),
         log_bytes=log_bytes,
         log_backups=log_backups,
         stop_signal=stop_signal(container.stop_signal),
         grace_seconds=min(max(0.0, defaults.stop_grace(task.spec)), _LONGEST_GRACE),
-        stop_as_group=stops_as_group(task, container),
+        stop_as_group=service.stop_as_group,
         credentials=credentials,
         stdin_open=container.open_stdin,
         no_new_privileges=container.privileges.no_new_privileges,
         oom_score_adj=container.oom_score_adj,
         rlimits=rlimits(container),
         limits=limits(task, container, unavailable),
-        umask=_umask(_label(labels.UMASK, task, container)),
+        umask=service.umask,
+        nice=service.nice,
+        capability_add=context.capabilities.granted,
+        capability_drop=context.capabilities.dropped,
+        runtime_directories=context.runtime_directories,
+        runtime_directory_mode=service.runtime_directory_mode,
+        notify=service.notify,
+        notify_timeout=service.notify_timeout if service.notify else 0.0,
+        wait_for_children=service.wait_for_children,
     )

@@ -2,15 +2,21 @@
 
 Tasks on networks alone get one, mounted where nobody else sees it. When a host puts a new file in
 place of its own, the kernel takes the mount away; then it is mounted again.
+
+glibc bypasses resolv.conf if it delegates lookups to systemd-resolved or nscd, so these tasks also
+get an nsswitch.conf that queries DNS first and an environment that bypasses nscd.
 """
 
-import os
+import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 RESOLV_CONF: Final = Path("/etc/resolv.conf")
-_FILE: Final = "resolv.conf"
+NSSWITCH_CONF: Final = Path("/etc/nsswitch.conf")
+_NSCD_SOCKET: Final = Path("/var/run/nscd/socket")
+_HOSTS_LINE: Final = re.compile(r"^[ \t]*hosts[ \t]*:([^#\n]*)", re.MULTILINE)
+_SOURCE: Final = re.compile(r"(?P<name>[\w-]+)(?:\s*\[[^]]*\])*")  # with its actions
 _KEPT: Final = ("search", "domain", "options", "sortlist")
 _OURS: Final = "options ndots:0 timeout:2 attempts:5"
 """A name without a dot is asked as it is, and a server that restarts is waited for."""
@@ -22,31 +28,71 @@ def text(address: str, of_host: str) -> str:
     return "\n".join([f"nameserver {address}", *kept, _OURS, ""])
 
 
-def write(directory: Path, address: str) -> tuple[str, str, bool]:
-    """Put it into the task's directory; it as a mount. Raises OSError where the host has none."""
-    path = directory / _FILE
-    path.write_text(text(address, RESOLV_CONF.read_text(errors="replace")))
-    path.chmod(0o644)
-    return str(path), str(RESOLV_CONF), True
+def prefer_dns(nsswitch: str) -> str:
+    """Return an nsswitch.conf in which the `hosts` database uses `dns`, ahead of `resolve`."""
+    return _HOSTS_LINE.sub(_reorder_sources, nsswitch)
+
+
+def _reorder_sources(line: re.Match[str]) -> str:
+    sources = {source["name"]: source[0] for source in _SOURCE.finditer(line[1])}
+    names = list(sources)
+    position = names.index("resolve") if "resolve" in names else len(names)
+    if "dns" in names[:position]:
+        return line[0]
+    # systemd-resolved also serves /etc/hosts, which must still take precedence over DNS.
+    ordered = dict.fromkeys([*names[:position], "files", "dns", *names[position:]])
+    sources |= {"files": "files", "dns": "dns"}
+    return "hosts: " + " ".join(sources[name] for name in ordered)
+
+
+def environment() -> dict[str, str]:
+    """Return the variables that make glibc bypass nscd for host names, if nscd is running."""
+    if not _NSCD_SOCKET.exists():
+        return {}
+    # Setting LOCALDOMAIN has that effect. It replaces the search list, so repeat the host's.
+    lists = re.findall(r"^(?:search|domain)[ \t]+(.*)", _read_optional(RESOLV_CONF), re.MULTILINE)
+    return {"LOCALDOMAIN": lists[-1] if lists else ""}
+
+
+def write(directory: Path, address: str) -> list[tuple[str, str, bool]]:
+    """Write the task's files and return their mounts. Raise OSError without a host resolv.conf."""
+    files = {RESOLV_CONF: text(address, RESOLV_CONF.read_text(errors="replace"))}
+    nsswitch = _read_optional(NSSWITCH_CONF)
+    if (reordered := prefer_dns(nsswitch)) != nsswitch:
+        files[NSSWITCH_CONF] = reordered
+    for target, content in files.items():
+        (directory / target.name).write_text(content)
+        (directory / target.name).chmod(0o644)
+    return [(str(directory / target.name), str(target), True) for target in files]
 
 
 def version() -> object:
-    """Another one after the host got another file."""
+    """Return a value that changes when the host replaces one of the files."""
+    return _inode(RESOLV_CONF), _inode(NSSWITCH_CONF)
+
+
+def mount_again(directory: Path, pid: int) -> list[Sequence[str]]:
+    """Return the commands that restore the mounts that a process has lost."""
+    commands: list[Sequence[str]] = []
+    for target in (RESOLV_CONF, NSSWITCH_CONF):
+        source = directory / target.name
+        own, seen = _inode(source), _inode(Path(f"/proc/{pid}/root{target}"))
+        if own and seen and own != seen:
+            mount = ("mount", "--bind", str(source), str(target))
+            commands.append(("nsenter", f"--mount=/proc/{pid}/ns/mnt", "--", *mount))
+    return commands
+
+
+def _inode(path: Path) -> tuple[int, int] | None:
     try:
-        about = RESOLV_CONF.stat()
+        status = path.stat()
     except OSError:
         return None
-    return about.st_dev, about.st_ino
+    return status.st_dev, status.st_ino
 
 
-def mount_again(directory: Path, pid: int) -> Sequence[str]:
-    """The command that does so for that process; none where it sees the file, or has none."""
-    path = directory / _FILE
+def _read_optional(path: Path) -> str:
     try:
-        own, seen = path.stat(), os.stat(f"/proc/{pid}/root{RESOLV_CONF}")  # noqa: PTH116
-    except OSError:
-        return ()
-    if (own.st_dev, own.st_ino) == (seen.st_dev, seen.st_ino):
-        return ()
-    mount = ("mount", "--bind", str(path), str(RESOLV_CONF))
-    return ("nsenter", f"--mount=/proc/{pid}/ns/mnt", "--", *mount)
+        return path.read_text(errors="replace")
+    except FileNotFoundError:
+        return ""

@@ -26,6 +26,7 @@ from workers.agent.executors.supervisor.messages import (
 _TIMEOUT: Final = 30.0  # seconds; supervisord answers in milliseconds, or is stopped or stuck
 _MOST_IN_A_CALL: Final = 200  # tasks: a few milliseconds of supervisord's only thread
 _UNKNOWN_METHOD: Final = 1
+_SHUTDOWN_STATE: Final = 6
 
 
 class UnreachableError(TemporaryError):
@@ -36,6 +37,10 @@ class NoPluginError(TemporaryError):
     """A supervisord answers, but it has no `swarmd` namespace."""
 
 
+class ShuttingDownError(TemporaryError):
+    """supervisord is shutting down or reloading."""
+
+
 class SupervisorClient:
     """One supervisord, by its server URL: unix:///path or http://host:port."""
 
@@ -43,6 +48,7 @@ class SupervisorClient:
         self.url = url
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="supervisord")
         self._proxy = _proxy(url)
+        self._is_closed = False
         self._add = _Batch(partial(self._plural, "addTasks"))
         self._by_id = {
             method: _Batch(partial(self._plural, method))
@@ -63,6 +69,14 @@ class SupervisorClient:
     async def changes(self, boot: str, number: int, doorbell: str) -> Changes:
         return Changes.from_json(await self.call("swarmd.changes", boot, number, doorbell))
 
+    async def is_shutting_down(self, boot: str) -> bool:
+        """Return whether the given run of supervisord is shutting down or has been replaced."""
+        try:
+            await self._plural("startTasks", [])  # Every plugin version refuses it during shutdown.
+        except ShuttingDownError:
+            return True
+        return (await self.info()).boot != boot
+
     async def add(self, settings: ProgramSettings) -> None:
         await self._add.submit(settings.to_dict())
 
@@ -81,10 +95,13 @@ class SupervisorClient:
 
     async def call(self, method: str, *params: Any) -> Any:
         """Any method of any namespace; raises ExecutorErrors alone."""
+        if self._is_closed:
+            raise UnreachableError(f"the connection to supervisord at {self.url} was closed")
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._thread, self._call, method, params)
 
     def close(self) -> None:
+        self._is_closed = True
         self._thread.submit(self._proxy("close"))
         self._thread.shutdown(wait=False)
 
@@ -144,6 +161,8 @@ def _answer(answered: asyncio.Future[None], failure: str | None) -> None:
 def _raise(fault: xmlrpc.client.Fault, url: str) -> NoReturn:
     if fault.faultCode == _UNKNOWN_METHOD:
         raise NoPluginError(f"the supervisord at {url} has no [rpcinterface:swarmd]") from fault
+    if fault.faultCode == _SHUTDOWN_STATE:
+        raise ShuttingDownError("supervisord is shutting down") from fault
     raise TemporaryError(f"supervisord: {fault.faultString}") from fault
 
 

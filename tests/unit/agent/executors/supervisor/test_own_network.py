@@ -37,3 +37,21 @@ def test_the_hosts_search_list_stays_and_its_servers_do_not() -> None:
         "options rotate",
         "options ndots:0 timeout:2 attempts:5",
     ] == text.splitlines()
+
+
+@pytest.mark.parametrize(
+    ("host", "task"),
+    [
+        ("files resolve [!UNAVAIL=return] dns", "files dns resolve [!UNAVAIL=return]"),
+        (
+            "mymachines resolve [!UNAVAIL=return] files myhostname dns",
+            "mymachines files dns resolve [!UNAVAIL=return] myhostname",
+        ),
+        ("files", "files dns"),
+        ("files  mdns4 [NOTFOUND=return] dns", "files  mdns4 [NOTFOUND=return] dns"),
+        ("files dns # resolve", "files dns # resolve"),
+    ],
+)
+def test_dns_is_queried_before_systemd_resolved(host: str, task: str) -> None:
+    nsswitch = "passwd: files systemd\nhosts: {}\nnetworks: files\n"
+    assert resolver.prefer_dns(nsswitch.format(host)) == nsswitch.format(task)

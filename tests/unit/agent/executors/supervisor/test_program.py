@@ -12,9 +12,10 @@ from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor import program
 from workers.agent.executors.supervisor.account import Account
+from workers.agent.executors.supervisor.lookup import TaskContext
 from workers.agent.executors.supervisor.messages import Limits
 
-ROOT = Account(uid=0, gid=0, groups=(0,), name="root", home="/root")
+ROOT = TaskContext(Account(uid=0, gid=0, groups=(0,), name="root", home="/root"))
 Container = api.ContainerSpec
 
 
@@ -36,8 +37,8 @@ def task_of(container: api.ContainerSpec, **spec: Any) -> api.Task:
         ("read_only", True),
         ("isolation", Container.Isolation.ISOLATION_PROCESS),
         ("sysctls", {"net.core.somaxconn": "1"}),
-        ("capability_add", ["CAP_NET_ADMIN"]),
-        ("capability_drop", ["CAP_CHOWN"]),
+        ("capability_add", ["CAP_NET_ADMN"]),
+        ("capability_drop", ["CAP_CHOW"]),
         ("oom_score_adj", 1001),
         ("dir", "relative/path"),
         ("env", ["A=\0"]),

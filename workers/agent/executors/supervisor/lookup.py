@@ -1,0 +1,123 @@
+"""Look up what a task needs on this host: its user, files and capabilities.
+
+These functions block. Managers recognise a rejection that another node might not repeat by the
+field name at the start of its message (`tasks.lacks_prerequisite`).
+"""
+
+import contextlib
+import os
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from swarmd import api
+from swarmd.api import capabilities, env_files
+from swarmd.api.capabilities import Capabilities
+from swarmd.api.options import ServiceOptions
+from swarmd.errors import InvalidArgumentError
+from workers.agent.executors.errors import RejectedError
+from workers.agent.executors.supervisor import account
+from workers.agent.executors.supervisor.account import Account
+from workers.agent.executors.supervisor.messages import HostInfo
+
+
+@dataclass(frozen=True, slots=True)
+class TaskContext:
+    """The parts of a task's settings that depend on the host."""
+
+    account: Account
+    file_variables: dict[str, str] = field(default_factory=dict, repr=False)
+    runtime_directories: list[str] = field(default_factory=list)
+    capabilities: Capabilities = Capabilities(0, 0)  # noqa: RUF009 - immutable
+
+    def creates(self, directory: str) -> bool:
+        """Return whether the directory is created when the task starts."""
+        created = self.runtime_directories
+        return bool(created) and os.path.realpath(directory) in created
+
+
+def for_new_task(
+    container: api.ContainerSpec, options: ServiceOptions, host: HostInfo
+) -> TaskContext:
+    """Resolve a task that is about to start, or raise RejectedError."""
+    try:
+        variables = env_files.load(options.node_env_file)
+    except OSError as error:
+        raise RejectedError(
+            f"env-file: cannot read {error.filename}: {error.strerror}; create it on this node, or"
+            ' prefix the path with "-" to make it optional'
+        ) from error
+    except InvalidArgumentError as error:
+        raise RejectedError(f"env-file: {error}") from error
+    return TaskContext(
+        account.resolve(container.user, container.groups, host.uid),
+        variables,
+        _runtime_directories(options, host),
+        _capabilities(container, host),
+    )
+
+
+def for_running_task(
+    container: api.ContainerSpec, options: ServiceOptions, host: HostInfo, pid: int
+) -> TaskContext:
+    """Resolve an adopted task for its health checks.
+
+    Its user and files may have been deleted since it started, which must not fail it. Raise
+    OSError if the process has exited.
+    """
+    try:
+        user = account.resolve(container.user, container.groups, host.uid)
+    except RejectedError:
+        status = _process_status(pid)
+        uid, gid = status["Uid"][0], status["Gid"][0]
+        user = Account(int(uid), int(gid), tuple(map(int, status["Groups"])), name=uid, home="/")
+    variables: dict[str, str] = {}
+    for pattern in options.node_env_file:
+        try:
+            variables |= env_files.load([pattern])
+        except (OSError, InvalidArgumentError):
+            variables |= _process_environment(pid)
+    directories = _runtime_directories(options, host)
+    return TaskContext(user, variables, directories, _capabilities(container, host))
+
+
+def working_directory(configured: str, pid: int) -> str:
+    """Return the directory for a running task's health check, even if its own was moved."""
+    for candidate in (configured, f"/proc/{pid}/cwd"):
+        with contextlib.suppress(OSError):
+            return os.path.realpath(candidate, strict=True)
+    return "/"
+
+
+def _runtime_directories(options: ServiceOptions, host: HostInfo) -> list[str]:
+    root = "/run"
+    if host.uid:
+        root = os.environ.get("XDG_RUNTIME_DIR") or f"/run/user/{host.uid}"
+    return [str(Path(root).resolve() / name) for name in options.runtime_directory]
+
+
+def _capabilities(container: api.ContainerSpec, host: HostInfo) -> Capabilities:
+    if not (container.capability_add or container.capability_drop):
+        return Capabilities(0, 0)
+    status = _process_status(host.pid)
+    effective, bounding = int(status["CapEff"][0], 16), int(status["CapBnd"][0], 16)
+    masks = capabilities.resolve(container.capability_add, container.capability_drop, bounding)
+    fix = "run the node as root" if host.uid else "allow it in the node's unit or container"
+    if missing := capabilities.names(masks.granted & ~(effective & bounding)):
+        raise RejectedError(f"capability_add: this node lacks {', '.join(missing)}: {fix}")
+    if masks.dropped & bounding and "CAP_SETPCAP" not in capabilities.names(effective):
+        raise RejectedError(f"capability_drop: this node lacks CAP_SETPCAP: {fix}")
+    return masks
+
+
+def _process_status(pid: int) -> dict[str, list[str]]:
+    lines = Path(f"/proc/{pid}/status").read_text(errors="replace").split("\n")
+    return {name: value.split() for name, _, value in (line.partition(":") for line in lines)}
+
+
+def _process_environment(pid: int) -> dict[str, str]:
+    try:
+        entries = Path(f"/proc/{pid}/environ").read_bytes().decode(errors="replace").split("\0")
+    except PermissionError:
+        return {}
+    pairs = (entry.partition("=") for entry in entries)
+    return {name: value for name, equals, value in pairs if name and equals}

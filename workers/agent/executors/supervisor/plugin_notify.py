@@ -1,0 +1,76 @@
+"""The receiving end of sd_notify(3) for one task.
+
+Runs inside supervisord, so a task can report readiness while the agent restarts.
+"""
+
+import math
+import re
+import socket
+import struct
+import time
+from collections.abc import Callable
+from typing import Final
+
+_CREDENTIALS: Final = struct.Struct("iII")  # struct ucred: PID, UID, GID
+_MAX_MESSAGE_BYTES: Final = 4096
+_MAX_MESSAGES_PER_READ: Final = 64
+_MAX_STATUS_BYTES: Final = 200
+
+
+class NotifySocket:
+    """A supervisord dispatcher for an abstract datagram socket.
+
+    Any local process can send to it, so `accepts` checks each sender's PID and UID.
+    """
+
+    def __init__(self, timeout: float, accepts: Callable[[int, int], bool]) -> None:
+        self._accepts = accepts
+        self._deadline = time.monotonic() + (timeout or math.inf)
+        self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+        self._socket.bind("")  # The kernel picks an unused name.
+        self.address: str = "@" + self._socket.getsockname()[1:].decode()
+        self.is_ready = False
+        self.status = ""
+
+    def has_timed_out(self) -> bool:
+        return time.monotonic() > self._deadline
+
+    def fileno(self) -> int:
+        return self._socket.fileno()
+
+    def readable(self) -> bool:
+        return self.fileno() >= 0
+
+    def writable(self) -> bool:
+        return False
+
+    def handle_read_event(self) -> None:
+        for _ in range(_MAX_MESSAGES_PER_READ):
+            try:
+                # With room for the credentials only, the kernel closes any descriptors that were
+                # sent along. That also acknowledges BARRIER=1.
+                message, ancillary, _, _ = self._socket.recvmsg(
+                    _MAX_MESSAGE_BYTES, socket.CMSG_SPACE(_CREDENTIALS.size)
+                )
+            except OSError:
+                return
+            pid, uid, _ = _CREDENTIALS.unpack(ancillary[0][2])
+            if not self.is_ready and self._accepts(pid, uid):
+                self._apply(message)
+
+    def handle_error(self) -> None:
+        """Drop the message and keep the socket open."""
+
+    def close(self) -> None:
+        self._socket.close()
+
+    def _apply(self, message: bytes) -> None:
+        for line in message.rstrip(b"\0").split(b"\n"):
+            name, _, value = line.partition(b"=")
+            if line == b"READY=1":
+                self.is_ready = True
+            elif name == b"STATUS":
+                self.status = value[:_MAX_STATUS_BYTES].decode(errors="replace")
+            elif name == b"EXTEND_TIMEOUT_USEC" and re.fullmatch(rb"\d{1,20}", value):
+                self._deadline = max(self._deadline, time.monotonic() + int(value) / 1e6)

@@ -1,0 +1,71 @@
+"""Directories under /run that exist while a task runs, like systemd's `RuntimeDirectory=`.
+
+A task's user may own part of the path, so symbolic links are never followed. Runs inside
+supervisord.
+"""
+
+import contextlib
+import os
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from workers.agent.executors.supervisor.messages import ProgramSettings
+
+_OPEN_FLAGS: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+_PARENT_MODE: Final = 0o755
+
+
+class RuntimeDirectories:
+    """Tracks which tasks use each directory, because replicas and their replacements share one."""
+
+    def __init__(self) -> None:
+        self._in_use: dict[str, list[Path]] = {}
+        self._created: set[Path] = set()
+
+    def acquire(self, settings: ProgramSettings) -> None:
+        """Create a task's directories and give them to its user, or raise OSError."""
+        for path in sorted(map(Path, settings.runtime_directories)):
+            self._in_use.setdefault(settings.id, []).append(path)
+            if not os.path.lexists(path):
+                self._created.add(path)
+            try:
+                with _open_directory(path, create=True) as directory:
+                    os.fchown(directory, settings.uid, settings.gid)
+                    os.fchmod(directory, settings.runtime_directory_mode)
+            except OSError as error:
+                raise OSError(f"runtime directory {path}: {error.strerror}") from error
+
+    def release(self, task_id: str) -> None:
+        """Remove the directories that no other task uses, except those that existed before."""
+        if not self._in_use.pop(task_id, None):
+            return
+        in_use = {path for paths in self._in_use.values() for path in paths}
+        parents = {parent for path in in_use for parent in path.parents}
+        for path in self._created - in_use - parents:
+            self._created.remove(path)
+            with contextlib.suppress(OSError), _open_directory(path.parent, create=False) as parent:
+                shutil.rmtree(path.name, ignore_errors=True, dir_fd=parent)
+
+
+@contextlib.contextmanager
+def _open_directory(path: Path, *, create: bool) -> Iterator[int]:
+    with contextlib.ExitStack() as stack:
+        directory = os.open("/", _OPEN_FLAGS)
+        stack.callback(os.close, directory)
+        for name in path.parts[1:]:
+            is_new = create and _make_directory(name, directory)
+            directory = os.open(name, _OPEN_FLAGS, dir_fd=directory)
+            stack.callback(os.close, directory)
+            if is_new:
+                os.fchmod(directory, _PARENT_MODE)  # regardless of supervisord's umask
+        yield directory
+
+
+def _make_directory(name: str, parent: int) -> bool:
+    try:
+        os.mkdir(name, _PARENT_MODE, dir_fd=parent)
+    except FileExistsError:
+        return False
+    return True
