@@ -1,11 +1,14 @@
 """Host processes on a supervisord that each test has to itself."""
 
 from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
 
 import pytest
 
 from swarmd.state_dir import StateDir
 from tests.host_engine import HostEngine, host_engine, state_directory
+from tests.releases import checked_out
+from workers.agent.executors.supervisor import own_supervisord
 
 
 @pytest.fixture
@@ -17,4 +20,20 @@ def state_dir() -> Iterator[StateDir]:
 @pytest.fixture
 async def engine(state_dir: StateDir) -> AsyncIterator[HostEngine]:
     async with host_engine(state_dir) as running:
+        yield running
+
+
+@pytest.fixture(params=["current", "0.2.0"])
+async def any_engine(
+    request: pytest.FixtureRequest,
+    state_dir: StateDir,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> AsyncIterator[HostEngine]:
+    """An engine with the current plugin, and one whose supervisord predates an upgrade."""
+    if request.param != "current":
+        source = checked_out("1ac778c", tmp_path / "release")
+        monkeypatch.setattr(own_supervisord, "environment", lambda: {"PYTHONPATH": str(source)})
+    async with host_engine(state_dir) as running, running.client() as client:
+        assert request.param in ("current", (await client.plugin()).version)
         yield running
