@@ -2,14 +2,14 @@
 
 import pytest
 
-from tests.fuzz import gossip, http2
+from tests.fuzz import gossip, http2, netlink
 from tests.fuzz.run import mutations
 from workers.manager.gossip import messages
 from workers.manager.gossip.msgpack import Reader
 
 
 @pytest.mark.timeout(60)
-@pytest.mark.parametrize("target", [gossip, http2])
+@pytest.mark.parametrize("target", [gossip, http2, netlink])
 def test_mutated_input(target):
     for data in mutations(target.SEEDS, 1_000):
         target.check(data)
