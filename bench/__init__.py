@@ -9,6 +9,7 @@
     fleet/         python -m bench.fleet: many tasks on many simulated nodes
     growth.py      python -m bench.growth: more nodes, more tasks; plot.py draws it
     beside.py      python -m bench.beside: the same fleet drives Docker Engine's manager, in turn
+    supervisord.py  python -m bench.supervisord: host processes, compared with plain supervisord
     page.py        python -m bench.page: the live page in a browser, with a large cluster
     mesh.py        python -m bench.mesh: a published port beside plain TCP and HAProxy
     soak.py        python -m bench.soak: a cluster lives for a while; does anything grow?
