@@ -23,12 +23,12 @@ from swarmd.clock import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.rpc.unix_http import UnixConnection
+from workers.web.engine_stream import EngineStream
 from workers.web.http import HttpError, Request, TakenOver, Wire
 
 _SOCKET: Final = Path("/var/run/docker.sock")
 _SCHEMES: Final = frozenset({"unix", "tcp", "http"})
 _SECONDS: Final = 30.0
-_CHUNK: Final = 1 << 16
 _PATH: Final = re.compile(r"/v([\d.]+)(/.*)")
 
 
@@ -67,44 +67,41 @@ class Engine:
         path = request.path
         if versioned := _PATH.fullmatch(path):
             path = f"/v{await self._supported(versioned[1])}{versioned[2]}"
-        return TakenOver(partial(_relay, *await self._open(), _head(request, path)))
+        return TakenOver(partial(_relay, await self._open(), _head(request, path)))
 
     async def events(self, query: Mapping[str, str], version: str) -> AsyncGenerator[Any, None]:
         """Yield the engine's events until it ends the stream."""
         version = await self._supported(version)
-        reader, writer, _ = await self._open()
+        target = f"/v{version}/events?{urlencode(query)}"
         try:
-            # HTTP/1.0 makes the engine send plain lines instead of chunks.
-            target = f"/v{version}/events?{urlencode(query)}"
-            writer.write(f"GET {target} HTTP/1.0\r\nHost: docker\r\n\r\n".encode())
-            status = (await reader.readuntil(b"\r\n\r\n")).splitlines()[0]
-            if b" 200" not in status:
-                raise UnavailableError(f"the Docker Engine rejected {target}: {status!r}")
-            async for line in reader:
-                yield json.loads(line)
-        except (OSError, EOFError, ValueError) as error:
+            with contextlib.closing(await self._open()) as stream:
+                # HTTP/1.0 makes the engine send plain lines instead of chunks.
+                await stream.write(f"GET {target} HTTP/1.0\r\nHost: docker\r\n\r\n".encode())
+                lines = stream.lines()
+                if b" 200" not in (status := await anext(lines, b"")):
+                    raise UnavailableError(f"the Docker Engine rejected {target}: {status!r}")
+                async for line in lines:
+                    if line.startswith(b"{"):  # not a header
+                        yield json.loads(line)
+        except (OSError, ValueError) as error:
             raise self._silent(error) from error
-        finally:
-            writer.close()
 
-    async def _open(
-        self,
-    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter, asyncio.WriteTransport]:
-        """Connect, and return the streams and the transport below any TLS layer."""
-        tls = self._tls
+    async def _open(self) -> EngineStream:
         try:
-            async with time_limit(_SECONDS):
+            async with time_limit(_SECONDS), contextlib.AsyncExitStack() as on_failure:
                 reader, writer = await (
                     asyncio.open_unix_connection(self._parts.path)
                     if self._parts.scheme == "unix"
                     else asyncio.open_connection(self._parts.hostname, self._port)
                 )
-                raw = writer.transport
-                if tls:
-                    await writer.start_tls(tls, server_hostname=self._parts.hostname)
+                stream = EngineStream(reader, writer)
+                on_failure.callback(stream.close)
+                if self._tls:
+                    await stream.start_tls(self._tls, self._parts.hostname)
+                on_failure.pop_all()
         except OSError as error:
             raise self._silent(error) from error
-        return reader, writer, raw
+        return stream
 
     @property
     def _port(self) -> int:
@@ -171,34 +168,23 @@ def _head(request: Request, path: str) -> bytes:
     return "\r\n".join([*lines, "", ""]).encode("latin-1")
 
 
-async def _relay(
-    reader: asyncio.StreamReader,
-    writer: asyncio.StreamWriter,
-    raw: asyncio.WriteTransport,
-    head: bytes,
-    client: Wire,
-) -> None:
+async def _relay(engine: EngineStream, head: bytes, client: Wire) -> None:
     """Copy both ways; either side may end its half, as `docker exec -i` does, and still read."""
 
     async def ask() -> None:
-        while data := await client.read():
-            writer.write(data)
-            await writer.drain()
-        with contextlib.suppress(OSError):
-            # asyncio cannot half-close TLS, so flush that layer and half-close the TCP connection.
-            if writer.transport is not raw:
-                writer.transport.set_write_buffer_limits(1, 0)
-                await writer.drain()
-            raw.write_eof()
+        await engine.write(head)
+        with contextlib.suppress(ConnectionError):
+            while data := await client.read():
+                await engine.write(data)
+        engine.end()
 
-    writer.write(head)
     asking = asyncio.create_task(ask())
     try:
-        while data := await reader.read(_CHUNK):
+        while data := await engine.read():
             await client.write(data)
         client.end()
     finally:
         asking.cancel()
-        raw.abort()
+        engine.close()
         with contextlib.suppress(asyncio.CancelledError, OSError):
             await asking

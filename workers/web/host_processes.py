@@ -13,6 +13,7 @@ import time
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from http import HTTPStatus
+from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote, urlencode
 
@@ -227,6 +228,10 @@ def _main_process(task: api.Task) -> psutil.Process:
         process = psutil.Process(pid)
         if process.create_time() <= times.seconds(task.status.timestamp) + _CLOCK_SLACK_SECONDS:
             return process
+        # Setting the clock shifts start times, but the task's cgroup still identifies it.
+        with contextlib.suppress(OSError):
+            if task.id in Path(f"/proc/{pid}/cgroup").read_text():
+                return process
     raise psutil.NoSuchProcess(pid)
 
 

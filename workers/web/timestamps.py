@@ -6,9 +6,9 @@ import time
 from datetime import datetime
 from typing import Final
 
-import durationpy
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from swarmd.api import times
 from workers.web.http import HttpError
 
 NANO: Final = 1_000_000_000
@@ -25,6 +25,6 @@ def nanoseconds(text: str, name: str) -> int:
         return stamp.ToNanoseconds()
     with contextlib.suppress(ValueError):
         return int(datetime.fromisoformat(text).timestamp() * NANO)
-    if re.fullmatch(r"([0-9]{1,6}(\.[0-9]+)?(ms|s|m|h)){1,4}", text):
-        return time.time_ns() - int(durationpy.from_str(text).total_seconds() * NANO)
+    with contextlib.suppress(ValueError):
+        return time.time_ns() - times.read_duration(text).ToNanoseconds()
     raise HttpError(400, f"invalid value for {name}: {text!r} is not a timestamp or a duration")

@@ -1,13 +1,16 @@
 """What is the node's own engine's goes to it as it is: runs, pipes, copies, builds."""
 
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from docker import APIClient
 
-from tests.cluster import RealNode
+from tests.cluster import RealNode, wait
 from tests.docker_engine import busybox_tar, docker_daemon, why_not
+from tests.reference import ROOT
 
 pytestmark = [
     pytest.mark.interop,
@@ -94,3 +97,41 @@ def test_a_container_named_like_the_start_of_a_host_tasks_id_is_itself(node: Rea
     assert f"/{short}\n" == docker(node, *inspect)
     docker(node, "rm", "-f", short)
     docker(node, "service", "rm", "plain")
+
+
+def test_events_of_the_engine_and_the_cluster_are_merged(node: RealNode) -> None:
+    with APIClient(f"unix://{node.root}/d.sock", version="auto") as api:
+        options = {"since": time.time(), "filters": {"type": ["volume", "secret"]}, "decode": True}
+        live = api.events(**options)
+        api.create_volume("watched")
+        assert "volume" == next(live)["Type"]
+        api.create_secret("watched", b"x")
+        assert "secret" == next(live)["Type"]
+        live.close()
+        past = api.events(until=time.time(), **options)
+        assert ["local", "swarm"] == [event["scope"] for event in past]
+
+
+def test_engine_is_reached_over_tls(tls: Path) -> None:
+    files = (f"--tlscacert={tls}/ca.pem", f"--tlscert={tls}/cert.pem", f"--tlskey={tls}/key.pem")
+    with (
+        docker_daemon("--host=tcp://127.0.0.1:2376", "--tlsverify", *files) as engine,
+        RealNode("--engine-addr=tcp://localhost:2376") as node,
+    ):
+        node.environment |= {
+            "DOCKER_TLS_VERIFY": "1",
+            "DOCKER_CERT_PATH": str(tls),
+            "PYTHONPATH": str(ROOT),
+        }
+        command = engine._entered(*node.argv("run", f"--listen-engine-api={node.root}/d.sock"))
+        with node.log_path.open("ab") as log:
+            process = subprocess.Popen(command, env=node.environment, stderr=log)
+        try:
+            wait(node.is_ready)
+            assert "busybox" in docker(node, "images")
+            reverse = ("run", "--rm", "-i", "--net=none", "busybox", "tac")
+            assert 3_000_000 == len(docker(node, *reverse, given=("x" * 99 + "\n") * 30_000))
+            assert "Traceback" not in node.log
+        finally:
+            process.terminate()
+            process.wait()
