@@ -9,6 +9,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import breakers, defaults, runs, times
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Updated
 from workers.simulation import invariants
 from workers.simulation.disk import Disk
@@ -21,7 +22,7 @@ _AGENTS_WORD: Final = frozenset(
     {api.TaskState.COMPLETE, api.TaskState.SHUTDOWN, api.TaskState.FAILED}
 )
 _NOT_GIVEN: Final = "not assigned to this node: "  # the agent's words for what a task lacks
-_KINDS: Final = (api.Task, api.Service, api.Node, api.Network, Breaker)
+_KINDS: Final = (api.Task, api.Service, api.Node, api.Network, Breaker, Pin)
 Transition = tuple[str, int, int]
 
 
@@ -81,6 +82,7 @@ class Checker:
             for one in table.find()
         }
         picture = self.picture
+        picture.pins = {pin.id: pin for pin in view.pins.find()}
         known = (picture.nodes, picture.services, picture.tasks, picture.networks, picture.breakers)
         for one in [one for kind in known for one in kind.values()]:
             self._compare(one, durable)
@@ -136,6 +138,10 @@ class Checker:
             self._take_service(event, one, actor)
         elif isinstance(one, Breaker):
             self._take_breaker(event, one, actor)
+        elif isinstance(one, Pin):
+            self.picture.pins[one.id] = one
+            if after is None:
+                del self.picture.pins[one.id]
         elif isinstance(one, api.Network):
             self.picture.networks.pop(one.id, None)
             if after is not None:

@@ -105,9 +105,9 @@ def _replicated(
 
 
 def _waits_with_two(picture: Picture, service: api.Service, live: list[api.Task]) -> bool:
-    """An update that starts first keeps the old ones, while it waits for room."""
+    """An update that starts or prepares first keeps the old ones, while it waits for room."""
     stuck = any(_is_stuck(picture, task) for task in live)
-    return stuck and service.id in picture.overlaps
+    return stuck and (service.id in picture.overlaps or any(map(picture.is_standby, live)))
 
 
 def _global(picture: Picture, service: api.Service, mine: list[api.Task]) -> Iterator[str]:
@@ -212,13 +212,13 @@ def _is_stuck(picture: Picture, task: api.Task) -> bool:
     if task.status.state != _PENDING or not of.is_wanted(task):
         return False
     nodes = picture.nodes.values()
-    if task.node_id:
-        nodes = [node for node in nodes if node.id == task.node_id]  # type: ignore[assignment]
+    if node_id := task.node_id or picture.pinned_node(task):
+        nodes = [node for node in nodes if node.id == node_id]  # type: ignore[assignment]
     return not any(_fits(picture, node, task) for node in nodes)
 
 
 def _fits(picture: Picture, node: api.Node, task: api.Task) -> bool:
-    others = picture.tasks_on(node.id)
+    others = picture.competitors(node.id, task)
     if not of.takes_tasks(node) or not of.meets(node, task.spec.placement.constraints):
         return False
     ports = of.host_ports(task)

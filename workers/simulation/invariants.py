@@ -30,6 +30,7 @@ SENTENCES: Final[Mapping[str, str]] = {
     "local-restart": "an agent without a manager restarts a task if and only if its policy allows",
     "shutdown": "a node shutdown stops every task, dependents first, and none counts as complete",
     "placed": "a task is assigned to a node that is ready, active, and meets its constraints",
+    "pinned": "a pinned replica is only assigned to the node that it is pinned to",
     "room": "reservations on a node never exceed what it offers, at any assignment",
     "ports": "two tasks on a node never share a host port, at any assignment",
     "addresses": "no address of a network is given to two, and a node has one on each of its tasks'"
@@ -84,6 +85,8 @@ def of_task_change(picture: Picture, new: api.Task, old: api.Task) -> Wrong:
         yield "same-task", f"{told(new)} became another"
     if old.status.state < of.ASSIGNED <= new.status.state <= of.RUNNING:
         yield from _assignment(picture, new)
+        if picture.pinned_node(new) not in ("", new.node_id):
+            yield "pinned", f"{told(new)} is pinned to {picture.pinned_node(new)[:6]}"
 
 
 def of_addresses(picture: Picture, keys: Iterable[str]) -> Wrong:
@@ -143,6 +146,8 @@ def of_held_start(picture: Picture, task: api.Task) -> Wrong:
 
 def of_dependencies(picture: Picture, task: api.Task) -> Wrong:
     """What is wrong with letting this task go, by the services that it is to wait for."""
+    if labels.START_REASON in task.annotations.labels:
+        return  # dependencies do not block a version that has run before
     service = picture.services.get(task.service_id)
     for name, condition in (dependencies.read(service.spec) if service else {}).items():
         if not dependencies.is_met(condition, *picture.named(name)):
@@ -207,9 +212,11 @@ def _slot(picture: Picture, task: api.Task) -> Wrong:
     others = [
         other
         for other in picture.neighbours(task)
-        if of.is_wanted(other) and other.status.state <= of.RUNNING
+        if of.is_wanted(other)
+        and other.status.state <= of.RUNNING
+        and not picture.is_standby(other)
     ]
-    wanted = of.is_wanted(task) and task.status.state <= of.RUNNING
+    wanted = of.is_wanted(task) and task.status.state <= of.RUNNING and not picture.is_standby(task)
     allowed = 2 if task.service_id in picture.overlaps else 1
     if wanted and len(others) + 1 > allowed:
         yield "one-per-slot", f"{told(task)} and {told(others[0])} are both wanted"
@@ -255,7 +262,7 @@ def _assignment(picture: Picture, task: api.Task) -> Wrong:
     there = {one.network.id for one in node.attachments}
     if any(one.network.id not in there for one in task.networks):
         yield "addresses", f"{told(task)}: {node.id} has no address on its network"
-    others = [one for one in picture.tasks_on(node.id) if one.id != task.id]
+    others = picture.competitors(node.id, task)
     lacking = of.lacks_room(node, others, task)
     if lacking:
         yield "room", f"{told(task)}: {node.id} has not enough {lacking}"

@@ -9,8 +9,9 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import network_addresses
+from swarmd.api import labels, network_addresses, options
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.api.runs import is_aftermath
 from workers.simulation.run_book import RunBook
 
@@ -41,6 +42,7 @@ class Picture:
     tasks: dict[str, api.Task] = field(default_factory=dict)
     breakers: dict[str, Breaker] = field(default_factory=dict)
     networks: dict[str, api.Network] = field(default_factory=dict)
+    pins: dict[str, Pin] = field(default_factory=dict)
     runs: RunBook = field(default_factory=RunBook)
     slots: dict[Place, dict[str, None]] = field(default_factory=lambda: defaultdict(dict))
     on_node: dict[str, dict[str, None]] = field(default_factory=lambda: defaultdict(dict))
@@ -114,10 +116,39 @@ class Picture:
         found = (self.tasks[one] for one in self.on_node.get(node_id, ()))
         return [task for task in found if ASSIGNED <= task.status.state <= RUNNING]
 
+    def competitors(self, node_id: str, task: api.Task) -> list[api.Task]:
+        """Return the tasks with which this one would have to share the node's resources."""
+        excluded = (task.id, replaced_id(task))
+        return [other for other in self.tasks_on(node_id) if other.id not in excluded]
+
+    def pinned_node(self, task: api.Task) -> str:
+        """Return the ID of the only node that may run the task's replica, or ""."""
+        service = self.services.get(task.service_id)
+        if service is None or service.id in self.per_node:
+            return ""
+        if not options.of_service(service.spec).pin:
+            return ""
+        pin = self.pins.get(f"{service.id}-{task.slot}")
+        return pin.node_id if pin else task.annotations.labels.get(labels.PREVIOUS_NODE, "")
+
+    def is_standby(self, task: api.Task) -> bool:
+        """Return whether the task is being prepared while the task it replaces is still desired."""
+        replaced = self.tasks.get(replaced_id(task))
+        cannot_run = (
+            task.desired_state == READY
+            or self.is_lost(task.node_id)
+            or not keeps_tasks(self.nodes[task.node_id])
+        )
+        return replaced is not None and is_wanted(replaced) and cannot_run
+
     def is_lost(self, node_id: str) -> bool:
         """Nobody can say what runs there."""
         node = self.nodes.get(node_id)
         return node is None or node.status.state == _NODE_DOWN
+
+
+def replaced_id(task: api.Task) -> str:
+    return task.annotations.labels.get(labels.REPLACES, "")
 
 
 def is_wanted(task: api.Task) -> bool:
@@ -139,11 +170,11 @@ def keeps_tasks(node: api.Node) -> bool:
 
 def meets(node: api.Node, expressions: Iterable[str]) -> bool:
     """The constraints, of which the simulation only knows those on labels."""
-    labels = node.spec.annotations.labels
+    node_labels = node.spec.annotations.labels
     for expression in expressions:
         differs = "!=" in expression
         key, _, wanted = expression.partition("!=" if differs else "==")
-        value = labels.get(key.removeprefix("node.labels."), "")
+        value = node_labels.get(key.removeprefix("node.labels."), "")
         if (value == wanted) == differs:
             return False
     return True

@@ -6,7 +6,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api, ids
-from swarmd.api import defaults, resources, times
+from swarmd.api import defaults, options, resources, times
 from workers.simulation import timing
 
 _GIB: Final = 1 << 30
@@ -108,6 +108,8 @@ def change(random: Random, spec: api.ServiceSpec, payloads: Payloads) -> None:
     mode, name = spec.WhichOneof("mode") or "", spec.annotations.name
     older = payloads.services
     timing.choose(random, spec, older[: older.index(name)] if name in older else older)
+    if mode == "replicated" and _chance(random, 0.3):
+        spec.annotations.labels[options.OPTIONS["pin"].label] = "true"
     spec.task.CopyFrom(_task(random, list(payloads.networks.values()), job=mode.endswith("job")))
     _refer(random, spec.task.container, payloads)
     spec.ClearField("endpoint")
