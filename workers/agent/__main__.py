@@ -37,7 +37,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.security import identity
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state_dir import StateDir
-from workers.agent import description, peers_file
+from workers.agent import description, local_endpoints, peers_file
 from workers.agent.agent import Agent
 from workers.agent.config_cache import ConfigCache
 from workers.agent.csi.volume_set import VolumeSet
@@ -200,6 +200,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, chance: Ra
         )
         group.create_task(tasks.run())
         group.create_task(mesh.run(tasks.seen))
+        group.create_task(local_endpoints.publish(agent, tasks, networks, discovery, clock))
         group.create_task(renewal.run())
         stop_requested = asyncio.Event()
         group.create_task(_follow(link, remotes, dialer, stop_requested))

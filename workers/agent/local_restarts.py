@@ -17,7 +17,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import defaults, options, restarts, tasks, times
+from swarmd.api import defaults, labels, options, restarts, tasks, times
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from workers.agent.manager_contact import ManagerContact
@@ -42,7 +42,7 @@ class _History:
     """The earlier local restarts of one task."""
 
     attempt_times: list[float] = field(default_factory=list)
-    failures: int = 0
+    failures: int | None = None
     last_delay: float = 0.0
 
 
@@ -154,7 +154,10 @@ class LocalRestarts:
         return min(waits, default=None)
 
     def _next_delay(self, task: api.Task, history: _History, uptime: float) -> float:
-        failures = restarts.count_failures(task, history.failures, uptime, history.last_delay)
+        previous = history.failures
+        if previous is None:  # continue the manager's backoff
+            previous = int(task.annotations.labels.get(labels.RESTART_FAILURES, 0))
+        failures = restarts.count_failures(task, previous, uptime, history.last_delay)
         delay = restarts.delay(task, failures, uptime, self._rng)
         if uptime < _POLL_SECONDS:
             delay = max(delay, _POLL_SECONDS)  # no round trip to a manager slows this loop down
