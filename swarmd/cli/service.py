@@ -176,8 +176,6 @@ def stop(config: Path | None, state_dir: Path, tasks: bool, timeout: float) -> N
         goes = "1 task goes" if left == 1 else f"{left} tasks go"
         them = "it" if left == 1 else "them"
         click.echo(f"{goes} on: `swarmd start` adopts {them}, `swarmd stop --tasks` ends {them}")
-        if (unit := find_unit(place)) and unit.main_pid:
-            click.echo("The unit stays active while tasks run, so `systemctl start` has no effect.")
     elif running and not ran:
         click.echo("1 task ended" if running == 1 else f"{running} tasks ended")
     if not ran and (holder := former_node(place)):

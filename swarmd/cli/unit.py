@@ -88,6 +88,22 @@ def start(executable: Path, configuration: Path) -> None:
 
 @unit.command()
 @_CONFIGURATION
+def resume(configuration: Path) -> None:
+    """Start the node if it is stopped while supervisord and the tasks are running."""
+    with lifecycle.reported_errors():
+        config = UnitConfig.read(configuration)
+        state_dir, supervisord = config.state_dir, sv.Supervisord(config.socket)
+        if not supervisord.answers() or NodeReport.read(state_dir).alive:
+            return
+        sv.start_program(supervisord, state_dir)
+        pid = supervisord.call("supervisor.getPID")
+        if failure := _wait_started(supervisord, pid, state_dir, threading.Event()):
+            supervisord.stop_program()
+            _fail(failure.reason, retry=False)
+
+
+@unit.command()
+@_CONFIGURATION
 def stop(configuration: Path) -> None:
     """Stop the tasks and then the node. systemd stops supervisord afterwards."""
     if not os.environ.get("MAINPID"):

@@ -246,15 +246,17 @@ class Node:
         the requester stops them after the node has exited.
         """
         requested: set[int] = set()
+        attempts: set[int] = set()
         while self._stopping_tasks and not (self._error or crew.error):
             self._changed.clear()
             agent = self._workers.get(plan.AGENT_WORKER)
             if agent is None or agent.version not in ("", swarmd.__version__):
                 return
+            attempts.add(agent.restarts)
+            if len(attempts) > _STOP_TASKS_ATTEMPTS:
+                return
             if agent.pid and "tasks" in agent.facts:
                 if agent.pid not in requested:
-                    if len(requested) == _STOP_TASKS_ATTEMPTS:
-                        return
                     requested.add(agent.pid)
                     crew.send(agent.name, StopTasks())
             elif self._facts.locked or not self.ready.is_set():

@@ -21,9 +21,9 @@ def read(path: Path) -> str:
 
 
 class Unit:
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, name: str = "swarmd.service") -> None:
         self.root = root
-        self.settings = dict(re.findall(r"^(\w+)=(.*)", read(root / "unit"), re.MULTILINE))
+        self.settings = dict(re.findall(r"^(\w+)=(.*)", read(root / name), re.MULTILINE))
 
     def notified(self, name: str) -> str:
         return dict(re.findall(r"(\w+)=(.*)", read(self.root / "notifications"))).get(name, "")
@@ -44,7 +44,8 @@ class Unit:
         return 0
 
     def start(self) -> int:
-        return 0 if self.main_pid else self.execute("ExecStart")
+        unit = Unit(self.root, self.settings["Requires"]) if self.main_pid else self
+        return unit.execute("ExecStart")
 
     def stop(self) -> int:
         if not (pid := self.main_pid):

@@ -1,6 +1,7 @@
 """swarmd's commands and the unit's commands control the same node, with the same options."""
 
 import json
+import shutil
 import socket
 import subprocess
 import sys
@@ -29,9 +30,9 @@ class Host(Upgradable):
         self.use(self.latest)
         self.conf = self.root / "etc.conf"
         self.configure()
-        unit = (ROOT / "deploy/swarmd.service").read_text()
-        unit = unit.replace("/etc/swarmd/supervisord.conf", str(self.conf))
-        (self.root / "unit").write_text(unit.replace("/opt/swarmd", str(self.root)))
+        for path in ROOT.glob("deploy/*.service"):
+            unit = path.read_text().replace("/etc/swarmd/supervisord.conf", str(self.conf))
+            (self.root / path.name).write_text(unit.replace("/opt/swarmd", str(self.root)))
         self.unit = systemctl.Unit(self.root)
         commands = self.root / "bin"
         commands.mkdir()
@@ -184,8 +185,33 @@ def test_join_validates_before_leaving_and_applies_options(host):
         assert "--listen-metrics has no effect on a worker" in result.stderr
         wait(lambda: "b" == labels(manager, host.report["node_id"]).get("a"), "the label")
         assert host.supervisord_pid() == host.unit.main_pid
+    host.succeed("stop")
+    assert "no manager is reachable" in host.succeed("start").stderr
+    status = host.swarmd("status")
+    assert ExitStatus.DEGRADED == status.returncode
+    assert "no manager is reachable" in status.stdout
     host.succeed("leave")
     assert 0 == host.unit.main_pid
+
+
+@pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
+def test_join_as_a_manager(host):
+    host.start()
+    with RealNode() as manager:
+        manager.run()
+        token = manager.ctl("cluster", "join-token", "-q", "manager").stdout.strip()
+        join = (f"--join-addr={manager.remote}", f"--join-token={token}")
+        assert "no effect" not in host.succeed("join", "--force", *join).stderr
+        assert "manager" == host.report["role"]
+        assert manager.report["cluster_id"] == host.report["cluster_id"]
+
+
+def test_systemctl_starts_a_node_that_was_stopped_without_its_tasks(host):
+    host.start()
+    service, tasks = on_failure_service(host)
+    host.succeed("stop")
+    assert 0 == host.systemctl("start"), host.journal
+    assert tasks == host.wait_running(service, 1)
 
 
 def test_previous_release_keeps_tasks_and_saved_options(host):

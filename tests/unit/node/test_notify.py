@@ -53,7 +53,8 @@ def test_the_unit_gives_it_the_time_for_that():
 def test_systemd_finds_nothing_wrong_with_the_unit(tmp_path):
     unit = Path(__file__).parents[3] / "deploy" / "swarmd.service"
     copy = tmp_path / unit.name
-    copy.write_text(unit.read_text().replace("=/opt/swarmd/", "=/bin/true "))
+    for path in unit.parent.glob("*.service"):
+        (tmp_path / path.name).write_text(path.read_text().replace("=/opt/swarmd/", "=/bin/true "))
     done = subprocess.run(
         ["systemd-analyze", "verify", str(copy)],
         capture_output=True,
