@@ -29,6 +29,7 @@ from swarmd.state_dir import StateDir
 _LATE: Final = {
     "chaos": "swarmd.cli.chaos",
     "completion": "swarmd.cli.completion",
+    "doctor": "swarmd.cli.doctor.command",
     "import": "swarmd.cli.import_swarm",
     "join": "swarmd.cli.membership",
     "leave": "swarmd.cli.membership",

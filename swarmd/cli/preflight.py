@@ -10,7 +10,7 @@ import click
 
 from swarmd.cli import supervisord as sv
 from swarmd.cli.join_settings import VARIABLES, JoinSettings, with_join_settings
-from swarmd.cli.last_options import FORCE_NEW_CLUSTER, STATE_DIR, flags, last_options
+from swarmd.cli.last_options import FORCE_NEW_CLUSTER, STATE_DIR, flags
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.options import node_config, node_options, option_name, without_options
 from swarmd.cli.systemd import find_unit
@@ -43,11 +43,6 @@ def parse_options(state_dir: StateDir, variables: Mapping[str, str]) -> click.Co
         return _parser.make_context("swarmd run", [])
     finally:
         _set_environment(original)
-
-
-def effective_config(state_dir: StateDir) -> NodeConfig:
-    """Return the options of the next start. Raise click.ClickException if they are invalid."""
-    return node_config(with_join_settings(parse_options(state_dir, last_options(state_dir))))
 
 
 def check_start(

@@ -1,0 +1,1 @@
+"""`swarmd doctor`: check that this host can run a node, and print a fix for each problem."""

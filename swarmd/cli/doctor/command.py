@@ -1,0 +1,87 @@
+"""Run the checks and print their findings."""
+
+import json
+import subprocess
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import asdict
+from pathlib import Path
+from typing import Final
+
+import click
+import psutil
+
+from swarmd.cli import preflight
+from swarmd.cli.doctor import host, network
+from swarmd.cli.doctor.findings import Finding, Severity, error, skipped
+from swarmd.cli.join_settings import with_join_settings
+from swarmd.cli.last_options import last_options
+from swarmd.cli.node_report import NodeReport
+from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION, node_config
+from swarmd.config import NodeConfig
+from swarmd.errors import ExitStatus, SwarmError
+from swarmd.state_dir import StateDir
+
+_CHECKS: Final[dict[str, Callable[[NodeConfig], Iterable[Finding]]]] = {
+    "programs": host.check_programs,
+    "cgroups": host.check_cgroups,
+    "ports": network.check_ports,
+    "firewall": network.check_firewall,
+    "disk": host.check_disk,
+    "clock": host.check_clock,
+    "boot": host.check_boot,
+    "managers": network.check_managers,
+}
+_COLORS: Final = {Severity.OK: "green", Severity.WARNING: "yellow", Severity.ERROR: "red"}
+
+
+@click.command(short_help="Check this host and print a fix for each problem.")
+@CONFIG_OPTION
+@STATE_DIR_OPTION
+@click.option("--json", "as_json", is_flag=True, help="Print the findings as a JSON array.")
+def doctor(config: Path | None, state_dir: Path, as_json: bool) -> None:
+    """Check that this host can run a node, and print a fix for each problem.
+
+    Checks the required programs, cgroups, ports, firewall, disk, clock, start at boot and the
+    connection to the managers. The node does not need to be running, and nothing is changed.
+
+    Exit status: 1 if any check reports an error, otherwise 0.
+    """
+    findings = list(_run_checks(StateDir(state_dir), config))
+    if as_json:
+        rows = [{"check": check, **asdict(finding)} for check, finding in findings]
+        click.echo(json.dumps(rows, indent=2))
+    else:
+        for check, finding in findings:
+            severity = click.style(f"{finding.severity:9}", fg=_COLORS.get(finding.severity))
+            click.echo(f"{severity}{check:10}{finding.message}")
+            if finding.fix:
+                click.echo(f"{'':19}Fix: {finding.fix}")
+    if any(finding.severity is Severity.ERROR for _, finding in findings):
+        raise SystemExit(ExitStatus.FAILED)
+
+
+def _run_checks(state_dir: StateDir, config_file: Path | None) -> Iterator[tuple[str, Finding]]:
+    try:
+        config = _node_options(state_dir, config_file)
+    except click.ClickException as cause:
+        fix = "correct the configuration file, or run `swarmd start --forget-options`"
+        yield "options", error(cause.format_message(), fix)
+        return
+    for name, check in _CHECKS.items():
+        try:
+            for finding in check(config):
+                yield name, finding
+        except (SwarmError, OSError, psutil.Error, subprocess.TimeoutExpired) as cause:
+            yield name, skipped(f"cannot run this check: {cause}")
+
+
+def _node_options(state_dir: StateDir, config_file: Path | None) -> NodeConfig:
+    """Return the options of the running node, or else those of the next start."""
+    report = NodeReport.read(state_dir)
+    if report.alive and "options" in report.facts:
+        options = {**report.facts["options"], "state_dir": str(state_dir.root)}
+        return NodeConfig.from_json(json.dumps(options))
+    variables = last_options(state_dir)
+    if config_file:
+        variables["SWARMD_CONFIG"] = str(config_file)
+    return node_config(with_join_settings(preflight.parse_options(state_dir, variables)))

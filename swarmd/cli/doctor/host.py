@@ -1,0 +1,150 @@
+"""Checks of the host's programs, cgroups, disk, clock and init system."""
+
+import ctypes
+import os
+import shlex
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+import humanize
+import psutil
+
+from swarmd.cli.doctor.findings import Finding, error, ok, skipped, warning
+from swarmd.cli.preflight import uses_saved_options
+from swarmd.cli.systemd import UNIT, find_unit
+from swarmd.config import NodeConfig
+from swarmd.errors import CannotBootError
+from swarmd.etcd_program import find_etcd
+from swarmd.state_dir import StateDir
+from swarmd.system.libc import LIBC
+
+_NETWORK_PACKAGES: Final = {
+    "ip": "iproute2",
+    "bridge": "iproute2",
+    "nft": "nftables",
+    "unshare": "util-linux",
+}
+_CONTROLLERS: Final = frozenset({"cpu", "memory", "pids"})
+_MIN_FREE_BYTES: Final = 64 << 20
+_LOW_FREE_BYTES: Final = 1 << 30
+_MIN_FREE_INODES: Final = 1000
+_TIME_ERROR: Final = 5  # adjtimex(2): the clock is not synchronized
+_TIMEX_BYTES: Final = 512  # larger than struct timex on any architecture
+
+
+def check_programs(config: NodeConfig) -> Iterator[Finding]:
+    """Check for the programs that overlay networks and multiple managers require."""
+    if config.networks != "off":
+        yield _network_programs()
+    if config.store == "sqlite":
+        yield skipped("etcd is not used with --store sqlite")
+        return
+    try:
+        yield ok(f"etcd {find_etcd().version} is installed")
+    except CannotBootError as cause:
+        required = config.store == "etcd" or StateDir(config.state_dir).quorum.exists()
+        fix = "apt-get install etcd-server && systemctl disable --now etcd"
+        yield (error if required else warning)(str(cause), fix)
+
+
+def _network_programs() -> Finding:
+    if os.geteuid() != 0:
+        return warning(
+            "overlay networks and the routing mesh require root",
+            "run the node as root, or start it with --networks off",
+        )
+    missing = {
+        name: package for name, package in _NETWORK_PACKAGES.items() if not shutil.which(name)
+    }
+    if missing:
+        return warning(
+            f"overlay networks and published ports are unavailable: {', '.join(missing)} not found",
+            f"apt-get install {' '.join(sorted(set(missing.values())))}",
+        )
+    return ok(f"{', '.join(_NETWORK_PACKAGES)} are installed")
+
+
+def check_cgroups(_config: NodeConfig) -> Iterator[Finding]:
+    """Check that resource limits can be applied to host processes."""
+    mount_points: dict[str, str] = {}
+    for mount in psutil.disk_partitions(all=True):
+        if mount.fstype == "cgroup2":
+            controllers = Path(mount.mountpoint, "cgroup.controllers").read_text().split()
+            mount_points |= dict.fromkeys(controllers, mount.mountpoint)
+        elif mount.fstype == "cgroup":
+            mount_points |= dict.fromkeys(mount.opts.split(","), mount.mountpoint)
+    if missing := sorted(_CONTROLLERS - mount_points.keys()):
+        yield warning(
+            f"resource limits cannot be applied: missing cgroup controllers: {', '.join(missing)}",
+            "mount /sys/fs/cgroup, and remove cgroup_disable from the kernel command line",
+        )
+    elif not all(os.access(mount_points[name], os.W_OK) for name in _CONTROLLERS):
+        yield warning(
+            "this user cannot create the cgroups that resource limits require",
+            "run the node as root, or in a systemd unit with Delegate=yes",
+        )
+    else:
+        yield ok("the cpu, memory and pids controllers are available")
+
+
+def check_disk(config: NodeConfig) -> Iterator[Finding]:
+    """Check that the state directory is writable, persistent and has free space."""
+    state_dir = config.state_dir.resolve()
+    directory = next(path for path in (state_dir, *state_dir.parents) if path.exists())
+    if not directory.is_dir() or not os.access(directory, os.W_OK):
+        yield error(
+            f"{directory} is not a writable directory",
+            "run swarmd as the directory's owner, or choose another --state-dir",
+        )
+        return
+    usage = os.statvfs(directory)
+    free = usage.f_bavail * usage.f_frsize
+    message = f"{humanize.naturalsize(free, binary=True)} free in {directory}"
+    fix = "delete files on this file system, or move the state directory to a larger one"
+    if usage.f_files and usage.f_favail < _MIN_FREE_INODES:
+        yield error(f"only {usage.f_favail} inodes free in {directory}", fix)
+    elif free < _LOW_FREE_BYTES:
+        yield (error if free < _MIN_FREE_BYTES else warning)(f"only {message}", fix)
+    else:
+        yield ok(message)
+    types = {Path(mount.mountpoint): mount.fstype for mount in psutil.disk_partitions(all=True)}
+    fstype = next((types[path] for path in (directory, *directory.parents) if path in types), "")
+    if fstype in ("tmpfs", "ramfs"):
+        yield warning(
+            f"{state_dir} is on {fstype}, so the node loses its state at the next reboot",
+            "choose a --state-dir on a disk",
+        )
+
+
+def check_clock(_config: NodeConfig) -> Iterator[Finding]:
+    """Check that the kernel considers its clock synchronized."""
+    state = LIBC.adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))
+    if state == -1:
+        yield skipped(f"cannot read the clock state: {os.strerror(ctypes.get_errno())}")
+    elif state == _TIME_ERROR:
+        yield warning(
+            "the clock is not synchronized; certificates and schedules depend on it",
+            "apt-get install systemd-timesyncd && timedatectl set-ntp true",
+        )
+    else:
+        yield ok("the clock is synchronized")
+
+
+def check_boot(config: NodeConfig) -> Iterator[Finding]:
+    """Check that the node starts when the host boots."""
+    state_dir = StateDir(config.state_dir)
+    unit = find_unit(state_dir)
+    if unit and unit.enabled:
+        yield ok(f"{UNIT} is enabled")
+    elif unit:
+        yield warning(f"{UNIT} is not enabled at boot", "systemctl enable swarmd")
+    elif not uses_saved_options(state_dir):
+        yield skipped("the node runs under your own supervisord")
+    else:
+        command = shlex.join(["swarmd", "start", "--state-dir", str(config.state_dir)])
+        yield warning(
+            "no systemd unit starts this node at boot",
+            f"install the unit with deploy/install, or run `{command}` from your init system",
+        )

@@ -1,0 +1,103 @@
+"""`swarmd doctor` on hosts with real problems."""
+
+import json
+import os
+import shutil
+import socket
+import subprocess
+import sys
+
+import pytest
+
+from swarmd.cli.doctor import host, network
+from swarmd.config import NodeConfig
+from tests import disks, networks
+from tests.cluster import RealNode, free_port
+
+NFTABLES_DROP = "nft 'add table inet fw; add chain inet fw in { type filter hook input priority 0; policy drop; }'"  # noqa: E501
+IPTABLES_DROP = "iptables -P INPUT DROP"
+
+
+def run_doctor(directory, settings, enter=lambda *command: command):
+    config = directory / "swarmd.toml"
+    config.write_text(f'listen-control-api = "{directory}/s"\n{settings}')
+    options = ["--json", f"--state-dir={directory}/state", f"--config={config}"]
+    command = enter(sys.executable, "-m", "swarmd", "doctor", *options)
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.stdout, result.stderr
+    return result.returncode, json.loads(result.stdout)
+
+
+def of_check(findings, check):
+    return [finding for finding in findings if finding["check"] == check]
+
+
+@pytest.fixture(scope="module")
+def node():
+    with RealNode() as node:
+        node.run()
+        yield node
+
+
+def test_running_node_does_not_conflict_with_its_own_port(node):
+    result = node.swarmd("doctor")
+    assert result.returncode == 0, result.stdout
+    assert f"this node listens on {node.remote}" in result.stdout
+
+
+def test_port_conflict_names_the_process(tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        address = f"127.0.0.1:{listener.getsockname()[1]}"
+        status, findings = run_doctor(tmp_path, f'listen-remote-api = "{address}"')
+    (finding,) = of_check(findings, "ports")
+    assert (status, finding["severity"]) == (1, "error")
+    assert f"PID {os.getpid()}" in finding["fix"]
+    assert not (tmp_path / "state").exists()
+
+
+def test_unreachable_manager_is_an_error_only_if_no_other_is_reachable(node, tmp_path):
+    def severities(*addresses):
+        managers = [{"node_id": address, "addr": address} for address in addresses]
+        (tmp_path / "state.json").write_text(json.dumps(managers))
+        findings = network.check_managers(NodeConfig(state_dir=tmp_path))
+        return [finding.severity for finding in findings]
+
+    down = f"127.0.0.1:{free_port()}"
+    assert severities(down) == ["error"]
+    assert severities(node.remote, down) == ["ok", "warning"]
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="overlay networks require root")
+def test_missing_programs_are_reported_with_their_packages(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    tools, etcd = host.check_programs(NodeConfig(state_dir=tmp_path, store="etcd"))
+    assert tools.fix == "apt-get install iproute2 nftables util-linux"
+    assert etcd.severity == "error"
+
+
+def test_small_volatile_disk_is_reported():
+    with disks.mounting() as mount:
+        space, persistence = host.check_disk(NodeConfig(state_dir=mount("size=10m") / "state"))
+    assert space.severity == "error"
+    assert "10.0 MiB free" in space.message
+    assert "is on tmpfs" in persistence.message
+
+
+@pytest.mark.parametrize("rules", [NFTABLES_DROP, IPTABLES_DROP], ids=["nftables", "iptables"])
+def test_printed_commands_open_the_firewall(tmp_path, rules):
+    if not shutil.which(program := rules.split()[0]):
+        pytest.skip(f"{program} is not installed")
+    with networks.lan() as lan:
+        machine = lan.host()
+        settings = f'listen-remote-api = "{machine.address}:4242"'
+        subprocess.run(machine.enter("sh", "-c", rules), check=True)
+
+        blocked = of_check(run_doctor(tmp_path, settings, machine.enter)[1], "firewall")
+        ports = [finding["message"].split()[3] for finding in blocked]
+        assert ports == ["4242/tcp", "4789/udp", "25353/udp", "25353/tcp"], blocked
+        for finding in blocked:
+            fix = finding["fix"].replace("NODE_SUBNET", "10.0.0.0/24")
+            subprocess.run(machine.enter("sh", "-c", fix), check=True)
+
+        (finding,) = of_check(run_doctor(tmp_path, settings, machine.enter)[1], "firewall")
+        assert finding["severity"] == "ok"
