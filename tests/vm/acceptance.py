@@ -1,0 +1,158 @@
+"""Take Redis and a web server through crashes, upgrades, reboots and a power cut under systemd.
+
+The tests share one guest and run in order. The file name keeps them out of the default test run.
+"""
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+from swarmd import __version__
+from tests.reference import ROOT
+from tests.vm import image
+from tests.vm.guest import Guest
+
+PREVIOUS_COMMIT = "1ac778c"
+PREVIOUS_VERSION = "0.2.0"
+WEB_REQUEST = "busybox wget -qO- http://127.0.0.1:8000/"
+DIAGNOSTICS = "journalctl -n 40 -u swarmd; tail -n 60 /var/lib/swarmd/log/swarmd.log; swarmctl ps"
+
+
+class Workload:
+    """The two services, and every change that Redis or the manager has acknowledged."""
+
+    def __init__(self, guest):
+        self.guest = guest
+        self.changes = set()
+
+    def deploy(self):
+        self.guest.check("""
+            mkdir -p /srv/redis /srv/www
+            echo hello >/srv/www/index.html
+            swarmctl service create --name redis --dir /srv/redis --limit-memory 64M \
+              --restart-condition on-failure host redis-server --appendonly yes --appendfsync always
+            swarmctl service create --name web --label swarmd.depends-on=redis \
+              --restart-condition on-failure host busybox httpd -f -p 8000 -h /srv/www
+        """)
+
+    def record_change(self, name):
+        self.guest.check(f"redis-cli -e set {name} 1; echo 1 | swarmctl config create {name} -")
+        self.changes.add(name)
+
+    def pids(self):
+        return {
+            "redis": self.guest.check("pgrep -x redis-server"),
+            "web": self.guest.check("pgrep -f 'busybox httpd'"),
+        }
+
+    def assert_intact(self):
+        guest = self.guest
+        guest.wait(f"systemctl is-active swarmd && redis-cli -e ping && {WEB_REQUEST}")
+        guest.wait("[ $(swarmctl service ls | grep -c ' 1/1') = 2 ]")
+        assert set(guest.check("redis-cli keys '*'").split()) == self.changes
+        assert set(guest.check("swarmctl config ls --format '{{.Name}}'").split()) == self.changes
+        assert all(pid.isdecimal() for pid in self.pids().values()), "a process runs twice"
+
+    def restart_node(self, expected_version):
+        pids = self.pids()
+        self.guest.check("swarmd restart")
+        # A unit that is "deactivating" kills its tasks when the stop timeout expires.
+        assert self.guest.run("systemctl is-active swarmd") == (0, "active")
+        status = json.loads(self.guest.check("swarmd status --json"))
+        assert status["versions"]["swarmd"] == expected_version
+        self.assert_intact()
+        assert self.pids() == pids
+
+
+@pytest.fixture(scope="module")
+def guest(tmp_path_factory, request):
+    cache = Path(os.environ.get("VM_IMAGE_CACHE", ROOT / "build/vm"))
+    with Guest(image.build(cache), tmp_path_factory.mktemp("guest")) as guest:
+        guest.copy_source(PREVIOUS_COMMIT, "/srv/previous")
+        guest.copy_source("HEAD", "/srv/current")
+        yield guest
+        if request.session.testsfailed:
+            pytest.fail(guest.run(DIAGNOSTICS)[1], pytrace=False)
+
+
+@pytest.fixture(scope="module")
+def workload(guest):
+    return Workload(guest)
+
+
+def test_install_previous_release(guest, workload):
+    assert guest.check("stat -fc %T /sys/fs/cgroup") == "cgroup2fs"
+    guest.check("PIP_COMPILE=false /srv/previous/deploy/install; systemctl enable --now swarmd")
+    workload.deploy()
+    workload.assert_intact()
+
+
+def test_upgrade_keeps_processes(guest, workload):
+    workload.record_change("before-upgrade")
+    guest.check("/srv/current/deploy/install")
+    workload.restart_node(__version__)
+
+
+def test_rollback_keeps_processes(guest, workload):
+    workload.record_change("before-rollback")
+    guest.check("/srv/current/deploy/install --back")
+    workload.restart_node(PREVIOUS_VERSION)
+
+
+def test_second_upgrade_keeps_processes(guest, workload):
+    workload.record_change("before-second-upgrade")
+    guest.check("/srv/current/deploy/install --back")
+    workload.restart_node(__version__)
+
+
+@pytest.mark.parametrize("plugin", ["previous", "current"])
+def test_reboot(guest, workload, plugin):
+    """Supervisord keeps the previous release's plugin until the first reboot."""
+    workload.record_change(f"before-reboot-with-{plugin}-plugin")
+    guest.reboot()
+    workload.assert_intact()
+
+
+@pytest.mark.parametrize("service", ["redis", "web"])
+def test_crash(guest, workload, service):
+    workload.record_change(f"before-{service}-crash")
+    before = workload.pids()
+    guest.check(f"kill -KILL {before[service]}")
+    workload.assert_intact()
+    assert [name for name, pid in workload.pids().items() if pid != before[name]] == [service]
+
+
+def test_oom_kill(guest, workload):
+    workload.record_change("before-oom-kill")
+    guest.run("""redis-cli eval 'return #string.rep(string.rep("x", 1e6), 200)' 0""")
+    guest.wait("swarmctl service ps --no-trunc redis | grep 'memory limit'")
+    workload.assert_intact()
+
+
+def test_failed_start_reports_the_cause_in_the_journal(guest, workload):
+    guest.check("systemctl stop swarmd; systemd-run --unit=blocker busybox httpd -f -p 4242")
+    assert guest.run("timeout 60 systemctl start swarmd")[0] == 1
+    guest.wait("journalctl -b -u swarmd | grep 'cannot listen on 0.0.0.0:4242'")
+    guest.check("systemctl stop blocker; swarmd start --listen-remote-api 127.0.0.1:2377")
+    workload.assert_intact()
+
+
+def test_power_cut(guest, workload):
+    workload.record_change("before-power-cut")
+    guest.power_off()
+    guest.power_on()
+    workload.assert_intact()
+    guest.check("swarmd store check")
+
+
+def test_start_options_survive_a_boot(guest):
+    listeners = guest.check("ss -Hltn")
+    assert "127.0.0.1:2377" in listeners
+    assert ":4242" not in listeners
+
+
+def test_doctor_reports_only_the_missing_time_server(guest):
+    findings = json.loads(guest.check("swarmd doctor --json"))
+    assert [finding["check"] for finding in findings if finding["fix"]] == ["clock"]

@@ -1,0 +1,91 @@
+"""Build the disk image of a minimal Debian 12 guest that needs no network.
+
+The image has no Python and no swarmd. It has local apt and pip repositories instead, so
+`deploy/install` does the same work in the guest as on a new host.
+"""
+
+import hashlib
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.reference import ROOT
+
+_INSTALLED = (
+    "systemd-sysv,udev,dbus,libpam-systemd,kmod,procps,tiny-initramfs,"
+    "linux-image-cloud-amd64,busybox,redis-tools"
+)
+_AVAILABLE = "python3 python3-venv iproute2 nftables etcd-server wireguard-tools needrestart"
+
+# Reads one base64-encoded script per line and replies with its exit status and output.
+_COMMAND_SERVER = """#!/bin/bash
+exec <>/dev/ttyS1 >&0
+stty raw -echo
+echo booted
+while read -r script; do
+  base64 -d <<<"$script" >/run/command
+  bash -e /run/command </dev/null >/run/command.out 2>&1
+  echo "$? $(base64 -w0 /run/command.out)"
+done
+"""
+_FILES = {
+    "usr/local/sbin/command-server": _COMMAND_SERVER,
+    "etc/systemd/system/command-server.service": (
+        "[Service]\nUser=root\nExecStart=/bin/bash /usr/local/sbin/command-server\n"
+        "[Install]\nWantedBy=multi-user.target\n"
+    ),
+    "etc/systemd/network/lan.netdev": "[NetDev]\nName=lan\nKind=dummy\n",
+    "etc/systemd/network/lan.network": (
+        "[Match]\nName=lan\n[Network]\nAddress=192.0.2.2/24\nGateway=192.0.2.1\n"
+    ),
+    "etc/fstab": "/dev/vda / ext4 defaults 0 1\n",
+    "etc/hostname": "guest\n",
+    "etc/hosts": "127.0.0.1 localhost guest\n",
+    "etc/resolv.conf": "",
+    "etc/apt/sources.list": "deb [trusted=yes] file:/srv/debs ./\n",
+    "etc/pip.conf": "[global]\nno-index = true\nfind-links = /srv/wheels\n",
+}
+
+
+def build(cache: Path) -> Path:
+    """Return a directory with disk.img, vmlinuz and initrd.img, building it if necessary."""
+    requirements = ROOT / "deploy/locked.txt"
+    digest = hashlib.sha256(Path(__file__).read_bytes() + requirements.read_bytes())
+    image = cache / digest.hexdigest()[:12]
+    if (image / "disk.img").exists():
+        return image
+    shutil.rmtree(image, ignore_errors=True)
+    tree = image / "tree"
+    tree.mkdir(parents=True)
+    _bootstrap(tree)
+    download = [sys.executable, "-m", "pip", "download", "--quiet", "--only-binary=:all:"]
+    _run(*download, "--no-deps", "-r", requirements, "-d", tree / "srv/wheels")
+    for name, content in _FILES.items():
+        (tree / name).write_text(content)
+    # Debian's redis-server package only adds this link and a unit that would compete for the port.
+    (tree / "usr/bin/redis-server").symlink_to("redis-check-rdb")
+    _run("chroot", tree, "systemctl", "--quiet", "enable", "command-server", "systemd-networkd")
+    (kernel,) = (tree / "lib/modules").iterdir()
+    modules = "--include-modules=virtio_pci,virtio_blk"
+    _run("chroot", tree, "mktirfs", "-m", "no", "-M", "no", modules, "-o", "/initrd", kernel.name)
+    shutil.move(tree / "initrd", image / "initrd.img")
+    shutil.copy(tree / "vmlinuz", image / "vmlinuz")
+    _run("mke2fs", "-q", "-t", "ext4", "-d", tree, image / "disk.new", "4G")
+    (image / "disk.new").rename(image / "disk.img")
+    shutil.rmtree(tree)
+    return image
+
+
+def _bootstrap(tree: Path) -> None:
+    repository = (
+        'mkdir -p "$1/srv/debs/partial" && APT_CONFIG=$MMDEBSTRAP_APT_CONFIG apt-get install -qq'
+        f' --download-only -o Dir::Cache::Archives="$1/srv/debs" {_AVAILABLE}'
+        ' && cd "$1/srv/debs" && dpkg-scanpackages . >Packages'
+    )
+    options = ("--variant=minbase", f"--include={_INSTALLED}", f"--customize-hook={repository}")
+    _run("mmdebstrap", *options, "bookworm", tree)
+
+
+def _run(*command: str | Path) -> None:
+    subprocess.run(command, check=True)
