@@ -28,7 +28,6 @@ _RESOURCES: Final = {
     if name.startswith("RLIMIT_")
 }
 _SIGNALS: Final = frozenset(signal.valid_signals())  # asked for once: it makes an enum of each
-_MOST_CODE: Final = 255
 _OOM_SCORES: Final = range(-1000, 1001)
 
 
@@ -40,6 +39,11 @@ _OWN: Final = "a host process has the host's own"
 _Refusal = tuple[str, Callable[[api.ContainerSpec], Any], str]
 _REFUSED: Final[tuple[_Refusal, ...]] = (
     ("mounts", _host_mounts, "a host process sees the host's own files"),
+    (
+        "mounts",
+        lambda c: any(mount.volume_options.subpath for mount in c.mounts),
+        "a host process cannot mount a subpath of a volume",
+    ),
     ("hostname", lambda c: c.hostname, _OWN),
     ("hosts", lambda c: c.hosts, _OWN),
     ("dns_config", lambda c: c.dns_config.ByteSize(), _OWN),  # Docker's clients send an empty one
@@ -214,27 +218,6 @@ def rotation(driver: api.Driver) -> tuple[int, int]:
     if count > _MOST_LOG_FILES:
         return most_bytes * count // _MOST_LOG_FILES, _MOST_LOG_FILES - 1
     return most_bytes, count - 1
-
-
-def umask(text: str) -> int:
-    """Octal digits, 022 by default."""
-    if not text:
-        return 0o022
-    if not re.fullmatch("0?[0-7]{1,3}", text, re.ASCII):
-        raise InvalidArgumentError(f"{labels.UMASK}: {text} is not a umask such as 027")
-    return int(text, 8)
-
-
-def exit_codes(text: str) -> frozenset[int]:
-    """The codes that are no failure: 0 alone by default."""
-    if not text:
-        return frozenset({0})
-    codes = [one.strip() for one in text.split(",")]
-    if not all(
-        re.fullmatch("[0-9]{1,3}", one, re.ASCII) and int(one) <= _MOST_CODE for one in codes
-    ):
-        raise InvalidArgumentError(f"{labels.EXIT_CODES}: {text} is not a list such as 0,2")
-    return frozenset(map(int, codes))
 
 
 def health_command(config: api.HealthConfig) -> tuple[str, ...]:

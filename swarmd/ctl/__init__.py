@@ -5,7 +5,6 @@
     aliases.py          rm for remove, svc for service; --flag=true; what was meant by a wrong word;
                         help by topic; commands that are imported when they are asked for
     connection.py       a command's way to the control socket, and errors as one line
-    reading.py          … of one that only reads, without gRPC's import
     ignored_flags.py    warnings about flags that override each other
     complete.py         names for a shell's completion
     updating.py         change what the manager may write to meanwhile

@@ -65,7 +65,7 @@ class Control:
     first. grpcio's stubs have no useful static type for an async channel.
     """
 
-    def __init__(self, channel: "aio.Channel | None", settings: Settings) -> None:
+    def __init__(self, channel: "aio.Channel", settings: Settings) -> None:
         self.settings = settings
         self._channel = channel
 

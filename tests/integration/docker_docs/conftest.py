@@ -108,7 +108,7 @@ async def _serve(swarm: Swarm, ready: threading.Event, network_driver: str) -> N
         ingress = builders.network("ingress")
         ingress.spec.ingress = True
         await stored.add(store, builders.cluster(), node, ingress)
-        control = ControlServicer(store, clock, random.Random(0), OnlyMember("m"))
+        control = ControlServicer(store, clock, random.Random("control"), OnlyMember("m"))
         server = make_server(
             [control, PagesServicer(control)],
             Authorizer(ME.identity),

@@ -258,6 +258,7 @@ ERRORS = {
             "--host x:10.0.0.1",
             "--sysctl x=1",
             "--tmpfs /x",
+            "--mount type=cluster,src=v,dst=/x,volume-subpath=a",
             "--isolation process",
             "--credential-spec file://x",
         )

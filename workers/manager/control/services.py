@@ -1,9 +1,10 @@
 """Service calls."""
 
+from collections import Counter
 from typing import Final
 
 from swarmd import api, ids
-from swarmd.api import defaults, images, networks, options, runs, services, tasks, times
+from swarmd.api import defaults, images, networks, nodes, options, runs, services, tasks, times
 from swarmd.errors import (
     AlreadyExistsError,
     FailedPreconditionError,
@@ -106,7 +107,15 @@ class Services(Handlers):
         self, request: api.ListServiceStatusesRequest, context: Context
     ) -> api.ListServiceStatusesResponse:
         view = self._store.view()
-        statuses = [_status(view, one) for one in request.services]
+        unreachable = Counter(
+            task.service_id
+            for node in filter(nodes.is_down, view.nodes.find())
+            for task in view.tasks.find(by.node(node.id))
+            if tasks.is_running(task) and tasks.is_unreachable(task)
+        )
+        statuses = [
+            _status(view, service_id, unreachable[service_id]) for service_id in request.services
+        ]
         return api.ListServiceStatusesResponse(statuses=statuses)
 
     def _new_service(self, spec: api.ServiceSpec) -> api.Service:
@@ -255,16 +264,19 @@ def _selected(service: api.Service, wanted: api.ListServicesRequest.Filters) -> 
     )
 
 
-def _status(view: ReadTx, service_id: str) -> api.ListServiceStatusesResponse.ServiceStatus:
+def _status(
+    view: ReadTx, service_id: str, unreachable: int
+) -> api.ListServiceStatusesResponse.ServiceStatus:
     """How many tasks it wants, has running and, if it is a job, has completed.
 
     A service that is gone wants none; its last tasks are counted as long as they run.
+    `unreachable` is the number of its tasks that were last seen running on nodes that are down.
     """
     status = api.ListServiceStatusesResponse.ServiceStatus(service_id=service_id)
     service = view.services.get(service_id)
     if service is None or services.is_replicated(service):
         is_running = by.task_state(api.TaskState.RUNNING)
-        status.running_tasks = view.tasks.count(by.service(service_id), is_running)
+        status.running_tasks = view.tasks.count(by.service(service_id), is_running) - unreachable
         status.desired_tasks = service.spec.replicated.replicas if service is not None else 0
         return status
     found = view.tasks.find(by.service(service_id))
@@ -272,7 +284,9 @@ def _status(view: ReadTx, service_id: str) -> api.ListServiceStatusesResponse.Se
         iteration = services.job_iteration(service)
         found = [task for task in found if _is_of_iteration(task, iteration)]
         status.completed_tasks = sum(map(tasks.has_completed, found))
-    status.running_tasks = sum(t.status.state == api.TaskState.RUNNING for t in found)
+    status.running_tasks = sum(
+        tasks.is_running(task) and not tasks.is_unreachable(task) for task in found
+    )
     if services.is_replicated_job(service):
         status.desired_tasks = service.spec.replicated_job.max_concurrent
     else:
