@@ -58,6 +58,7 @@ def new_spec(flags: Flags) -> api.ServiceSpec:
     spec.annotations.name = flags["name"] or _name_of(image)
     set_mode(spec, flags["mode"] or ("replicated-job" if flags["schedule"] else "replicated"))
     spec.task.container.args.extend(words)
+    spec.task.restart.condition = _Condition.ANY
     merge(spec, {**flags, "image": image})
     return spec
 
@@ -84,8 +85,6 @@ def merge(spec: api.ServiceSpec, flags: Flags) -> None:
     given = {name: value for name, value in flags.items() if value is not None and value != ()}
     if given.get("force"):
         spec.task.force_update += 1
-    if not spec.task.HasField("restart"):
-        spec.task.restart.condition = _Condition.ANY
     for step in (
         _annotations,
         _service_options,
@@ -293,6 +292,8 @@ def _update_config(config: api.UpdateConfig, prefix: str, given: Flags) -> None:
 
 def _restart(spec: api.ServiceSpec, given: Flags) -> None:
     restart = spec.task.restart
+    if not spec.task.HasField("restart") and any(name.startswith("restart_") for name in given):
+        restart.condition = _Condition.ANY  # the default without a policy; the field's is NONE
     if "restart_condition" in given:
         restart.condition = _CONDITIONS[given["restart_condition"]]
     if "restart_delay" in given:

@@ -91,10 +91,9 @@ def test_a_stack_is_deployed_left_alone_changed_pruned_and_removed(node: RealNod
         "Creating service shop_web",
         "Creating service shop_worker",
     ] == said(done)
-    assert ["build (worker)", "shop_back", "ports of web"] == [
-        next(text for text in ("build (worker)", "shop_back", "ports of web") if text in line)
-        for line in done.stderr.splitlines()
-    ]
+    warnings = ("build (worker)", "shop_back", "no routing mesh", "18080 is not forwarded")
+    for expected, line in zip(warnings, done.stderr.splitlines(), strict=True):
+        assert expected in line
     first = {name: tasks(node, f"shop_{name}") for name in ("web", "worker")}
     assert [1, 1] == [len(ids) for ids in first.values()]
     logged = said(node.ctl("service", "logs", "--raw", "shop_web"))

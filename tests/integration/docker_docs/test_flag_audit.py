@@ -66,11 +66,12 @@ def sample(param: click.Option) -> str:
     return f"{flag} {REMOVAL_KEYS.get(value, value) if param.name.endswith('_rm') else value}"
 
 
-def stored(swarm: Swarm) -> dict[str, object]:
-    return json.loads(swarm("docker service inspect --format proto web"))[0]["spec"]
+def stored(swarm: Swarm, name: str = "web") -> dict[str, object]:
+    return json.loads(swarm(f"docker service inspect --format proto {name}"))[0]["spec"]
 
 
 @pytest.mark.parametrize("command", [service_change.create, service_change.update], ids=str)
+@pytest.mark.timeout(300)
 def test_every_service_flag_changes_the_stored_spec(swarm: Swarm, command: click.Command):
     for kind in ("secret", "config", "network"):
         swarm(f"docker {kind} create x", "data")
@@ -204,6 +205,16 @@ def test_changed_stack_network_is_reported(swarm: Swarm):
     assert "changes to" not in swarm.run("docker stack deploy -c - s", text).stderr
     result = swarm.run("docker stack deploy -c - s", text.replace("false", "true"))
     assert "network s_back: changes to internal are ignored" in result.stderr
+
+
+@pytest.mark.parametrize("flag", ["--label a=b", "--replicas 2", "--pin", "--update-delay 1s"])
+def test_updating_a_stack_service_keeps_its_task_spec(swarm: Swarm, flag: str):
+    swarm("docker stack deploy -c - s", "services: {web: {image: nginx}}")
+    before = stored(swarm, "s_web")["task"]
+    swarm(f"docker service update {flag} s_web")
+    assert before == stored(swarm, "s_web")["task"]
+    swarm("docker service update --restart-delay 1s s_web")
+    assert "any" == swarm.inspect("s_web")["Spec.TaskTemplate.RestartPolicy.Condition"]
 
 
 WARNINGS = {

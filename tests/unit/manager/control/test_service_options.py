@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from swarmd import api
+from swarmd.api.tasks import PINNED_TO
 from swarmd.errors import Status
 from swarmd.store import Store
 from tests import builders
@@ -129,3 +130,23 @@ async def test_new_options_require_upgraded_managers(control: ControlServicer, s
     assert status == Status.FAILED_PRECONDITION
     assert message.startswith("swarmd.pin: ")
     assert "needs swarmd 0.3.0 on every manager" in message
+
+
+@pytest.mark.parametrize("mode", ["replicated", "global"])
+async def test_pinned_task_on_a_down_node_is_not_counted(
+    control: ControlServicer, store: Store, mode: str
+):
+    service = await create_service(control, **fields("pin=true"), **{mode: {}})
+    node = builders.node("w1")
+    node.status.state = api.NodeStatus.DOWN
+    lost = api.Task(
+        id="a",
+        service_id=service.id,
+        node_id=node.id,
+        status={"state": "RUNNING", "err": PINNED_TO},
+    )
+    await put(
+        store, node, lost, api.Task(id="b", service_id=service.id, status={"state": "RUNNING"})
+    )
+    request = api.ListServiceStatusesRequest(services=[service.id])
+    assert (await control.ListServiceStatuses(request, None)).statuses[0].running_tasks == 1
