@@ -2,6 +2,7 @@
 
 Both run the same commands with default settings, in alternating rounds, and are driven through
 their APIs. Each program writes its PID to a named pipe, so times do not depend on status polling.
+The exception is the "reported as running" case, which includes supervisord's default startsecs=1.
 """
 
 import asyncio
@@ -66,8 +67,15 @@ class Program:
     replicas: int = 1
 
 
-Start = Callable[[Program], object]
-ProcessManager = Callable[[Sequence[Program]], contextlib.AbstractContextManager[Start]]
+@dataclass(frozen=True, slots=True)
+class Client:
+    """The operations that the benchmark needs from a process manager."""
+
+    start: Callable[[Program], object]
+    count_running: Callable[[Program], int]
+
+
+ProcessManager = Callable[[Sequence[Program]], contextlib.AbstractContextManager[Client]]
 
 
 @click.command()
@@ -101,7 +109,8 @@ def _measure(manager: ProcessManager, scale: int) -> Iterator[tuple[str, float, 
         single = Program("single", ["sh", "-c", report])
         writer = Program("writer", ["sh", "-c", f"{write} && {report}"])
         many = Program("many", single.argv, _PROGRAMS * scale)
-        with pipe.open("r+b", buffering=0) as pids, manager([single, writer, many]) as start:
+        with pipe.open("r+b", buffering=0) as pids, manager([single, writer, many]) as client:
+            start = client.start
 
             def timed(action: Callable[[], object], count: int = 1) -> float:
                 begin = time.monotonic()
@@ -115,8 +124,10 @@ def _measure(manager: ProcessManager, scale: int) -> Iterator[tuple[str, float, 
             yield "Crash to running again", 0.25, timed(lambda: os.kill(pid, signal.SIGKILL))
             yield f"Write {_OUTPUT_MB * scale:,} MB of output", 0.5, timed(lambda: start(writer))
             os.sync()  # Keep the writeback out of the next case.
-            seconds = timed(lambda: start(many), many.replicas)
-            yield f"Start {many.replicas:,} programs", 0.5, seconds
+            case, begin = f"Start {many.replicas:,} programs", time.monotonic()
+            yield f"{case}: executing", 0.5, timed(lambda: start(many), many.replicas)
+            wait(lambda: client.count_running(many) == many.replicas)
+            yield f"{case}: reported as running", 0.5, time.monotonic() - begin
 
 
 def _read_pids(pipe: int, count: int) -> list[int]:
@@ -129,27 +140,36 @@ def _read_pids(pipe: int, count: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def _swarmd(_programs: Sequence[Program]) -> Iterator[Start]:
+def _swarmd(_programs: Sequence[Program]) -> Iterator[Client]:
     with daemon() as node, asyncio.Runner() as runner:
         node.start()
         channel = runner.run(dial_control(node.socket))
         control: Any = ControlStub(channel)
+        service_ids: dict[str, str] = {}
 
         async def create(program: Program) -> None:
             spec = api.ServiceSpec(annotations=api.Annotations(name=program.name))
             spec.replicated.replicas = program.replicas
             spec.task.container.image = "host"
             spec.task.container.command.extend(program.argv)
-            await control.CreateService(api.CreateServiceRequest(spec=spec))
+            response = await control.CreateService(api.CreateServiceRequest(spec=spec))
+            service_ids[program.name] = response.service.id
+
+        async def count_running(program: Program) -> int:
+            request = api.ListServiceStatusesRequest(services=[service_ids[program.name]])
+            return int((await control.ListServiceStatuses(request)).statuses[0].running_tasks)
 
         try:
-            yield lambda program: runner.run(create(program))
+            yield Client(
+                lambda program: runner.run(create(program)),
+                lambda program: runner.run(count_running(program)),
+            )
         finally:
             runner.run(channel.close())
 
 
 @contextlib.contextmanager
-def _supervisord(programs: Sequence[Program]) -> Iterator[Start]:
+def _supervisord(programs: Sequence[Program]) -> Iterator[Client]:
     sections = (
         _PROGRAM_CONFIG.format(
             name=program.name, command=shlex.join(program.argv), replicas=program.replicas
@@ -165,9 +185,17 @@ def _supervisord(programs: Sequence[Program]) -> Iterator[Start]:
                 wait(config.with_suffix(".pid").exists)
                 transport = SupervisorTransport(serverurl=f"unix://{config.with_suffix('.sock')}")
                 with xmlrpc.client.ServerProxy("http://localhost", transport) as rpc:
-                    yield lambda program: rpc.supervisor.startProcessGroup(program.name, False)
+                    yield _supervisord_client(rpc.supervisor)
             finally:
                 process.terminate()
+
+
+def _supervisord_client(rpc: Any) -> Client:
+    def count_running(program: Program) -> int:
+        states = [(info["group"], info["statename"]) for info in rpc.getAllProcessInfo()]
+        return states.count((program.name, "RUNNING"))
+
+    return Client(lambda program: rpc.startProcessGroup(program.name, False), count_running)
 
 
 if __name__ == "__main__":

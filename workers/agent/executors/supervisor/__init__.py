@@ -5,7 +5,7 @@
     command + args              argv; resolved against the task's own PATH and dir
     env, dir, user, groups      set in the child; nothing of supervisord's own leaks into it
     stop signal, grace period   to the process, then to those it leaves; then SIGKILL, to them all
-    ulimits, oom_score_adj      set in the child
+    ulimits, OOM score, nice    set in the child, as are capabilities
     CPU, memory, pids limits    a cgroup of its own (v2, else v1)
     secrets, configs            files in memory, for the task's user alone (credentials)
     networks                    addresses on its host's bridges; names by a resolv.conf of its own
@@ -15,11 +15,9 @@
 
 Two sides, which meet in messages.py over XML-RPC:
 
-    inside supervisord   plugin.py, and with it plugin_tasks, plugin_task, plugin_child,
-                         plugin_mounts, plugin_exec, plugin_zygote, plugin_output,
-                         plugin_wakeup, plugin_doorbell, cgroup, leftovers: the standard library and
-                         supervisor, nothing else
-    inside the agent     executor, controller, program, account, command, rpc, link,
+    inside supervisord   the plugin* modules, cgroup and leftovers; they must not import protobuf,
+                         gRPC or asyncio
+    inside the agent     executor, controller, program, lookup, account, command, rpc, link,
                          older_plugin, own_supervisord, health, checks, output, own_network,
                          own_ports, resolver
     between them         check_runner, a small program of the agent's that forks health checks

@@ -100,7 +100,7 @@ class TaskCgroup:
 
     def join_files(self) -> list[str]:
         """A process that writes 0 into each of these is in, and so is all that it forks."""
-        return [str(path / "cgroup.procs") for _, path in self.hierarchies]
+        return [f"{path}/cgroup.procs" for _, path in self.hierarchies]
 
     def kill(self) -> None:
         """SIGKILL to each member, at once on v2; elsewhere repeat until it is empty."""

@@ -21,7 +21,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
-from workers.agent.executors.supervisor.plugin_child import Child, Descriptors, die_with_parent
+from workers.agent.executors.supervisor.plugin_child import (
+    Child,
+    Descriptors,
+    die_with_parent,
+    reset_signals,
+)
 
 KEPT: Final = 1024  # bytes of a check's output that are shown
 _PIECE: Final = 1 << 16  # as much as a pipe holds
@@ -150,6 +155,7 @@ def _start(request: dict[str, Any]) -> _Running:
         its.callback(os.close, nothing)
         pid = os.fork()
         if pid == 0:
+            reset_signals()
             child.run(Descriptors(nothing, its_output, its_output, its_why_not))
         ours.pop_all()
     deadline = time.monotonic() + request["timeout"]

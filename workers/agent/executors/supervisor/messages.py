@@ -12,8 +12,9 @@ side may be the older one:
 Standard library only: supervisord imports it too.
 """
 
+import functools
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import MISSING, dataclass, field, fields
 from typing import Any, Final, Self
 
@@ -73,7 +74,7 @@ class ProgramSettings:
 
     def to_dict(self) -> dict[str, Any]:
         """What differs from the defaults; `limits` always, without which 0.1.0 refuses them."""
-        return dict(_told(self)) | {"limits": dict(_told(self.limits))}
+        return _changed(self) | {"limits": _changed(self.limits)}
 
     @classmethod
     def from_dict(cls, received: Mapping[str, Any]) -> Self:
@@ -83,7 +84,7 @@ class ProgramSettings:
 
     def beyond(self, known: frozenset[str]) -> list[str]:
         """The settings that this task needs, and a plugin that knows only those does not have."""
-        return [name for name, _ in _told(self) if name not in known]
+        return [name for name in _changed(self) if name not in known]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -181,20 +182,30 @@ class Changes:
         return cls(**_known(cls, received) | {"programs": programs})
 
 
+@functools.cache
+def _defaults(kind: Any) -> dict[str, Any]:
+    """Return the default of each field, or MISSING. Cached, because every start needs it."""
+    return {
+        entry.name: entry.default if entry.default_factory is MISSING else entry.default_factory()
+        for entry in fields(kind)
+    }
+
+
 def _fields(message: Any) -> dict[str, Any]:
     # dataclasses.asdict copies deeply: a third of what an agent does to start a thousand tasks.
-    return {one.name: getattr(message, one.name) for one in fields(message)}
+    return {name: getattr(message, name) for name in _defaults(message.__class__)}
 
 
-def _told(message: Any) -> Iterator[tuple[str, Any]]:
-    """The fields that are not at their default, and those that have none."""
-    for one in fields(message):
-        value = getattr(message, one.name)
-        default = one.default if one.default_factory is MISSING else one.default_factory()
-        if value != default:
-            yield one.name, value
+def _changed(message: Any) -> dict[str, Any]:
+    """Return the fields that differ from their default or have none."""
+    return {
+        name: value
+        for name, default in _defaults(message.__class__).items()
+        if (value := getattr(message, name)) != default
+    }
 
 
 def _known(kind: Any, received: Mapping[str, Any]) -> dict[str, Any]:
     """The received fields that this version has."""
-    return {one.name: received[one.name] for one in fields(kind) if one.name in received}
+    known = _defaults(kind)
+    return {name: value for name, value in received.items() if name in known}

@@ -1,7 +1,7 @@
 """Between fork and exec: what a task's process does to itself, in this order.
 
-Runs in the child of supervisord, with the signals that supervisord handles blocked until exec, so
-that a stop signal sent right after the fork is not lost. Names were looked up long before.
+Runs in a child of supervisord. The signals that supervisord handles are blocked across the fork,
+so that an early stop signal is not lost. The agent has already resolved all names.
 """
 
 import os
@@ -70,9 +70,9 @@ class Child:
         return cls(**received | {"settings": ProgramSettings.from_dict(received["settings"])})
 
     def run(self, descriptors: Descriptors) -> None:
-        """Become the task's command; never returns."""
+        """Become the task's command; never returns. Call `reset_signals` first."""
         try:
-            self._session()
+            os.setsid()
             self._streams(descriptors)
             self._limits()
             self._set_priorities()
@@ -83,12 +83,6 @@ class Child:
             os.write(descriptors.errors, str(error).encode()[:4000])
         finally:
             os._exit(127)
-
-    def _session(self) -> None:
-        os.setsid()
-        signal.set_wakeup_fd(-1)
-        for number in (*HANDLED, *_IGNORED):
-            signal.signal(number, signal.SIG_DFL)
 
     def _streams(self, keep: Descriptors) -> None:
         for descriptor, target in ((keep.stdin, 0), (keep.stdout, 1), (keep.stderr, 2)):
@@ -161,11 +155,18 @@ class Child:
         argv = [argument.encode() for argument in wanted.argv]
         every = wanted.environment | self.marks
         environment = {name.encode(): value.encode() for name, value in every.items()}
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED)
         try:
             os.execve(wanted.file.encode(), argv, environment)  # noqa: S606 - what a task is
         except OSError as error:
             raise ChildError(f"cannot run {wanted.file}: {explain(wanted.file, error)}") from error
+
+
+def reset_signals() -> None:
+    """Restore default signal handling in a forked process, and deliver any pending signal."""
+    signal.set_wakeup_fd(-1)
+    for number in (*HANDLED, *_IGNORED):
+        signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED)
 
 
 def die_with_parent(parent: int) -> None:

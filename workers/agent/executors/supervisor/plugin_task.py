@@ -22,7 +22,12 @@ from supervisor.states import ProcessStates, getProcessStateDescription
 from workers.agent.executors.supervisor.cgroup import CgroupTree, TaskCgroup
 from workers.agent.executors.supervisor.leftovers import INSTANCE_MARK, TASK_MARK
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
-from workers.agent.executors.supervisor.plugin_child import HANDLED, Child, Descriptors
+from workers.agent.executors.supervisor.plugin_child import (
+    HANDLED,
+    Child,
+    Descriptors,
+    reset_signals,
+)
 from workers.agent.executors.supervisor.plugin_notify import NotifySocket
 from workers.agent.executors.supervisor.plugin_output import TaskOutput
 from workers.agent.executors.supervisor.plugin_runtime_directories import RuntimeDirectories
@@ -262,6 +267,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         return pid
 
     def _spawn_as_child(self, _file: str, _argv: list[str]) -> None:
+        reset_signals()
         self._child().run(self._kept())
 
     def _child(self) -> Child:

@@ -20,10 +20,10 @@ from typing import Final, NoReturn
 
 from swarmd.system import libc
 from workers.agent.executors.supervisor.plugin_child import (
-    HANDLED,
     Child,
     Descriptors,
     die_with_parent,
+    reset_signals,
 )
 
 _WORKS: Final = platform.machine() in ("x86_64", "aarch64", "riscv64")
@@ -103,10 +103,7 @@ class Zygote:
 def _run(requests: socket.socket, supervisord: int) -> NoReturn:
     try:
         os.setsid()
-        signal.set_wakeup_fd(-1)
-        for number in HANDLED:
-            signal.signal(number, signal.SIG_DFL)
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED)
+        reset_signals()
         _keep_only(requests.fileno())
         die_with_parent(supervisord)
         while True:
