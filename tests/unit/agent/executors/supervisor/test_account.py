@@ -60,3 +60,9 @@ def test_a_supervisord_that_is_not_root_cannot_take_on_groups() -> None:
     other = max({group.gr_gid for group in grp.getgrall()} - {os.getgid(), *os.getgroups()})
     with pytest.raises(RejectedError, match=r"^groups: "):
         resolve("nobody", [str(other)], supervisor_uid=NOBODY.pw_uid)
+
+
+def test_non_root_node_rejects_another_primary_group(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("os.getgroups", lambda: [4712])
+    with pytest.raises(RejectedError, match="cannot switch to group 4712"):
+        resolve("4711:4712", [], 4711)

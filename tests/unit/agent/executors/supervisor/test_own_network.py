@@ -55,3 +55,14 @@ def test_the_hosts_search_list_stays_and_its_servers_do_not() -> None:
 def test_dns_is_queried_before_systemd_resolved(host: str, task: str) -> None:
     nsswitch = "passwd: files systemd\nhosts: {}\nnetworks: files\n"
     assert resolver.prefer_dns(nsswitch.format(host)) == nsswitch.format(task)
+
+
+def test_nscd_is_bypassed_without_changing_the_search_list(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(resolver, "RESOLV_CONF", tmp_path / "resolv.conf")
+    monkeypatch.setattr(resolver, "_NSCD_SOCKET", tmp_path / "socket")
+    resolver.RESOLV_CONF.write_text("domain old.example\nsearch a.example b.example\n")
+    assert resolver.environment() == {}
+    (tmp_path / "socket").touch()
+    assert resolver.environment() == {"LOCALDOMAIN": "a.example b.example"}
