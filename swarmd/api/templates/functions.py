@@ -96,6 +96,14 @@ def _less(one: object, other: object) -> bool:
     raise TypeError("incompatible types for comparison")
 
 
+def _add(first: object, second: object) -> int:
+    """Add two integers. Either may be a string of digits, as `.Task.Slot` is."""
+    for value in (first, second):
+        if not re.fullmatch(r"-?[0-9]{1,18}", str(value)):
+            raise ValueError(f"{shown(value)!r} is not an integer of at most 18 digits")
+    return int(str(first)) + int(str(second))
+
+
 def _join(separator: object, *parts: object) -> str:
     texts = [each for each in (separator, *parts) if isinstance(each, str)]
     if len(texts) <= len(parts):
@@ -149,6 +157,7 @@ FUNCTIONS: Final[Mapping[str, Function]] = {
     "le": lambda one, other: _less(one, other) or _equal(one, other),
     "gt": lambda one, other: _less(other, one),
     "ge": lambda one, other: not _less(one, other),
+    "add": _add,  # not in SwarmKit
     "join": _join,
     "print": _print,
     "println": lambda *values: " ".join(shown(value) for value in values) + "\n",
