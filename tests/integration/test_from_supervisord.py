@@ -1,4 +1,4 @@
-"""docs/from-supervisord.md, typed word for word on a node of its own."""
+"""Run every command in docs/from-supervisord.md on a real node."""
 
 import os
 import re
@@ -15,41 +15,45 @@ from tests.reference import ROOT
 
 pytestmark = pytest.mark.timeout(300)
 TEXT = (ROOT / "docs/from-supervisord.md").read_text()
-CONFIG, FIRST = re.findall(r"```(?:ini)?\n(.*?)```", TEXT, re.DOTALL)
-KNOWN = dict(re.findall(r"^\| `([^`]+)` \| `(swarm[^`]+)` \|$", TEXT, re.MULTILINE))
+CONFIG, SETUP = re.findall(r"```(?:ini)?\n(.*?)```", TEXT, re.DOTALL)
+EQUIVALENTS = dict(re.findall(r"^\| `([^`]+)` \| `(swarm[^`]+)` \|$", TEXT, re.MULTILINE))
 
 
 class Shell:
-    """A person in a directory of the host."""
+    """A user's shell in a directory with the example configuration."""
 
     def __init__(self, node: RealNode) -> None:
-        self._place = node.root / "home"
-        self._place.mkdir()
-        (self._place / "supervisord.conf").write_text(CONFIG)
+        self._directory = node.root / "home"
+        self._directory.mkdir()
+        (self._directory / "supervisord.conf").write_text(CONFIG)
         self._environment = node.environment | {
             "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
             "PORT": str(free_port()),
             "SWARMD_STATE_DIR": str(node.state_dir),
         }
 
-    def types(self, line: str) -> str:
-        """What is printed; the command has to end well."""
-        done = subprocess.run(
+    def run(self, line: str) -> str:
+        """Run a command that must succeed, and return its output."""
+        result = subprocess.run(
             ["sh", "-c", line],
-            cwd=self._place,
+            cwd=self._directory,
             env=self._environment,
             capture_output=True,
             text=True,
             timeout=90,
             check=False,
         )
-        assert 0 == done.returncode, f"{line}: {done.stderr}"
-        return done.stdout
+        assert 0 == result.returncode, f"{line}: {result.stderr}"
+        return result.stdout
 
-    def follows(self, line: str) -> str:
-        """The first line of a command that goes on until Ctrl+C."""
+    def follow(self, line: str) -> str:
+        """Return the first line of output, then interrupt the command."""
         with subprocess.Popen(
-            line.split(), cwd=self._place, env=self._environment, stdout=subprocess.PIPE, text=True
+            line.split(),
+            cwd=self._directory,
+            env=self._environment,
+            stdout=subprocess.PIPE,
+            text=True,
         ) as running:
             assert running.stdout is not None
             first = running.stdout.readline()
@@ -64,17 +68,17 @@ def shell() -> Iterator[Shell]:
         yield Shell(node)
 
 
-def test_the_page_is_true_word_for_word(shell: Shell):
-    for line in FIRST.splitlines():
+def test_documented_commands_work(shell: Shell):
+    for line in SETUP.splitlines():
         if not line.startswith("supervisorctl"):
-            shell.types(line)
-    said = {
-        known: shell.follows(ours) if "--follow" in ours else shell.types(ours)
-        for known, ours in KNOWN.items()
+            shell.run(line)
+    output = {
+        original: shell.follow(command) if "--follow" in command else shell.run(command)
+        for original, command in EQUIVALENTS.items()
     }
-    assert 20 == len(said)
-    assert {"shop_web.1", "shop_queue.1", "shop_queue.2"} <= set(said["status"].split())
-    assert "job done by worker" in said["tail -f queue:*"]
-    assert "Serving HTTP" in said["fg web"]
-    assert "Creating service shop_queue" in said["add queue"]
-    assert "Unchanged service shop_web" in said["update"]
+    assert 20 == len(output)
+    assert {"shop_web.1", "shop_queue.1", "shop_queue.2"} <= set(output["status"].split())
+    assert "job done by worker" in output["tail -f queue:*"]
+    assert "Serving HTTP" in output["fg web"]
+    assert "Creating service shop_queue" in output["add queue"]
+    assert "Unchanged service shop_web" in output["update"]

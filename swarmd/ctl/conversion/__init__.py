@@ -1,17 +1,22 @@
-"""What other process managers run, as a compose file: supervisord, systemd, cron.
+"""Convert supervisord, systemd and cron configuration to a Compose file.
 
-    sources.py          files as their lines, whatever an editor saved; errors with file and line
-    draft.py            the compose file to be: services, and remarks on what has no counterpart
-    slots.py            values that differ from process to process, as one template
-    supervisor_file.py  supervisord.conf and its includes, read by supervisor's own parser
-    supervisor.py       a program of it as a service
-    crontab.py          the lines of a crontab as jobs
-    systemd_file.py     units of systemd, with their drop-ins
-    systemd.py          a service of it as a service, with the times of its timer
-    systemd_command.py, systemd_calendar.py
-                        … its command line, its calendar events
-    commands.py         swarmctl stack from-supervisor, from-systemd, from-crontab
+    commands.py          swarmctl stack from-supervisor, from-systemd and from-crontab
+    sources.py           decoding of input files; locations and errors
+    directives.py        tracks which directives were converted and reports all others
+    owners.py            the user that a program runs as if its file names none
+    placeholders.py      values that are filled in at deployment or when a task starts
+    draft.py             the generated Compose file and its warnings
 
-Pure but for commands.py: files are read by a function that comes in, and nothing asks this host for
-users and directories, as the file may be another's.
+    crontab.py           crontab entries to scheduled jobs
+    supervisor_file.py   reads supervisord.conf with Supervisor's own parser
+    supervisor.py        programs to services
+    systemd_syntax.py    unit file syntax: lines, quoting, time spans and sizes
+    systemd_file.py      finds units and their drop-ins; expands specifiers
+    systemd.py           units to services: type, restart policy and dependencies
+    systemd_process.py   user, privileges, environment and limits
+    systemd_command.py   Exec*= lines and conditions to one command
+    systemd_calendar.py  timers to schedules
+
+A converter consumes each directive that it translates. Any directive left over becomes a warning
+with its file and line, so a setting that this package does not know cannot be dropped silently.
 """

@@ -1,66 +1,95 @@
-"""swarmctl stack from-…: another process manager's files as a compose file."""
+"""The commands swarmctl stack from-supervisor, from-systemd and from-crontab."""
 
-import glob
+import asyncio
+import functools
 import os
+import socket
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import click
+import grpc
 
+from swarmd.api import calendars
+from swarmd.clock import time_limit
 from swarmd.ctl.aliases import SwarmCommand
 from swarmd.ctl.complete import files
-from swarmd.ctl.compose.project import read_file
+from swarmd.ctl.connection import Control, with_settings
 from swarmd.ctl.conversion import (
     crontab,
+    owners,
     sources,
     supervisor,
     supervisor_file,
     systemd,
     systemd_file,
 )
-from swarmd.ctl.conversion.draft import Draft
+from swarmd.ctl.conversion.draft import Draft, pinning_note
+from swarmd.ctl.resolve import SELF, resolve
+from swarmd.ctl.settings import Settings
 from swarmd.errors import SwarmError
+from swarmd.rpc.control_socket import dial_control
 
-_node_option: Final = click.option(
-    "--node", default="", help="Have every service on this node, by its host name"
+_LOOKUP_SECONDS: Final = 5
+_timezone_option: Final = click.option(
+    "--timezone", default="", help="Time zone of the schedules [default: this host's]"
 )
-_zone_option: Final = click.option(
-    "--timezone", default="", help="The time zone of the files' host [default: this host's]"
-)
 
 
-def _own_zone() -> str:
-    """This host's, by its name; what has none is UTC."""
-    link = os.path.realpath("/etc/localtime")
-    return os.environ.get("TZ", "").lstrip(":") or link.partition("zoneinfo/")[2] or "UTC"
+def _converter(convert: Callable[..., Draft]) -> Callable[..., None]:
+    """Add the placement options to a command, and print its draft and warnings."""
+
+    @click.option(
+        "--node", default="", metavar="HOST", help="Pin services to this node [default: this host]"
+    )
+    @click.option("--no-pin", is_flag=True, help="Let services run on any node")
+    @with_settings
+    @functools.wraps(convert)
+    def run(settings: Settings, node: str, no_pin: bool, **arguments: Any) -> None:
+        if node and no_pin:
+            raise click.UsageError("--node and --no-pin cannot be combined")
+        try:
+            draft = convert(**arguments)
+        except OSError as error:
+            raise click.ClickException(str(error)) from error
+        for warning in draft.warnings():
+            click.echo(f"warning: {warning}", err=True)
+        if not draft.services:
+            click.echo("warning: the input defines no programs or jobs to convert", err=True)
+        elif not (node or no_pin):
+            node = asyncio.run(_local_node_name(settings))
+            click.echo(pinning_note(node), err=True)
+        click.echo(draft.write(node), nl=False)
+
+    return run
 
 
-def _zone(name: str) -> str:
-    zone = name or _own_zone()
-    return "UTC" if zone in ("Etc/UTC", "UTC0", "Etc/Universal") else zone
-
-
-def _is_system_s(file: str) -> bool:
-    path = Path(file).absolute()
-    return path == Path("/etc/crontab") or path.parent.name == "cron.d"
-
-
-def _read(path: str) -> bytes:
-    return read_file(Path(path))
-
-
-def _show(make: Callable[[], Draft]) -> None:
-    """The file, and on standard error what of it needs somebody's attention."""
+async def _local_node_name(settings: Settings) -> str:
+    """Return the local manager's name, which --hostname may have changed, or the host name."""
     try:
-        draft = make()
-        text = draft.write()
-    except (SwarmError, OSError) as error:
-        raise click.ClickException(str(error)) from error
-    for remark in draft.remarks():
-        click.echo(f"warning: {remark}", err=True)
-    click.echo(text, nl=False)
+        async with time_limit(_LOOKUP_SECONDS), await dial_control(settings.socket) as channel:
+            node = await resolve(Control(channel, settings), "node", SELF)
+    except (SwarmError, OSError, grpc.RpcError):
+        return socket.gethostname()
+    return str(node.description.hostname) or socket.gethostname()
+
+
+def _timezone(name: str) -> str:
+    """Return the given time zone or the system's. Cron and systemd ignore the caller's TZ."""
+    zone = name or os.path.realpath("/etc/localtime").partition("zoneinfo/")[2]
+    if not zone and Path("/etc/timezone").exists():
+        zone = Path("/etc/timezone").read_text().strip()
+    if not zone and Path("/etc/localtime").exists():
+        raise click.UsageError("cannot determine this host's time zone: use --timezone")
+    if zone in ("", "UTC", "Etc/UTC", "UTC0", "Etc/Universal"):
+        return "UTC"
+    try:
+        calendars.read_zone(zone)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--timezone") from error
+    return zone
 
 
 @click.command(
@@ -71,40 +100,40 @@ def _show(make: Callable[[], Draft]) -> None:
     swarmctl stack deploy -c shop.yml shop
     """,
 )
-@click.argument("file", type=click.Path(), shell_complete=files)
-@_node_option
-def from_supervisor(file: str, node: str) -> None:
-    """Show the programs of a supervisord.conf as a compose file"""
-
-    def make() -> Draft:
-        found = supervisor_file.read(file, _read, glob.glob, os.environ)
-        return supervisor.draft(found, supervisor_file.programs(found, os.environ), node)
-
-    _show(make)
+@click.argument("file", type=click.Path(path_type=Path), shell_complete=files)
+@click.option(
+    "--run-as",
+    default="",
+    metavar="USER",
+    help="User that supervisord runs as [default: the file's owner or the current user]",
+)
+@_converter
+def from_supervisor(file: Path, run_as: str) -> Draft:
+    """Convert a supervisord.conf to a Compose file"""
+    config = supervisor_file.read(file, os.environ)
+    return supervisor.convert(config, owners.resolve(run_as, file))
 
 
 @click.command(
     "from-systemd",
     cls=SwarmCommand,
     examples="""
-    swarmctl stack from-systemd /etc/systemd/system/web.service > shop.yml
+    swarmctl stack from-systemd redis-server.service web.service > shop.yml
     swarmctl stack from-systemd /lib/systemd/system/backup.timer > nightly.yml
     """,
 )
 @click.argument("units", nargs=-1, required=True, type=click.Path(), shell_complete=files)
-@_zone_option
-@_node_option
-def from_systemd(units: tuple[str, ...], timezone: str, node: str) -> None:
-    """Show systemd's services and timers as a compose file
+@click.option(
+    "--run-as", default="", metavar="USER", help="Convert units of this user's systemctl --user"
+)
+@_timezone_option
+@_converter
+def from_systemd(units: tuple[str, ...], run_as: str, timezone: str) -> Draft:
+    """Convert systemd services and timers to a Compose file
 
-    A timer brings its service with it.
+    Each unit is a file or the name of an installed unit. A timer includes its service.
     """
-
-    def make() -> Draft:
-        found = systemd_file.read_all(units, _read, glob.glob)
-        return systemd.draft(*found, _zone(timezone), node)
-
-    _show(make)
+    return systemd.convert(systemd_file.load_all(units, run_as), _timezone(timezone))
 
 
 @click.command(
@@ -119,17 +148,29 @@ def from_systemd(units: tuple[str, ...], timezone: str, node: str) -> None:
 @click.option(
     "--system/--user",
     default=None,
-    help="A user stands before each command [default: in /etc/crontab and /etc/cron.d]",
+    help="Whether entries have a user column [default: in /etc/crontab and /etc/cron.d]",
 )
-@_zone_option
-@_node_option
-def from_crontab(file: str, system: bool | None, timezone: str, node: str) -> None:
-    """Show the lines of a crontab as jobs in a compose file"""
-
-    def make() -> Draft:
-        data = sys.stdin.buffer.read() if file == "-" else _read(file)
-        source = sources.read("the standard input" if file == "-" else file, data)
-        has_users = _is_system_s(file) if system is None else system
-        return crontab.draft(source, _zone(timezone), node, has_users=has_users)
-
-    _show(make)
+@click.option(
+    "--run-as",
+    default="",
+    metavar="USER",
+    help="Owner of a user crontab [default: the file's owner or the current user]",
+)
+@_timezone_option
+@_converter
+def from_crontab(file: str, system: bool | None, run_as: str, timezone: str) -> Draft:
+    """Convert a crontab to scheduled jobs in a Compose file"""
+    if file == "-":
+        path = None
+        source = sources.decode("<stdin>", sys.stdin.buffer.read(sources.MAX_FILE_BYTES + 1))
+    else:
+        path = Path(file).absolute()
+        source = sources.read(Path(file))
+        if system is None:
+            system = path.match("etc/crontab") or path.match("cron.d/*")
+        if not system and any(map(path.match, ("crontabs/*", "spool/cron/*", "cron/tabs/*"))):
+            run_as = run_as or path.name
+    if system and run_as:
+        raise click.UsageError("--run-as does not apply to a system crontab, which names its users")
+    owner = None if system else owners.resolve(run_as, path)
+    return crontab.convert(source, _timezone(timezone), owner)

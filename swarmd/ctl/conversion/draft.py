@@ -1,99 +1,118 @@
-"""A compose file that is made from other files: services, and remarks for who reads it (pure)."""
+"""The generated Compose file and its warnings."""
 
 import re
 import textwrap
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from swarmd.ctl.compose.writing import write
+from swarmd.ctl.conversion import placeholders
+from swarmd.ctl.conversion.directives import Notice
 
-_WIDTH: Final = 100
-_ODD: Final = re.compile(r"[^A-Za-z0-9_-]+")
-_NAME: Final = re.compile(r"[_a-zA-Z][_a-zA-Z0-9]*", re.ASCII)
-NODE: Final = "SWARMDxNODExSWARMD"
-"""Stands for the name of the node that a task runs on."""
-_MARK: Final = re.compile(r"SWARMDxENVx([_a-zA-Z0-9]+?)xENVxSWARMD")
-
-
-def variable(name: str) -> str:
-    """A word that stands for an environment variable, and that any lexer takes for letters."""
-    return f"SWARMDxENVx{name}xENVxSWARMD"
-
-
-def is_variable_name(name: str) -> bool:
-    return _NAME.fullmatch(name) is not None
-
-
-def variables_in(value: Any) -> list[str]:
-    """The variables that stand anywhere in a value, sorted."""
-    return sorted(set(_MARK.findall(str(value))))
-
-
-@dataclass(frozen=True, slots=True)
-class Remark:
-    """What has no counterpart, and why; `place` is `file:line`."""
-
-    place: str
-    text: str
-
-    def __str__(self) -> str:
-        return f"{self.place}: {self.text}" if self.place else self.text
+_COMMENT_WIDTH: Final = 100
+# The full name, STACK_service, is limited to 63 characters.
+_MAX_NAME_LENGTH: Final = 44
 
 
 @dataclass(slots=True)
 class Service:
-    """A service of the file, with the remarks that stand above it."""
+    """A Compose service definition. Keys whose value is None or empty are not written."""
 
     name: str
-    value: dict[str, Any]
-    remarks: list[Remark] = field(default_factory=list)
+    definition: dict[str, Any]
+    notices: list[Notice] = field(default_factory=list)
 
 
 @dataclass(slots=True)
 class Draft:
-    """The file; `left_out` is what no service came of."""
+    """A Compose file. `notices` are the warnings that concern no single service."""
 
     sources: Sequence[str]
     services: list[Service]
-    left_out: list[Remark] = field(default_factory=list)
+    notices: list[Notice] = field(default_factory=list)
 
-    def remarks(self) -> list[Remark]:
-        """Each with the service that it is about."""
-        found = [
-            Remark(one.place, f"{service.name}: {one.text}")
+    def warnings(self) -> list[str]:
+        """Return all warnings as lines for the terminal."""
+        lines = [str(notice) for notice in sorted(set(self.notices))]
+        lines += [
+            f"{notice.location}: {service.name}: {notice.text}"
             for service in self.services
-            for one in service.remarks
+            for notice in sorted(set(service.notices))
         ]
-        return [*found, *self.left_out]
+        return [_printable(line) for line in lines]
 
-    def write(self) -> str:
-        """YAML that `swarmctl stack deploy` takes."""
-        return "".join(line + "\n" for line in self._lines())
+    def write(self, node: str = "") -> str:
+        """Return the YAML text, with every service pinned to `node` if one is given."""
+        return "".join(line + "\n" for line in self._lines(node))
 
-    def _lines(self) -> Iterator[str]:
-        yield from _comment(f"Made from {', '.join(self.sources)}")
-        if names := variables_in([one.value for one in self.services]):
-            yield from _comment(f"Set by whoever deploys it: {', '.join(names)}")
-        yield "services:"
-        for number, service in enumerate(self.services):
-            if number:
+    def _lines(self, node: str) -> Iterator[str]:
+        yield from _comment(f"Converted from {', '.join(self.sources)}")
+        definitions = str([service.definition for service in self.services])
+        if names := placeholders.variable_names(definitions):
+            yield from _comment(f"Set these variables before deploying: {', '.join(names)}")
+        if node and self.services:
+            yield from _comment(pinning_note(node))
+        for notice in sorted(set(self.notices)):
+            yield from _comment(str(notice))
+        yield "services:" if self.services else "services: {}"
+        for index, service in enumerate(self.services):
+            if index:
                 yield ""
-            for remark in service.remarks:
-                yield from _comment(str(remark), "  ")
-            block = write({service.name: _finished(service.value)}, escape=False, sort=False)
-            yield from textwrap.indent(block, "  ").splitlines()
-        for remark in self.left_out:
-            yield ""
-            yield from _comment(str(remark))
+            for notice in sorted(set(service.notices)):
+                yield from _comment(str(notice), "  ")
+            definition = {"image": "host", **service.definition}
+            if node:
+                placement = {"placement": {"constraints": [f"node.hostname == {node}"]}}
+                definition["deploy"] = service.definition["deploy"] | placement
+            block = write({service.name: _render(definition)}, escape=False, sort=False)
+            yield from (f"  {line}" for line in block.removesuffix("...\n").splitlines())
 
 
-def _comment(text: str, indent: str = "") -> Iterator[str]:
-    """A line's end or another control character in a name must not end the comment."""
-    line = text if text.isprintable() else ascii(text)[1:-1]
-    yield from textwrap.wrap(
-        line,
-        _WIDTH,
+def pinning_note(node: str) -> str:
+    return (
+        f"Services are pinned to node {node} so that they stay with their files. To unpin one,"
+        " delete its node.hostname constraint; to unpin all, convert with --no-pin."
+    )
+
+
+def service_name(preferred: str, taken: Iterable[str]) -> str:
+    """Return a valid service name that is unique, ignoring case."""
+    base = re.sub(r"[^A-Za-z0-9_-]+", "-", preferred)[:_MAX_NAME_LENGTH].strip("-_") or "service"
+    used = {name.lower() for name in taken}
+    name, number = base, 1
+    while name.lower() in used:
+        number += 1
+        name = f"{base}-{number}"
+    return name
+
+
+def duration(seconds: float) -> str:
+    """Format a Compose duration, which cannot have an exponent."""
+    return f"{seconds:.6f}".rstrip("0").rstrip(".") + "s"
+
+
+def byte_size(count: int) -> str:
+    """Format a size with the largest unit that divides it."""
+    for shift, unit in ((30, "g"), (20, "m"), (10, "k")):
+        if count % (1 << shift) == 0:
+            return f"{count >> shift}{unit}"
+    return f"{count}b"
+
+
+def ulimit(soft: int, hard: int) -> int | dict[str, int]:
+    return soft if soft == hard else {"soft": soft, "hard": hard}
+
+
+def _printable(text: str) -> str:
+    """Escape control characters, which could end a comment or control the terminal."""
+    return text if text.isprintable() else ascii(text)[1:-1]
+
+
+def _comment(text: str, indent: str = "") -> list[str]:
+    return textwrap.wrap(
+        _printable(text),
+        _COMMENT_WIDTH,
         initial_indent=f"{indent}# ",
         subsequent_indent=f"{indent}#   ",
         break_on_hyphens=False,
@@ -101,27 +120,11 @@ def _comment(text: str, indent: str = "") -> Iterator[str]:
     )
 
 
-def _finished(value: Any) -> Any:
-    """With each $ doubled, and the variables where they belong."""
+def _render(value: Any) -> Any:
+    """Insert Compose variables and remove empty keys."""
     if isinstance(value, str):
-        text = value.replace("$", "$$").replace(NODE, "{{.Node.Hostname}}")
-        return _MARK.sub(r"${\1:?}", text)
+        return placeholders.render_variables(value)
     if isinstance(value, dict):
-        return {key: _finished(one) for key, one in value.items()}
-    return [_finished(one) for one in value] if isinstance(value, list) else value
-
-
-def service_name(wanted: str, taken: Collection[str]) -> str:
-    """The name as a service can have it, and as no other has it; lists tell them by any case."""
-    name = base = _ODD.sub("-", wanted).strip("-_") or "service"
-    lowered, number = {one.lower() for one in taken}, 1
-    while name.lower() in lowered:
-        number += 1
-        name = f"{base}-{number}"
-    return name
-
-
-def pruned(value: dict[str, Any]) -> dict[str, Any]:
-    """Without the keys that say nothing."""
-    found = {key: pruned(one) if isinstance(one, dict) else one for key, one in value.items()}
-    return {key: one for key, one in found.items() if one not in (None, {}, [])}
+        rendered = {key: _render(item) for key, item in value.items()}
+        return {key: item for key, item in rendered.items() if item not in (None, {}, [])}
+    return [_render(item) for item in value] if isinstance(value, list) else value

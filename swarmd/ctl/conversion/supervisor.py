@@ -1,243 +1,259 @@
-"""Programs of supervisord as services of host processes (pure)."""
+"""Convert supervisord programs to services."""
 
-import itertools
+import posixpath
+import re
+import resource
 import shlex
 import signal
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 from supervisor.datatypes import RestartUnconditionally, RestartWhenExitUnexpected
 
 from swarmd.api import labels
-from swarmd.api.words import counted
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.short_forms import words
-from swarmd.ctl.conversion.draft import Draft, Remark, Service, pruned, service_name
-from swarmd.ctl.conversion.slots import by_slot, literal
-from swarmd.ctl.conversion.supervisor_file import (
-    FCGI,
-    LISTENER,
-    Program,
-    SupervisorFile,
-)
+from swarmd.ctl.conversion.directives import Notice
+from swarmd.ctl.conversion.draft import Draft, Service, byte_size, service_name, ulimit
+from swarmd.ctl.conversion.owners import ROOT, Owner
+from swarmd.ctl.conversion.placeholders import render_templates, split_variables, variable_names
+from swarmd.ctl.conversion.supervisor_file import Config, Program
 
-_GROUP: Final = "supervisor.group"
-_UMASK: Final = 0o022
-_MINFDS: Final = 1024
-_MONITOR_SECONDS: Final = 5
-_MOST_RETRIES: Final = 100  # more of them mean: for ever
-_NOWHERE: Final = ("none", "off", "/dev/null")
-_OWN_OUTPUT: Final = ("/dev/stdout", "/dev/stderr", "/dev/fd/1", "/dev/fd/2", "/proc/self/fd/1")
-_NO_FILE: Final = ("", "auto", "syslog")
-_UNITS: Final = ((1 << 30, "g"), (1 << 20, "m"), (1 << 10, "k"))
-_NO_COUNTERPART: Final = {
-    "stdout_capture_maxbytes": "there are no process communication events",
-    "stderr_capture_maxbytes": "there are no process communication events",
-    "stdout_events_enabled": "there are no process log events",
-    "stderr_events_enabled": "there are no process log events",
-    "stdout_syslog": "output is kept by the node: `swarmctl logs` shows it",
-    "stderr_syslog": "output is kept by the node: `swarmctl logs` shows it",
-    "serverurl": "a program asks swarmctl for what it wants to know",
+_DEFAULT_UMASK: Final = 0o022
+_DEFAULT_MONITOR_SECONDS: Final = 5
+_DISABLED: Final = ("0", "false", "no", "off")
+_DISCARDED: Final = ("none", "off", "/dev/null")
+_CONSOLE: Final = re.compile(r"/dev/std(out|err)|/(dev|proc/self|proc/1)/fd/[12]")
+_COMMAND_PIECE: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|(?:\\.|[^\s'"\\])+""", re.DOTALL)
+_PROGRAM_HINTS: Final = {
+    "std???_capture_maxbytes std???_events_enabled": "Supervisor events are not generated",
+    "std???_logfile std???_syslog": "the node stores the output; use `swarmctl service logs`",
+    "std???_logfile_*": "both streams use the size limit in `logging.options`",
+    "serverurl": "programs cannot control the node's supervisord; use swarmctl",
+    "startretries": "failed starts follow the restart policy, with backoff and no retry limit",
+    "killasgroup": "all remaining child processes are killed when a task stops",
 }
-_OFF: Final = ("", "0", "false", "no", "off", "auto")
+_SECTION_HINTS: Final = {
+    "eventlistener": "Supervisor events are not generated; use `swarmctl explain` or metrics",
+    "fcgi-program": "no FastCGI socket is passed; make the program listen on its own socket",
+    "inet_http_server": "use `swarmctl ui` for a web interface",
+}
+# These configure supervisord and supervisorctl themselves and do not affect any program.
+_CONTROL_SECTIONS: Final = ("supervisorctl", "unix_http_server", "rpcinterface:supervisor")
+_DAEMON_OPTIONS: Final = "logfile logfile_maxbytes logfile_backups loglevel pidfile silent nodaemon"
 
 
-def draft(found: SupervisorFile, programs: Sequence[Program], node: str = "") -> Draft:
-    """The compose file; every service on that node, where one is named."""
-    made: list[Service] = []
-    for program in programs:
-        name = service_name(program.name, [one.name for one in made])
-        made.append(_service(name, program, found, node))
-    _order(made, programs)
-    return Draft(
-        [one.name for one in found.files], made, [*_left_out(found), *_log_files(programs)]
-    )
+def convert(config: Config, owner: Owner) -> Draft:
+    """Convert all programs. `owner` is the user who started supervisord."""
+    draft = Draft(config.files, [], list(config.notices))
+    if daemon_user := config.inherited("user"):
+        owner = Owner(daemon_user)
+    for program in config.programs:
+        name = service_name(program.name, (service.name for service in draft.services))
+        definition = _definition(name, program, config, owner)
+        draft.services.append(Service(name, definition, program.section.notices(_PROGRAM_HINTS)))
+    if not all(program.process.user for program in config.programs):
+        draft.notices += owner.notices(config.files[0])
+    _order_by_priority(draft.services, config.programs)
+    draft.notices += _other_sections(config)
+    return draft
 
 
-def _service(name: str, program: Program, found: SupervisorFile, node: str) -> Service:
-    first, given, outer = program.processes[0], program.given, _outer(found)
-    value = {
-        "image": "host",
-        "command": _command(program, found),
-        "working_dir": _together(
-            [one.directory or outer.get("directory") for one in program.processes]
-        ),
-        "user": given.get("user") or outer.get("user"),
-        "environment": {
-            key: by_slot([one.environment[key] for one in program.processes])
-            for key in first.environment
-        },
+def _definition(name: str, program: Program, config: Config, owner: Owner) -> dict[str, Any]:
+    program.section.accept("killasgroup", ("1", "true", "yes", "on"))
+    program.section.accept("serverurl", ("auto",))
+    stop_signal, start_seconds = program.take("stopsignal"), program.take("startsecs")
+    has_grace_period = program.section.peek("stopwaitsecs")
+    return {
+        "command": _command(program),
+        "working_dir": _directory(program, config),
+        "user": _user(program, owner),
+        "environment": _environment(program, config),
         "labels": {
-            labels.STOP_AS_GROUP: "true" if first.stopasgroup else None,
-            labels.UMASK: _umask(first.umask, outer),
-            labels.EXIT_CODES: _exit_codes(first),
+            labels.STOP_AS_GROUP: "true" if program.take("stopasgroup") else None,
+            labels.UMASK: _umask(program, config),
+            labels.EXIT_CODES: _exit_codes(program),
         },
-        "stop_signal": _signal(first.stopsignal),
-        "stop_grace_period": f"{first.stopwaitsecs}s" if "stopwaitsecs" in given else None,
-        "ulimits": {"nofile": _nofile(outer)},
+        "stop_signal": None if stop_signal == signal.SIGTERM else signal.Signals(stop_signal).name,
+        "stop_grace_period": f"{program.take('stopwaitsecs')}s" if has_grace_period else None,
+        "ulimits": dict(_ulimits(config)),
         "logging": _logging(program),
         "deploy": {
-            "replicas": _replicas(program),
-            "labels": {_GROUP: program.group if program.is_grouped else None},
-            "placement": {"constraints": [f"node.hostname == {node}"] if node else None},
-            "restart_policy": _restart(program),
+            "replicas": _replicas(name, program),
+            "labels": {
+                "supervisor.group": None if program.group == program.name else program.group
+            },
+            "restart_policy": {"condition": _restart_condition(program)},
             "update_config": {
-                "monitor": f"{first.startsecs}s" if first.startsecs > _MONITOR_SECONDS else None
+                "monitor": f"{start_seconds}s" if start_seconds > _DEFAULT_MONITOR_SECONDS else None
             },
         },
     }
-    return Service(name, pruned(value), list(_remarks(program, found)))
 
 
-def _command(program: Program, found: SupervisorFile) -> str | list[str]:
-    try:
-        return command([one.command for one in program.processes])
-    except ValueError as error:
-        raise found.refusal(f"command: {error}".lower(), program.section, "command") from error
+def _command(program: Program) -> str | list[str]:
+    """Return the original line if Compose splits it the same way, or else an equivalent."""
+    line: str = program.take("command")
+    with program.section.converting(program.section.peek("command")[-1]):
+        arguments = [render_templates(argument) for argument in shlex.split(line)]
+        if not arguments:
+            raise ValueError("must not be empty")
+    with suppress(ComposeError):
+        if words(line) == arguments:
+            return line
+    # Only a string is split after interpolation, which lets a variable hold several arguments.
+    return _COMMAND_PIECE.sub(_requote, line) if variable_names(line) else arguments
 
 
-def command(lines: Sequence[str]) -> str | list[str]:
-    """As it was written, where compose files split it alike; else its words."""
-    every = [shlex.split(line) for line in lines]
-    if len({len(one) for one in every}) > 1:
-        raise ValueError("its processes have commands of different lengths")
-    found = [by_slot(arguments) for arguments in zip(*every, strict=True)]
-    try:
-        is_same = words(lines[0]) == found
-    except ComposeError:
-        is_same = False
-    return lines[0] if is_same else found
+def _requote(piece: re.Match[str]) -> str:
+    """Render the templates in part of a command line without changing how variables are quoted."""
+    (text,) = shlex.split(piece[0])
+    if piece[0].startswith("'"):
+        return f"'{render_templates(text)}'"
+    if piece[0].startswith('"'):
+        return '"' + re.sub(r'(["\\])', r"\\\1", render_templates(text)) + '"'
+    return "".join(shlex.quote(render_templates(part)) for part in split_variables(text))
 
 
-def _together(texts: Sequence[str | None]) -> str | None:
-    return by_slot([text or "/" for text in texts]) if any(texts) else None
+def _directory(program: Program, config: Config) -> str | None:
+    # supervisord applies its own directory and umask only when it daemonizes.
+    base = "" if config.inherited("nodaemon") else config.inherited("directory")
+    own = program.take("directory")
+    path = own if own and _is_absolute(own) else posixpath.join(base, own) if own else base
+    executable = shlex.split(program.process.command)[0]
+    if not _is_absolute(path) and (path or ("/" in executable and not _is_absolute(executable))):
+        path = posixpath.normpath(posixpath.join(config.directory, path))
+        directive = program.section.peek("directory" if own else "command")[-1]
+        text = f"depends on the directory supervisord was started in; assuming {config.directory}"
+        program.section.warn(directive, text)
+    return render_templates(path) or None
 
 
-def _outer(found: SupervisorFile) -> dict[str, str]:
-    """What [supervisord] says, which its programs inherit."""
-    parser = found.parser
-    return dict(parser.items("supervisord")) if parser.has_section("supervisord") else {}
+def _is_absolute(path: str) -> bool:
+    """Return whether a path starts with a slash, or with a variable such as HOME."""
+    return bool(path and (path.startswith("/") or variable_names(split_variables(path)[0])))
 
 
-def _umask(own: int | None, outer: dict[str, str]) -> str | None:
-    mask = int(outer.get("umask", "022"), 8) if own is None else own
-    return f"{mask:03o}" if mask != _UMASK else None
+def _user(program: Program, owner: Owner) -> str:
+    user: str = program.take("user") or owner.name
+    if user != owner.name and owner.name not in ROOT and (user in ROOT or not owner.evidence):
+        text = f"takes effect, although a supervisord running as {owner.name} cannot switch users"
+        program.section.warn(program.section.peek("user")[-1], text)
+    return user
 
 
-def _exit_codes(process: Any) -> str | None:
-    """Where it is asked for them: only after an unexpected one is it started again."""
-    if process.exitcodes == [0] or process.autorestart is not RestartWhenExitUnexpected:
-        return None
-    return ",".join(map(str, process.exitcodes))
+def _environment(program: Program, config: Config) -> dict[str, str]:
+    environment = {
+        "SUPERVISOR_ENABLED": "1",
+        "SUPERVISOR_GROUP_NAME": program.group,
+        "SUPERVISOR_PROCESS_NAME": program.take("process_name"),
+        **config.inherited("environment"),
+        **program.take("environment"),
+    }
+    return {name: render_templates(value) for name, value in environment.items()}
 
 
-def _signal(number: int) -> str | None:
-    return signal.Signals(number).name if number != signal.SIGTERM else None
+def _umask(program: Program, config: Config) -> str | None:
+    inherited = _DEFAULT_UMASK if config.inherited("nodaemon") else config.inherited("umask")
+    own = program.take("umask")
+    mask = inherited if own is None else own
+    return None if mask == _DEFAULT_UMASK else f"{mask & 0o777:03o}"
 
 
-def _nofile(outer: dict[str, str]) -> int | None:
-    """supervisord raises its own limit to `minfds`, and its programs have it from there."""
-    wanted = int(outer.get("minfds", _MINFDS))
-    return wanted if wanted > _MINFDS else None
+def _exit_codes(program: Program) -> str | None:
+    codes = program.take("exitcodes")
+    return None if codes in ([], [0]) else ",".join(map(str, codes))
+
+
+def _ulimits(config: Config) -> Iterator[tuple[str, Any]]:
+    """Raise the current limits to `minfds` and `minprocs`. Like supervisord, never lower them."""
+    for name, option, default, kind in (
+        ("nofile", "minfds", 1024, resource.RLIMIT_NOFILE),
+        ("nproc", "minprocs", 200, resource.RLIMIT_NPROC),
+    ):
+        if (minimum := config.inherited(option)) > default:
+            limits = resource.getrlimit(kind)
+            yield name, ulimit(*(-1 if limit < 0 else max(limit, minimum) for limit in limits))
 
 
 def _logging(program: Program) -> dict[str, Any]:
-    """Rotation where the file asks for it; the size of stdout's files stands for both."""
-    given, first = program.given, program.processes[0]
-    wanted = [given.get("stdout_logfile", ""), given.get("stderr_logfile", "")]
-    if first.redirect_stderr:
-        wanted.pop()
-    if all(one.lower() in _NOWHERE for one in wanted):
-        return {"driver": "none"}
-    size = first.stdout_logfile_maxbytes if "stdout_logfile_maxbytes" in given else 0
-    if wanted[0] in _OWN_OUTPUT or not size:
-        return {}
-    files = first.stdout_logfile_backups + 1
-    return {"options": {"max-size": _size(size), "max-file": str(files)}}
+    section, process = program.section, program.process
+    for option in ("syslog", "events_enabled", "capture_maxbytes"):
+        section.accept(f"stdout_{option}", _DISABLED)
+        section.accept(f"stderr_{option}", _DISABLED)
+    streams = ["stdout", "stderr"]
+    if program.take("redirect_stderr"):  # `service logs` merges the streams by default
+        section.consume("stderr_logfile", "stderr_logfile_maxbytes", "stderr_logfile_backups")
+        streams.pop()
+    targets = {}
+    for stream in streams:
+        directives = section.peek(f"{stream}_logfile")
+        targets[stream] = directives[-1].value.lower() if directives else "auto"
+    uses_syslog = process.stdout_syslog or process.stderr_syslog
+    discards_all = not uses_syslog and all(target in _DISCARDED for target in targets.values())
+    options: dict[str, str] = {}
+    for stream, target in targets.items():
+        rotation = (f"{stream}_logfile_maxbytes", f"{stream}_logfile_backups")
+        size, backups = (getattr(process, option) for option in rotation)
+        section.accept(f"{stream}_logfile", ("auto",))
+        if discards_all or _CONSOLE.fullmatch(target):
+            section.consume(f"{stream}_logfile", *rotation)
+        elif size and section.peek(*rotation):
+            requested = {"max-size": byte_size(size), "max-file": str(backups + 1)}
+            if options in ({}, requested):
+                options = requested
+                section.consume(*rotation)
+    return {"driver": "none"} if discards_all else {"options": options}
 
 
-def _size(count: int) -> str:
-    for unit, name in _UNITS:
-        if count % unit == 0:
-            return f"{count // unit}{name}"
-    return str(count)
+def _replicas(name: str, program: Program) -> int | None:
+    if program.take("autostart"):
+        return None if program.count == 1 else program.count
+    text = f"is false: start it with `swarmctl service scale STACK_{name}={program.count}`"
+    program.section.warn(program.section.peek("autostart")[-1], text)
+    return 0
 
 
-def _replicas(program: Program) -> int | None:
-    if not program.processes[0].autostart:
-        return 0
-    return len(program.processes) if len(program.processes) != 1 else None
+def _restart_condition(program: Program) -> str:
+    """Convert `autorestart`. `max_attempts` is not used, since it would count healthy runs too."""
+    conditions = {RestartUnconditionally: "any", RestartWhenExitUnexpected: "on-failure"}
+    condition = conditions.get(program.take("autorestart"), "none")
+    if condition == "none" and program.take("startretries") and program.take("startsecs"):
+        for directive in program.section.peek("startretries") or program.section.peek(
+            "autorestart"
+        ):
+            program.section.warn(directive, "differs: a failed start is not retried")
+    return condition
 
 
-def _restart(program: Program) -> dict[str, Any]:
-    """supervisord starts again at once; it gives up after `startretries` starts that failed."""
-    first = program.processes[0]
-    if first.autorestart is False:
-        return {"condition": "none"}
-    is_always = first.autorestart is RestartUnconditionally
-    found = {"condition": "any" if is_always else "on-failure", "delay": "0s"}
-    if "startretries" in program.given and 0 < first.startretries <= _MOST_RETRIES:
-        window = (first.startsecs + 1) * (first.startretries + 1)
-        found |= {"max_attempts": first.startretries, "window": f"{window}s"}
-    return found
-
-
-def _order(services: Sequence[Service], programs: Sequence[Program]) -> None:
-    """A program waits for those of the next lower priority, where the file gives priorities."""
-    by_priority: dict[int, list[str]] = {}
+def _order_by_priority(services: Sequence[Service], programs: Sequence[Program]) -> None:
+    """Start each program after those with the next lower priority."""
+    levels: dict[tuple[int, int], list[Service]] = {}
     for service, program in zip(services, programs, strict=True):
-        if program.processes[0].autostart:
-            by_priority.setdefault(program.processes[0].priority, []).append(service.name)
-    levels = sorted(by_priority)
-    before = dict(zip(levels[1:], levels, strict=False))
-    for service, program in zip(services, programs, strict=True):
-        priority = program.processes[0].priority
-        if priority in before and "priority" in program.given and program.processes[0].autostart:
-            service.value["depends_on"] = by_priority[before[priority]]
+        if program.process.autostart and program.count:
+            levels.setdefault(program.priority, []).append(service)
+    previous: list[str] = []
+    for priority in sorted(levels):
+        for service in levels[priority]:
+            service.definition["depends_on"] = previous
+        previous = [service.name for service in levels[priority]]
 
 
-def _remarks(program: Program, found: SupervisorFile) -> Iterator[Remark]:
-    section, given, first = program.section, program.given, program.processes[0]
-    if not first.autostart:
-        count = len(program.processes)
-        text = (
-            f"autostart=false: start it with `swarmctl service scale STACK_{program.name}={count}`"
-        )
-        yield Remark(found.place(section, "autostart"), text)
-    wanted = [one for one in _NO_COUNTERPART if given.get(one, "").lower() not in _OFF]
-    for why, options in itertools.groupby(wanted, key=_NO_COUNTERPART.get):
-        names = list(options)
-        verb = "is" if len(names) == 1 else "are"
-        place = found.place(section, names[0])
-        yield Remark(place, f"{' and '.join(names)} {verb} left out: {why}")
-
-
-def _log_files(programs: Sequence[Program]) -> Iterator[Remark]:
-    """One for all of them: most files name two for each program."""
-    given = (
-        program.given.get(option, "")
-        for program in programs
-        for option in ("stdout_logfile", "stderr_logfile")
-    )
-    files = {one for one in given if one.lower() not in (*_OWN_OUTPUT, *_NOWHERE, *_NO_FILE)}
-    if files:
-        first, more = literal(min(files)), counted(len(files) - 1, "other log file")
-        names = f"{first} and {more} are" if len(files) > 1 else f"{first} is"
-        yield Remark("", f"{names} no longer written: `swarmctl service logs` shows the output")
-
-
-def _left_out(found: SupervisorFile) -> Iterator[Remark]:
-    """Sections that no service comes of, and that people would miss."""
-    reasons = {
-        LISTENER: "there are no event listeners; `swarmctl explain` and the journal tell what"
-        " happened",
-        FCGI: "no process is handed a FastCGI socket; let the program listen by itself, as a"
-        " [program:…]",
-        "rpcinterface:": "supervisord's extensions have no place here",
+def _other_sections(config: Config) -> Iterator[Notice]:
+    """Report everything outside the [program:x] sections that was not consumed."""
+    daemon = config.sections["supervisord"]
+    daemon.consume(*_DAEMON_OPTIONS.split())
+    daemon.accept("strip_ansi", _DISABLED)
+    daemon.accept("nocleanup", _DISABLED)
+    hints = {
+        "directory umask": "supervisord ignores it with nodaemon=true",
+        "childlogdir": "the node stores the output; use `swarmctl service logs`",
+        "files": "supervisord ignores [include] in an included file",
     }
-    for section in found.parser.sections():
-        for kind, why in reasons.items():
-            if section.startswith(kind) and section != "rpcinterface:supervisor":
-                yield Remark(found.place(section), f"[{section}] is left out: {why}")
-    for notice in found.notices:
-        yield Remark("", notice)
+    for name, section in config.sections.items():
+        if name in ("supervisord", "include") or name.startswith("group:"):
+            yield from section.notices(hints if config.programs else {"*": "there are no programs"})
+        elif not name.startswith("program:") and name not in _CONTROL_SECTIONS:
+            hint = _SECTION_HINTS.get(name.partition(":")[0], "unknown or unsupported section")
+            yield Notice(config.headers[name], f"[{name}] is not converted: {hint}")

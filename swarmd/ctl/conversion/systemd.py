@@ -1,254 +1,315 @@
-"""systemd's services as services of host processes, and its timers as their schedules (pure)."""
+"""Convert systemd units to services: type, restart policy, stopping and dependencies."""
 
+import os
 import re
-import shlex
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from swarmd.api import labels
-from swarmd.ctl.conversion import systemd_calendar
-from swarmd.ctl.conversion.crontab import by_the_clock
-from swarmd.ctl.conversion.draft import Draft, Remark, Service, pruned, service_name
-from swarmd.ctl.conversion.slots import literal
-from swarmd.ctl.conversion.systemd_command import command, is_root_s
-from swarmd.ctl.conversion.systemd_file import YES, Setting, Unit, seconds
+from swarmd.api import dependencies, host_tasks, labels
+from swarmd.api.options import OPTIONS
+from swarmd.ctl.conversion import systemd_calendar, systemd_command, systemd_process
+from swarmd.ctl.conversion import systemd_syntax as syntax
+from swarmd.ctl.conversion.directives import Directive, Notice, Section, UnsupportedValueError
+from swarmd.ctl.conversion.draft import Draft, Service, duration, service_name
+from swarmd.ctl.conversion.owners import ROOT
+from swarmd.ctl.conversion.sources import ConversionError
+from swarmd.ctl.conversion.systemd_file import Unit
+from swarmd.errors import InvalidArgumentError
 
-_SERVICE: Final = "Service"
-_RESTART: Final = {"no": "none", "": "none", "always": "any", "on-success": "any"}
-_DEPENDENCIES: Final = ("After", "Requires", "Wants", "BindsTo", "Requisite")
-_HANDS_OVER: Final = re.compile(r"(?<!\S)(?!docker|dbus|systemd)\S+\.socket")
-_NO: Final = ("", "0", "no", "false", "off")
-_GRACE: Final = 90.0  # TimeoutStopSec, where it is not given
-_ENDLESS: Final = 31_536_000  # a year
-_SHORTEST_DELAY: Final = 0.1  # as RestartSec has it
-_LIMIT: Final = re.compile("Limit([A-Z]+)")
-_SIZE: Final = re.compile(r"\d+[KMGT]?")
-_QUIET: Final = re.compile(  # they ask for nothing that is missing here
-    "Type|Restart|RestartSec|User|Group|WorkingDirectory|UMask|KillSignal|KillMode|"
-    "TimeoutStopSec|TimeoutSec|TimeoutStartSec|SuccessExitStatus|MemoryMax|MemoryLimit|"
-    "CPUQuota|TasksMax|OOMScoreAdjust|Environment|EnvironmentFile|ExecStart|ExecStartPre|"
-    "StandardOutput|StandardError|StandardInput|SyslogIdentifier|SyslogFacility|NotifyAccess|"
-    "PIDFile|GuessMainPID|RemainAfterExit|LogRateLimitIntervalSec|LogRateLimitBurst|"
-    "SendSIGKILL|StartLimitInterval|StartLimitIntervalSec|StartLimitBurst|BusName|"
-    "MemoryAccounting|CPUAccounting|TasksAccounting|IOAccounting|SystemCallErrorNumber|"
-    "RestartForceExitStatus"
-)
-_WHY: Final = {
-    "ExecReload": "there is no reload; `swarmctl service restart` brings new settings",
-    "ExecStop": "it is stopped by its signal",
-    "ExecStopPost": "nothing runs after it",
-    "ExecStartPost": "nothing runs beside it",
-    "DynamicUser": "give it a user of its own",
-    "WatchdogSec": "a healthcheck does that",
+_DEFAULT_STOP_SECONDS: Final = 90
+_DEFAULT_RESTART_SECONDS: Final = 0.1
+# Each value of Type=, and how the converted service differs.
+_TYPES: Final = {
+    "simple": "",
+    "exec": "",
+    "idle": "",
+    "oneshot": "",
+    "notify": "",
+    "notify-reload": "",
+    "dbus": "is dbus: the service counts as started before it has acquired its bus name",
+    "forking": "is forking: the task runs until all its processes exit, and the daemon's exit"
+    " status is unknown; run the program in the foreground if possible",
 }
-_DIRECTORY: Final = re.compile("(Runtime|State|Cache|Logs|Configuration)Directory")
-_ROOTS: Final = {
-    "Runtime": "/run",
-    "State": "/var/lib",
-    "Cache": "/var/cache",
-    "Logs": "/var/log",
-    "Configuration": "/etc",
+# Each value of Restart=, its restart condition, and how the converted service differs.
+_RESTART: Final = {
+    "no": ("none", ""),
+    "always": ("any", ""),
+    "on-failure": ("on-failure", ""),
+    "on-success": ("none", "is converted to a loop in the command"),
+    "on-abnormal": ("on-failure", "becomes on-failure, which includes non-zero exit codes"),
+    "on-abort": ("on-failure", "becomes on-failure, which includes non-zero exit codes"),
+    "on-watchdog": ("none", "is not converted: use a healthcheck and on-failure"),
+}
+_DEPENDENCY_CONDITIONS: Final = {
+    "oneshot": "service_completed_successfully",
+    "notify": "service_healthy",
+    "notify-reload": "service_healthy",
+}
+# swarmd's own unit starts after these targets.
+_BOOT_TARGET: Final = re.compile(r"(network|network-online|basic|sysinit|local-fs|syslog)\.target")
+# Values in [Service] that describe what a host process gets anyway.
+_DEFAULT_VALUES: Final = {
+    "StandardInput": ("null",),
+    "SendSIGKILL": syntax.TRUE,
+    "NotifyAccess": ("all",),
+    "RemainAfterExit": syntax.FALSE,
+    "RuntimeDirectoryPreserve": syntax.FALSE,
+    "PermissionsStartOnly": syntax.FALSE,
+}
+_SANDBOX_SWITCHES: Final = "Private* Protect* Restrict* LockPersonality MemoryDenyWriteExecute"
+_HINTS: Final = {
+    f"{_SANDBOX_SWITCHES} SystemCall* *Paths *Directories Device* IPAddress* Root* ProcSubset"
+    " SecureBits RemoveIPC AppArmorProfile SELinuxContext TemporaryFileSystem": (
+        "the service runs without this protection"
+    ),
+    "ExecReload": "use `swarmctl service restart`",
+    "ExecStop": "the service is stopped with its stop signal",
+    "ExecStartPost ExecStopPost": "this command is not run",
+    "PermissionsStartOnly": "all commands run as the service's user",
+    "WatchdogSec": "use a healthcheck",
+    "PIDFile GuessMainPID": "swarmd tracks processes without a PID file",
+    "Standard[OE]* Syslog*": "the node stores the output; use `swarmctl service logs`",
+    "StartLimit*": "crash loops back off; set restart_policy.max_attempts for a limit",
+    "OnFailure": f"a scheduled job can use the label {labels.CRON_ON_FAILURE}",
+    "RequiresMountsFor Condition* Assert*": "the service starts without this check",
+    "RemainAfterExit": "the task ends when its command exits",
+    "KillMode SendSIGKILL": "all remaining processes are killed when a task stops",
+    "Timeout*Sec RuntimeMaxSec": "this time limit is not enforced",
+    "RandomizedDelaySec FixedRandomDelay": "the job starts exactly on schedule",
+    "*Credential*": "use a secret, which is also placed in $CREDENTIALS_DIRECTORY",
 }
 
 
-def draft(services: Sequence[Unit], timers: Sequence[Unit], zone: str, node: str = "") -> Draft:
-    """The compose file; `zone` is the time zone of the host that the units come from.
-
-    Raises ConversionError.
-    """
-    names: dict[str, str] = {}
-    for unit in services:
-        names[unit.name] = service_name(unit.stem.replace("@", "-"), names.values())
-    clocks = {timer.value("Timer", "Unit", f"{timer.stem}.service"): timer for timer in timers}
-    made = []
-    for unit in services:
-        remarks = list(_remarks(unit))
-        value = _value(unit, names, node)
-        if timer := clocks.get(unit.name):
-            value["deploy"] |= _deploy_by(timer, zone, node, remarks)
-            value["depends_on"] = None
-        made.append(Service(names[unit.name], pruned(value), remarks))
-    return Draft([file for unit in (*services, *timers) for file in unit.files], made)
+def convert(units: Sequence[Unit], zone: str) -> Draft:
+    """Convert services and their timers. `zone` applies to timers that name no time zone."""
+    services: dict[str, Service] = {}
+    for unit in units:
+        name = service_name(unit.stem, (service.name for service in services.values()))
+        services[unit.name] = Service(name, _definition(unit, zone))
+    _add_dependencies(units, services)
+    files = []
+    for unit in units:
+        for part in (unit, *unit.timers):
+            services[unit.name].notices += _notices(part)
+            files += part.files
+    return Draft(files, list(services.values()))
 
 
-def _value(unit: Unit, names: Mapping[str, str], node: str) -> dict[str, Any]:
-    started = unit.all(_SERVICE, "ExecStart")
-    if not started:
-        raise Setting("", "ExecStart", "", (unit.files[0], 0)).refusal("there is none")
-    files = [one.value for one in unit.all(_SERVICE, "EnvironmentFile")]
-    wanted = " ".join(one.value for key in _DEPENDENCIES for one in unit.all("Unit", key)).split()
+def _definition(unit: Unit, zone: str) -> dict[str, Any]:
+    section, kind = unit.service, _type(unit)
+    user = systemd_process.user(unit)
+    directory, setup = systemd_process.working_directory(unit)
+    success_codes = sorted(set(_success_codes(unit)) - {0})
+    restart_policy, repeat_after = _restart_policy(unit)
+    is_job = kind == "oneshot" or bool(unit.timers)
+    stop_timeout = section.parse(_timeout, "TimeoutStopSec", "TimeoutSec")
     return {
-        "image": "host",
-        "command": command(files, unit.all(_SERVICE, "ExecStartPre"), started),
-        "working_dir": literal(unit.value(_SERVICE, "WorkingDirectory").lstrip("-")) or None,
-        "user": _user(unit),
-        "environment": dict(_environment(unit)),
+        "command": systemd_command.convert(
+            unit,
+            is_oneshot=kind == "oneshot",
+            is_root=(user or "root").partition(":")[0] in ROOT,
+            success_codes=success_codes,
+            setup=setup,
+            repeat_after=repeat_after,
+        ),
+        "working_dir": directory,
+        "user": user,
+        **systemd_process.privileges(unit),
+        "environment": systemd_process.environment(unit),
         "labels": {
-            labels.STOP_AS_GROUP: "true" if _stops_together(unit) else None,
-            labels.UMASK: _read(unit, "UMask", lambda text: f"{int(text, 8) & 0o777:03o}"),
-            labels.EXIT_CODES: _exit_codes(unit),
+            **systemd_process.options(unit),
+            **_readiness(unit),
+            labels.STOP_AS_GROUP: "true" if _stops_as_group(section) else None,
+            labels.EXIT_CODES: ",".join(map(str, [0, *success_codes])) if success_codes else None,
         },
-        "stop_signal": unit.value(_SERVICE, "KillSignal") or None,
-        "stop_grace_period": _grace(unit),
-        "oom_score_adj": _read(unit, "OOMScoreAdjust", int),
-        "ulimits": dict(_ulimits(unit)),
-        "deploy": _deploy(unit, node),
-        "depends_on": list(dict.fromkeys(names[one] for one in wanted if one in names)),
-    }
-
-
-def _read(unit: Unit, key: str, reader: Callable[[str], Any]) -> Any:
-    """Its value as the reader has it; None where it is not given."""
-    found = unit.last(_SERVICE, key)
-    try:
-        return reader(found.value) if found else None
-    except ValueError as error:
-        raise found.refusal(str(error)) from error  # type: ignore[union-attr]
-
-
-def _user(unit: Unit) -> str | None:
-    user, group = unit.value(_SERVICE, "User"), unit.value(_SERVICE, "Group")
-    if not user and unit.value(_SERVICE, "DynamicUser").lower() in YES:
-        user = "nobody"
-    return f"{user or 'root'}:{group}" if group and group != user else user or None
-
-
-def _environment(unit: Unit) -> Iterator[tuple[str, str]]:
-    for one in unit.all(_SERVICE, "Environment"):
-        try:
-            words = shlex.split(one.value)
-        except ValueError as error:
-            raise one.refusal(str(error).lower()) from error
-        for word in words:
-            name, equals, value = word.partition("=")
-            if not equals:
-                raise one.refusal(f"{word} is not NAME=value")
-            yield name, literal(value)
-
-
-def _stops_together(unit: Unit) -> bool:
-    return unit.value(_SERVICE, "KillMode", "control-group") == "control-group"
-
-
-def _exit_codes(unit: Unit) -> str | None:
-    words = " ".join(one.value for one in unit.all(_SERVICE, "SuccessExitStatus")).split()
-    codes = [word for word in words if word.isdecimal() and int(word)]
-    return ",".join(["0", *codes]) if codes else None
-
-
-def _grace(unit: Unit) -> str:
-    found = unit.last(_SERVICE, "TimeoutStopSec") or unit.last(_SERVICE, "TimeoutSec")
-    wanted = seconds(found) if found else _GRACE
-    return f"{wanted:g}s" if 0 < wanted < _ENDLESS else f"{_ENDLESS}s"
-
-
-def _ulimits(unit: Unit) -> Iterator[tuple[str, Any]]:
-    for one in unit.settings:
-        if one.section == _SERVICE and (name := _LIMIT.fullmatch(one.key)):
-            limits = [-1 if text == "infinity" else text for text in one.value.split(":")]
-            if not all(str(limit).removeprefix("-").isdecimal() for limit in limits):
-                raise one.refusal(f"{one.value} is no number: write it out")
-            soft, hard = int(limits[0]), int(limits[-1])
-            yield name[1].lower(), soft if soft == hard else {"soft": soft, "hard": hard}
-
-
-def _deploy(unit: Unit, node: str) -> dict[str, Any]:
-    restart = unit.value(_SERVICE, "Restart").lower()
-    condition = _RESTART.get(restart, "on-failure")
-    pause = unit.last(_SERVICE, "RestartSec")
-    delay = seconds(pause) if pause else _SHORTEST_DELAY
-    return {
-        "mode": "replicated-job" if unit.value(_SERVICE, "Type") == "oneshot" else None,
-        "placement": {"constraints": [f"node.hostname == {node}"] if node else None},
-        "resources": {"limits": _limits(unit)},
-        "restart_policy": {
-            "condition": condition,
-            "delay": None if condition == "none" else f"{delay:g}s",
+        "stop_signal": section.parse(_signal, "KillSignal"),
+        "stop_grace_period": duration(stop_timeout or _DEFAULT_STOP_SECONDS),
+        "oom_score_adj": systemd_process.oom_score(unit),
+        "ulimits": systemd_process.ulimits(section),
+        "logging": systemd_process.logging(section),
+        "deploy": {
+            "mode": "replicated-job" if is_job else None,
+            "labels": _schedule(unit, zone),
+            "resources": {"limits": systemd_process.resource_limits(section)},
+            "restart_policy": restart_policy,
         },
     }
 
 
-def _limits(unit: Unit) -> dict[str, Any]:
-    key = "MemoryMax" if unit.last(_SERVICE, "MemoryMax") else "MemoryLimit"
-    return {
-        "cpus": _read(unit, "CPUQuota", lambda text: f"{float(text.rstrip('%')) / 100:g}"),
-        "memory": _read(unit, key, _size),
-        "pids": _read(unit, "TasksMax", _count),
-    }
+def _type(unit: Unit) -> str:
+    directive = unit.service.take("Type")
+    if directive is None:
+        return "simple"
+    if directive.value not in _TYPES:
+        raise directive.error(f"invalid value {directive.value!r}: use {', '.join(_TYPES)}")
+    if difference := _TYPES[directive.value]:
+        unit.service.warn(directive, difference)
+    if directive.value == "oneshot" and not unit.timers:
+        unit.service.warn(directive, "is oneshot: the job runs when deployed, not at each boot")
+    return directive.value
 
 
-def _count(text: str) -> int | None:
-    if text != "infinity" and not text.isdecimal():
-        raise ValueError(f"{text} is no number")
-    return int(text) if text.isdecimal() else None
+def _timeout(text: str) -> float:
+    """Parse a timeout. No limit (0 or infinity) becomes one year."""
+    return min(syntax.seconds(text) or syntax.YEAR_SECONDS, syntax.YEAR_SECONDS)
 
 
-def _size(text: str) -> str | None:
-    if text == "infinity":
-        return None
-    if not _SIZE.fullmatch(text):
-        raise ValueError(f"{text} is no size such as 512M")
-    return text.lower() if text[-1].isalpha() else f"{text}b"
-
-
-def _deploy_by(timer: Unit, zone: str, node: str, remarks: list[Remark]) -> dict[str, Any]:
-    """A job's, whatever its type was: a timer starts it, and it ends by itself."""
-    times = timer.all("Timer", "OnCalendar")
-    spans = timer.all("Timer", "OnUnitActiveSec") or timer.all("Timer", "OnUnitInactiveSec")
-    if not times and not spans:
-        raise Setting("", "OnCalendar", "", (timer.files[0], 0)).refusal(
-            "there is none, and no OnUnitActiveSec: it has no times that come again"
-        )
-    for one in (times or spans)[1:]:
-        text = f"{one.key}={one.value} is left out: a service has one schedule; copy it for another"
-        remarks.append(_remark(one, text))
-    if delay := timer.last("Timer", "RandomizedDelaySec"):
-        remarks.append(_remark(delay, f"{delay.key} is left out: it runs at its time"))
-    if not times:
-        return by_the_clock(f"@every {seconds(spans[0]):g}s", "UTC", node)
+def _signal(name: str) -> str:
     try:
-        when, own_zone = systemd_calendar.read(times[0].value)
-    except ValueError as error:
-        raise times[0].refusal(str(error)) from error
-    is_persistent = timer.value("Timer", "Persistent").lower() in YES
-    return by_the_clock(when, own_zone or zone, node, missed=None if is_persistent else "skip")
+        host_tasks.stop_signal(name)
+    except InvalidArgumentError as error:
+        raise ValueError(f"unknown signal {name!r}") from error
+    return name
 
 
-def _remark(setting: Setting, text: str) -> Remark:
-    file, line = setting.place
-    return Remark(f"{file}:{line}", text)
+def _stops_as_group(section: Section) -> bool:
+    section.accept("KillMode", ("", "control-group", "mixed"))
+    modes = section.peek("KillMode")
+    return not modes or modes[-1].value in ("", "control-group")
 
 
-def _remarks(unit: Unit) -> Iterator[Remark]:
-    """What needs somebody's attention; all that has no counterpart in one."""
-    rest: list[Setting] = []
-    for one in (*unit.all("Unit", "Requires"), *unit.all("Unit", "BindsTo")):
-        for socket in _HANDS_OVER.findall(one.value):
-            yield _remark(
-                one, f"{socket} hands it no socket here: have the program listen by itself"
-            )
-    for one in unit.settings:
-        if one.section == _SERVICE and one.value.lower() not in _NO:
-            if text := _advice(one):
-                yield _remark(one, text)
-            elif not _QUIET.fullmatch(one.key) and not _LIMIT.fullmatch(one.key):
-                rest.append(one)
-    if rest:
-        names = ", ".join(dict.fromkeys(one.key for one in rest))
-        yield _remark(rest[0], f"left out, as a host process has the host's own: {names}")
+def _readiness(unit: Unit) -> dict[str, str | None]:
+    section, kind = unit.service, _type(unit)
+    timeout = section.parse(_timeout, "TimeoutStartSec", "TimeoutSec")
+    if kind.startswith("notify"):
+        return {
+            OPTIONS["notify"].label: "true",
+            OPTIONS["notify_timeout"].label: duration(timeout) if timeout else None,
+        }
+    if timeout and timeout < syntax.YEAR_SECONDS and not (kind == "oneshot" and unit.timers):
+        directive = section.peek("TimeoutStartSec", "TimeoutSec")[-1]
+        section.warn(directive, "is not enforced while the service starts")
+    return {OPTIONS["wait_for_children"].label: "true"} if kind == "forking" else {}
 
 
-def _advice(setting: Setting) -> str:
-    key, value = setting.key, setting.value
-    if why := _WHY.get(key):
-        return f"{key} is left out: {why}"
-    if kind := _DIRECTORY.fullmatch(key):
-        names = " ".join(f"{_ROOTS[kind[1]]}/{name}" for name in value.split())
-        return f"{key}: make {names} beforehand, for its user"
-    if key == "EnvironmentFile":
-        return f"{key}: a shell reads it, as the service's user: quote values with spaces"
-    if key == "Type" and value == "forking":
-        return "Type=forking: the program has an option to stay in the foreground"
-    if key == "ExecStartPre" and is_root_s(setting):
-        return f"{key} runs as the service's user, not as root"
-    return ""
+def _success_codes(unit: Unit) -> Iterator[int]:
+    for directive, status in unit.take_words("SuccessExitStatus"):
+        with unit.service.converting(directive):
+            if status.isdecimal():
+                yield syntax.integer(status, 0, 255)
+            elif hasattr(os, f"EX_{status}"):
+                yield getattr(os, f"EX_{status}")
+            else:
+                raise UnsupportedValueError(f"{status} counts as a failure")
+
+
+def _restart_policy(unit: Unit) -> tuple[dict[str, str], float | None]:
+    """Return the policy and, for Restart=on-success, the delay of the loop that replaces it."""
+    section = unit.service
+    delay = section.parse(syntax.seconds, "RestartSec")
+    directive = section.take("Restart")
+    if directive is None:
+        return {"condition": "none"}, None
+    if directive.value not in _RESTART:
+        raise directive.error(f"invalid value {directive.value!r}: use {', '.join(_RESTART)}")
+    condition, difference = _RESTART[directive.value]
+    if unit.timers and condition == "any":
+        condition, difference = "on-failure", "becomes on-failure, because a job must complete"
+    elif not unit.timers and _type(unit) == "forking":
+        if directive.value == "on-success":
+            section.warn(directive, "is not converted: a daemon's exit status is unknown")
+            return {"condition": "none"}, None
+        if condition == "on-failure":
+            condition, difference = "any", "becomes any, because a daemon's exit status is unknown"
+    if difference:
+        section.warn(directive, difference)
+    policy = {"condition": condition}
+    if directive.value == "on-success":
+        return policy, delay or _DEFAULT_RESTART_SECONDS
+    if delay is not None and condition != "none":
+        policy["delay"] = duration(min(delay, syntax.YEAR_SECONDS))
+    return policy, None
+
+
+def _schedule(unit: Unit, zone: str) -> dict[str, str | None]:
+    if not unit.timers:
+        return {}
+    for timer in unit.timers[1:]:
+        timer.warn("is not converted: copy the job to give it a second schedule")
+    schedule = systemd_calendar.schedule_labels(unit.timers[0], zone)
+    keys = ("TimeoutStartSec", "TimeoutSec") if _type(unit) == "oneshot" else ("RuntimeMaxSec",)
+    timeout = unit.service.parse(_timeout, *keys)
+    if timeout and timeout < syntax.YEAR_SECONDS:
+        schedule[labels.CRON_TIMEOUT] = duration(timeout)
+    return schedule
+
+
+def _add_dependencies(units: Sequence[Unit], services: Mapping[str, Service]) -> None:
+    """Convert After= and Before= to `depends_on`. Requires= and Wants= imply no order."""
+    by_name = {name: unit for unit in units for name in (*unit.aliases, unit.name)}
+    after: dict[str, list[str]] = {unit.name: [] for unit in units}
+    for unit in units:
+        for directive, other in _references(unit, by_name, "After", "Before"):
+            first, second = (other, unit) if directive.key == "After" else (unit, other)
+            if first.timers:
+                text = f"is not converted: services do not wait for the scheduled job {first.name}"
+                unit.sections["Unit"].warn(directive, text)
+            else:
+                after[second.name].append(first.name)
+    if cycle := dependencies.cycle(after):
+        raise ConversionError(f"ordering cycle: {' -> '.join(cycle)}", by_name[cycle[0]].location)
+    for unit in units:
+        _report_requirements(unit, by_name, after[unit.name])
+        services[unit.name].definition["depends_on"] = {
+            services[name].name: {
+                "condition": _DEPENDENCY_CONDITIONS.get(_type(by_name[name]), "service_started")
+            }
+            for name in after[unit.name]
+        }
+
+
+def _report_requirements(unit: Unit, units: Mapping[str, Unit], after: Sequence[str]) -> None:
+    required = set()
+    for directive, other in _references(unit, units, "Wants", "Requires", "Requisite", "BindsTo"):
+        if other.timers or (unit.timers and _type(other) == "oneshot"):
+            unit.sections["Unit"].warn(directive, f"does not trigger a run of {other.name}")
+        if directive.key != "Wants":
+            required.add(other.name)
+            if _type(other) != "oneshot" or other.name not in after:
+                text = f"does not stop this service if {other.name} stops or fails"
+                unit.sections["Unit"].warn(directive, text)
+    for name in set(after) - required:
+        if _type(units[name]) in _DEPENDENCY_CONDITIONS:
+            unit.warn(f"does not start if {name} fails to start, although it does not require it")
+
+
+def _references(
+    unit: Unit, units: Mapping[str, Unit], *keys: str
+) -> Iterator[tuple[Directive, Unit]]:
+    """Yield the converted units that dependency directives name, and report all others."""
+    section = unit.sections["Unit"]
+    for directive in section.consume(*keys):  # an empty value does not reset dependencies
+        with section.converting(directive):
+            names = unit.expand(directive.value).split()
+        missing = [
+            name
+            for name in names
+            if name not in units and (directive.key == "Before" or not _BOOT_TARGET.fullmatch(name))
+        ]
+        if missing:
+            text = f"is not converted for units outside this stack: {', '.join(missing)}"
+            section.warn(directive, text)
+        for name in names:
+            if name in units and units[name] is not unit:
+                yield directive, units[name]
+
+
+def _notices(unit: Unit) -> Iterator[Notice]:
+    """Consume the directives that need no conversion, and report all that remain."""
+    unit.sections["Unit"].consume("Description", "Documentation")
+    # Deploying a stack is the equivalent of enabling its units.
+    unit.sections["Install"].consume("Alias", "DefaultInstance")
+    for directive in unit.sections["Install"].take_list("WantedBy"):
+        if not re.fullmatch(
+            r"((multi-user|default|graphical|timers)\.target\s*)+", directive.value
+        ):
+            text = "is not converted: the service starts when it is deployed"
+            unit.sections["Install"].warn(directive, text)
+    for key, values in _DEFAULT_VALUES.items():
+        unit.service.accept(key, values)
+    for directive in unit.service.peek(*_SANDBOX_SWITCHES.split()):
+        if directive.key.isalpha():
+            unit.service.accept(directive.key, syntax.FALSE)
+    yield from unit.notices
+    for section in unit.sections.values():
+        yield from section.notices(_HINTS)

@@ -1,9 +1,15 @@
-"""systemd's calendar events as the fields of a schedule: `Mon..Fri 03:00` (pure)."""
+"""Convert systemd timers and calendar events, such as `Mon..Fri 03:00`, to schedules."""
 
 import re
 from typing import Final
 
-_NAMED: Final = {
+from swarmd.api import calendars, labels
+from swarmd.ctl.conversion import systemd_syntax
+from swarmd.ctl.conversion.draft import duration
+from swarmd.ctl.conversion.sources import ConversionError
+from swarmd.ctl.conversion.systemd_file import Unit
+
+_SHORTHANDS: Final = {
     "minutely": "* * * * *",
     "hourly": "0 * * * *",
     "daily": "0 0 * * *",
@@ -15,54 +21,90 @@ _NAMED: Final = {
     "annually": "0 0 1 1 *",
 }
 _DAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
+_WEEKS: Final = {"1-7": 1, "8-14": 2, "15-21": 3, "22-28": 4}
 _WEEKDAYS: Final = re.compile(r"[a-z]{3,9}(?:(?:,|\.\.|-)[a-z]{3,9})*,?", re.IGNORECASE)
-_DATE: Final = re.compile(r"(?:([\d*]+)-)?([\d*,./]+)-([\d*,./~]+)")
+_DATE: Final = re.compile(r"(?:([\d*,./]+)-)?([\d*,./]+)([-~])([\d*,./]+)")
 _TIME: Final = re.compile(r"([\d*,./]+):([\d*,./]+)(?::([\d*,./]+))?")
-_ZONE: Final = re.compile(r"UTC|[A-Z][A-Za-z_]+/[\w/+-]+")
+_ZONE: Final = re.compile(r"[A-Z][\w/+-]+")
+_TRIGGERS: Final = ("OnCalendar", "On*Sec")
 
 
-def read(text: str) -> tuple[str, str]:
-    """Five fields or six, and its time zone, if any; raises ValueError for what they cannot say."""
+def schedule_labels(timer: Unit, zone: str) -> dict[str, str | None]:
+    """Return the labels for a timer's first recurring trigger, and report its other triggers."""
+    section = timer.sections["Timer"]
+    triggers = section.take_list(*_TRIGGERS)
+    recurring = [
+        trigger
+        for key in ("OnCalendar", "OnUnitActiveSec", "OnUnitInactiveSec")
+        for trigger in triggers
+        if trigger.key == key
+    ]
+    if not recurring:
+        reason = "does not repeat: it needs OnCalendar=, OnUnitActiveSec= or OnUnitInactiveSec="
+        raise ConversionError(reason, timer.location)
+    first = recurring[0]
+    for trigger in triggers:
+        if trigger not in recurring:
+            section.warn(trigger, "is not converted: the job runs only on its recurring schedule")
+        elif trigger is not first:
+            section.warn(trigger, "is not converted: copy the job to give it a second schedule")
+    if first.key == "OnUnitInactiveSec":
+        section.warn(first, "is measured from the start of the previous run instead of its end")
+    section.consume("AccuracySec")  # starting on time satisfies any accuracy
+    is_persistent = section.parse(systemd_syntax.boolean, "Persistent")
+    with section.converting(first):
+        if first.key == "OnCalendar":
+            schedule, own_zone = parse(timer.expand(first.value))
+        else:
+            interval = duration(systemd_syntax.seconds(timer.expand(first.value)))
+            schedule, own_zone, is_persistent = f"@every {interval}", "UTC", True
+        zone = own_zone or zone
+        calendars.read(schedule, calendars.read_zone(zone))
+    return {
+        labels.CRON: schedule,
+        labels.CRON_TIMEZONE: None if zone == "UTC" else zone,
+        labels.CRON_MISSED: None if is_persistent else "skip",
+    }
+
+
+def parse(text: str) -> tuple[str, str]:
+    """Return the cron expression and time zone (if any) of an event, or raise ValueError."""
     words = text.split()
     zone = words.pop() if len(words) > 1 and _ZONE.fullmatch(words[-1]) else ""
-    if len(words) == 1 and words[0].lower() in _NAMED:
-        return _NAMED[words[0].lower()], zone
-    weekday, month, day, clock = "*", "*", "*", ("0", "0", "0")
+    if len(words) == 1 and words[0].lower() in _SHORTHANDS:
+        return _SHORTHANDS[words[0].lower()], zone
+    weekday, month, day, hour, minute, second = "*", "*", "*", "0", "0", "0"
     if words and _WEEKDAYS.fullmatch(words[0]):
         weekday = _weekdays(words.pop(0))
     if words and (date := _DATE.fullmatch(words[0])):
-        year, month, day = date[1] or "*", _field(date[2]), _field(date[3])
-        if year != "*" or "~" in day:
-            raise ValueError(f"{text}: no schedule names a year or days from the end")
+        month, day = _field(date[2]), _field(date[4])
+        if date[1] not in (None, "*") or (date[3] == "~" and day != "1"):
+            raise ValueError(f"{text}: a schedule cannot name a year or count days backwards")
+        day = "L" if date[3] == "~" else day
         words.pop(0)
     if words and (time := _TIME.fullmatch(words[0])):
-        clock = _field(time[1]), _field(time[2]), _field(time[3] or "0")
+        hour, minute, second = map(_field, time.groups("0"))
         words.pop(0)
     if words or not text.strip():
-        raise ValueError(f"{text} is no time")
-    if weekday != "*" and day != "*":
-        raise ValueError(f"{text}: a schedule takes weekday or date, not both at once")
-    hour, minute, second = clock
+        raise ValueError(f"invalid calendar event {text!r}")
+    if weekday != "*" and day != "*":  # systemd requires both to match, and cron only one
+        if day not in _WEEKS or not weekday.isdecimal():
+            raise ValueError(f"{text}: a schedule cannot require both a weekday and this date")
+        weekday, day = f"{weekday}#{_WEEKS[day]}", "*"
     fields = f"{minute} {hour} {day} {month} {weekday}"
     return fields if second == "0" else f"{second} {fields}", zone
 
 
 def _weekdays(text: str) -> str:
-    def number(name: str) -> str:
-        if name[:3].lower() not in _DAYS:
-            raise ValueError(f"{name} is no day of the week")
-        return str(_DAYS.index(name[:3].lower()) + 1)
+    def number(name: re.Match[str]) -> str:
+        if name[0][:3].lower() not in _DAYS:
+            raise ValueError(f"invalid weekday {name[0]!r}")
+        return str(_DAYS.index(name[0][:3].lower()) + 1)
 
-    days = re.sub(r"[A-Za-z]+", lambda match: number(match[0]), text)
-    return days.replace("..", "-").rstrip(",")
+    return re.sub(r"[A-Za-z]+", number, text).replace("..", "-").rstrip(",")
 
 
 def _field(text: str) -> str:
-    """`0/15` begins at 0 in both; numbers lose their zeros in front."""
-    parts = []
-    for part in text.replace("..", "-").split(","):
-        plain = re.sub(r"\b0+(?=\d)", "", part)
-        start, slash, step = plain.partition("/")
-        is_all = slash and start in ("0", "*")
-        parts.append(f"*/{step}" if is_all else plain)
-    return ",".join(parts)
+    """Convert ranges and steps, and remove leading zeros."""
+    parts = re.sub(r"\b0+(?=\d)", "", text.replace("..", "-")).split(",")
+    return ",".join(re.sub("^0/", "*/", part) for part in parts)

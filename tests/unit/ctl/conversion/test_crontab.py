@@ -1,103 +1,135 @@
-"""A crontab as jobs: their times, their commands as cron runs them, and what is no job."""
+"""Conversion of crontabs, and the options that all converters share."""
+
+import os
+import pwd
+import re
+import socket
 
 import pytest
 
-from swarmd.ctl.conversion import crontab, sources
-from swarmd.ctl.conversion.draft import Draft
-from swarmd.errors import InvalidArgumentError
-from tests.compose import stack
+from swarmd.api import options
+
+needs_root = pytest.mark.skipif(os.getuid() != 0, reason="requires root")
 
 
-def convert(text: str, *, zone: str = "UTC", has_users: bool = False) -> Draft:
-    return crontab.draft(sources.read("cron", text.encode()), zone, has_users=has_users)
+@pytest.fixture
+def convert(workspace):
+    def run(text: str, *flags: str, **environment: str):
+        return workspace.convert(
+            "crontab", "-", "--timezone=UTC", *flags, stdin=text, **environment
+        )
+
+    return run
 
 
-def script(line: str) -> str:
-    """What the shell is given for a command."""
-    (job,) = stack(convert(f"0 3 * * * {line}").write()).services.values()
-    return job.task.container.args[2]
+def test_entry_becomes_scheduled_job(convert):
+    text = 'SHELL=/bin/bash\nPATH=/x\nFROM="a {{1}}"\n# nightly\n 5\t3 * * mon-fri /backup.sh -v\n'
+    result = convert(text, "--timezone=Asia/Tokyo")
+    job = options.of_service(result.services()["backup"])
+    assert (job.schedule, str(job.schedule_timezone)) == ("5 3 * * mon-fri", "Asia/Tokyo")
+    assert (job.wait_for_children, job.schedule_missed) == (True, "skip")
+    assert result.spec.WhichOneof("mode") == "replicated_job"
+    assert result.container().args == ["/bin/bash", "-c", "cd; /backup.sh -v"]
+    assert result.container().env == ["FROM=a {{1}}", "PATH=/x", "SHELL=/bin/bash"]
 
 
-def test_a_line_is_a_job_that_runs_by_the_clock_of_its_host():
-    text = 'SHELL=/bin/bash\nFROM="a {{1}}"\n# nightly\n 5\t3 * * mon-fri /srv/backup.sh -v\n'
-    (job,) = stack(convert(text, zone="Asia/Tokyo").write()).services.values()
-    assert (
-        "st_backup",
-        {"swarmd.cron": "5 3 * * mon-fri", "swarmd.cron.timezone": "Asia/Tokyo"},
-    ) == (
-        job.annotations.name,
-        {k: v for k, v in job.annotations.labels.items() if k.startswith("swarmd")},
-    )
-    assert "replicated_job" == job.WhichOneof("mode")
-    assert ["/bin/bash", "-c", "cd; /srv/backup.sh -v"] == list(job.task.container.args)
-    assert ['FROM=a {{"{{"}}1}}'] == list(job.task.container.env)
-
-
-@pytest.mark.parametrize(
-    ("line", "run"),
-    [
-        ("backup", "cd; backup"),
-        ("cd /srv && ./backup", "cd /srv && ./backup"),
-        ("date +\\%F", "cd; date +%F"),
-        ("mail root%Hello%it's me", "cd; printf '%s\\n' Hello 'it'\"'\"'s me' | { mail root; }"),
-        ("echo $HOME", "cd; echo $HOME"),
-    ],
-)
-def test_a_command_is_run_as_cron_runs_it(line: str, run: str):
-    assert run == script(line)
-
-
-def test_jobs_are_named_for_their_first_program():
-    lines = [
-        "cd /x && php a",
-        "[ -x b ] && b",
-        "if [ -x c ]; then /bin/c; fi",
-        "A=1 d.sh",
-        "D",
-        "true",
-    ]
-    made = convert("".join(f"@daily {line}\n" for line in lines)).services
-    assert ["php", "b", "c", "d", "D-2", "true"] == [one.name for one in made]
-
-
-def test_system_crontabs_have_users():
-    (job,) = convert("@hourly www-data  backup now", has_users=True).services
-    assert ("www-data", "cd; backup now") == (job.value["user"], job.value["command"][2])
-
-
-def test_what_is_no_job_is_said():
-    draft = convert("MAILTO=me\n@reboot start\nMAILTO=''\nCRON_TZ=Europe/Berlin\n@daily x\n")
-    assert ["cron:1: MAILTO is left out", "cron:2: @reboot is left out"] == [
-        str(one).rpartition(" is left out: ")[0] + " is left out" for one in draft.remarks()
-    ]
-    assert "Europe/Berlin" == draft.services[0].value["deploy"]["labels"]["swarmd.cron.timezone"]
-
-
-def test_cron_keeps_the_time_of_its_host_whatever_zone_the_commands_have():
-    (job,) = convert("TZ=Asia/Tokyo\n@daily x\n", zone="Europe/Berlin").services
-    assert ({"TZ": "Asia/Tokyo"}, "Europe/Berlin") == (
-        job.value["environment"],
-        job.value["deploy"]["labels"]["swarmd.cron.timezone"],
-    )
-
-
-def test_a_minus_before_the_time_has_cron_log_less():
-    (job,) = convert("-*/15 * * * * root run-crons", has_users=True).services
-    assert "*/15 * * * *" == job.value["deploy"]["labels"]["swarmd.cron"]
+def test_overlapping_runs_are_queued_and_reported(convert):
+    result = convert("* * * * * php artisan schedule:run", "--run-as=bob")
+    assert options.of_service(result.spec).schedule_overlap == "queue"
+    assert "do not overlap" in result.warnings[0]
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("command", "output"),
     [
-        ("\n1 2 3 4 backup\n", "cron:2: '1 2 3 4 backup' is no time with a command"),
-        ("61 2 * * * backup", "cron:1: bad minute"),
-        ("0 0 30 2 * backup", "cron:1: bad day-of-month"),
-        ("@dayly backup", "cron:1: @dayly is no time"),
-        ("0 3 * * * root backup", "cron:1: root is a user, no program: with --system"),
-        ("0 3 * * * ubuntu /bin/tidy", "cron:1: ubuntu is a user, no program: with --system"),
+        ("pwd", "/usr\n"),
+        ("cd /missing; pwd", "/usr\n"),
+        ("echo $HOME 5\\%", "/usr 5%\n"),
+        ("cat%Hello%it's 5\\%", "Hello\nit's 5%\n"),
+        ("cat; # comment%a%", "a\n"),
+        (r"printf \%s 'a\\b\c'", r"a\b\c"),
     ],
 )
-def test_a_line_that_would_not_run_is_refused(text: str, why: str):
-    with pytest.raises(InvalidArgumentError) as caught:
-        convert(text)
-    assert str(caught.value).startswith(why)
+def test_command_follows_cron_rules(convert, command, output):
+    assert convert(f"@daily {command}").run(HOME="/usr") == (0, output)
+
+
+def test_jobs_are_named_after_their_first_program(convert):
+    commands = ["cd /x && php a", "[ -x b ] && b", "if [ -x c ]; then /bin/c; fi", "A=1 d.sh", "D"]
+    result = convert("".join(f"@daily {command}\n" for command in commands))
+    assert set(result.services()) == {"php", "b", "c", "d", "D-2"}
+
+
+def test_piped_crontab_runs_as_current_user(convert, monkeypatch):
+    monkeypatch.setattr(os, "getuid", lambda: pwd.getpwnam("nobody").pw_uid)
+    result = convert("@daily id")
+    assert result.container().user == "nobody"
+    assert "run as nobody (the current user); use --run-as" in result.warnings[0]
+
+
+@needs_root
+def test_sudo_does_not_turn_jobs_into_root_jobs(convert):
+    assert convert("@daily id", SUDO_USER="bob").container().user == "bob"
+    assert convert("@daily id", "--run-as=root", SUDO_USER="bob").container().user == "root"
+
+
+@needs_root
+def test_saved_crontab_runs_as_file_owner(workspace):
+    workspace.write({"saved": "@daily id"})
+    os.chown(workspace.root / "saved", pwd.getpwnam("nobody").pw_uid, -1)
+    assert workspace.convert("crontab", workspace.root / "saved").container().user == "nobody"
+
+
+@pytest.mark.parametrize(
+    ("path", "entry"),
+    [
+        ("spool/cron/crontabs/bob", "@daily id"),
+        ("etc/cron.d/x", "-*/15 * * * * bob id"),
+        ("etc/crontab", "@hourly bob  id"),
+    ],
+)
+def test_path_determines_format_and_user(workspace, path, entry):
+    workspace.write({path: entry})
+    container = workspace.convert("crontab", workspace.root / path).container()
+    assert (container.user, container.args[2]) == ("bob", "cd; id")
+
+
+def test_unconverted_lines_are_reported(convert):
+    result = convert("MAILTO=me\n@reboot start\nMAILTO=''\nRANDOM_DELAY=5\n@daily x\nLATE=1\n")
+    reported = re.findall(r":(\d): (\S+) is not converted", "\n".join(result.warnings))
+    assert reported == [("1", "MAILTO"), ("2", "@reboot"), ("4", "RANDOM_DELAY"), ("6", "LATE")]
+
+
+@pytest.mark.parametrize(("variable", "zone"), [("TZ", "UTC"), ("CRON_TZ", "Asia/Tokyo")])
+def test_only_cron_tz_changes_the_schedule(convert, variable, zone):
+    job = options.of_service(convert(f"{variable}=Asia/Tokyo\n@daily x").spec)
+    assert str(job.schedule_timezone) == zone
+
+
+@pytest.mark.parametrize(
+    ("text", "flags", "message"),
+    [
+        ("\n1 2 3 4 backup\n", [], "<stdin>:2: invalid entry '1 2 3 4 backup'"),
+        ("61 2 * * * backup", [], "<stdin>:1: bad minute"),
+        ("0 0 30 2 * backup", [], "<stdin>:1: bad day-of-month"),
+        ("@dayly backup", [], "<stdin>:1: .*@dayly"),
+        ("CRON_TZ=Mars\n@daily x", [], "<stdin>:1: CRON_TZ: .*Mars"),
+        ("0 3 * * * root backup", [], "<stdin>:1: root is a user, not a program: use --system"),
+        ("@daily /bin/x y", ["--system"], "<stdin>:1: /bin/x is not a user"),
+        ("@daily x y", ["--system", "--run-as=bob"], "--run-as does not apply"),
+        ("@daily x", ["--timezone=Mars"], "--timezone"),
+        ("@daily x", ["--node=a", "--no-pin"], "cannot be combined"),
+    ],
+)
+def test_invalid_input_is_rejected(convert, text, flags, message):
+    with pytest.raises(ValueError, match=message):
+        convert(text, *flags)
+
+
+@pytest.mark.parametrize(
+    ("flags", "nodes"), [([], [socket.gethostname()]), (["--node=a"], ["a"]), (["--no-pin"], [])]
+)
+def test_services_are_pinned_by_default(convert, flags, nodes):
+    result = convert("@daily x", *flags)
+    assert result.spec.task.placement.constraints == [f"node.hostname == {node}" for node in nodes]
+    assert ("--no-pin" in result.text) == bool(nodes)

@@ -1,33 +1,33 @@
-"""supervisord.conf as a compose file: what supervisord would run, and what is said of the rest."""
+"""Conversion of supervisord.conf."""
 
-import fnmatch
-from textwrap import dedent
+import re
+import resource
 
 import pytest
 
 from swarmd import api
-from swarmd.ctl.conversion import supervisor, supervisor_file
-from swarmd.ctl.conversion.draft import Draft
-from swarmd.errors import InvalidArgumentError
-from tests import builders
-from tests.compose import stack
-from workers.agent.templates import expand_spec
+from swarmd.api import options
 
-MAIN = "/etc/main.conf"
-WRITTEN = """\
-# Made from /etc/main.conf
-# Set by whoever deploys it: APP_KEY
+WEB = "[program:web]\ncommand=web\n"
+EXPECTED_FILE = """\
+# Converted from main.conf
+# Set these variables before deploying: KEY
+# main.conf:15: [eventlistener:mail] is not converted: Supervisor events are not generated; use
+#   `swarmctl explain` or metrics
 services:
-  # /etc/main.conf:16: stdout_events_enabled is left out: there are no process log events
+  # main.conf:14: stdout_events_enabled is not converted: Supervisor events are not generated
   queue:
     image: host
     command: php artisan queue:work --tries=3
     working_dir: /srv/shop
     user: www-data
     environment:
+      SUPERVISOR_ENABLED: '1'
+      SUPERVISOR_GROUP_NAME: queue
+      SUPERVISOR_PROCESS_NAME: queue_{{add .Task.Slot -1}}
       LANG: C.UTF-8
-      KEY: ${APP_KEY:?}
-      PORT: 900{{if eq .Task.Slot "1"}}0{{else}}1{{end}}
+      KEY: ${KEY?}
+      PORT: 90{{printf "%02d" (add .Task.Slot -1)}}
     stop_grace_period: 3600s
     logging:
       options:
@@ -37,180 +37,159 @@ services:
       replicas: 2
       restart_policy:
         condition: any
-        delay: 0s
-
-# /etc/main.conf:18: [eventlistener:mail] is left out: there are no event listeners; `swarmctl
-#   explain` and the journal tell what happened
-
-# /var/log/queue.log is no longer written: `swarmctl service logs` shows the output
 """
 
 
-def convert(*texts: str | bytes, node: str = "", **environment: str) -> Draft:
-    """The first text is the main file, the others are /etc/conf.d/1.conf and so on."""
-    files = {
-        f"/etc/conf.d/{number}.conf" if number else MAIN: text
-        if isinstance(text, bytes)
-        else dedent(text).encode()
-        for number, text in enumerate(texts)
-    }
+@pytest.fixture
+def convert(workspace, monkeypatch):
+    monkeypatch.chdir(workspace.root)
 
-    def read(path: str) -> bytes:
-        if path not in files:
-            raise FileNotFoundError(2, "No such file or directory")
-        return files[path]
+    def run(text: str | bytes, run_as: str = "root", **environment: str):
+        workspace.write({"main.conf": text})
+        flags = ("--no-pin", f"--run-as={run_as}")
+        return workspace.convert("supervisor", "main.conf", *flags, **environment)
 
-    found = supervisor_file.read(MAIN, read, lambda one: fnmatch.filter(files, one), environment)
-    return supervisor.draft(found, supervisor_file.programs(found, environment), node)
+    return run
 
 
-def services(*texts: str | bytes, **environment: str) -> dict[str, api.ServiceSpec]:
-    """As `stack deploy` makes them of the file that was written."""
-    written = convert(*texts, **environment).write()
-    return {name[3:]: spec for name, spec in stack(written, **environment).services.items()}
-
-
-def refused(*texts: str | bytes, **environment: str) -> str:
-    with pytest.raises(InvalidArgumentError) as caught:
-        convert(*texts, **environment)
-    return str(caught.value)
-
-
-def test_a_file_is_written_to_be_read():
-    draft = convert(
-        """
+def test_output_is_readable_and_contains_no_password(convert):
+    text = """
         [supervisord]
         environment=LANG="C.UTF-8"
-
-        [program:queue]                     ; takes what the web server leaves
+        [program:queue]                     ; background jobs
         command=php artisan queue:work --tries=3
         directory=/srv/shop
         user=www-data
         numprocs=2
-        process_name=%(program_name)s_%(process_num)02d
-        environment=KEY="%(ENV_APP_KEY)s",PORT="90%(process_num)02d"
+        process_name=%(program_name)s_%(process_num)d
+        environment=KEY="%(ENV_KEY)s",PORT="90%(process_num)02d"
         autorestart=true
         stopwaitsecs=3600
-        stdout_logfile=/var/log/queue.log
         stdout_logfile_maxbytes=10MB
         stdout_events_enabled=true
-
         [eventlistener:mail]
         command=crashmail
-        events=PROCESS_STATE
-        """,
-        APP_KEY="secret",
-    )
-    assert WRITTEN == draft.write()
-    told = [
-        "16: queue: stdout_events_enabled is left out",
-        "18: [eventlistener:mail] is left out",
-        "/var/log/queue.log is no longer written",
-    ]
-    assert told == [
-        f"{one}".removeprefix(f"{MAIN}:").rpartition(": ")[0] for one in draft.remarks()
-    ]
-
-
-def test_every_setting_of_a_process_keeps_its_meaning():
-    web = services(
         """
-        [supervisord]
-        minfds=4096
+    assert convert(text, KEY="secret").text == EXPECTED_FILE
+
+
+def test_process_settings_are_converted(convert):
+    result = convert("""
         [program:web]
-        command=/bin/sh -c 'echo "100%% of $HOME"; exec {{web}}'
+        command=/bin/sh -c 'echo "100%% of $HOME %%(ENV_A)s"; exec {{web}}'
         umask=027
         exitcodes=0,2
         stopsignal=QUIT
         stopasgroup=true
         startsecs=10
-        startretries=4
-        """
-    )["web"]
-    container, restart = web.task.container, web.task.restart
-    assert ["/bin/sh", "-c", 'echo "100% of $HOME"; exec {{"{{"}}web}}'] == list(container.args)
-    assert {
-        "swarmd.stopasgroup": "true",
-        "swarmd.umask": "027",
-        "swarmd.exitcodes": "0,2",
-        "com.docker.stack.namespace": "st",
-    } == dict(container.labels)
-    assert "SIGQUIT" == container.stop_signal
-    assert [("nofile", 4096, 4096)] == [(u.name, u.soft, u.hard) for u in container.ulimits]
-    assert (api.RestartPolicy.RestartCondition.ON_FAILURE, 4) == (
-        restart.condition,
-        restart.max_attempts,
+        """)
+    web = options.of_service(result.spec)
+    assert result.container().args[2] == 'echo "100% of $HOME %(ENV_A)s"; exec {{web}}'
+    assert (web.umask, web.exit_codes, web.stop_as_group) == (0o27, {0, 2}, True)
+    assert (result.container().stop_signal, result.spec.update.monitor.seconds) == ("SIGQUIT", 10)
+    assert result.spec.task.restart.condition == api.RestartPolicy.RestartCondition.ON_FAILURE
+    assert result.warnings == []
+
+
+def test_restarts_have_no_delay_and_no_limit(convert):
+    restart = convert(WEB + "autorestart=true\nstartretries=3").spec.task.restart
+    assert (restart.max_attempts, restart.HasField("delay")) == (0, False)
+
+
+@pytest.mark.parametrize("first", [0, 1, 8000])
+@pytest.mark.parametrize("conversion", ["d", "s", "02d", "03s", "x"])
+def test_process_numbers_stay_unique_after_scaling(convert, first, conversion):
+    pattern = f"{{%(process_num){conversion}}}"
+    result = convert(
+        f"[program:a]\ncommand=run '{pattern}'\nprocess_name=%(process_num)s\n"
+        f"numprocs=2\nnumprocs_start={first}"
     )
-    assert 10 == web.update.monitor.seconds
+    for slot in (1, 2, 3, 12):
+        assert result.container(slot).args[1] == pattern % {"process_num": first + slot - 1}
 
 
-def test_each_process_has_its_own_values():
-    queue = builders.service(name="queue")
-    queue.spec.CopyFrom(
-        services(
-            """
-            [program:queue]
-            command=run --port 90%(process_num)02d {{x}}
-            process_name=%(process_num)s
-            numprocs=12
-            """
-        )["queue"]
+@pytest.mark.parametrize(("value", "split"), [("", []), ("-a -b", ["-a", "-b"])])
+def test_unquoted_variables_are_split_next_to_templates(convert, value, split):
+    command = r'run %(ENV_OPTS)s "%(ENV_OPTS)s" 8%(process_num)02d "\d %(process_num)02d" {{'
+    container = convert(f"[program:a]\ncommand={command}").container(OPTS=value)
+    assert container.args == ["run", *split, value, "800", r"\d 00", "{{"]
+
+
+def test_user_variable_must_not_be_empty(convert):
+    assert "user: ${NAME:?}" in convert(WEB + "user=%(ENV_NAME)s").text
+
+
+def test_programs_inherit_the_user_of_supervisord(convert):
+    assert convert(WEB, run_as="bob").container().user == "bob"
+    assert convert(WEB + "[supervisord]\nuser=eve").container().user == "eve"
+    assert "use --run-as" in convert(WEB, run_as="").warnings[0]
+    assert "cannot switch users" in convert(WEB + "user=root", run_as="bob").warnings[0]
+
+
+def test_daemon_directory_is_expanded(convert, workspace):
+    daemon = "[supervisord]\ndirectory=%(here)s/app\n"
+    assert convert(daemon + WEB).container().dir == f"{workspace.root}/app"
+    assert convert(daemon + WEB + "directory=web").container().dir == f"{workspace.root}/app/web"
+
+
+@pytest.mark.parametrize(("current", "expected"), [(1024, 4000), (20000, 20000)])
+def test_minfds_never_lowers_a_limit(convert, monkeypatch, current, expected):
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (current, 30000))
+    (limit,) = convert(WEB + "[supervisord]\nminfds=4000").container().ulimits
+    assert (limit.name, limit.soft, limit.hard) == ("nofile", expected, 30000)
+
+
+def test_includes_groups_and_priorities(convert, workspace):
+    workspace.write(
+        {
+            "d/1.conf": "[program:web]\ncommand=web %(here)s\npriority=1",
+            "d/2.conf": "[group:shop]\nprograms=web\n[program:db]\ncommand=db\npriority=10",
+        }
     )
-    args = [
-        list(expand_spec(builders.task(queue, slot=slot), builders.node()).args)
-        for slot in range(1, 13)
-    ]
-    assert [["run", "--port", f"90{number:02}", "{{x}}"] for number in range(12)] == args
+    result = convert("[include]\nfiles=d/*.conf more/*.conf")
+    web, db = result.services()["web"], result.services()["db"]
+    assert web.task.container.args == ["web", f"{workspace.root}/d"]
+    assert web.annotations.labels["supervisor.group"] == "shop"
+    assert options.of_service(web).depends_on == {"st_db": "started"}
+    assert options.of_service(db).depends_on == {}
+    assert result.warnings == ["main.conf:2: no file matches more/*.conf"]
 
 
-def test_included_files_groups_and_priorities():
-    found = convert(
-        """
-        [include]
-        files=conf.d/*.conf more/*.conf
-        """,
-        """
-        [program:web]
-        command=web %(here)s
-        priority=20
-        [program:db]
-        command=db
-        priority=10
-        """,
-        """
-        [group:shop]
-        programs=web
-        """,
-    )
-    web, db = found.services
-    assert ("web /etc/conf.d", {"supervisor.group": "shop"}, ["db"]) == (
-        web.value["command"],
-        web.value["deploy"]["labels"],
-        web.value["depends_on"],
-    )
-    assert "depends_on" not in db.value
-    assert ["/etc/main.conf:3: no file matches more/*.conf"] == [
-        str(one) for one in found.remarks()
-    ]
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "stdout_logfile=syslog",
+        "stdout_logfile=logs/%(ENV_UNSET)s.log",
+        "stderr_logfile=/dev/null",
+        "stdout_logfile_maxbytes=0",
+        "startretries=3",
+        "usr=bob",
+        "environment=A='a\N{NO-BREAK SPACE}b'",
+        "directory=relative",
+        "environment=A=1,\n  B=2\nkillasgroup=false",
+        "[supervisord]\nstrip_ansi=true",
+        "[supervisord]\nnodaemon=true\numask=000",
+        "[group:g]\nprograms=web\nuser=bob",
+        "[DEFAULT]\nusr=bob",
+        "[programm:typo]",
+    ],
+)
+def test_unconverted_setting_is_reported_with_its_line(convert, lines):
+    (warning,) = convert(WEB + lines).warnings
+    assert warning.startswith(f"main.conf:{2 + len(lines.splitlines())}: ")
+    assert lines.splitlines()[-1].partition("=")[0] in warning
 
 
-def test_the_name_of_a_log_file_may_stay_unknown():
-    draft = convert("[program:web]\ncommand=web\nstdout_logfile=logs/%(ENV_HOST_NAME)s.log")
-    (told,) = draft.remarks()
-    assert str(told).startswith("logs/${HOST_NAME}.log is no longer written")
+def test_autostart_false_gives_no_replicas(convert):
+    result = convert(WEB + "autostart=false\nnumprocs=3\nprocess_name=%(process_num)s")
+    assert result.spec.replicated.replicas == 0
+    assert "`swarmctl service scale STACK_web=3`" in result.warnings[0]
 
 
-def test_programs_that_do_not_start_by_themselves_are_there_with_no_replicas():
-    draft = convert(
-        "[program:a]\ncommand=a\nautostart=false\nnumprocs=3\nprocess_name=%(process_num)s"
-    )
-    assert 0 == draft.services[0].value["deploy"]["replicas"]
-    assert "`swarmctl service scale STACK_a=3`" in str(draft.remarks()[0])
-
-
-def test_a_node_may_be_named():
-    (web,) = convert("[program:web]\ncommand=web", node="old-host").services
-    assert {"constraints": ["node.hostname == old-host"]} == web.value["deploy"]["placement"]
+@pytest.mark.parametrize("count", [0, 3])
+def test_numprocs_can_come_from_the_environment(convert, count):
+    result = convert(WEB + "numprocs=%(ENV_N)s\nprocess_name=%(process_num)s", N=str(count))
+    assert result.spec.replicated.replicas == count
 
 
 @pytest.mark.parametrize(
@@ -219,34 +198,32 @@ def test_a_node_may_be_named():
         b"\xef\xbb\xbf[program:web]\r\ncommand = web\r\n",
         b"[program:web]\ncommand=web\n; caf\xe9\n",
         b"\xef\xbb\xbf[program:web]\r\ncommand: web ; caf\xe9\r\n",
-        "[program:web]\ncommand=web\n".encode("utf-16"),
+        WEB.encode("utf-16"),
         b"[program:web]\ncommand=old\n[program:web]\nCOMMAND=web\n",
     ],
-    ids=["mark and CRLF", "Latin-1 comment", "all of it", "UTF-16", "a section twice"],
+    ids=["BOM and CRLF", "Latin-1 comment", "both", "UTF-16", "repeated section"],
 )
-def test_files_are_read_however_they_were_saved(data: bytes):
-    assert ["web"] == list(services(data)["web"].task.container.args)
+def test_encodings_and_spellings(convert, data):
+    assert convert(data).container().args == ["web"]
 
 
 @pytest.mark.parametrize(
-    ("text", "why"),
+    ("text", "message"),
     [
-        ("a=1\n[program:x]\n", ":1: 'a=1' stands before the first [section]"),
-        ("[program:x]\ncommand=a\n{% if b %}\n", ":3: '{% if b %}' is neither [section]"),
-        ("[program:x]\nnumprocs=1\n", ":1: program section program:x does not specify a command"),
-        ("[program:x]\ncommand=a 'b\n", ":2: command: no closing quotation"),
-        ("[program:x]\nautostart=maybe\ncommand=a\n", ":2: not a valid boolean value: 'maybe'"),
-        ("[program:x]\ncommand=a\nnumprocs=%(ENV_N)s\n", ":3: numprocs needs the variable N: set"),
-        ("[program:x]\ncommand=a\n[group:g]\nprograms=x,y\n", ":4: there is no [program:y]"),
-        ("[program:x]\ncommand=a\n[include]\n", ":3: [include] has no files="),
-        ("[program:x]\ncommand=a\nstopsignal=HUH\n", ":3: value 'HUH' is not a valid signal"),
-        (b"[program:x]\ncommand=caf\xe9\n", ":2: is not UTF-8 text: save it as UTF-8"),
+        ("a=1\n[program:x]\n", "1: 'a=1' comes before the first [section]"),
+        (WEB + "{% if b %}\n", "3: '{% if b %}' is neither [section]"),
+        ("[program:x]\nnumprocs=1\n", "1: program section program:x does not specify a command"),
+        ("[program:x]\ncommand=a 'b\n", "2: command: No closing quotation"),
+        ("[program:x]\ncommand=\n", "2: command: must not be empty"),
+        (WEB + "autostart=maybe\n", "3: not a valid boolean value: 'maybe'"),
+        (WEB + "numprocs=%(ENV_N)s\n", "3: numprocs needs the variable N: set"),
+        (WEB + "[group:g]\nprograms=web,y\n", "4: there is no [program:y]"),
+        (WEB + "[include]\n", "3: [include] has no files="),
+        (WEB + "[supervisord]\numask=9\n", "4: 9 can not be converted to an octal"),
+        (WEB + "stopsignal=HUH\n", "3: value 'HUH' is not a valid signal"),
+        (b"[program:x]\ncommand=caf\xe9\n", "2: is not UTF-8 text: save it as UTF-8"),
     ],
 )
-def test_what_supervisord_would_not_start_with_is_refused_with_its_line(text: str, why: str):
-    assert refused(text).startswith(MAIN + why)
-
-
-def test_a_variable_that_decides_how_the_file_is_read_comes_from_the_caller():
-    text = "[program:x]\ncommand=a\nnumprocs=%(ENV_N)s\nprocess_name=%(process_num)s"
-    assert 3 == services(text, N="3")["x"].replicated.replicas
+def test_invalid_file_is_rejected_with_its_line(convert, text, message):
+    with pytest.raises(ValueError, match=re.escape(f"main.conf:{message}")):
+        convert(text)

@@ -1,182 +1,290 @@
-"""systemd's units as a compose file: what it would run, when, and what is said of the rest."""
+"""Conversion of systemd services and timers."""
 
-import fnmatch
-import subprocess
+import pwd
+import random
+import re
 from textwrap import dedent
 
 import pytest
 
 from swarmd import api
-from swarmd.ctl.conversion import systemd, systemd_calendar, systemd_file
-from swarmd.ctl.conversion.draft import Draft
-from swarmd.errors import InvalidArgumentError
-from tests.compose import stack
+from swarmd.api import capabilities, options
+from swarmd.ctl.conversion import systemd_calendar, systemd_syntax
+from tests.fuzz import unit_files
+from tests.fuzz.run import mutations
 
-BACKUP = "[Service]\nExecStart=backup\n"
-TIMER = "[Timer]\nOnCalendar=Mon..Fri 03:05\nPersistent=yes\nRandomizedDelaySec=10m\n"
-
-
-def convert(files: dict[str, str], *paths: str) -> Draft:
-    """Of these paths, else of all the files."""
-    known = {name: dedent(text).encode() for name, text in files.items()}
-
-    def read(path: str) -> bytes:
-        if path not in known:
-            raise FileNotFoundError(2, "No such file or directory")
-        return known[path]
-
-    found = systemd_file.read_all(
-        paths or list(files), read, lambda one: fnmatch.filter(known, one)
-    )
-    return systemd.draft(*found, "UTC")
+LIB, ETC = "lib/systemd/system", "etc/systemd/system"
+START = "ExecStart=/bin/echo ran\n"
+SERVICE = "[Service]\n" + START
+PRINT = "ExecStart=/usr/bin/printf <%%s> "
+Restart = api.RestartPolicy.RestartCondition
 
 
-def service(lines: str, head: str = "") -> api.ServiceSpec:
-    text = f"{head}[Service]\n{dedent(lines)}"
-    (made,) = stack(convert({"web.service": text}).write()).services.values()
-    return made
+@pytest.fixture
+def convert_units(workspace):
+    def run(files: dict[str, str], *names: str):
+        workspace.write({f"{LIB}/{name}": text for name, text in files.items()})
+        paths = (workspace.root / LIB / name for name in names or files)
+        return workspace.convert("systemd", "--no-pin", "--timezone=UTC", *paths)
+
+    return run
 
 
-def command(lines: str) -> list[str]:
-    return list(service(lines).task.container.args)
+@pytest.fixture
+def convert(convert_units):
+    return lambda lines: convert_units({"web.service": "[Service]\n" + dedent(lines)})
 
 
-def test_every_setting_keeps_its_meaning():
-    web = service(
-        """
-        ExecStart=/usr/bin/web --name %p \\
-          # the port is the default
+def test_process_settings_are_converted(convert):
+    result = convert(r"""
+        ExecStart=/usr/bin/web --name %p \
+          # a comment between continuation lines
           --host %H
         User=web
         Group=www
-        WorkingDirectory=-/srv/web
-        Environment="A=1 2" B=3
-        UMask=0027
-        SuccessExitStatus=3 SIGKILL
+        SupplementaryGroups=adm ssl-cert
+        NoNewPrivileges=yes
+        WorkingDirectory=/srv/web
+        Environment="A=1 2" B=a\x20b
         KillSignal=SIGINT
-        TimeoutStopSec=1min 30s
-        LimitNOFILE=1024:infinity
-        Restart=always
-        RestartSec=500ms
-        MemoryMax=1G
-        CPUQuota=150%%
+        TimeoutStopSec=2min 30s
+        LimitMEMLOCK=64M:infinity
+        MemoryMax=1.5G
+        CPUQuota=150%
         TasksMax=64
         OOMScoreAdjust=-100
-        """
-    )
-    container, limits = web.task.container, web.task.resources.limits
-    assert ["/usr/bin/web", "--name", "web", "--host", "{{.Node.Hostname}}"] == list(container.args)
-    assert ("web:www", "/srv/web", ["A=1 2", "B=3"]) == (
-        container.user,
-        container.dir,
-        list(container.env),
-    )
-    assert {"swarmd.umask": "027", "swarmd.exitcodes": "0,3", "swarmd.stopasgroup": "true"} == {
-        name: value for name, value in container.labels.items() if name.startswith("swarmd")
-    }
-    assert ("SIGINT", 90, -100) == (
-        container.stop_signal,
-        container.stop_grace_period.seconds,
-        container.oom_score_adj,
-    )
-    assert [("nofile", 1024, -1)] == [(one.name, one.soft, one.hard) for one in container.ulimits]
-    assert (1_500_000_000, 1 << 30, 64) == (
-        limits.nano_cpus,
-        limits.memory_bytes,
-        container.pidsLimit,
-    )
-    assert (api.RestartPolicy.RestartCondition.ANY, 500_000_000) == (
-        web.task.restart.condition,
-        web.task.restart.delay.nanos,
-    )
-
-
-def test_variables_and_commands_beforehand_mean_in_a_shell_what_they_mean_to_systemd():
-    words = command(
-        """
-        ExecStartPre=-/bin/false
-        ExecStartPre=/bin/echo before
-        ExecStart=/usr/bin/printf '<%%s>' $MORE ${MORE}x $$HOME "it's"
-        """
-    )
-    assert ["sh", "-ec"] == words[:2]
-    done = subprocess.run(words, env={"MORE": "a b"}, capture_output=True, text=True, check=True)
-    assert "before\n<a><b><a bx><$HOME><it's>" == done.stdout
-
-
-def test_environment_files_are_read_where_it_runs(tmp_path):
-    (tmp_path / "web").write_text("OPTS='-a -b'\n")
-    words = command(
-        f"EnvironmentFile=-/nowhere\nEnvironmentFile={tmp_path}/web\nExecStart=/bin/echo $OPTS"
-    )
-    done = subprocess.run(words, env={}, capture_output=True, text=True, check=True)
-    assert "-a -b\n" == done.stdout
-
-
-def test_a_timer_makes_its_service_a_job():
-    draft = convert({"backup.timer": TIMER, "backup.service": BACKUP}, "backup.timer")
-    (job,) = stack(draft.write()).services.values()
-    assert ("replicated_job", "5 3 * * 1-5") == (
-        job.WhichOneof("mode"),
-        job.annotations.labels["swarmd.cron"],
-    )
-    assert "swarmd.cron.missed" not in job.annotations.labels
-    assert ["backup.timer:4: backup: RandomizedDelaySec is left out: it runs at its time"] == [
-        str(one) for one in draft.remarks()
-    ]
-
-
-def test_drop_ins_templates_and_dependencies():
-    draft = convert(
-        {
-            "db.service": "[Service]\nExecStart=db\n",
-            "web@.service": "[Unit]\nAfter=db.service\n[Service]\nExecStart=web %i\n",
-            "web@.service.d/local.conf": "[Service]\nExecStart=\nExecStart=web --local %i\n",
-        },
-        "db.service",
-        "web@shop.service",
-    )
-    _, web = draft.services
-    assert ("web-shop", ["web", "--local", "shop"], ["db"]) == (
-        web.name,
-        web.value["command"],
-        web.value["depends_on"],
-    )
-
-
-def test_what_a_host_process_lacks_is_said_once():
-    text = """
-        [Service]
-        Type=forking
-        ExecStart=web
-        ExecReload=kill -HUP $MAINPID
-        PrivateTmp=yes
-        ProtectHome=yes
         PrivateDevices=no
-        StateDirectory=web
-        """
-    draft = convert({"web.service": text})
-    assert [
-        "web.service:3: Type=forking: the program has an option to stay in the foreground",
-        "web.service:5: ExecReload is left out: there is no reload; `swarmctl service restart`",
-        "web.service:9: StateDirectory: make /var/lib/web beforehand, for its user",
-        "web.service:6: left out, as a host process has the host's own: PrivateTmp, ProtectHome",
-    ] == [f"{one}".partition(" brings")[0] for one in draft.services[0].remarks]
-
-
-def test_a_socket_that_systemd_would_open_is_named():
-    text = """
         [Unit]
-        Requires=web.socket docker.socket
-        [Service]
-        ExecStart=web
-        """
-    (remark,) = convert({"web.service": text}).services[0].remarks
-    assert "web.service:3: web.socket hands it no socket here" in str(remark)
+        Description=at 90% full
+        After=network.target
+        [Install]
+        WantedBy=multi-user.target
+        """)
+    web, limits = result.spec.task.container, result.spec.task.resources.limits
+    assert web.args == ["/usr/bin/web", "--name", "web", "--host", "{{.Node.Hostname}}"]
+    assert (web.user, web.dir, web.env) == ("web:www", "/srv/web", ["A=1 2", "B=a b"])
+    assert (web.groups, web.privileges.no_new_privileges) == (["adm", "ssl-cert"], True)
+    assert (web.stop_signal, web.stop_grace_period.seconds) == ("SIGINT", 150)
+    assert [(item.name, item.soft, item.hard) for item in web.ulimits] == [("memlock", 2**26, -1)]
+    assert (limits.nano_cpus, limits.memory_bytes) == (1_500_000_000, 1536 << 20)
+    assert (web.pidsLimit, web.oom_score_adj) == (64, -100)
+    assert result.warnings == []
 
 
 @pytest.mark.parametrize(
-    ("text", "fields"),
+    ("lines", "option", "value"),
+    [
+        ("UMask=0027", "umask", 0o27),
+        ("Nice=-5", "nice", -5),
+        ("SuccessExitStatus=3 TEMPFAIL", "exit_codes", {0, 3, 75}),
+        ("", "stop_as_group", True),
+        ("KillMode=mixed", "stop_as_group", False),
+        ("EnvironmentFile=-/etc/%p\nEnvironmentFile=/a b", "node_env_file", ("-/etc/web", "/a b")),
+        ("RuntimeDirectory=%p a/b", "runtime_directory", ("web", "a/b")),
+        ("RuntimeDirectory=a\nRuntimeDirectoryMode=2750", "runtime_directory_mode", 0o2750),
+        ("Type=notify", "notify", True),
+        ("Type=notify\nTimeoutStartSec=1\nTimeoutSec=2w", "notify_timeout", 1209600),
+        ("Type=forking", "wait_for_children", True),
+    ],
+)
+def test_service_options(convert, lines, option, value):
+    assert getattr(options.of_service(convert(START + lines).spec), option) == value
+
+
+@pytest.mark.parametrize(
+    ("bounding", "ambient", "kept", "granted"),
+    [
+        ([""], "", [], []),
+        (["CAP_KILL", "CAP_CHOWN"], "", ["CAP_CHOWN", "CAP_KILL"], []),
+        (["CAP_KILL CAP_CHOWN", "~CAP_CHOWN"], "CAP_KILL CAP_CHOWN", ["CAP_KILL"], ["CAP_KILL"]),
+        (["~CAP_CHOWN"], "", capabilities.NAMES[1:], []),
+        (["", "~"], "cap_kill", capabilities.NAMES, ["CAP_KILL"]),
+    ],
+)
+def test_only_ambient_capabilities_are_granted(convert, bounding, ambient, kept, granted):
+    lines = "".join(f"CapabilityBoundingSet={value}\n" for value in bounding)
+    web = convert(f"{START}User=web\n{lines}AmbientCapabilities={ambient}").container()
+    masks = capabilities.resolve(web.capability_add, web.capability_drop)
+    assert capabilities.names(~masks.dropped) == list(kept)
+    assert capabilities.names(masks.granted) == granted
+
+
+def test_sandbox_settings_drop_their_implied_capabilities(convert):
+    web = convert(START + "ProtectKernelModules=yes\nProtectClock=no").container()
+    assert web.capability_drop == ["CAP_SYS_MODULE"]
+
+
+def test_restart_delay_is_set_only_if_the_unit_has_one(convert):
+    assert not convert(START + "Restart=always").spec.task.restart.HasField("delay")
+    restart = convert(START + "Restart=always\nRestartSec=500ms").spec.task.restart
+    assert (restart.condition, restart.delay.nanos) == (Restart.ANY, 500_000_000)
+
+
+def test_restart_on_success_stops_at_the_first_failure(convert, tmp_path):
+    result = convert(f"ExecStartPre=echo run\nExecStart=mkdir {tmp_path}/once\nRestart=on-success")
+    assert result.spec.task.restart.condition == Restart.NONE
+    assert result.run() == (1, "run\nrun\n")
+
+
+@pytest.mark.parametrize(
+    ("lines", "code", "output"),
+    [
+        (PRINT + "$V ${V}x $$V a$V $UNSET \"it's\" ''", 0, "<a><b><a bx><$V><a$V><it's><>"),
+        (PRINT + r'a\tb \; ";" \d \303\251 * {{x}}', 0, "<a\tb><;><;><\\d><é><*><{{x}}>"),
+        (PRINT + "'a \\\n b' c\\\\\nNice=1", 0, "<a   b><c\\>"),
+        ("ExecStart=:/bin/echo $V ${V}", 0, "$V ${V}\n"),
+        ("Type=oneshot\nExecStart=echo a ; echo b\nExecStartPost=echo c", 0, "a\nb\nc\n"),
+        ("ExecStart=-/bin/false", 0, ""),
+        (START + "ExecStartPre=-/bin/false $V", 0, "ran\n"),
+        (START + "ExecStartPre=/bin/false $V", 1, ""),
+        (START + "ExecStartPre=/bin/false\nSuccessExitStatus=1", 2, ""),
+        ("Type=oneshot\nSuccessExitStatus=1\nExecStart=/bin/false\n" + START, 0, "ran\n"),
+        (START + "ExecCondition=/bin/false", 0, ""),
+        (START + "ExecCondition=/bin/sh -c 'exit 255'", 1, ""),
+        (START + "WorkingDirectory=-/missing", 0, "ran\n"),
+        ("ExecStart=/bin/pwd\nWorkingDirectory=~", 0, "/usr\n"),
+        (START + "[Unit]\nConditionPathIsMountPoint=/mnt/none", 0, ""),
+        (START + "[Unit]\nConditionPathIsMountPoint=/proc", 0, "ran\n"),
+        (START + "[Unit]\nAssertPathExists=!/usr", 1, ""),
+        (START + "[Unit]\nConditionPathExists=|/no\nConditionDirectoryNotEmpty=|/", 0, "ran\n"),
+        (START + "[Unit]\nConditionPathExists=/missing\nConditionHost=", 0, "ran\n"),
+    ],
+)
+def test_commands_follow_systemd_rules(convert, lines, code, output):
+    assert convert(lines).run(V="a b", HOME="/usr") == (code, output)
+
+
+def test_variable_is_split_at_unquoted_spaces_and_never_evaluated(convert):
+    value = r"""-g "daemon off;" '' /* $(id) `id` a\ b "it's" é&"""
+    output = "<-g><daemon off;><></*><$(id)><`id`><a b><it's><é&>"
+    assert convert(PRINT + "$V").run(V=value, PATH="/srv/venv/bin") == (0, output)
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "PrivateTmp=yes",
+        "SettingFromTheFuture=no",
+        "user=bob",
+        "DynamicUser=yes",
+        "Type=forking",
+        "ExecReload=kill -HUP $MAINPID",
+        "ExecStartPre=+/bin/true",
+        "StateDirectory=web",
+        "StandardOutput=append:/var/log/web",
+        "SendSIGKILL=no",
+        "KillMode=process",
+        "Restart=on-abort",
+        "SuccessExitStatus=SIGKILL",
+        "TasksMax=10%",
+        "TimeoutStartSec=5",
+        "Environment=A=1 2",
+        r"Environment=A=\d",
+        "PrivateDevices=yes",
+        "[Unit]\nUser=bob",
+        "[Unit]\nRequires=web.socket",
+        "[Unit]\nRequiresMountsFor=/srv",
+        "[Unit]\nOnFailure=alert.service",
+        "[Unit]\nConditionACPower=true",
+        "[Servcie]\nUser=bob",
+    ],
+)
+def test_unconverted_directive_is_reported_with_its_line(convert, lines):
+    result = convert(START + lines)
+    location = f"{LIB}/web.service:{2 + len(lines.splitlines())}:"
+    (warning,) = result.warnings
+    assert warning.startswith(f"{location} web: {lines.splitlines()[-1].partition('=')[0]} ")
+    assert location in result.text
+
+
+@pytest.mark.parametrize(
+    "directory",
+    [
+        f"{ETC}/my-web@a.service.d",
+        f"{ETC}/my-web@.service.d",
+        f"{ETC}/my-.service.d",
+        f"{ETC}/service.d",
+        f"{ETC}/alias@.service.d",
+        f"{ETC}.control/my-web@a.service.d",
+        "run/systemd/system/my-web@a.service.d",
+    ],
+)
+def test_drop_ins_are_found_on_the_whole_search_path(workspace, convert_units, directory):
+    override = "[Service]\nUser=nobody\nExecStart=\nExecStart=web %i"
+    workspace.write({f"{directory}/override.conf": override, f"{ETC}/other.service": SERVICE})
+    (workspace.root / ETC / "alias@.service").symlink_to(workspace.root / LIB / "my-web@.service")
+    web = convert_units({"my-web@.service": SERVICE}, "my-web@a.service").container()
+    assert (web.user, web.args) == ("nobody", ["web", "a"])
+
+
+def test_drop_ins_apply_in_name_order_and_etc_wins(workspace, convert):
+    workspace.write(
+        {
+            f"{ETC}/web.service": SERVICE + "Environment=UNIT=etc",
+            f"{ETC}/web.service.d/1.conf": "[Service]\nEnvironment=A=etc B=etc",
+            f"{LIB}/web.service.d/1.conf": "[Service]\nEnvironment=SHADOWED=1",
+            f"{LIB}/web.service.d/2.conf": "[Service]\nEnvironment=B=lib",
+            f"{LIB}/web.service.d/3.conf": "[Service]\nEnvironment=MASKED=1",
+        }
+    )
+    (workspace.root / ETC / "web.service.d/3.conf").symlink_to("/dev/null")
+    result = convert(START)
+    assert result.container().env == ["A=etc", "B=lib", "UNIT=etc"]
+    assert f"overrides {LIB}/web.service" in result.warnings[0]
+
+
+def test_masked_unit_is_reported(workspace, convert):
+    (workspace.root / ETC).mkdir(parents=True)
+    (workspace.root / ETC / "web.service").symlink_to("/dev/null")
+    assert "is masked" in convert(START).warnings[0]
+
+
+def test_user_unit_gains_no_privileges(workspace):
+    path = ".config/systemd/user/web.service"
+    workspace.write({path: "[Service]\nExecStart=%h/web\nUser=root\nAmbientCapabilities=CAP_KILL"})
+    result = workspace.convert("systemd", workspace.root / path, "--run-as=daemon")
+    web, home = result.container(), pwd.getpwnam("daemon").pw_dir
+    assert (web.user, web.dir, web.args, web.capability_add) == (
+        "daemon",
+        home,
+        [f"{home}/web"],
+        [],
+    )
+    assert len(result.warnings) == 2
+
+
+def test_copied_unit_without_user_is_reported(workspace):
+    workspace.write({"web.service": SERVICE, "web.socket": ""})
+    warnings = "\n".join(workspace.convert("systemd", workspace.root / "web.service").warnings)
+    assert "runs as root" in warnings
+    assert "web.socket is not converted" in warnings
+
+
+def test_dependencies_wait_as_long_as_systemd_does(convert_units):
+    units = {
+        "web.service": SERVICE + "[Unit]\nRequires=migrate.service\nAfter=migrate.service",
+        "migrate.service": SERVICE + "Type=oneshot",
+        "db.service": SERVICE + "Type=notify\n[Unit]\nBefore=web.service",
+        "log.service": SERVICE + "[Unit]\nBefore=web.service\nWants=web.service",
+    }
+    web = options.of_service(convert_units(units).services()["web"])
+    assert web.depends_on == {"st_migrate": "completed", "st_db": "healthy", "st_log": "started"}
+
+
+def test_timer_becomes_a_schedule(convert_units):
+    units = {
+        "a.timer": "[Timer]\nOnCalendar=Mon..Fri 03:05\nPersistent=yes\nOnBootSec=1\nWakeSystem=1",
+        "a.service": SERVICE + "Type=oneshot\nTimeoutStartSec=2h",
+    }
+    result = convert_units(units, "a.timer")
+    job = options.of_service(result.spec)
+    assert (job.schedule, job.schedule_missed, job.schedule_timeout) == ("5 3 * * 1-5", "run", 7200)
+    assert result.spec.WhichOneof("mode") == "replicated_job"
+    assert [warning.split()[2] for warning in result.warnings] == ["OnBootSec", "WakeSystem"]
+
+
+@pytest.mark.parametrize(
+    ("event", "fields"),
     [
         ("daily", "0 0 * * *"),
         ("weekly", "0 0 * * 1"),
@@ -186,45 +294,60 @@ def test_a_socket_that_systemd_would_open_is_named():
         ("*-*-01 00:00:00", "0 0 1 * *"),
         ("*-01,07-1..5 08:09", "9 8 1-5 1,7 *"),
         ("Mon", "0 0 * * 1"),
+        ("Sun *-*-1..7 1:00", "0 1 * * 7#1"),
+        ("*-*~1", "0 0 L * *"),
     ],
 )
-def test_calendar_events_as_fields(text: str, fields: str):
-    assert (fields, "") == systemd_calendar.read(text)
-    assert (fields, "Europe/Berlin") == systemd_calendar.read(f"{text} Europe/Berlin")
+def test_calendar_events(event, fields):
+    assert systemd_calendar.parse(event) == (fields, "")
+    assert systemd_calendar.parse(f"{event} Europe/Berlin") == (fields, "Europe/Berlin")
+
+
+@pytest.mark.parametrize("event", ["2030-01-01", "*-*~3", "Fri *-*-13", "25:00", "Foo 1:00"])
+def test_unsupported_calendar_event_is_rejected(convert_units, event):
+    with pytest.raises(ValueError, match=r"a\.timer:2: OnCalendar: "):
+        convert_units({"a.timer": f"[Timer]\nOnCalendar={event}", "a.service": SERVICE})
 
 
 @pytest.mark.parametrize(
-    "text", ["2030-01-01", "*-*~1", "Mon *-*-1..7", "25 o'clock", "", "Foo 1:00"]
-)
-def test_calendar_events_that_no_schedule_can_say(text: str):
-    with pytest.raises(ValueError, match=r"no|not both"):
-        systemd_calendar.read(text)
-
-
-@pytest.mark.parametrize(
-    ("text", "why"),
+    ("lines", "message"),
     [
-        (
-            "[Service]\nExecStart\n",
-            "web.service:2: 'ExecStart' is neither [Section] nor Name=value",
-        ),
-        ("[Service]\nUser=x\n", "web.service: ExecStart: there is none"),
-        ("[Service]\nExecStart=a 'b\n", "web.service:2: ExecStart: no closing quotation"),
-        ("[Service]\nExecStart=a %Z\n", "web.service:2: %Z is known to systemd alone"),
-        (
-            "[Service]\nExecStart=a\nTimeoutStopSec=soon\n",
-            "web.service:3: TimeoutStopSec: soon is no",
-        ),
-        ("[Service]\nExecStart=a\nTasksMax=10%%\n", "web.service:3: TasksMax: 10% is no number"),
+        ("ExecStart", "2: 'ExecStart' is neither [Section] nor Name=value"),
+        ("User=x", " has no ExecStart="),
+        ("ExecStart=a 'b", "2: ExecStart: no closing quotation"),
+        ("ExecStart=a %Z", "2: ExecStart: unsupported specifier %Z"),
+        ("ExecStart=a ; b", "2: ExecStart: several commands require Type=oneshot"),
+        (START + "TimeoutStopSec=soon", "3: TimeoutStopSec: invalid value 'soon'"),
+        (START + "CPUQuota=150%%", "3: CPUQuota: invalid percentage"),
+        (START + "NoNewPrivileges=yes # why", "3: NoNewPrivileges: invalid boolean"),
+        (START + "User=%i", "3: User: invalid user or group name ''"),
+        (START + "User=web # why", "3: User: invalid user or group name"),
     ],
 )
-def test_what_cannot_be_read_is_refused_with_its_line(text: str, why: str):
-    with pytest.raises(InvalidArgumentError) as caught:
-        convert({"web.service": text})
-    assert str(caught.value).startswith(why)
+def test_invalid_unit_is_rejected_with_its_line(convert, lines, message):
+    with pytest.raises(ValueError, match=re.escape(f"web.service:{message}")):
+        convert(lines)
 
 
-@pytest.mark.parametrize("path", ["web.socket", "web@.service", "gone.service"])
-def test_other_units_are_refused(path: str):
-    with pytest.raises(InvalidArgumentError, match=f"^{path}: "):
-        convert({}, path)
+@pytest.mark.parametrize("name", ["web.socket", "web@.service", "missing.service"])
+def test_unusable_argument_is_rejected(convert_units, name):
+    with pytest.raises(ValueError, match=f"{name}: "):
+        convert_units({"web.socket": "", "web@.service": SERVICE}, name)
+
+
+def test_quoted_words_round_trip():
+    rng = random.Random(1)
+    encodings = (
+        lambda char: "".join(f"\\x{byte:02x}" for byte in char.encode()),
+        lambda char: f"'\\u{ord(char):04x}'",
+        lambda char: f"\\{char}" if char in '\\"' else f'"{char}"',
+    )
+    for _ in range(500):
+        words = ["".join(rng.choices("a \t\\'\";#é", k=rng.randrange(5))) for _ in range(3)]
+        quoted = ("".join(rng.choice(encodings)(char) for char in word) or "''" for word in words)
+        assert systemd_syntax.words(" ".join(quoted)) == words
+
+
+def test_mutated_units_are_rejected_or_deployable():
+    for data in (*unit_files.SEEDS, *mutations(unit_files.SEEDS, 2000)):
+        unit_files.check(data)

@@ -1,0 +1,8 @@
+import pytest
+
+from tests.conversion import Workspace
+
+
+@pytest.fixture
+def workspace(tmp_path) -> Workspace:
+    return Workspace(tmp_path)
