@@ -5,11 +5,14 @@ from itertools import count
 import pytest
 
 from swarmd.api import breakers, runs
-from workers.manager import address_book
+from workers.agent.local_restarts import LocalRestarts
+from workers.agent.task_manager import TaskManager
+from workers.manager import address_book, affinity
 from workers.manager.dispatcher import assignments, status_updates
 from workers.manager.orchestrators import (
     job_plan,
     restart_breaker,
+    restart_governor,
     restarts,
     run_plan,
     update_plan,
@@ -80,7 +83,9 @@ def test_a_breaker_that_holds_nothing(monkeypatch):
 @pytest.mark.timeout(120)
 def test_a_breaker_that_never_lets_go(monkeypatch):
     monkeypatch.setattr(restart_breaker, "hold_seconds", lambda times_opened, random: 1e6)
-    assert "converged" == first_violation(Plan(faults=("alike",)), first=5)
+    # Otherwise the governor treats so long a hold as a clock that was set back.
+    monkeypatch.setattr(restart_governor, "MAX_BACKOFF_SECONDS", 2e6)
+    assert "converged" == first_violation(Plan(faults=("alike",)))
 
 
 @pytest.mark.timeout(120)
@@ -136,3 +141,24 @@ def test_a_leader_that_forgets_which_run_was_the_last(monkeypatch):
 def test_a_schedule_that_nobody_follows(monkeypatch):
     monkeypatch.setattr(run_plan, "step", lambda *told: None)
     assert "converged" == first_violation(Plan(faults=()))
+
+
+@pytest.mark.timeout(120)
+def test_agent_that_never_restarts_locally(monkeypatch):
+    monkeypatch.setattr(LocalRestarts, "reconcile", lambda self: None)
+    assert first_violation(Plan(faults=("isolated-crash",))) == "local-restart"
+
+
+@pytest.mark.timeout(120)
+def test_shutdown_that_leaves_tasks_running(monkeypatch):
+    async def skip(self):
+        pass
+
+    monkeypatch.setattr(TaskManager, "stop_for_shutdown", skip)
+    assert first_violation(Plan(faults=("reboot",))) == "shutdown"
+
+
+@pytest.mark.timeout(120)
+def test_scheduler_that_ignores_pins(monkeypatch):
+    monkeypatch.setattr(affinity, "of", lambda tx, task: affinity.NONE)
+    assert first_violation(Plan(faults=("drain",))) == "pinned"
