@@ -5,7 +5,7 @@ from typing import Any, Final
 from grpc import StatusCode, aio
 
 from swarmd import api
-from swarmd.api import tasks
+from swarmd.api import service_warnings, tasks
 from swarmd.api.networks import OVERLAY, carried_by, is_encrypted, is_ingress, is_predefined
 from swarmd.docker_json.networks import network as shape
 from swarmd.docker_json.networks import read_network
@@ -119,7 +119,10 @@ async def create(call: Call) -> Response:
     if not any(map(carried_by, await cluster.list("node"))):
         _drop_default_drivers(spec, call.warnings)
     reply = await cluster.call("CreateNetwork", api.CreateNetworkRequest(spec=spec))
-    if spec.ipv6_enabled and not any(":" in pool.subnet for pool in reply.network.ipam.configs):
+    has_ipv6 = any(":" in pool.subnet for pool in reply.network.ipam.configs)
+    if ignored := list(service_warnings.of_network(reply.network)):
+        call.warnings.extend(ignored)
+    elif spec.ipv6_enabled and not has_ipv6:
         call.warnings.append("EnableIPv6 is set, but swarmd allocated no IPv6 subnet")
     return json_response({"Id": reply.network.id, "Warning": "; ".join(call.warnings)}, 201)
 
