@@ -25,7 +25,6 @@ whole heartbeat costs Go's manager. Here a heartbeat is one read, one task and o
     channel    dial a manager; channel_options: sizes, keepalive, reconnects
     control_socket
                dial the one on this host, or say why that cannot be
-    quick_read reads from it without gRPC, for a command that is over before that is imported
     lists      lists of any size, asked for with patience
     unix_http  HTTP to a unix socket, such as the Engine API's
     tunnel     dial it by TLS of our own, where the manager's does not offer HTTP/2

@@ -1,7 +1,7 @@
 """One client's socket: the TLS handshake, then plain bytes to and from its HTTP/2 connection.
 
 A client of the control socket may leave TLS out: permission to open the file is all the proof that
-there is, either way, and a short command takes a sixth longer with it.
+there is, either way. swarmctl 0.2.0 connects like this.
 """
 
 import asyncio

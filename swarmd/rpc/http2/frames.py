@@ -1,4 +1,4 @@
-"""HTTP/2's frames and numbers. swarmctl's lists import this, so it imports next to nothing."""
+"""HTTP/2's frames and numbers."""
 
 import struct
 from collections.abc import Iterable, Mapping
