@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from swarmd import api
-from swarmd.api import tasks, times
+from swarmd.api import labels, tasks, times
 from tests.host_engine import HostEngine, exit_of, first_line, host_task, soon
 from workers.agent.executors.errors import GoneError, RejectedError
 
@@ -86,3 +86,23 @@ async def test_manager_recognises_missing_prerequisites(engine: HostEngine) -> N
             await engine.controller(task).prepare()
         task.status.state, task.status.err = api.TaskState.REJECTED, str(caught.value)
         assert tasks.lacks_prerequisite(task)
+
+
+async def test_dependency_may_create_the_prerequisites(engine: HostEngine, tmp_path: Path) -> None:
+    release = tmp_path / "release"
+    task = host_task("./show", dir=str(release), labels={"swarmd.env-file": f"{release}/env"})
+    task.service_annotations.labels[labels.DEPENDS_ON] = "fetch=completed"
+    task.desired_state = api.TaskState.READY
+    task.annotations.labels[labels.REPLACES] = "old-task"
+    with pytest.raises(RejectedError):
+        await engine.controller(task).prepare()
+
+    task.annotations.labels.clear()
+    controller = engine.controller(task)
+    await controller.prepare()
+    release.mkdir()
+    (release / "env").write_text("TOKEN=fetched")
+    (release / "show").write_text("#!/bin/sh\necho $TOKEN")
+    (release / "show").chmod(0o755)
+    await controller.start()
+    assert await first_line(controller) == b"fetched\n"

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import options, tasks, times
+from swarmd.api import labels, options, tasks, times
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from workers.agent.executors import MountedVolume
@@ -75,18 +75,25 @@ class SupervisorController:
         self._volumes = volumes
         self._plan: _Plan | None = None  # None if an earlier agent prepared the task
         self._stop_requested = False
+        self._prepares_at_start = False
 
     async def update(self, task: api.Task) -> None:
         self._task = task
 
     async def prepare(self) -> None:
         """Check the spec against this host, make the task's directory, and add the program."""
-        if not await self._link.status(self._task.id):
-            plan = await asyncio.to_thread(self._prepare_files, await self._host())
-            await self._add_program(plan)
+        try:
+            await self._prepare()
+        except RejectedError:
+            if not _waits_for_dependencies(self._task):
+                raise
+            self._prepares_at_start = True  # A dependency may create the missing file or user.
 
     async def start(self) -> None:
         """Start the process, and return once it is ready and its health check has passed."""
+        if self._prepares_at_start:
+            await self._prepare()
+            self._prepares_at_start = False
         was_started = (await self._known()).started
         service = options.of_task(self._task)
         if not was_started:
@@ -161,6 +168,11 @@ class SupervisorController:
         await self._link.connected()
         assert self._link.info is not None
         return self._link.info
+
+    async def _prepare(self) -> None:
+        if not await self._link.status(self._task.id):
+            plan = await asyncio.to_thread(self._prepare_files, await self._host())
+            await self._add_program(plan)
 
     async def _reload_env_files(self) -> None:
         """Replace the prepared program: its files may have changed while it waited to start."""
@@ -317,6 +329,18 @@ class SupervisorController:
     async def _has_ended(self) -> bool:
         status = await self._link.status(self._task.id)
         return status is None or status.ended
+
+
+def _waits_for_dependencies(task: api.Task) -> bool:
+    """Return whether the task's dependencies may still have to run.
+
+    That excludes an update: its dependencies are met, and the old task stops once it is prepared.
+    """
+    return (
+        task.desired_state == api.TaskState.READY
+        and bool(options.of_task(task).depends_on)
+        and labels.REPLACES not in task.annotations.labels
+    )
 
 
 def exit_error(status: ProgramStatus, codes: Collection[int]) -> ExecutorError | None:
