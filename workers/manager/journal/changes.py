@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from google.protobuf.message import Message
 
 from swarmd import api
+from swarmd.api import options
 from swarmd.api.words import counted
 
 _INNER = {"container", "restart", "placement", "resources"}
@@ -19,7 +20,11 @@ def _changes(new: api.ServiceSpec, old: api.ServiceSpec) -> Iterator[str]:
     before, after = old.task.container.image, new.task.container.image
     if before != after:
         yield f"image {before} to {after}" if before else f"image {after}"
-    yield from _fields(new.task, old.task)
+    settings = options.task_settings(new).items() ^ options.task_settings(old).items()
+    yield from sorted({name.replace("_", " ") for name, _ in settings})
+    for change in _fields(new.task, old.task):
+        if not (settings and change == "restarted by command"):
+            yield change
     yield from _fields(new, old)
     if old.replicated.replicas != new.replicated.replicas:
         yield f"from {old.replicated.replicas} to {counted(new.replicated.replicas, 'replica')}"
