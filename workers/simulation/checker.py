@@ -193,7 +193,7 @@ class Checker:
         if old is not None:
             self._say(invariants.of_task_change(picture, task, old))
         elif isinstance(event, Created):
-            self._say(invariants.of_update(picture, task, times.seconds(task.meta.created_at)))
+            self._say(invariants.of_update(picture, task, self.now))
         if _NOT_GIVEN in task.status.err:
             self.wrong("given", f"{told(task)}: {task.status.err}")
         if actor == "Dispatcher" and task.status.state in _AGENTS_WORD and before != after:

@@ -150,10 +150,16 @@ def _update(
         yield f"its update is under way still: {service.update_status.message}"
     if stuck:
         return  # the others of its update wait for this one
+    if _may_give_up(service.spec.task) and _continues_after_failure(service):
+        return  # if a new task fails for good before the old one is stopped, the old one stays
     for task in live:
         node = picture.nodes.get(task.node_id)
         if is_dirty(service, task, node) and not _keeps_old(service, node):
             yield f"{told(task)} is of an earlier spec"
+
+
+def _continues_after_failure(service: api.Service) -> bool:
+    return service.spec.update.failure_action == api.UpdateConfig.FailureAction.CONTINUE
 
 
 def _keeps_old(service: api.Service, node: api.Node | None) -> bool:

@@ -183,10 +183,15 @@ def of_update(picture: Picture, task: api.Task, now: float) -> Wrong:
         and one.annotations.labels.get(labels.UPDATE) == version
         and times.seconds(one.meta.created_at) >= times.seconds(service.update_status.started_at)
     ]
+
+    def uptime(other: api.Task) -> float:
+        by_manager_clock = tasks.created(task) - tasks.since(other)
+        return max(by_manager_clock, now - picture.state_since[other.id])
+
     if others and not any(
         one.status.state > of.RUNNING
         or not of.is_wanted(one)
-        or (one.status.state == of.RUNNING and now - tasks.since(one) >= defaults.MONITOR_SECONDS)
+        or (one.status.state == of.RUNNING and uptime(one) >= defaults.MONITOR_SECONDS)
         for one in others
     ):
         yield "first-batch", f"{told(task)} is made while {told(others[0])} is new"

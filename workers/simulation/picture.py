@@ -51,6 +51,8 @@ class Picture:
     overlaps: set[str] = field(default_factory=set)
     """The services that were ever asked to start the new task before the old one stops."""
     arrived: dict[str, float] = field(default_factory=dict)
+    state_since: dict[str, float] = field(default_factory=dict)
+    """When each task entered its state, in simulated time, which no clock fault changes."""
     holders: dict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     """The holder of each network address, by ID."""
 
@@ -89,12 +91,15 @@ class Picture:
             self.slots[self.place(task)][task.id] = None
             if task.node_id:
                 self.on_node[task.node_id][task.id] = None
+        if old is None or old.status.state != task.status.state:
+            self.state_since[task.id] = now
         self.arrived.setdefault(task.id, now)
 
     def drop_task(self, task: api.Task) -> None:
         self.tasks.pop(task.id, None)
         self.slots[self.place(task)].pop(task.id, None)
         self.on_node[task.node_id].pop(task.id, None)
+        self.state_since.pop(task.id, None)
         self.arrived.pop(task.id, None)
 
     def place(self, task: api.Task) -> Place:
