@@ -191,6 +191,7 @@ def of_update(picture: Picture, task: api.Task, now: float) -> Wrong:
     if others and not any(
         one.status.state > of.RUNNING
         or not of.is_wanted(one)
+        or tasks.is_unreachable(one)
         or (one.status.state == of.RUNNING and uptime(one) >= defaults.MONITOR_SECONDS)
         for one in others
     ):
