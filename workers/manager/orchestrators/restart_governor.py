@@ -18,6 +18,7 @@ from swarmd.api.restarts import MAX_BACKOFF_SECONDS
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, WriteTx, by
+from workers.manager import affinity
 from workers.manager.orchestrators import news, restart_breaker, restart_policy, restarts
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.restart_breaker import State, Streak
@@ -48,6 +49,7 @@ class RestartGovernor(TimedLoop):
         self._streaks: dict[str, Streak] = {}
         self._touched: dict[str, None] = {}
         self._wake_at: dict[str, float] = {}
+        self._probe_since: dict[str, float] = {}  # by service
         self._open: set[str] = set()  # held services, by the events seen so far
 
     def selects(self) -> Sequence[Select[Any]]:
@@ -101,7 +103,8 @@ class RestartGovernor(TimedLoop):
     async def act(self) -> None:
         now = self.clock.now()
         touched, self._touched = self._touched, {}
-        due = [one for one, moment in self._wake_at.items() if moment <= now]
+        clock_changed = self.clock_set_by()
+        due = [key for key, moment in self._wake_at.items() if moment <= now or clock_changed]
         tx = self.store.view()
         changes: list[Change] = []
         for service_id in dict.fromkeys([*touched, *due]):
@@ -113,6 +116,8 @@ class RestartGovernor(TimedLoop):
     def _judge(self, tx: ReadTx, service_id: str, now: float) -> list[Change]:
         """What is to change about this service's breaker now; notes when to look again."""
         service, breaker = tx.services.get(service_id), tx.breakers.get(service_id)
+        if breaker is None or breaker.state != State.PROBING:
+            self._probe_since.pop(service_id, None)
         if service is None:
             self._streaks.pop(service_id, None)
             return [partial(forget, service_id=service_id)] if breaker is not None else []
@@ -166,7 +171,8 @@ class RestartGovernor(TimedLoop):
         scene = look_at(tx, service, now)
         if scene.oldest_seconds >= breaker.proof_seconds:
             return [_close(breaker, RAN_WELL, now, _Move.RUNS_WELL)]
-        free = (task for task in scene.waiting if restarts.slot_is_free(tx, service, task))
+        placed = (task for task in scene.waiting if not _needs_node(tx, task))
+        free = (task for task in placed if restarts.slot_is_free(tx, service, task))
         first = next(free, None)
         if first is None:
             # Its last tasks still die, or none is wanted. An event tells, but for one that runs.
@@ -184,14 +190,17 @@ class RestartGovernor(TimedLoop):
         if task is not None and task.status.state == api.TaskState.COMPLETE:
             return [_close(breaker, RAN_WELL, now, _Move.RUNS_WELL)]
         died = task is not None and task.status.state in _FAILED
-        if task is None or died or not tasks.is_wanted(task):
-            # A probe that was sent away, by a drained node or a user, showed nothing.
+        if task is None or died or not tasks.is_wanted(task) or _needs_node(tx, task):
+            # A probe that was stopped or has no node proves nothing, so try another at once.
             times_opened = breaker.times_opened + died
             hold = restart_breaker.hold_seconds(times_opened, self.random) if died else 0.0
             return [partial(reopen, breaker=breaker, times_opened=times_opened, at=now + hold)]
         if not tasks.is_running(task):
             return []
-        proven_at = tasks.since(task) + breaker.proof_seconds
+        # If the clock was set back, the start of the probe lies in the future.
+        since = min(self._probe_since.get(breaker.id, tasks.since(task)), now)
+        self._probe_since[breaker.id] = since
+        proven_at = since + breaker.proof_seconds
         if proven_at <= now:
             return [_close(breaker, RAN_WELL, now, _Move.RUNS_WELL)]
         self._wake_at[breaker.id] = proven_at
@@ -210,6 +219,11 @@ class RestartGovernor(TimedLoop):
         if state in _FAILED and (isinstance(event, Created) or _has_changed(event)):
             return True
         return bool(self._open) and task.service_id in self._open
+
+
+def _needs_node(tx: ReadTx, task: api.Task) -> bool:
+    """Return whether the task is unscheduled, or pinned to a node that is down."""
+    return task.status.state < api.TaskState.ASSIGNED or affinity.waits_for_node(tx, task)
 
 
 def _has_changed(event: Any) -> bool:

@@ -1,5 +1,7 @@
 """A service whose tasks die everywhere alike is held, probed, and let go."""
 
+import pytest
+
 from swarmd import api
 from swarmd.api import breakers, services, times
 from swarmd.api.protos.governor_pb2 import ListBreakersRequest, ResumeServiceRequest
@@ -226,3 +228,17 @@ async def test_the_breaker_goes_with_its_service():
         await until_held(cluster, web)
         await cluster.delete(web)
         assert breaker(cluster, web) is None
+
+
+@pytest.mark.parametrize("state", [BreakerState.OPEN, BreakerState.PROBING])
+async def test_breaker_closes_after_the_clock_is_set_back(state):
+    async with Cluster() as cluster:
+        cluster.behaviour = dies
+        await begin(cluster, web := service())
+        await until_held(cluster, web)
+        cluster.behaviour = runs
+        while breaker(cluster, web).state != state:
+            await cluster.advance(1)
+        cluster.clock.set(seconds=-3600)
+        await cluster.advance(120)
+        assert len(cluster.running(web)) == 3
