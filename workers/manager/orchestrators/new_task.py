@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from swarmd import api
-from swarmd.api import breakers, labels, services, times
+from swarmd.api import breakers, labels, services, tasks, times
 from swarmd.store import ReadTx, WriteTx
 from workers.manager import affinity
 from workers.manager.orchestrators import slots, waiting
@@ -69,10 +69,16 @@ def create(
         return None
     made = from_template(template, task_id, slot=slot, node_id=node_id)
     if history:
-        inherit(tx, made, slots.newest(history), service)
+        inherit(tx, made, _predecessor(tx, service, history), service)
     if waits or breakers.holds(tx.breakers.get(service.id), service):
         made.desired_state = api.TaskState.READY
     return put(tx, made, service)
+
+
+def _predecessor(tx: ReadTx, service: api.Service, history: Sequence[api.Task]) -> api.Task:
+    """Return the slot's newest task, or the older one that kept running after a failed update."""
+    last = max(history, key=lambda task: (tasks.is_running(task), tasks.since(task)))
+    return last if waiting.outlasts_failed_update(tx, service, last) else slots.newest(history)
 
 
 def inherit(tx: ReadTx, task: api.Task, previous: api.Task, service: api.Service) -> None:

@@ -73,7 +73,7 @@ def restart(tx: WriteTx, task_id: str, now: float, random: Random) -> api.Task |
         made.annotations.labels[labels.REPLACES] = old.id
         made.desired_state = _READY
     restart_policy.mark(made, how)
-    if how.delay_seconds or held or _stops_still(task, tx):
+    if how.delay_seconds or held or _stops_still(task, tx) or stops_still(tx, service, made):
         made.desired_state = _READY
     return new_task.put(tx, made, service)
 

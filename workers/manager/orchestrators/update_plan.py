@@ -127,11 +127,13 @@ class Rollout:
         made = [task for task in slot if is_of_update(task, self.service)]
         for task in made:
             self._see_made(key, task, slot)
-        if made:
-            self._place(key, max(made, key=tasks.created))
         filling = restart_policy.filling(slot, self.service)
         clean = [task for task in filling if not self._is_dirty(task, node_of)]
-        if filling and not clean and not made:  # a task that failed in its turn gets no second one
+        # A slot whose new task failed gets no second turn.
+        needs_turn = bool(filling) and not clean and all(map(_was_cancelled, made))
+        if made and not needs_turn:
+            self._place(key, max(made, key=tasks.created))
+        if needs_turn:
             self._dirty[key] = filling
             ended_well = all(one.status.state == api.TaskState.COMPLETE for one in filling)
             (self.ended_well.add if ended_well else self.ended_well.discard)(key)
@@ -290,6 +292,12 @@ def starts_first(service: api.Service) -> bool:
 def in_order(keys: Iterable[Key]) -> list[Key]:
     """Slots by number, or nodes by id, so that an update goes the same way each time."""
     return sorted(keys, key=lambda key: (isinstance(key, str), key))
+
+
+def _was_cancelled(task: api.Task) -> bool:
+    """Return whether the task was stopped, as by a drain, instead of exiting or being rejected."""
+    exited = task.status.state in _FAILURES or task.status.state == api.TaskState.COMPLETE
+    return not tasks.is_wanted(task) and not exited
 
 
 def _starts_first(config: api.UpdateConfig) -> bool:

@@ -63,7 +63,9 @@ def is_update_next(tx: ReadTx, service: api.Service, replaced: Iterable[api.Task
 
 
 def keeps_version(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
-    """Return whether the task restarts with its own spec because the newer one has to wait."""
+    """Return whether the task restarts with its own spec because the newer one waits or failed."""
+    if outlasts_failed_update(tx, service, task):
+        return True
     if (
         not dependencies.read(service.spec)
         or services.is_job(service)
@@ -72,6 +74,20 @@ def keeps_version(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
         return False
     outdated = dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
     return outdated and not is_update_next(tx, service, [task])
+
+
+def outlasts_failed_update(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
+    """Return whether the task is a host process that a paused update has not replaced.
+
+    A version that is rejected, for example because its files were deleted, is not kept.
+    """
+    return (
+        services.update_paused(service)
+        and not services.is_job(service)
+        and tasks.is_host_process(task)
+        and (task.status.state != api.TaskState.REJECTED or tasks.was_skipped(task))
+        and dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
+    )
 
 
 def _is_forced_restart(service: api.Service, task: api.Task) -> bool:
