@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import nodes, restarts, shutdown
+from swarmd.api import nodes, options, restarts, runs, services, shutdown
 from tests.unit.manager.control_plane import (
     Condition,
     ControlPlane,
@@ -149,3 +149,49 @@ async def test_service_restart_does_not_wait(plane):
     await fail_again(plane, migrate)
     await plane.update(web, lambda spec: setattr(spec.task, "force_update", 1))
     assert [task.spec.force_update for task in plane.running(web)] == [1]
+
+
+async def interrupt_scheduled_run(plane, overlap="skip"):
+    """Shut node a down during the first run of a global job, which completes on node b."""
+    await plane.connect("b")
+    backup = job("backup", "global_job")
+    backup.spec.annotations.labels["swarmd.cron"] = "* * * * *"
+    backup.spec.annotations.labels["swarmd.cron.overlap"] = overlap
+    await plane.deploy(backup)
+    await plane.wait(45)
+    await plane.shut_down("a")
+    await plane.report(plane.running(backup)[0], State.COMPLETE)
+    return backup
+
+
+async def test_scheduled_global_job_resumes_its_run(plane):
+    backup = await interrupt_scheduled_run(plane)
+    await plane.wait(20)
+    await plane.connect("a")
+    assert plane.nodes_of(backup) == ["a"]
+    await plane.report(plane.running(backup)[0], State.COMPLETE)
+    assert plane.get(backup).update_status.message.startswith("run 1 completed")
+
+
+@pytest.mark.parametrize("overlap", ["skip", "queue", "replace"])
+async def test_node_that_stays_down_does_not_block_the_next_run(plane, overlap):
+    backup = await interrupt_scheduled_run(plane, overlap)
+    await plane.wait(60)
+    assert services.job_iteration(plane.get(backup)) == 2
+    assert runs.is_at_work(plane.get(backup))
+    assert [task.node_id for task in plane.wanted(backup) if task.job_iteration.index == 2] == ["b"]
+
+
+async def test_dependency_change_reaches_running_tasks(plane):
+    await plane.deploy(service())
+    web = await plane.deploy(service("web"))
+    (task,) = plane.running(web)
+    await plane.update(
+        web, lambda spec: spec.annotations.labels.update({"swarmd.depends-on": "db"})
+    )
+    assert list(options.of_task(plane.get(task)).depends_on) == ["db"]
+    await plane.stop()
+    await plane.update(web, lambda spec: spec.annotations.labels.clear())
+    await plane.lead()
+    assert not options.of_task(plane.get(task)).depends_on
+    assert plane.running(web) == [plane.get(task)]

@@ -17,6 +17,7 @@ from workers.manager import fit
 from workers.manager.orchestrators import restart_policy, slots
 from workers.manager.orchestrators.slots import Slot
 
+INTERRUPTED: Final = "interrupted by a node shutdown"
 _MAX_ERROR_CHARS: Final = 200
 _OUTCOMES: Final = frozenset({api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTED})
 
@@ -63,19 +64,32 @@ def global_job(
             continue
         if nodes.can_take_tasks(node) and not _is_taken(grouped.get(node.id, [])):
             plan.new_nodes.append(node.id)
-        if not nodes.can_keep_tasks(node) and not _resumes_on(service, node):
+        if not nodes.can_keep_tasks(node) and not _resumes_on(node):
             _leave(plan, grouped.get(node.id, []))
     return plan
 
 
-def _resumes_on(service: api.Service, node: api.Node) -> bool:
-    """Return whether a global job waits for a node that was shut down.
+def _resumes_on(node: api.Node | None) -> bool:
+    """Return whether a global job waits for a node that was shut down."""
+    return nodes.announced_shutdown(node) and not nodes.is_drained(node)
 
-    A scheduled job does not, because that would block its later runs on all other nodes.
-    """
-    return nodes.announced_shutdown(node) and not (
-        nodes.is_drained(node) or runs.has_schedule(service)
-    )
+
+def is_stalled(service: api.Service, found: Sequence[api.Task], there: ReadTable[api.Node]) -> bool:
+    """Return whether all that is left of a global job waits for nodes that were shut down."""
+    if not services.is_per_node(service):
+        return False
+    current, _ = _current(service, found)
+    slots_by_node = slots.by_node(current)
+
+    def waits(task: api.Task) -> bool:
+        node = there.get(task.node_id)
+        if tasks.is_assigned(task):
+            return nodes.is_down(node)
+        interrupted = any(map(tasks.was_stopped_by_shutdown, slots_by_node[task.node_id]))
+        return _resumes_on(node) or (interrupted and not nodes.can_take_tasks(node))
+
+    unfinished = list(filter(_is_at_work, current))
+    return bool(unfinished) and all(map(waits, unfinished))
 
 
 def plan(service: api.Service, found: Sequence[api.Task], there: ReadTable[api.Node]) -> JobPlan:
@@ -106,7 +120,7 @@ def _failure(slot: Slot) -> str:
         error = " ".join(task.status.err.split())[:_MAX_ERROR_CHARS]
         return f"exit code {exit_code}" if exit_code else error or "no reason given"
     if any(map(tasks.was_stopped_by_shutdown, slot)):
-        return "interrupted by a node shutdown"
+        return INTERRUPTED
     # What a drained node was to run once is nobody's failure.
     return "" if tasks.is_terminal(task) else "its node is lost"
 

@@ -6,6 +6,7 @@ from random import Random
 from swarmd.clock import Clock
 from swarmd.store import Store
 from workers.manager.orchestrators.cronjobs import CronJobs
+from workers.manager.orchestrators.dependency_labels import DependencyLabels
 from workers.manager.orchestrators.global_services import GlobalServices
 from workers.manager.orchestrators.jobs import Jobs
 from workers.manager.orchestrators.loop import Loop
@@ -28,6 +29,7 @@ class Orchestrator:
             DelayedStarts(store, clock, random),
             RestartGovernor(store, clock, random),
             Pins(store, clock, random),
+            DependencyLabels(store, clock, random),
             updater,
             Replicated(store, clock, random, updater),
             GlobalServices(store, clock, random, updater),

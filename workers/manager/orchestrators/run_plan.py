@@ -43,6 +43,21 @@ def step(
     return own
 
 
+def fail_if_next_is_due(
+    service: api.Service, schedule: Schedule, reason: str, now: float
+) -> api.Service | None:
+    """End a run that only waits for a node, so that it does not block runs on the other nodes."""
+    due = runs.next_at(service, schedule, now)
+    if due is None or due > now:
+        return None
+    own = api.Service()
+    own.CopyFrom(service)
+    overlapped = not runs.say_busy(own, schedule)
+    # A run that was idle when the next one became due ends before that, or it would be skipped.
+    runs.end(own, now if overlapped else due - 0.001, reason)
+    return own
+
+
 def wake_at(service: api.Service, schedule: Schedule, now: float) -> float | None:
     """When to look again, if nothing happens before."""
     moments = [runs.next_at(service, schedule, now)]

@@ -107,6 +107,10 @@ def _next_step(
     if runs.is_at_work(service):
         found = tx.tasks.find(by.service(service.id))
         result = job_plan.result(service, found, job_plan.plan(service, found, tx.nodes))
+        if job_plan.is_stalled(service, found, tx.nodes):
+            ended = run_plan.fail_if_next_is_due(service, schedule, job_plan.INTERRUPTED, now)
+            if ended is not None:
+                return ended
     return run_plan.step(service, schedule, result, now)
 
 
