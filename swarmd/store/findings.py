@@ -34,7 +34,7 @@ def findings(loaded: Loaded, place: str = "the backup") -> list[str]:
     """All there are; raises CorruptStateError as `by_kind`."""
     objects = by_kind(loaded, place)
     found = [*_versions(objects, loaded.rows), *_same_names(objects), *_cluster(objects)]
-    for look in (_of_tasks, _of_services, _of_breakers):
+    for look in (_of_tasks, _of_services, _of_breakers, _of_pins):
         found += look(objects)
     return found
 
@@ -108,6 +108,13 @@ def _of_breakers(objects: Objects) -> Iterator[str]:
     for breaker in objects["breaker"].values():
         if breaker.id not in objects["service"]:
             yield f"breaker {breaker.id} belongs to a service that does not exist"
+
+
+def _of_pins(objects: Objects) -> Iterator[str]:
+    # A pin to a removed node is valid: the replica waits until it is unpinned.
+    for pin in objects["pin"].values():
+        if pin.service_id not in objects["service"]:
+            yield f"pin {pin.id} belongs to a service that does not exist"
 
 
 def _missing(owner: str, needs: Iterable[tuple[str, str]], objects: Objects) -> Iterator[str]:

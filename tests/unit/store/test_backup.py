@@ -5,9 +5,11 @@ import pytest
 from swarmd import api
 from swarmd.api.protos.backup_pb2 import BackupInfo, BackupPart
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.errors import CorruptStateError, FailedPreconditionError
 from swarmd.store import Loaded, MemoryBackend, Store, backup
 from swarmd.store.backup import Unpacked
+from swarmd.store.findings import by_kind
 from tests import builders
 from tests.fakes.clock import FakeClock
 
@@ -91,3 +93,12 @@ def test_an_object_is_no_larger_in_a_part_than_grpc_takes() -> None:
 def test_every_kind_of_the_api_is_backed_up() -> None:
     kinds = {field.message_type.name for field in api.StoreSnapshot.DESCRIPTOR.fields}
     assert kinds <= {kind.message.DESCRIPTOR.name for kind in backup.ALL_KINDS}
+
+
+async def test_backup_contains_pins() -> None:
+    async with Store(MemoryBackend(), FakeClock()) as store:
+        await filled(store)
+        pin = await store.update(lambda tx: tx.pins.create(Pin(id="db-1", node_id="a")))
+        info, rows = unpacked(backup.take(store, NOW))
+    assert info.counts["pin"] == 1
+    assert by_kind(Loaded(info.version, rows), "the file")["pin"] == {"db-1": pin}

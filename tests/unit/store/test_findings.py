@@ -6,6 +6,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.governor_pb2 import Breaker
+from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.errors import CorruptStateError
 from swarmd.security.root_ca import RootCA
 from swarmd.store import Loaded, Row
@@ -106,3 +107,10 @@ def test_a_row_that_cannot_belong_there_is_damage() -> None:
     for bad in (row, row._replace(id="other"), row._replace(kind="x"), row._replace(data=b"\xff")):
         with pytest.raises(CorruptStateError, match="the store"):
             findings(Loaded(9, [bad]), "the store")
+
+
+def test_pin_needs_its_service_but_not_its_node() -> None:
+    service = builders.service()
+    pin = Pin(id="db-1", service_id=service.id, node_id="removed")
+    assert found(service, pin) == []
+    assert found(pin) == ["pin db-1 belongs to a service that does not exist"]

@@ -9,7 +9,7 @@ from random import Random
 import pytest
 
 from swarmd import api
-from swarmd.api import times
+from swarmd.api import restarts, times
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, WatchJournalRequest
 from swarmd.store import WriteTx
 from tests import builders
@@ -254,3 +254,30 @@ def _replicas(count: int):
         spec.replicated.replicas = count
 
     return edit
+
+
+async def test_each_local_restart_is_recorded_once(web):
+    async with cluster_of(web) as cluster:
+        task = cluster.running(web)[0]
+        for count in (2, 2, 3):
+            await cluster.change(task, lambda t, n=count: restarts.set_local_restarts(t.status, n))
+            await cluster.advance(1)
+        assert [line for line in await cluster.told(task_id=task.id) if "restarted" in line] == [
+            "1 restarted: 2 times by its node, without a manager",
+            "1 restarted: 1 time by its node, without a manager",
+        ]
+
+
+@pytest.mark.parametrize(
+    ("labels", "expected"), [({"swarmd.umask": "077"}, "umask"), ({}, "restarted by command")]
+)
+async def test_option_change_is_distinguished_from_a_restart(web, labels, expected):
+    def edit(spec):
+        spec.annotations.labels.update(labels)
+        spec.task.force_update += 1  # the control API does this if a process option changes
+
+    async with cluster_of(web) as cluster:
+        await cluster.update(web, edit)
+        lines = await cluster.told(service_id=web.id)
+        assert any(expected in line for line in lines)
+        assert any("restarted by command" in line for line in lines) == (not labels)

@@ -1,0 +1,19 @@
+"""The rows of `service ps`."""
+
+import pytest
+
+from swarmd import api
+from swarmd.api import restarts
+from swarmd.ctl import ps
+from tests import builders
+
+
+@pytest.mark.parametrize(
+    ("count", "suffix"), [(0, "ago"), (1, "ago (1 local restart)"), (3, "ago (3 local restarts)")]
+)
+def test_current_state_shows_local_restarts(count, suffix):
+    task = builders.task(state=api.TaskState.RUNNING)
+    task.status.timestamp.seconds = 1_700_000_000
+    restarts.set_local_restarts(task.status, count)
+    row = ps._row(ps.Named(task, {}, {}), whole=False, brief=False)
+    assert str(row["CurrentState"]).endswith(suffix)
