@@ -67,7 +67,9 @@ class Picture:
         """How many of that network nobody has."""
         network = self.networks.get(network_id)
         held = [key for key, ids in self.holders.items() if ids]
-        mine = [key for key in held if network_addresses.parts(key)[0] == network_id]
+        # A service's former virtual address stays reserved while its old tasks run.
+        held += [key for task in self.tasks.values() for key in network_addresses.of_task(task)]
+        mine = {part for part in map(network_addresses.parts, held) if part[0] == network_id}
         return network_addresses.size(network) - len(mine) if network else 0
 
     def named(self, name: str) -> tuple[api.Service | None, list[api.Task]]:
