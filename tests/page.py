@@ -1,6 +1,6 @@
 """A page of docs/, and hosts whose operators type what stands on it, word for word.
 
-page = Page("managers.md")
+page = Page("operations/high-availability.md")
 one = Operator(net.host(), page)
 one.types("swarmd start --advertise-remote-api 10.0.0.1:4242")
 one.types("swarmctl node demote NODE", NODE="three")    # which words to put others in place of
@@ -24,16 +24,19 @@ _VERSION = "swarmd/__init__.py"
 
 
 class Page:
-    """One page of the documentation."""
+    """A page of the manual, plus related pages whose commands an operator may also run."""
 
-    def __init__(self, name: str) -> None:
-        self.text = (ROOT / "docs" / name).read_text()
+    def __init__(self, name: str, *related: str) -> None:
+        texts = [(ROOT / "docs" / page).read_text() for page in (name, *related)]
+        self._main_text = texts[0]
+        self.text = "\n".join(texts)
 
     @property
     def commands(self) -> set[str]:
-        """All of them: the indented lines, without comments, and those that stand in sentences."""
-        lines = re.findall(r"^    (\S.*?)(?: {2,}#.*)?$", self.text, re.MULTILINE)
-        inline = re.findall(r"`([^`\n]+)`", self.text)
+        """The commands in the main page's code blocks and inline code, without comments."""
+        blocks = "".join(re.findall(r"```sh\n(.*?)```", self._main_text, re.DOTALL))
+        lines = re.findall(r"^(\S.*?)(?: {2,}#.*)?$", blocks, re.MULTILINE)
+        inline = re.findall(r"`([^`\n]+)`", self._main_text)
         return {one for one in (*lines, *inline) if one.split()[0] in _PROGRAMS and " " in one}
 
 

@@ -1,4 +1,4 @@
-"""docs/managers.md, followed word for word on three hosts: what it promises holds on them.
+"""Run the commands in docs/operations/high-availability.md on three hosts.
 
 The hosts are network namespaces, which needs root. One after the other is killed, stopped or cut
 off, while clients create, change and remove services and configs; in the end every call's answer is
@@ -39,13 +39,8 @@ from tests.quorum import (
 from tests.registers import Services
 from tests.shop import SHOP
 
-PAGE = Page("managers.md")
-ELSEWHERE = {
-    "swarmctl backup",
-    "swarmctl node inspect",
-    "swarmd restore",
-    "swarmd start --join-addr … --join-token-file …",
-}
+PAGE = Page("operations/high-availability.md", "operations/upgrading.md", "operations/security.md")
+ELSEWHERE = {"swarmctl node inspect"}
 """Commands of which the page only says that they are there; other tests type them."""
 KILLING_SECONDS = float(os.environ.get("SWARMD_KILLING_SECONDS", "25"))
 _AT_ONCE_SECONDS = 60.0  # of history that is checked as one

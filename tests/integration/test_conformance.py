@@ -15,8 +15,8 @@ PROBES_SECONDS = 240
 
 
 def _documented() -> list[str]:
-    """The probes in the table of docs/differences.md."""
-    text = (ROOT / "docs" / "differences.md").read_text()
+    """The probes in the table of docs/reference/compatibility.md."""
+    text = (ROOT / "docs/reference/compatibility.md").read_text()
     return sorted(re.findall(r"^\| `([a-z-]+\.\w+)` \|", text, re.MULTILINE))
 
 

@@ -1,4 +1,4 @@
-"""Run every command in docs/from-supervisord.md on a real node."""
+"""Run every command in docs/migration/from-supervisord.md on a real node."""
 
 import os
 import re
@@ -14,7 +14,7 @@ from tests.cluster import RealNode, free_port
 from tests.reference import ROOT
 
 pytestmark = pytest.mark.timeout(300)
-TEXT = (ROOT / "docs/from-supervisord.md").read_text()
+TEXT = (ROOT / "docs/migration/from-supervisord.md").read_text()
 CONFIG, SETUP = re.findall(r"```(?:ini)?\n(.*?)```", TEXT, re.DOTALL)
 EQUIVALENTS = dict(re.findall(r"^\| `([^`]+)` \| `(swarm[^`]+)` \|$", TEXT, re.MULTILINE))
 

@@ -1,4 +1,4 @@
-"""docs/library.md: a program of the user's own runs a node, and Ctrl+C stops it."""
+"""Run the example in docs/reference/python-api.md and stop it with Ctrl+C."""
 
 import signal
 import subprocess
@@ -9,7 +9,7 @@ from tests.reference import ROOT
 
 
 def test_the_program_of_the_page_runs_a_node_until_ctrl_c():
-    _, _, rest = (ROOT / "docs/library.md").read_text().partition("```python\n")
+    _, _, rest = (ROOT / "docs/reference/python-api.md").read_text().partition("```python\n")
     with RealNode() as node:
         config = (
             f'NodeConfig(state_dir=Path("{node.state_dir}"),'

@@ -3,8 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api import kinds, listening, options, options_reference, service_warnings
-from tests.reference import ROOT
+from swarmd.api import kinds, listening, options, service_warnings
 
 
 def spec(labels: dict[str, str], container: dict[str, str] | None = None) -> api.ServiceSpec:
@@ -14,12 +13,6 @@ def spec(labels: dict[str, str], container: dict[str, str] | None = None) -> api
 
 def task(labels: dict[str, str]) -> api.Task:
     return api.Task(service_annotations={"labels": labels}, spec=spec({}).task)
-
-
-def test_reference_page_is_up_to_date():
-    name = "docs/reference/service-options.md"
-    page = (ROOT / name).read_text()
-    assert options_reference.render(page) == page, f"python -m {options_reference.__name__} {name}"
 
 
 @pytest.mark.parametrize("option", options.OPTIONS.values(), ids=lambda option: option.name)

@@ -275,7 +275,9 @@ def test_an_example_of_dockers_becomes_what_its_text_says(name: str):
 
 
 def test_our_own_example_is_a_stack():
-    (text,) = re.findall("```yaml\n(.*?)```", (ROOT / "docs/stacks.md").read_text(), re.DOTALL)
+    (text,) = re.findall(
+        "```yaml\n(.*?)```", (ROOT / "docs/workloads/stacks.md").read_text(), re.DOTALL
+    )
     found = stack(text, files={"key.txt": b"k", "web.env": b"A=1\n"})
     assert {"st_web", "st_cache", "st_migrate"} == set(found.services)
     assert "replicated_job" == found.services["st_migrate"].WhichOneof("mode")

@@ -1,0 +1,43 @@
+"""Check that the reference pages match the code and that links in the manual resolve."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from docs import generate
+from tests.reference import ROOT
+
+INDEX = ROOT / "docs/README.md"
+PAGES = sorted(ROOT.glob("docs/*/*.md"))
+
+
+def prose(page: Path) -> str:
+    return re.sub(r"```.*?```", "", page.read_text(), flags=re.DOTALL)
+
+
+def anchors(page: Path) -> set[str]:
+    headings = re.findall(r"^#+ (.+)$", prose(page), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+@pytest.mark.parametrize("name", generate.GENERATORS)
+def test_reference_page_is_up_to_date(name: str):
+    page = (generate.REFERENCE_DIR / name).read_text()
+    assert page.splitlines() == generate.render(name).splitlines(), "run: python -m docs.generate"
+
+
+def test_links_resolve():
+    broken = []
+    for page in [*ROOT.glob("*.md"), INDEX, *PAGES]:
+        for link in re.findall(r"\]\((?!https?:)([^)]+)\)", prose(page)):
+            path, _, anchor = link.partition("#")
+            target = page.parent / path if path else page
+            if not target.exists() or (anchor and anchor not in anchors(target)):
+                broken.append(f"{page.relative_to(ROOT)}: {link}")
+    assert broken == []
+
+
+def test_index_lists_every_page():
+    index = INDEX.read_text()
+    assert [page for page in PAGES if f"({page.relative_to(INDEX.parent)})" not in index] == []
