@@ -24,7 +24,7 @@
     simulation.py  python -m bench.simulation: simulated seconds and events a second
     scheduler.py   python -m bench.scheduler: placing up to a million tasks
 
-Nothing here asserts: a loaded machine is no failure. docs/figures.md keeps what was measured, and
+Nothing here asserts: a loaded machine is no failure. docs/reference/benchmarks.md keeps what was measured, and
 on what machine.
 """
 

@@ -15,7 +15,7 @@ The rooms, from the top down; imports only point down:
 
 The files beside this one are the base: the standard library only, and never grpc.
 
-Public are `Node` and `NodeConfig`, which run a node inside another program (docs/library.md), and
+Public are `Node` and `NodeConfig`, which run a node inside another program (docs/reference/python-api.md), and
 the messages and questions of `swarmd.api`. All else may move.
 """
 

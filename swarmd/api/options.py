@@ -3,7 +3,7 @@
 They are stored as `swarmd.*` labels, which Docker clients and older releases preserve.
 `ServiceOptions` is the table of all options. A field named `exit_codes` defines the flag
 `--exit-codes`, the Compose key `x-swarmd.exit_codes`, the validation in the manager and an entry in
-docs/reference/service-options.md. To add an option, add a field and run options_reference.py.
+docs/reference/service-options.md. To add an option, add a field and run docs.generate.
 """
 # ruff: noqa: RUF009 - _option() returns a dataclasses.field()
 

@@ -16,7 +16,7 @@ WATCHING: Final = ": watching "
 """Begins, in the message of an update status, what is watched before the update goes on."""
 
 MOST_TASKS: Final = 100_000
-"""The most tasks of a service: those of the largest cluster in docs/figures.md."""
+"""The most tasks of a service: those of the largest cluster in docs/reference/benchmarks.md."""
 
 
 def mode(service: api.Service | None) -> str:

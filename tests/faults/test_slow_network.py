@@ -13,7 +13,7 @@ pytestmark = [
     pytest.mark.timeout(300),
 ]
 
-_TICKS = ("--heartbeat-tick=0.5", "--election-tick=5")  # as docs/managers.md has it for them
+_TICKS = ("--heartbeat-tick=0.5", "--election-tick=5")  # as docs/operations/high-availability.md has it for them
 _DELAY_SECONDS = 0.2
 _LOSS = 0.05
 

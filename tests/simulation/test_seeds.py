@@ -74,5 +74,5 @@ def test_a_replay_repeats_what_was_not_usual():
 
 
 def test_the_invariants_and_faults_are_documented():
-    text = (ROOT / "docs/chaos.md").read_text()
+    text = (ROOT / "docs/development/simulation.md").read_text()
     assert [] == [name for name in (*SENTENCES, *KINDS) if f"`{name}`" not in text]

@@ -160,7 +160,7 @@ class StoreCollector(Collector):
         )
         held = GaugeMetricFamily(
             "swarm_service_held",
-            "1 while the service is held, as its tasks die everywhere alike (docs/explain.md).",
+            "1 while the service is held, as its tasks die everywhere alike (docs/operations/troubleshooting.md).",
             labels=named,
         )
         restarts = CounterMetricFamily(

@@ -19,7 +19,7 @@ managers are the real ones; time, chance, network, disks and processes are not.
     faults.py        everything that goes wrong, by name
     picture.py       the cluster as its commits tell it
     run_book.py      which times were due for jobs with a schedule, and which have their run
-    invariants.py    what must hold, by name (pure); docs/chaos.md explains each
+    invariants.py    what must hold, by name (pure); docs/development/simulation.md explains each
     checker.py       asks them at every commit, and hears of every process
     convergence.py   is the cluster what its specs ask for? (pure)
 

@@ -5,5 +5,5 @@
     validation   detects malformed request headers (pure)
     connection   frames to streams and back: settings, flow control, limits
 
-Nothing here knows of sockets, TLS or gRPC. Why no library does this: docs/dependencies.md.
+Nothing here knows of sockets, TLS or gRPC. Why no library does this: docs/development/dependencies.md.
 """

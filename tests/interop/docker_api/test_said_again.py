@@ -36,7 +36,7 @@ ANOTHER = {
     "service create, body not JSON": "message",
     "logs without a stream": "status 400",
 }
-"""What differs for a reason, by the name of the call: docs/differences.md has them."""
+"""What differs for a reason, by the name of the call: docs/reference/compatibility.md has them."""
 
 
 @pytest.fixture(scope="module")

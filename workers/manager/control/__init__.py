@@ -6,7 +6,7 @@ change to be carried out: the other components see it in the store, and clients 
 - What can be judged from the request alone is judged first, by plain functions; what needs other
   objects, inside the transaction.
 - A refusal is a SwarmError whose sentence names the field. Order, codes and sentences of the
-  checks are SwarmKit's, since clients live by them; docs/differences.md has the exceptions.
+  checks are SwarmKit's, since clients live by them; docs/reference/compatibility.md has the exceptions.
 - What comes out of the store is shared. Answers are filled by copying, and only then redacted:
   a secret's data and the keys of a cluster never leave by this door.
 
