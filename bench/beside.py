@@ -24,7 +24,7 @@ from bench.figures import Figure, show
 from bench.fleet import Behaviour, Fleet, phases
 from bench.fleet.cluster import Cluster
 from swarmd.rpc.wakeups import take_all
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 _IDLE_SECONDS = 20.0
 _SUBNET = "10.64.0.0/16"
@@ -63,7 +63,7 @@ def _ours(size: Size) -> Iterator[tuple[Row, float]]:
 def _dockers(size: Size) -> Iterator[tuple[Row, float]]:
     # Imported here: who measures ours alone needs no Docker Engine.
     from tests.interop.peers import docker_host  # noqa: PLC0415
-    from tests.networks import lan  # noqa: PLC0415
+    from tests.support.networks import lan  # noqa: PLC0415
 
     with lan() as net, docker_host(net) as one:
         one.docker("swarm", "init", f"--advertise-addr={one.host.address}")

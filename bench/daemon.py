@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 PATIENCE_SECONDS = 180.0
 LOOK_SECONDS = 0.005

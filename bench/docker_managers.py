@@ -8,7 +8,7 @@ from bench.daemon import wait
 from bench.managers import config_name
 from bench.writer import Door
 from tests.interop.peers import DockerHost, docker_host
-from tests.networks import lan
+from tests.support.networks import lan
 
 _PATIENCE_SECONDS = 120.0
 

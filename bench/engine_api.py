@@ -18,7 +18,7 @@ from bench.daemon import daemon, wait
 from bench.figures import Figure, show
 from swarmd.rpc.unix_http import UnixConnection
 from tests.interop.peers import docker_host
-from tests.networks import lan
+from tests.support.networks import lan
 
 _RUNS = 200
 _FINE = 2

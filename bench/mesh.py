@@ -19,7 +19,7 @@ import click
 import psutil
 
 from bench.figures import Figure, show
-from tests.mesh import MeshLan, MeshNode, mesh
+from tests.support.mesh import MeshLan, MeshNode, mesh
 
 _SERVER = """
 import socket, sys, threading

@@ -18,7 +18,7 @@ from bench.fleet import Fleet, phases
 from bench.fleet.cluster import Cluster
 from swarmd.rpc.unix_http import UnixConnection
 from swarmd.rpc.wakeups import take_all
-from tests.browser import Browser, browser
+from tests.support.browser import Browser, browser
 
 _LOOK_SECONDS = 8.0
 _COUNT = "(window.drawn = 0, (function next() { drawn++; requestAnimationFrame(next) })(), 0)"

@@ -43,10 +43,10 @@ from swarmd.ipc.messages import (
 )
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.ipc.pipe import LineReader, LineWriter
-from swarmd.own_process import settle_in
 from swarmd.rpc.wakeups import take_all
 from swarmd.security import unlock_key
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
+from swarmd.system.process import settle_in
 
 Main = Callable[[ParentLink], Awaitable[None]]
 log = logs.get_logger(__name__)

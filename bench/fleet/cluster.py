@@ -16,7 +16,7 @@ from swarmd.errors import OutOfSequenceError
 from swarmd.rpc.channel import dial_control, dial_manager
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.security.certificates import NodeCertificates
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 MEBIBYTE = 1 << 20
 _LOOK_SECONDS = 0.1

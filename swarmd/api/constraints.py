@@ -1,6 +1,6 @@
 """A placement constraint as it is written: KEY==VALUE or KEY!=VALUE (pure).
 
-What its key means for a node, workers.manager.constraints knows.
+What its key means for a node, workers.manager.placement.constraints knows.
 """
 
 import re

@@ -7,7 +7,7 @@ import time
 from typing import Final, Literal
 
 from swarmd.errors import UnavailableError
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.supervision.environment import with_import_path
 
 _CONTAINERS: Final = "workers.agent.executors.docker.leftovers"

@@ -19,7 +19,7 @@ from swarmd.migration.live_manager import read_live
 from swarmd.migration.new_state import make_state, refuse_occupied
 from swarmd.migration.stopped_manager import read_stopped
 from swarmd.security import unlock_key
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store.tables import KINDS
 
 _LEFT_OUT: Final = frozenset({"clusters"})  # there is one, and it is named

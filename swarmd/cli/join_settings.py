@@ -12,7 +12,7 @@ import click
 
 from swarmd.cli.options import is_explicit
 from swarmd.config import NodeConfig
-from swarmd.state_dir import StateDir, make_private, replace_file
+from swarmd.state.state_dir import StateDir, make_private, replace_file
 
 VARIABLES: Final = frozenset(
     {

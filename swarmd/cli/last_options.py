@@ -12,8 +12,8 @@ from typing import Final
 
 from swarmd.config import flag_name
 from swarmd.rpc.sockets import is_own_host
-from swarmd.spelling import from_supervisor_value
-from swarmd.state_dir import StateDir, supervisord_socket
+from swarmd.state.state_dir import StateDir, supervisord_socket
+from swarmd.system.escaping import from_supervisor_value
 
 PROGRAM: Final = "swarmd"
 ADVERTISED: Final = "SWARMD_ADVERTISE_REMOTE_API"

@@ -25,7 +25,7 @@ from swarmd.cli.preflight import warn
 from swarmd.cli.systemd import find_unit, start_unit, systemctl
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.ipc.shutdown import request_shutdown
-from swarmd.state_dir import StateDir, supervisord_socket
+from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.supervision.exits import is_gone, last_error
 
 NO_TIMEOUT: Final = 14 * 86400.0  # finite, because subprocess and threading reject infinity

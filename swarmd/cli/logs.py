@@ -13,7 +13,7 @@ from swarmd.cli.node_report import NodeReport
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.errors import ExitStatus
 from swarmd.node.plan import STOP_ORDER
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 _POLL_SECONDS: Final = 0.05
 _RECORD: Final = re.compile(r'\d{4}-\S+\s+\w+\s+(\w+)|\{.*?"process": "(\w+)"')

@@ -23,8 +23,8 @@ from swarmd.cli.options import (
 )
 from swarmd.config import NodeConfig
 from swarmd.errors import InvalidArgumentError
-from swarmd.own_output import own_output
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
+from swarmd.system.stdio import own_output
 
 _LATE: Final = {
     "chaos": "swarmd.cli.chaos",

@@ -36,13 +36,13 @@ from swarmd.cli.service import saved_options, shutdown_deadline, timeout_option
 from swarmd.cli.stepping_down import step_down
 from swarmd.config import NodeConfig
 from swarmd.errors import CorruptStateError, InvalidArgumentError, UnavailableError
-from swarmd.quorum_file import QuorumFile
 from swarmd.rpc.channel import node_at
 from swarmd.security import join_tokens
 from swarmd.security.certificates import BadCertificateError, identity_of, parse_chain
 from swarmd.security.identity import MANAGER, WORKER, Identity
 from swarmd.security.root_ca import digest
-from swarmd.state_dir import StateDir
+from swarmd.state.quorum_file import QuorumFile
+from swarmd.state.state_dir import StateDir
 from swarmd.supervision.environment import own_environment
 from swarmd.supervision.exits import last_error
 
@@ -153,7 +153,7 @@ def _switch_cluster(config: NodeConfig, member: Identity, timeout: float) -> Non
 def _enroll(config: NodeConfig, timeout: float) -> None:
     try:
         subprocess.run(
-            [sys.executable, "-m", "workers.agent.pre_enrollment"],
+            [sys.executable, "-m", "workers.agent.certificates.pre_enrollment"],
             input=config.to_json(),
             env=own_environment(os.environ),
             cwd="/",

@@ -6,7 +6,7 @@ import os
 from dataclasses import dataclass, field
 from typing import Any, Final, Self
 
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.supervision.exits import is_gone
 
 _KILLED: Final = "its parent was killed, and its workers leave"

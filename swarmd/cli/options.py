@@ -31,7 +31,7 @@ from swarmd.config import (
 from swarmd.errors import InvalidArgumentError
 from swarmd.logs import LEVELS, fields, get_logger
 from swarmd.security import unlock_key
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.text import NotTextError, bare, decode, is_unicode
 
 log = get_logger(__name__)

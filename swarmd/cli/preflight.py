@@ -18,7 +18,7 @@ from swarmd.config import NodeConfig, flag_name
 from swarmd.errors import CannotBootError, InvalidArgumentError
 from swarmd.node.listeners import TCP, check_tls
 from swarmd.rpc.sockets import bind_remote, split_host_port
-from swarmd.state_dir import LONGEST_SOCKET, StateDir, supervisord_socket
+from swarmd.state.state_dir import LONGEST_SOCKET, StateDir, supervisord_socket
 
 _NOT_SAVED: Final = VARIABLES | {FORCE_NEW_CLUSTER, STATE_DIR}
 _ENGINE_SCHEMES: Final = ("supervisor", "unix", "tcp")

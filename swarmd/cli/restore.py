@@ -24,7 +24,7 @@ from swarmd.node.lock import hold_lock
 from swarmd.rpc.channel import node_at
 from swarmd.security import recovery_key
 from swarmd.security.sealed_parts import Head, Kind, passphrase_bytes
-from swarmd.state_dir import StateDir, make_private
+from swarmd.state.state_dir import StateDir, make_private
 from swarmd.store import restoring
 from swarmd.store.findings import findings
 from swarmd.store.restoring import Restored

@@ -30,7 +30,7 @@ from swarmd.cli.systemd import find_unit, installed_unit
 from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus
 from swarmd.ipc.messages import MANAGER
-from swarmd.state_dir import StateDir, make_private, supervisord_socket
+from swarmd.state.state_dir import StateDir, make_private, supervisord_socket
 
 
 def shutdown_deadline(timeout: float) -> float:

@@ -37,7 +37,7 @@ from swarmd.cli.tasks_here import TaskHere, by_service, last_line
 from swarmd.clock import time_limit
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.rpc.channel import dial_control
-from swarmd.state_dir import StateDir, supervisord_socket
+from swarmd.state.state_dir import StateDir, supervisord_socket
 
 _API_SECONDS: Final = 2.0
 _MOST_HELD: Final = 10

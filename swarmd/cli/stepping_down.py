@@ -13,7 +13,7 @@ from swarmd.cli.node_report import NodeReport
 from swarmd.clock import time_limit
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.channel import dial_control
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 _CALL_SECONDS: Final = 15.0
 _LOOK_SECONDS: Final = 0.2

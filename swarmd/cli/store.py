@@ -18,10 +18,10 @@ from swarmd.cli.node_report import is_locked
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.clock import SystemClock
 from swarmd.errors import CannotBootError, ExitStatus, SwarmError, UnavailableError
-from swarmd.quorum_file import QuorumFile
 from swarmd.security import data_key, key_file, unlock_key
 from swarmd.security.encryption import Sealer
-from swarmd.state_dir import StateDir
+from swarmd.state.quorum_file import QuorumFile
+from swarmd.state.state_dir import StateDir
 from swarmd.store import SqliteBackend
 from swarmd.store.backend import Loaded, Row
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease

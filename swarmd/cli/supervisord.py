@@ -26,14 +26,14 @@ from swarmd.cli.last_options import ADVERTISED, OWN_HOST, PROGRAM, conf_path
 from swarmd.cli.options import without_options
 from swarmd.errors import UnavailableError
 from swarmd.rpc.sockets import is_own_host, split_host_port
-from swarmd.spelling import supervisor_value
-from swarmd.state_dir import (
+from swarmd.state.state_dir import (
     StateDir,
     make_private,
     make_socket_directory,
     replace_file,
     supervisord_socket,
 )
+from swarmd.system.escaping import supervisor_value
 
 _BOOT_SECONDS: Final = 15.0
 _STOP_SECONDS: Final = 40.0  # longer than stopwaitsecs, after which it is killed

@@ -9,7 +9,7 @@ from swarmd.cli import supervisord as sv
 from swarmd.cli.last_options import FORCE_NEW_CLUSTER, PROGRAM
 from swarmd.cli.options import environment, node_config, node_options
 from swarmd.errors import UnavailableError
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 _HEAD = """\
 ; A node of a swarm cluster. Put this where your supervisord includes files from, then:

@@ -11,7 +11,7 @@ from supervisor import datatypes
 
 from swarmd.cli.last_options import PROGRAM, STATE_DIR
 from swarmd.errors import UnavailableError
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 UNIT: Final = "swarmd.service"
 _PROPERTIES: Final = "ActiveState,UnitFileState,MainPID,NotifyAccess,StatusText,ExecStart"

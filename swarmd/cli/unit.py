@@ -30,7 +30,7 @@ from swarmd.cli.node_report import NodeReport
 from swarmd.cli.systemd import UnitConfig
 from swarmd.errors import ExitStatus, UnavailableError
 from swarmd.node.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.supervision.exits import is_gone
 
 _READY_SECONDS: Final = 60.0  # less than the unit's TimeoutStartSec

@@ -15,7 +15,7 @@ from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.errors import SwarmError
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.errors import from_rpc_error
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 _CALL_SECONDS: Final = 20.0
 

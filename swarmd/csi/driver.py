@@ -12,7 +12,7 @@ from swarmd.api.protos import csi_pb2 as csi
 from swarmd.api.protos.csi_pb2_grpc import ControllerStub, IdentityStub, NodeStub
 from swarmd.errors import Status, SwarmError, UnavailableError
 from swarmd.rpc.errors import from_rpc_error
-from swarmd.spelling import grpc_target
+from swarmd.system.escaping import grpc_target
 
 RPC_SECONDS: Final = 15.0
 _CONTROLLER: Final = csi.PluginCapability.Service.CONTROLLER_SERVICE

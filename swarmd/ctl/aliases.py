@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple
 import click
 from click.shell_completion import CompletionItem
 
-from swarmd.ctl import ignored_flags
-from swarmd.own_output import own_output
+from swarmd.ctl.commands.service.flags import ignored_flags
+from swarmd.system.stdio import own_output
 
 _COMMANDS: Final = "Commands"
 _ALIASES: Final = {"rm": "remove", "svc": "service", "list": "ls", "log": "logs"}

@@ -17,22 +17,34 @@ _GIVE: Final = "What tasks use"
 _CARE: Final = "Look after the cluster"
 _THIS: Final = "This program"
 _COMMANDS: Final = {
-    "service": Late("swarmd.ctl.service", "Services: create, scale, update, roll back", _RUN),
-    "stack": Late("swarmd.ctl.stack", "Stacks: compose files, deployed", _RUN),
-    "ps": Late("swarmd.ctl.task", "List the tasks that run, or those of services", _LOOK),
-    "logs": Late("swarmd.ctl.service_logs", "Show what the tasks of services print", _LOOK),
-    "explain": Late("swarmd.ctl.explain", "Explain why a task, service or node is so", _LOOK),
-    "ui": Late("swarmd.ctl.ui", "Open the live page of the cluster in a browser", _LOOK),
-    "task": Late("swarmd.ctl.task", "Tasks: what runs where, and why not", _LOOK),
-    "secret": Late("swarmd.ctl.secret", "Secrets: what only their tasks may read", _GIVE),
-    "config": Late("swarmd.ctl.secret", "Configs: files for tasks", _GIVE),
-    "network": Late("swarmd.ctl.network", "Networks", _GIVE),
-    "volume": Late("swarmd.ctl.volume", "Cluster volumes", _GIVE),
-    "node": Late("swarmd.ctl.node", "Nodes: drain, label, promote, remove", _CARE),
-    "cluster": Late("swarmd.ctl.cluster", "The cluster: join tokens, settings, unlock key", _CARE),
-    "ca": Late("swarmd.ctl.ca", "The root CA, and its change", _CARE),
-    "backup": Late("swarmd.ctl.backup", "Write all of the cluster to one sealed file", _CARE),
-    "context": Late("swarmd.ctl.context", "Have docker's own command speak to it", _CARE),
+    "service": Late(
+        "swarmd.ctl.commands.service.group", "Services: create, scale, update, roll back", _RUN
+    ),
+    "stack": Late("swarmd.ctl.commands.stack.commands", "Stacks: compose files, deployed", _RUN),
+    "ps": Late("swarmd.ctl.commands.task", "List the tasks that run, or those of services", _LOOK),
+    "logs": Late(
+        "swarmd.ctl.commands.service.logs", "Show what the tasks of services print", _LOOK
+    ),
+    "explain": Late(
+        "swarmd.ctl.commands.explain", "Explain why a task, service or node is so", _LOOK
+    ),
+    "ui": Late("swarmd.ctl.commands.ui", "Open the live page of the cluster in a browser", _LOOK),
+    "task": Late("swarmd.ctl.commands.task", "Tasks: what runs where, and why not", _LOOK),
+    "secret": Late("swarmd.ctl.commands.secret", "Secrets: what only their tasks may read", _GIVE),
+    "config": Late("swarmd.ctl.commands.secret", "Configs: files for tasks", _GIVE),
+    "network": Late("swarmd.ctl.commands.network", "Networks", _GIVE),
+    "volume": Late("swarmd.ctl.commands.volume", "Cluster volumes", _GIVE),
+    "node": Late(
+        "swarmd.ctl.commands.node.commands", "Nodes: drain, label, promote, remove", _CARE
+    ),
+    "cluster": Late(
+        "swarmd.ctl.commands.cluster", "The cluster: join tokens, settings, unlock key", _CARE
+    ),
+    "ca": Late("swarmd.ctl.commands.ca", "The root CA, and its change", _CARE),
+    "backup": Late(
+        "swarmd.ctl.commands.backup", "Write all of the cluster to one sealed file", _CARE
+    ),
+    "context": Late("swarmd.ctl.commands.context", "Have docker's own command speak to it", _CARE),
     "completion": Late("swarmd.ctl.main", "Print a shell's completion script", _THIS),
     "help": Late("swarmd.ctl.main", "Show the help of a command", _THIS, "help_command"),
     "version": Late("swarmd.ctl.main", "Print the version", _THIS),

@@ -11,7 +11,7 @@ from swarmd import api
 from swarmd.errors import CannotBootError, FailedPreconditionError
 from swarmd.migration.found import Found
 from swarmd.security import data_key, key_file
-from swarmd.state_dir import PRIVATE_DIR, StateDir
+from swarmd.state.state_dir import PRIVATE_DIR, StateDir
 from swarmd.store import SqliteBackend
 from swarmd.store.restoring import put_in_place
 from swarmd.store.snapshot import put_in

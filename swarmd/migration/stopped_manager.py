@@ -18,7 +18,7 @@ from swarmd.security import key_file, unlock_key
 from swarmd.security.certificates import BadCertificateError, NodeCertificates
 from swarmd.security.encryption import NotOpenedError
 from swarmd.security.identity import MANAGER
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 _CURRENT: Final = "raft-dek"
 _PENDING: Final = "raft-dek-pending"

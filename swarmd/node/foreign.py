@@ -2,7 +2,7 @@
 
 from swarmd.errors import CannotBootError
 from swarmd.ipc.messages import WORKER
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 
 def refuse_raft_log(state_dir: StateDir, role: str) -> None:

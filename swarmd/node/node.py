@@ -52,8 +52,8 @@ from swarmd.node.lock import StateDirLostError, hold_lock, wait_lost
 from swarmd.node.option_warnings import option_warnings
 from swarmd.node.phases import NodeEvent, NodePhase, after
 from swarmd.node.report import describe, keep_report
-from swarmd.quorum_file import is_shared
-from swarmd.state_dir import StateDir
+from swarmd.state.quorum_file import is_shared
+from swarmd.state.state_dir import StateDir
 from swarmd.supervision.child import Spawn, spawner
 from swarmd.supervision.command import Command, worker_command
 from swarmd.supervision.phases import Phase

@@ -27,7 +27,7 @@ from swarmd.backoff import Backoff
 from swarmd.errors import CannotBootError
 from swarmd.node.phases import NodePhase
 from swarmd.node.plan import OPTIONAL, NodeFacts, missing
-from swarmd.state_dir import replace_file
+from swarmd.state.state_dir import replace_file
 from swarmd.supervision.phases import Phase
 from swarmd.supervision.supervisor import WorkerState
 

@@ -13,7 +13,7 @@ from swarmd.node.errors import NodeBrokenError
 from swarmd.node.node import Means, Node
 from swarmd.node.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.node.signals import Wish, Wishes, listen_for_signals, watch_supervisord
-from swarmd.own_process import settle_in
+from swarmd.system.process import settle_in
 
 log = logs.get_logger(__name__)
 PATIENCE_SECONDS: Final = 60.0  # below the TimeoutStartSec of deploy/swarmd.service

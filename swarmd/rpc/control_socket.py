@@ -18,7 +18,7 @@ from grpc import aio
 
 from swarmd.errors import PermissionDeniedError, UnavailableError
 from swarmd.rpc.channel_options import OPTIONS
-from swarmd.spelling import grpc_target
+from swarmd.system.escaping import grpc_target
 
 HELLO_SECONDS: Final = 5.0
 

@@ -22,7 +22,7 @@ from swarmd.errors import NoHttp2Error, UnavailableError
 from swarmd.rpc.channel_options import OPTIONS
 from swarmd.security.identity import MANAGER
 from swarmd.security.tls import manager_context
-from swarmd.spelling import grpc_target
+from swarmd.system.escaping import grpc_target
 
 _CONNECT_SECONDS: Final = 10.0
 _CHUNK: Final = 64 * 1024

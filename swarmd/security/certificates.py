@@ -18,7 +18,7 @@ from swarmd import api
 from swarmd.errors import CorruptStateError, InvalidArgumentError
 from swarmd.security import key_file
 from swarmd.security.identity import ROLES, Identity
-from swarmd.state_dir import StateDir, replace_file
+from swarmd.state.state_dir import StateDir, replace_file
 
 PUBLIC_FILE: Final = 0o644
 _NO_NAME: Final = x509.Name([])

@@ -25,7 +25,7 @@ from typing import Final
 
 from swarmd.errors import CannotBootError, CorruptStateError, FailedPreconditionError
 from swarmd.security import sealed_key, unlock_key
-from swarmd.state_dir import PRIVATE_FILE, replace_file
+from swarmd.state.state_dir import PRIVATE_FILE, replace_file
 
 KEK_VERSION: Final = "kek-version"
 FIRST_HEADERS: Final = {KEK_VERSION: "0"}

@@ -24,7 +24,7 @@ from swarmd.security.certificates import BadCertificateError, NodeCertificates
 from swarmd.security.identity import MANAGER, Identity
 from swarmd.security.root_ca import certify
 from swarmd.security.sealed_parts import Head, open_parts
-from swarmd.state_dir import PRIVATE_DIR, StateDir
+from swarmd.state.state_dir import PRIVATE_DIR, StateDir
 from swarmd.store.backend import Loaded
 from swarmd.store.backup import unpack
 from swarmd.store.sqlite import SqliteBackend

@@ -9,10 +9,10 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
+from swarmd.clock import in_turns
 from swarmd.store.backend import Change, Loaded, Row, corrupt
 from swarmd.store.events import AnyChange, Created, Deleted, Updated
 from swarmd.store.tables import ALL_KINDS, KIND_BY_NAME, Table
-from swarmd.turns import in_turns
 
 _ROWS_A_TURN: Final = 2_000
 

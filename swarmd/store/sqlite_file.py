@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from swarmd.state_dir import PRIVATE_FILE
+from swarmd.state.state_dir import PRIVATE_FILE
 from swarmd.store.backend import Row
 
 PLAIN_SCHEMA: Final = 1

@@ -19,7 +19,7 @@ from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
 from swarmd.api.protos.pins_pb2 import Pin
-from swarmd.turns import in_turns
+from swarmd.clock import in_turns
 
 Key = str | int | tuple[str, int]
 Keys = tuple[Key, ...]

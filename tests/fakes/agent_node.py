@@ -13,7 +13,7 @@ from swarmd.ipc.messages import Managers, Up
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.security.identity import WORKER
 from swarmd.security.root_ca import RootCA
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from tests.fakes.executor import FakeExecutor
 from tests.unit.security.builders import node_of
 from workers.agent.__main__ import run_agent

@@ -20,9 +20,9 @@ from swarmd.rpc.channel import dial_control, dial_manager, dial_to_join
 from swarmd.security.certificates import NodeCertificates, new_request
 from swarmd.security.identity import Identity
 from swarmd.security.root_ca import DEFAULT_EXPIRY_SECONDS, RootCA
-from swarmd.state_dir import StateDir
-from tests.cluster import free_port
-from workers.agent.enrollment import Request, issue, wait_issued
+from swarmd.state.state_dir import StateDir
+from tests.support.cluster import free_port
+from workers.agent.certificates.enrollment import Request, issue, wait_issued
 from workers.manager.__main__ import main
 
 CHANCE = Random(0)

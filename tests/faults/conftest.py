@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster import RealNode
-from tests.disks import mounting
+from tests.support.cluster import RealNode
+from tests.support.disks import mounting
 
 
 @pytest.fixture

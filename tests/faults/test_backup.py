@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from tests import builders
-from tests.cluster import RealNode, wait
+from tests.support import builders
+from tests.support.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 

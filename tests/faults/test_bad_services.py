@@ -10,9 +10,9 @@ import grpc
 import pytest
 
 from swarmd import api
-from tests import builders
-from tests.cluster import RealNode, wait
 from tests.fakes.running_node import lives
+from tests.support import builders
+from tests.support.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 

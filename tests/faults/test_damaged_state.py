@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.cluster import RealNode
+from tests.support.cluster import RealNode
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 

@@ -9,8 +9,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api.nodes import forms_quorum
-from tests.cluster import RealNode, wait
-from tests.quorum import manager_token, node_id, stopped, why_not
+from tests.support.cluster import RealNode, wait
+from tests.support.quorum import manager_token, node_id, stopped, why_not
 
 pytestmark = [
     pytest.mark.faults,

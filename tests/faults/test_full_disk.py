@@ -15,9 +15,9 @@ from swarmd import api
 from swarmd.errors import CannotBootError, ExitStatus
 from swarmd.store import SqliteBackend
 from swarmd.store.sqlite_file import make_file
-from tests import builders
-from tests.cluster import RealNode, wait
-from tests.disks import fill
+from tests.support import builders
+from tests.support.cluster import RealNode, wait
+from tests.support.disks import fill
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 

@@ -11,8 +11,8 @@ from bench.fleet.enrolment import enrol
 from swarmd import api
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
 from swarmd.rpc.channel import dial_manager
-from tests.cluster import RealNode
 from tests.integration.rpc.raw_client import connect, prefix
+from tests.support.cluster import RealNode
 
 pytestmark = pytest.mark.faults
 SIZE = 4_000_000

@@ -10,8 +10,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from swarmd.state_dir import StateDir
-from tests.host_engine import (
+from swarmd.state.state_dir import StateDir
+from tests.support.host_engine import (
     HostEngine,
     alive,
     host_engine,

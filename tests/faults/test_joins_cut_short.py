@@ -19,9 +19,9 @@ import pytest
 from swarmd import api
 from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.api.protos import etcd_pb2_grpc
-from swarmd.quorum_file import EXISTING, MOVING
-from tests.cluster import RealNode, wait
-from tests.quorum import Managers, etcd_pid, host_pids, manager_token, signal_all, why_not
+from swarmd.state.quorum_file import EXISTING, MOVING
+from tests.support.cluster import RealNode, wait
+from tests.support.quorum import Managers, etcd_pid, host_pids, manager_token, signal_all, why_not
 
 pytestmark = [
     pytest.mark.faults,

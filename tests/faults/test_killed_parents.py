@@ -8,8 +8,8 @@ import time
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.cluster import RealNode, wait
 from tests.fakes.running_node import lives
+from tests.support.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 

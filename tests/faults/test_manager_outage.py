@@ -12,10 +12,10 @@ import pytest
 
 from swarmd import api
 from swarmd.api import restarts
-from tests import builders
-from tests.cluster import wait
 from tests.interop.peers import DockerHost, docker_host
-from tests.networks import Lan, NetNode, lan
+from tests.support import builders
+from tests.support.cluster import wait
+from tests.support.networks import Lan, NetNode, lan
 
 pytestmark = pytest.mark.timeout(240)
 

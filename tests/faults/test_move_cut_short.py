@@ -12,11 +12,11 @@ import pytest
 
 from swarmd.clock import SystemClock
 from swarmd.config import NodeConfig
-from swarmd.quorum_file import EXISTING, QuorumFile, is_shared
-from swarmd.state_dir import StateDir
-from tests.etcd import why_not
-from tests.moving import counted, opened
-from tests.reference import ROOT
+from swarmd.state.quorum_file import EXISTING, QuorumFile, is_shared
+from swarmd.state.state_dir import StateDir
+from tests.support.etcd import why_not
+from tests.support.moving import counted, opened
+from tests.support.reference import ROOT
 from workers.manager.quorum.addresses import AddressBook
 from workers.manager.quorum.opening import open_quorum
 
@@ -40,7 +40,7 @@ def state_dir() -> Iterator[StateDir]:
 def move(state_dir: StateDir, last: str) -> tuple[int, str]:
     """The exit status, and what it says at its end."""
     done = subprocess.run(
-        [sys.executable, "-m", "tests.moving", str(state_dir.root), last],
+        [sys.executable, "-m", "tests.support.moving", str(state_dir.root), last],
         cwd=ROOT,
         capture_output=True,
         text=True,

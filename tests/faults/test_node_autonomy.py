@@ -9,11 +9,11 @@ import sys
 import pytest
 
 from swarmd.api import restarts
-from tests.cluster import RealNode, wait
-from tests.networks import NetNode, lan
-from tests.quorum import formed, why_not
-from tests.reference import ROOT
-from tests.releases import Upgradable, checked_out, installed
+from tests.support.cluster import RealNode, wait
+from tests.support.networks import NetNode, lan
+from tests.support.quorum import formed, why_not
+from tests.support.reference import ROOT
+from tests.support.releases import Upgradable, checked_out, installed
 
 pytestmark = pytest.mark.timeout(240)
 

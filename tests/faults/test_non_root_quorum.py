@@ -7,8 +7,8 @@ import sys
 
 import pytest
 
-from tests import quorum
-from tests.cluster import RealNode
+from tests.support import quorum
+from tests.support.cluster import RealNode
 
 NOBODY = 65534
 AS_NOBODY = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]

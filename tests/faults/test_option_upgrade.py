@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.faults.test_upgrade import change_over
-from tests.reference import ROOT
-from tests.releases import Upgradable, checked_out, installed
+from tests.support.reference import ROOT
+from tests.support.releases import Upgradable, checked_out, installed
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

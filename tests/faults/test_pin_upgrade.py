@@ -6,10 +6,10 @@ import signal
 import pytest
 
 from swarmd.api import labels
-from tests.cluster import wait
 from tests.faults.test_upgrade import change_over
-from tests.reference import ROOT
-from tests.releases import Upgradable, checked_out, installed
+from tests.support.cluster import wait
+from tests.support.reference import ROOT
+from tests.support.releases import Upgradable, checked_out, installed
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -7,8 +7,8 @@ import time
 
 import pytest
 
-from tests.cluster import wait
-from tests.mesh import MeshLan, Server, mesh
+from tests.support.cluster import wait
+from tests.support.mesh import MeshLan, Server, mesh
 
 
 @pytest.fixture(scope="module")

@@ -18,9 +18,9 @@ import pytest
 from swarmd import api
 from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.api.protos import etcd_pb2_grpc
-from tests.cluster import RealNode, wait
-from tests.networks import Lan, NetNode, lan
-from tests.quorum import (
+from tests.support.cluster import RealNode, wait
+from tests.support.networks import Lan, NetNode, lan
+from tests.support.quorum import (
     Managers,
     formed,
     host_pids,

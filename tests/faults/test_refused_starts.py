@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.cluster import RealNode
 from tests.interop.peers import docker_host
-from tests.networks import lan
+from tests.support.cluster import RealNode
+from tests.support.networks import lan
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 

@@ -4,8 +4,8 @@ import contextlib
 
 import pytest
 
-from tests.networks import Lan, NetNode, lan
-from tests.quorum import formed, node_id, why_not
+from tests.support.networks import Lan, NetNode, lan
+from tests.support.quorum import formed, node_id, why_not
 
 pytestmark = [
     pytest.mark.faults,
@@ -13,7 +13,10 @@ pytestmark = [
     pytest.mark.timeout(300),
 ]
 
-_TICKS = ("--heartbeat-tick=0.5", "--election-tick=5")  # as docs/operations/high-availability.md has it for them
+_TICKS = (
+    "--heartbeat-tick=0.5",
+    "--election-tick=5",
+)  # as docs/operations/high-availability.md has it for them
 _DELAY_SECONDS = 0.2
 _LOSS = 0.05
 

@@ -8,7 +8,7 @@ import pytest
 
 from swarmd.api import times
 from swarmd.errors import ExitStatus
-from tests.cluster import RealNode, wait
+from tests.support.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 

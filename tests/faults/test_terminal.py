@@ -9,8 +9,8 @@ import pexpect
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.cluster import ROOT, RealNode, wait
 from tests.fakes.running_node import lives
+from tests.support.cluster import ROOT, RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 

@@ -21,13 +21,13 @@ import pytest
 
 from swarmd import api
 from swarmd.security.key_file import is_sealed
-from swarmd.state_dir import StateDir
-from tests.cluster import wait
+from swarmd.state.state_dir import StateDir
 from tests.integration.test_autolock import WRONG
-from tests.killing import Killing
-from tests.networks import Lan, lan
-from tests.page import Operator, Page
-from tests.quorum import (
+from tests.support.cluster import wait
+from tests.support.killing import Killing
+from tests.support.networks import Lan, lan
+from tests.support.page import Operator, Page
+from tests.support.quorum import (
     FAILOVER_SECONDS,
     Managers,
     host_pids,
@@ -36,8 +36,8 @@ from tests.quorum import (
     why_not,
     without_quorum,
 )
-from tests.registers import Services
-from tests.shop import SHOP
+from tests.support.registers import Services
+from tests.support.shop import SHOP
 
 PAGE = Page("operations/high-availability.md", "operations/upgrading.md", "operations/security.md")
 ELSEWHERE = {"swarmctl node inspect"}

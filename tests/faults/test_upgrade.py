@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster import wait
-from tests.quorum import joining, why_not
-from tests.reference import ROOT
-from tests.releases import RELEASED, Upgradable, checked_out, installed
+from tests.support.cluster import wait
+from tests.support.quorum import joining, why_not
+from tests.support.reference import ROOT
+from tests.support.releases import RELEASED, Upgradable, checked_out, installed
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

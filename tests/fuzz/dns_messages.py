@@ -8,8 +8,8 @@ import dns.name
 
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundTask
-from swarmd.askers import Asker
-from tests.names import NODE, network, service
+from swarmd.state.dns_clients import Asker
+from tests.support.names import NODE, network, service
 from workers.names import messages
 from workers.names.answers import answer
 from workers.names.exchange import is_answer

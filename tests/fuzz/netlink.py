@@ -1,6 +1,6 @@
 """Fuzz target: netlink framing terminates, and parsed attributes survive re-encoding."""
 
-from workers.agent.mesh import netlink
+from workers.agent.networks.ingress import netlink
 
 _ATTRIBUTES = netlink.attribute(1 | netlink.NESTED, netlink.attribute(2, b"abcde"))
 SEEDS = [netlink.message(256, netlink.DUMP, _ATTRIBUTES + netlink.attribute(3, b"")) * 2]

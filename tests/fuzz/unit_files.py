@@ -1,8 +1,8 @@
 """Fuzz target: a unit file is either rejected with its location or becomes a deployable stack."""
 
-from swarmd.ctl.conversion import sources, systemd
-from swarmd.ctl.conversion.systemd_file import Unit
-from tests.conversion import Conversion
+from swarmd.ctl.importers import sources, systemd
+from swarmd.ctl.importers.systemd_file import Unit
+from tests.support.conversion import Conversion
 
 SEEDS = [
     b"[Service]\nExecStart=-/bin/a 'b c' \\\n# d\n \\x41\\u00e9 $E ${F} %i %H {{ \\;\n",

@@ -15,19 +15,19 @@ from swarmd import api
 from swarmd.api import kinds
 from swarmd.clock import SystemClock
 from swarmd.errors import CannotBootError, CorruptStateError, NotFoundError, UnavailableError
-from swarmd.etcd_program import find_etcd
 from swarmd.ipc.messages import Ready, Status
 from swarmd.security.identity import WORKER
 from swarmd.security.root_ca import RootCA
-from tests import builders
-from tests.etcd import why_not
+from swarmd.system.etcd_program import find_etcd
 from tests.fakes.agent_node import MANAGER_NODE, ROOT, Node
 from tests.fakes.dispatcher import FakeDispatcher, free_port, serving
 from tests.fakes.executor import Knobs
+from tests.support import builders
+from tests.support.etcd import why_not
 from tests.unit.security.builders import node_of
-from workers.agent import session
 from workers.agent.__main__ import main, run_agent
 from workers.agent.executors.choose import Engines
+from workers.agent.session import session
 
 S = api.TaskState
 

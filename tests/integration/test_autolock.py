@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from swarmd.security import key_file, unlock_key
-from swarmd.state_dir import StateDir
-from tests.cluster import RealNode, wait
+from swarmd.state.state_dir import StateDir
+from tests.support.cluster import RealNode, wait
 
 WRONG = unlock_key.show(b"x" * 32)
 

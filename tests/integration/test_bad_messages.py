@@ -20,7 +20,7 @@ from swarmd.rpc.channel import dial_control
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
 from tests.fakes.open_manager import OpenManager, open_manager
-from workers.agent.session import Session
+from workers.agent.session.session import Session
 
 NOT_UTF8 = b"\xff\xfe"
 SERVICE = "/docker.swarmkit.v1."

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster import RealNode, wait
-from tests.conversion import Workspace
+from tests.support.cluster import RealNode, wait
+from tests.support.conversion import Workspace
 
 pytestmark = [
     pytest.mark.timeout(180),

@@ -11,8 +11,8 @@ import pytest
 
 from swarmd.cli.doctor import host, network
 from swarmd.config import NodeConfig
-from tests import disks, networks
-from tests.cluster import RealNode, free_port
+from tests.support import disks, networks
+from tests.support.cluster import RealNode, free_port
 
 NFTABLES_DROP = "nft 'add table inet fw; add chain inet fw in { type filter hook input priority 0; policy drop; }'"  # noqa: E501
 IPTABLES_DROP = "iptables -P INPUT DROP"

@@ -21,10 +21,10 @@ from swarmd.security.certificates import (
 from swarmd.security.external_ca import ExternalCA, ExternalCAError
 from swarmd.security.identity import WORKER, Identity
 from swarmd.security.root_ca import RootCA
-from swarmd.state_dir import StateDir
-from tests.cluster import RealNode, free_port, wait
+from swarmd.state.state_dir import StateDir
 from tests.fakes.cfssl import FakeCfssl, server_files, serving
-from tests.quorum import manager_token
+from tests.support.cluster import RealNode, free_port, wait
+from tests.support.quorum import manager_token
 from tests.unit.security.builders import node_of
 
 NODE = Identity("n1", WORKER, "c1")

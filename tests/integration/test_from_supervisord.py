@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster import RealNode, free_port
-from tests.reference import ROOT
+from tests.support.cluster import RealNode, free_port
+from tests.support.reference import ROOT
 
 pytestmark = pytest.mark.timeout(300)
 TEXT = (ROOT / "docs/migration/from-supervisord.md").read_text()

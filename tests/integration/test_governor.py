@@ -8,8 +8,8 @@ import signal
 import pytest
 
 from swarmd import api
-from tests import builders
-from tests.cluster import RealNode, wait
+from tests.support import builders
+from tests.support.cluster import RealNode, wait
 
 NUMBERS = itertools.count(1)  # a test that is tried again needs a new name
 HELD = "tasks in 3 slots on 1 node ended alike (exit code 3)"

@@ -12,9 +12,9 @@ import psutil
 import pytest
 
 from swarmd.rpc.unix_http import UnixConnection
-from tests.cluster import RealNode, free_port, wait
-from tests.memory_cap import memory_cap
-from workers.web import limits
+from tests.support.cluster import RealNode, free_port, wait
+from tests.support.memory_cap import memory_cap
+from workers.web.http import limits
 
 pytestmark = pytest.mark.timeout(120)
 UNFINISHED_HEAD = b"GET / HTTP/1.1\r\nHost: x\r\n" + (b"A: " + b"x" * 50_000 + b"\r\n") * 20

@@ -13,7 +13,7 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import ExitStatus
-from tests.cluster import RealNode, free_port, wait
+from tests.support.cluster import RealNode, free_port, wait
 
 READY = api.NodeStatus.State.READY
 

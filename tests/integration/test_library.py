@@ -4,8 +4,8 @@ import signal
 import subprocess
 import sys
 
-from tests.cluster import RealNode
-from tests.reference import ROOT
+from tests.support.cluster import RealNode
+from tests.support.reference import ROOT
 
 
 def test_the_program_of_the_page_runs_a_node_until_ctrl_c():

@@ -13,8 +13,8 @@ from pathlib import Path
 import pexpect
 import pytest
 
-from tests.cluster import RealNode, wait
-from tests.reference import ROOT
+from tests.support.cluster import RealNode, wait
+from tests.support.reference import ROOT
 
 TALK = "echo out; echo err >&2; sleep 1000"
 

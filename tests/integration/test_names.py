@@ -8,12 +8,12 @@ import sys
 import pytest
 
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundNode, FoundTask
-from swarmd.askers import Asker, Askers
-from tests.cluster import wait
-from tests.memory_cap import memory_cap
-from tests.names import NODE, NameServer, network, service
-from tests.networks import lan
-from tests.reference import ROOT
+from swarmd.state.dns_clients import Asker, Askers
+from tests.support.cluster import wait
+from tests.support.memory_cap import memory_cap
+from tests.support.names import NODE, NameServer, network, service
+from tests.support.networks import lan
+from tests.support.reference import ROOT
 
 GATEWAY = "10.20.0.2"
 

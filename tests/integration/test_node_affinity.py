@@ -8,7 +8,7 @@ import socket
 import pytest
 
 from swarmd import api
-from tests.cluster import RealNode, free_port, wait
+from tests.support.cluster import RealNode, free_port, wait
 
 
 @pytest.fixture(scope="module")

@@ -20,8 +20,8 @@ from cryptography.hazmat.primitives import serialization
 from swarmd import api
 from swarmd.security import unlock_key
 from swarmd.security.root_ca import RootCA
-from tests.cluster import RealNode, wait
 from tests.fakes.running_node import lives
+from tests.support.cluster import RealNode, wait
 
 PAYLOAD = b"payload-of-a-secret-7f3a"
 TEMPLATED = b"payload-of-a-templated-config-91bc"

@@ -10,7 +10,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.cluster import RealNode, free_port
+from tests.support.cluster import RealNode, free_port
 
 pytestmark = pytest.mark.timeout(120)
 

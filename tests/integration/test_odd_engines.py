@@ -10,9 +10,9 @@ import pytest
 
 from swarmd import api
 from swarmd.clock import SystemClock
-from swarmd.state_dir import StateDir
-from tests.docker_engine import state_directory
+from swarmd.state.state_dir import StateDir
 from tests.fakes.odd_engine import SOUND, OddEngine, odd_engine
+from tests.support.docker_engine import state_directory
 from workers.agent.executors.docker.executor import DockerExecutor
 from workers.agent.executors.errors import ExecutorError
 

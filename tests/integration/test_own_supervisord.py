@@ -4,7 +4,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.cluster import RealNode, wait
+from tests.support.cluster import RealNode, wait
 
 CONF = """\
 [supervisord]

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster import RealNode, free_port
-from tests.docker_registry import Registry, _digest, image
+from tests.support.cluster import RealNode, free_port
+from tests.support.docker_registry import Registry, _digest, image
 
 pytestmark = pytest.mark.timeout(120)
 OLD, NEW = image("old"), image("new")

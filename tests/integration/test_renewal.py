@@ -21,18 +21,18 @@ from swarmd.rpc.server import make_server
 from swarmd.security.certificates import NodeCertificates, new_request
 from swarmd.security.identity import MANAGER, WORKER, Identity
 from swarmd.security.root_ca import RootCA
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store import MemoryBackend, Store
-from tests import builders
-from workers.agent.dialer import Dialer
-from workers.agent.enrollment import enroll
-from workers.agent.remotes import Remote, Remotes
-from workers.agent.renewal import Renewal
-from workers.manager.bootstrap import first_cluster
+from tests.support import builders
+from workers.agent.certificates.enrollment import enroll
+from workers.agent.certificates.renewal import Renewal
+from workers.agent.session.dialer import Dialer
+from workers.agent.session.remotes import Remote, Remotes
 from workers.manager.ca.server import CAServer
 from workers.manager.ca.signer import Signer
 from workers.manager.quorum.addresses import AddressBook
 from workers.manager.quorum.server import QuorumServicer
+from workers.manager.startup.bootstrap import first_cluster
 
 DAY = 86400.0
 CHANCE = random.Random(0)

@@ -21,7 +21,7 @@ from swarmd.api.protos.watch_pb2_grpc import WatchStub
 from swarmd.security.certificates import identity_of, new_request, parse_chain
 from swarmd.security.identity import MANAGER, WORKER
 from tests.fakes.open_manager import CHANCE, CLOCK, OpenManager, open_manager
-from workers.agent.enrollment import Request, issue, wait_issued
+from workers.agent.certificates.enrollment import Request, issue, wait_issued
 
 
 @pytest.fixture

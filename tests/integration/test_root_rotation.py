@@ -9,8 +9,8 @@ import pytest
 from swarmd import api
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.root_ca import RootCA, digest
-from swarmd.state_dir import StateDir
-from tests.cluster import RealNode, wait
+from swarmd.state.state_dir import StateDir
+from tests.support.cluster import RealNode, wait
 
 MINUTE = 90.0
 

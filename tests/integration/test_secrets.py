@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from tests.cluster import RealNode, wait
+from tests.support.cluster import RealNode, wait
 
 KEY = b"correct-horse-battery-staple"
 PLAIN = b"listen 8080\n"

@@ -5,8 +5,8 @@ import sys
 
 from swarmd.cli.last_options import conf_path, options_before
 from swarmd.errors import ExitStatus
-from swarmd.state_dir import StateDir
-from tests.cluster import RealNode
+from swarmd.state.state_dir import StateDir
+from tests.support.cluster import RealNode
 
 
 def test_a_node_keeps_its_options_and_runs_the_version_that_starts_it() -> None:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster import RealNode
+from tests.support.cluster import RealNode
 
 pytestmark = pytest.mark.timeout(180)
 SOON = ("--update-monitor", "1s")  # how long it is watched; five seconds is what users have

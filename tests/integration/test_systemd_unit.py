@@ -12,11 +12,11 @@ import pytest
 from swarmd import api
 from swarmd.cli.supervisord import render
 from swarmd.errors import ExitStatus
-from swarmd.state_dir import StateDir
-from tests.cluster import RealNode, free_port, wait
+from swarmd.state.state_dir import StateDir
 from tests.fakes import systemctl
-from tests.reference import ROOT
-from tests.releases import Upgradable, checked_out, installed
+from tests.support.cluster import RealNode, free_port, wait
+from tests.support.reference import ROOT
+from tests.support.releases import Upgradable, checked_out, installed
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -8,7 +8,7 @@ import psutil
 import pytest
 
 from swarmd.supervision.template import Template
-from tests.cluster import RealNode, wait
+from tests.support.cluster import RealNode, wait
 
 WORKERS = ("manager", "agent")
 

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from swarmd import api
-from tests.cluster import wait
-from tests.networks import Lan, NetNode, lan
+from tests.support.cluster import wait
+from tests.support.networks import Lan, NetNode, lan
 
 READY, DOWN = api.NodeStatus.State.READY, api.NodeStatus.State.DOWN
 BEAT_SECONDS = 1.0

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from swarmd import api
-from tests.cluster import RealNode, wait
-from tests.csi_plugin import CsiPlugin
+from tests.support.cluster import RealNode, wait
+from tests.support.csi_plugin import CsiPlugin
 
 pytestmark = [
     pytest.mark.timeout(180),

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.networks import Host
+from tests.support.networks import Host
 
 WHO = "/cgi-bin/who"
 """Where a part says the address of who asks."""

@@ -5,9 +5,9 @@ import re
 from collections.abc import Iterator
 
 from swarmd import api
-from tests.cluster import wait
 from tests.interop.peers import DockerHost, docker_host
-from tests.networks import Lan, NetNode
+from tests.support.cluster import wait
+from tests.support.networks import Lan, NetNode
 
 READY, DOWN = api.NodeStatus.State.READY, api.NodeStatus.State.DOWN
 HOST_SERVICES = {"web": 4, "watcher": 2}

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from docker import APIClient
 
-from tests.docker_engine import Dockerd, busybox_tar, why_not
-from tests.networks import Host, Lan, NetNode
+from tests.support.docker_engine import Dockerd, busybox_tar, why_not
+from tests.support.networks import Host, Lan, NetNode
 
 SWARM_PORT = 2377
 

@@ -17,11 +17,11 @@ import pytest
 from swarmd import api
 from swarmd.clock import SystemClock
 from swarmd.security import data_key
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store import SqliteBackend, Store
-from tests.cluster import wait
 from tests.interop.peers import DockerHost, docker_host
-from tests.networks import Lan, NetNode, lan
+from tests.support.cluster import wait
+from tests.support.networks import Lan, NetNode, lan
 from workers.manager.key_manager import KeyManager
 
 pytestmark = pytest.mark.interop

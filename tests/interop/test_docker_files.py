@@ -12,11 +12,11 @@ from swarmd.security import key_file, unlock_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
 from swarmd.security.key_file import LockedError
-from swarmd.state_dir import StateDir
-from tests.cluster import wait
+from swarmd.state.state_dir import StateDir
 from tests.interop.peers import DockerHost, docker_host
-from tests.networks import lan
-from workers.agent import task_file
+from tests.support.cluster import wait
+from tests.support.networks import lan
+from workers.agent.tasks import task_file
 
 pytestmark = pytest.mark.interop
 

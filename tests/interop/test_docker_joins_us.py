@@ -9,10 +9,10 @@ from collections.abc import Iterator
 import pytest
 
 from swarmd import api
-from tests import builders
-from tests.cluster import wait
 from tests.interop.peers import DockerHost, docker_host
-from tests.networks import Lan, NetNode, lan
+from tests.support import builders
+from tests.support.cluster import wait
+from tests.support.networks import Lan, NetNode, lan
 
 pytestmark = pytest.mark.interop
 

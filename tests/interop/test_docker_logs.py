@@ -9,11 +9,11 @@ from collections.abc import Iterator
 import pytest
 
 from swarmd import api
-from tests import builders
-from tests.cluster import wait
 from tests.interop.peers import DockerHost, docker_host
-from tests.networks import NetNode, lan
-from tests.reference import ROOT
+from tests.support import builders
+from tests.support.cluster import wait
+from tests.support.networks import NetNode, lan
+from tests.support.reference import ROOT
 
 pytestmark = pytest.mark.interop
 

@@ -17,11 +17,11 @@ from swarmd.cli.main import main as swarmd
 from swarmd.clock import SystemClock
 from swarmd.security import data_key, key_file, unlock_key
 from swarmd.security.certificates import NodeCertificates
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store import ReadTx, SqliteBackend, Store
-from tests.cluster import RealNode, invoked, wait
 from tests.interop.peers import SWARM_PORT, DockerHost, docker_host
-from tests.networks import NetNode, lan
+from tests.support.cluster import RealNode, invoked, wait
+from tests.support.networks import NetNode, lan
 
 pytestmark = pytest.mark.interop
 

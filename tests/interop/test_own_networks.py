@@ -15,13 +15,13 @@ from contextlib import ExitStack
 import pytest
 
 from swarmd import api
-from tests.cluster import wait
 from tests.interop.asked_stack import SECOND_ADDRESS, THROUGH, WHO, asking, compose_file
 from tests.interop.peers import Member, docker_host
-from tests.networks import Host, Lan, NetNode, lan
-from tests.reference import ROOT
-from tests.wire import tapped
-from workers.agent.networks.wanted import VXLAN_IDS
+from tests.support.cluster import wait
+from tests.support.networks import Host, Lan, NetNode, lan
+from tests.support.reference import ROOT
+from tests.support.wire import tapped
+from workers.agent.networks.overlay.desired import VXLAN_IDS
 
 pytestmark = pytest.mark.interop
 

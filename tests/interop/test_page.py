@@ -9,8 +9,8 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from tests.browser import Browser, browser, why_not
-from tests.cluster import RealNode
+from tests.support.browser import Browser, browser, why_not
+from tests.support.cluster import RealNode
 
 pytestmark = [
     pytest.mark.interop,

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from tests.cluster import wait
 from tests.interop.peers import DockerHost, docker_host
-from tests.networks import NetNode, lan
+from tests.support.cluster import wait
+from tests.support.networks import NetNode, lan
 
 pytestmark = pytest.mark.interop
 

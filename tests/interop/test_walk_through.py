@@ -10,8 +10,7 @@ from dataclasses import dataclass
 import pytest
 
 from swarmd.cli.logs import log_path
-from swarmd.state_dir import StateDir
-from tests.cluster import wait
+from swarmd.state.state_dir import StateDir
 from tests.interop.mixed import (
     CONTAINER_SERVICES,
     DOWN,
@@ -20,7 +19,8 @@ from tests.interop.mixed import (
     MixedCluster,
     mixed_cluster,
 )
-from tests.networks import Lan, NetNode, lan
+from tests.support.cluster import wait
+from tests.support.networks import Lan, NetNode, lan
 
 pytestmark = [pytest.mark.interop, pytest.mark.faults]
 

@@ -9,14 +9,14 @@ from collections.abc import Iterator
 import pytest
 
 from swarmd.api import kinds
-from swarmd.etcd_program import find_etcd
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
-from swarmd.state_dir import StateDir
-from tests.cluster import wait
-from tests.etcd import why_not
+from swarmd.state.state_dir import StateDir
+from swarmd.system.etcd_program import find_etcd
 from tests.interop.peers import DockerHost, docker_host
-from tests.networks import Lan, NetNode, lan
+from tests.support.cluster import wait
+from tests.support.etcd import why_not
+from tests.support.networks import Lan, NetNode, lan
 
 pytestmark = pytest.mark.interop
 

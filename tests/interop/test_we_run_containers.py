@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster import wait
 from tests.interop.peers import DockerHost, docker_host
-from tests.networks import Lan, NetNode, lan
+from tests.support.cluster import wait
+from tests.support.networks import Lan, NetNode, lan
 
 pytestmark = pytest.mark.interop
 

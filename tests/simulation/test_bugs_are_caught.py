@@ -5,10 +5,10 @@ from itertools import count
 import pytest
 
 from swarmd.api import breakers, runs
-from workers.agent.local_restarts import LocalRestarts
-from workers.agent.task_manager import TaskManager
-from workers.manager import address_book, affinity
+from workers.agent.tasks.local_restarts import LocalRestarts
+from workers.agent.tasks.task_manager import TaskManager
 from workers.manager.dispatcher import assignments, status_updates
+from workers.manager.ipam import address_pool
 from workers.manager.orchestrators import (
     job_plan,
     restart_breaker,
@@ -18,6 +18,7 @@ from workers.manager.orchestrators import (
     update_plan,
     waiting,
 )
+from workers.manager.placement import affinity
 from workers.manager.scheduler import filters
 from workers.simulation.disk import SimulatedBackend
 from workers.simulation.scenario import Plan, Scenario
@@ -120,7 +121,7 @@ def test_an_updater_that_watches_no_first_batch(monkeypatch):
 
 @pytest.mark.timeout(120)
 def test_a_new_leader_that_looks_at_no_address(monkeypatch):
-    monkeypatch.setattr(address_book, "is_taken", lambda tx, network_id, address: False)
+    monkeypatch.setattr(address_pool, "is_taken", lambda tx, network_id, address: False)
     assert "addresses" == first_violation(Plan(faults=("manager-crash",)))
 
 

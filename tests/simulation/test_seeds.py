@@ -7,7 +7,7 @@ import sys
 import pytest
 from click.testing import CliRunner
 
-from tests.reference import ROOT
+from tests.support.reference import ROOT
 from workers.simulation.__main__ import main
 from workers.simulation.faults import KINDS
 from workers.simulation.invariants import SENTENCES

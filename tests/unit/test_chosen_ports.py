@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundTask
-from swarmd.chosen_ports import ChosenPorts
+from swarmd.state.dynamic_ports import ChosenPorts
 from workers.names.picture import Picture
 
 WEB = ("10.1.0.1", 80)

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from swarmd.errors import CannotBootError
-from swarmd.etcd_program import EtcdProgram, find_etcd, why_no_manager
+from swarmd.system.etcd_program import EtcdProgram, find_etcd, why_no_manager
 
 
 def install(directory: Path, *lines: str) -> Path:

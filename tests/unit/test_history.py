@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.history import FOREVER, Call, History, linear, violations
+from tests.support.history import FOREVER, Call, History, linear, violations
 
 SEEDS = range(200)
 

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.reference import ROOT
+from tests.support.reference import ROOT
 
 FILES = sorted(
     path

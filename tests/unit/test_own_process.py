@@ -4,11 +4,11 @@ import resource
 import subprocess
 import sys
 
-from tests.reference import ROOT
+from tests.support.reference import ROOT
 
 ASKS = """
 import ctypes, os, resource
-from swarmd.own_process import settle_in
+from swarmd.system.process import settle_in
 os.umask(0)
 resource.setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
 settle_in()

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from swarmd.errors import CorruptStateError
-from swarmd.quorum_file import (
+from swarmd.state.quorum_file import (
     EXISTING,
     FORCED,
     MOVING,

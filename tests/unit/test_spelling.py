@@ -9,7 +9,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from supervisor.options import UnhosedConfigParser
 
-from swarmd.spelling import from_supervisor_value, grpc_target, supervisor_value
+from swarmd.system.escaping import from_supervisor_value, grpc_target, supervisor_value
 
 LINE = st.text(st.characters(min_codepoint=32, exclude_characters="\x7f\x85\u2028\u2029"))
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.state_dir import (
+from swarmd.state.state_dir import (
     LONGEST_SOCKET,
     StateDir,
     make_socket_directory,

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from swarmd.turns import in_turns
+from swarmd.clock import in_turns
 
 
 async def test_others_run_after_every_so_many():

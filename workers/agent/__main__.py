@@ -19,7 +19,6 @@ from swarmd.api import tasks as task_names
 from swarmd.clock import Clock, SystemClock
 from swarmd.config import NodeConfig
 from swarmd.csi.driver import Drivers
-from swarmd.etcd_program import why_no_manager
 from swarmd.ipc.messages import (
     MANAGER,
     WORKER,
@@ -36,28 +35,30 @@ from swarmd.ipc.parent_link import ParentLink
 from swarmd.logs import fields, get_logger
 from swarmd.security import identity
 from swarmd.security.certificates import NodeCertificates
-from swarmd.state_dir import StateDir
-from workers.agent import description, local_endpoints, peers_file
+from swarmd.state.state_dir import StateDir
+from swarmd.system.etcd_program import why_no_manager
 from workers.agent.agent import Agent
-from workers.agent.config_cache import ConfigCache
+from workers.agent.certificates.enrollment import enroll
+from workers.agent.certificates.renewal import Renewal
 from workers.agent.csi.volume_set import VolumeSet
-from workers.agent.description import Describer
-from workers.agent.dialer import Dialer
-from workers.agent.discovery import Discovery
-from workers.agent.enrollment import enroll
 from workers.agent.executors.choose import Engines, choose_engines
-from workers.agent.manager_contact import STARTUP_GRACE_SECONDS
-from workers.agent.mesh.mesh import Mesh
-from workers.agent.moved import wait_moved
-from workers.agent.networks.carrier import Carrier
-from workers.agent.networks.encryption import Encryption
-from workers.agent.node_shutdown import shut_down
-from workers.agent.remotes import Remote, Remotes
-from workers.agent.renewal import Renewal
-from workers.agent.reporter import Reporter
-from workers.agent.task_db import TaskDb
-from workers.agent.task_set import TaskSet
-from workers.agent.vitals import OwnVitals
+from workers.agent.networks import local_endpoints
+from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.ingress.mesh import Mesh
+from workers.agent.networks.overlay.driver import Carrier
+from workers.agent.networks.overlay.encryption import Encryption
+from workers.agent.session import description, peers_file
+from workers.agent.session.address_monitor import wait_moved
+from workers.agent.session.description import Describer
+from workers.agent.session.dialer import Dialer
+from workers.agent.session.manager_contact import STARTUP_GRACE_SECONDS
+from workers.agent.session.remotes import Remote, Remotes
+from workers.agent.session.reporter import Reporter
+from workers.agent.session.vitals import OwnVitals
+from workers.agent.tasks.config_cache import ConfigCache
+from workers.agent.tasks.node_shutdown import shut_down
+from workers.agent.tasks.task_db import TaskDb
+from workers.agent.tasks.task_set import TaskSet
 from workers.program import run_worker
 
 log = get_logger(__name__)

@@ -29,12 +29,12 @@ from swarmd.errors import (
 )
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import check_clock
-from workers.agent import peers_file
-from workers.agent.log_publisher import LogPublisher
-from workers.agent.remotes import BAD, GOOD, Remote, Remotes
-from workers.agent.reporter import Reporter
-from workers.agent.session import Said, Session, first_error
-from workers.agent.task_set import TaskSet
+from workers.agent.session import peers_file
+from workers.agent.session.log_publisher import LogPublisher
+from workers.agent.session.remotes import BAD, GOOD, Remote, Remotes
+from workers.agent.session.reporter import Reporter
+from workers.agent.session.session import Said, Session, first_error
+from workers.agent.tasks.task_set import TaskSet
 
 log = get_logger(__name__)
 

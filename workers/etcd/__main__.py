@@ -10,16 +10,16 @@ from typing import Final
 
 from swarmd.clock import Clock, SystemClock
 from swarmd.errors import SwarmError
-from swarmd.etcd_program import find_etcd
 from swarmd.ipc.messages import Ready, Status
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.logs import fields, get_logger
-from swarmd.quorum_file import MOVING, QuorumFile, change
 from swarmd.security.certificates import NodeCertificates
-from swarmd.state_dir import StateDir
+from swarmd.state.quorum_file import MOVING, QuorumFile, change
+from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.etcd.lease import GUARD
 from swarmd.store.room import Room
+from swarmd.system.etcd_program import find_etcd
 from workers.etcd.command import command_line
 from workers.etcd.door import Door
 from workers.etcd.forcing import quorum_at_start

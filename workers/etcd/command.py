@@ -5,7 +5,7 @@ import sys
 from typing import Final
 
 from swarmd.config import NodeConfig
-from swarmd.quorum_file import FORCED, MOVING, QuorumFile
+from swarmd.state.quorum_file import FORCED, MOVING, QuorumFile
 from swarmd.store.room import backend_bytes
 from workers.etcd import bound
 

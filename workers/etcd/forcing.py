@@ -5,8 +5,8 @@ from typing import Final
 
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.quorum_file import FORCED, QuorumFile, change
-from swarmd.state_dir import StateDir
+from swarmd.state.quorum_file import FORCED, QuorumFile, change
+from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd.wal import DamagedLogError
 from workers.etcd import unheard
 from workers.etcd.member import DATA, cannot_use

@@ -15,7 +15,7 @@ from typing import Final
 from swarmd.clock import time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.state_dir import PRIVATE_FILE
+from swarmd.state.state_dir import PRIVATE_FILE
 from swarmd.store.etcd import EtcdClient
 
 log = get_logger(__name__)

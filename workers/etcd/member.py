@@ -18,7 +18,7 @@ from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.state_dir import PRIVATE_DIR
+from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.room import Room
 from workers.etcd.slowness import Slowness

@@ -8,24 +8,24 @@ from random import Random, SystemRandom
 
 from swarmd.clock import Clock, SystemClock
 from swarmd.config import NodeConfig
-from swarmd.etcd_program import find_etcd
 from swarmd.ipc.messages import MANAGER, CertificateRenewed, NodeChanged, Ready
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.rpc.sockets import bind_remote, port_of
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import Identity
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdClient
+from swarmd.system.etcd_program import find_etcd
 from workers.manager.addresses import OwnAddress, port_to_open
-from workers.manager.bootstrap import bootstrap
-from workers.manager.locked import wait_unlocked
 from workers.manager.manager import Manager
-from workers.manager.option_warnings import option_status
 from workers.manager.quorum.addresses import AddressBook
 from workers.manager.quorum.opening import open_quorum, shared_backend
 from workers.manager.quorum.part import Alone, OneOfSeveral, Part
-from workers.manager.sealed_store import open_backend
+from workers.manager.startup.bootstrap import bootstrap
+from workers.manager.startup.encrypted_store import open_backend
+from workers.manager.startup.locked import wait_unlocked
+from workers.manager.startup.option_warnings import option_status
 from workers.program import run_worker
 
 _Opened = tuple[Part, Identity, socket.socket]

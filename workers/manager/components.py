@@ -10,19 +10,19 @@ from random import Random
 from swarmd.clock import Clock
 from swarmd.csi.driver import Drivers
 from swarmd.store import Store
-from workers.manager.address_book import AddressBook
 from workers.manager.allocator.allocator import Allocator
 from workers.manager.ca.rotation import RootRotation
-from workers.manager.constraint_enforcer import ConstraintEnforcer
 from workers.manager.csi.volume_manager import VolumeManager
+from workers.manager.enforcers.constraint_enforcer import ConstraintEnforcer
+from workers.manager.enforcers.volume_enforcer import VolumeEnforcer
+from workers.manager.gc.old_versions import OldVersions
+from workers.manager.gc.reaper import Reaper
+from workers.manager.ipam.address_pool import AddressBook
 from workers.manager.journal.journal import Journal
 from workers.manager.key_manager import KeyManager
 from workers.manager.leadership import Component
-from workers.manager.old_versions import OldVersions
 from workers.manager.orchestrators.orchestrator import Orchestrator
-from workers.manager.reaper import Reaper
 from workers.manager.scheduler.scheduler import Scheduler
-from workers.manager.volume_enforcer import VolumeEnforcer
 
 
 def leader_components(

@@ -16,18 +16,18 @@ from swarmd.rpc.sockets import join_host_port, port_of
 from swarmd.security import unlock_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import Identity
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from workers.manager.addresses import listens_everywhere
-from workers.manager.autolock import Autolock
 from workers.manager.ca.own_certificate import OwnCertificate
 from workers.manager.ca.revocation import Revocation, standing
 from workers.manager.components import leader_components
+from workers.manager.gc.memory_trim import SpareMemory
 from workers.manager.gossip.introducer import Introducer
 from workers.manager.leadership import Component, Leadership
-from workers.manager.listeners import Services
+from workers.manager.monitoring.wall_clock import WallClock
 from workers.manager.quorum.part import Part
-from workers.manager.spare_memory import SpareMemory
-from workers.manager.wall_clock import WallClock
+from workers.manager.servicers import Services
+from workers.manager.startup.autolock import Autolock
 
 log = get_logger(__name__)
 
@@ -146,7 +146,7 @@ class Manager:
         if not (self._config.listen_metrics or self._config.listen_debug):
             return ()
         # Most managers have none, and start faster and smaller without an HTTP server's modules.
-        from workers.manager.http_pages import HttpPages  # noqa: PLC0415
+        from workers.manager.monitoring.http_pages import HttpPages  # noqa: PLC0415
 
         return (HttpPages(self._config, self._store),)
 

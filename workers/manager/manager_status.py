@@ -10,8 +10,8 @@ from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Store, WriteTx, by
 from workers.manager.ca.external import Own
-from workers.manager.lag import Lag
-from workers.manager.reach import Reach
+from workers.manager.monitoring.lag import Lag
+from workers.manager.monitoring.reachability import Reach
 
 log = get_logger(__name__)
 _REACHABLE: Final = api.RaftMemberStatus.Reachability.REACHABLE

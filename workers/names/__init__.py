@@ -16,6 +16,6 @@ and however it ends, it takes nothing along.
     redirect        port 53 of the node's own addresses, led here by nftables
     following       the agent's file, read again when it was replaced
 
-Who asks is in notes that the agent makes (swarmd/askers.py), and so is where host processes listen
-(swarmd/chosen_ports.py).
+Who asks is in notes that the agent makes (swarmd/state/dns_clients.py), and so is where host processes listen
+(swarmd/state/dynamic_ports.py).
 """

@@ -7,12 +7,12 @@ import random
 from pathlib import Path
 
 from swarmd.api.protos.discovery_pb2 import FollowResponse
-from swarmd.askers import Askers
-from swarmd.chosen_ports import ChosenPorts
 from swarmd.clock import SystemClock
 from swarmd.ipc.messages import Ready
 from swarmd.ipc.parent_link import ParentLink
-from swarmd.state_dir import StateDir
+from swarmd.state.dns_clients import Askers
+from swarmd.state.dynamic_ports import ChosenPorts
+from swarmd.state.state_dir import StateDir
 from workers.names.desk import Desk
 from workers.names.following import read, replaced
 from workers.names.host_servers import HostServers

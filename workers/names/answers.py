@@ -21,7 +21,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api.networks import NAMED_SECONDS
 from swarmd.api.protos.discovery_pb2 import FoundService, FoundTask
-from swarmd.askers import Asker
+from swarmd.state.dns_clients import Asker
 from workers.names.messages import Answer, Code, Query, Record, Type, write_name
 from workers.names.picture import Picture, short_name, task_label
 

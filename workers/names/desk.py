@@ -3,7 +3,7 @@
 import random
 
 from swarmd.api.networks import NAMED_SECONDS
-from swarmd.askers import Asker, Askers
+from swarmd.state.dns_clients import Asker, Askers
 from workers.names.answers import Shuffle, answer
 from workers.names.host_servers import HostServers
 from workers.names.messages import (

@@ -16,9 +16,9 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from swarmd.askers import LOOPBACK
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
+from swarmd.state.dns_clients import LOOPBACK
 from workers.budgets import Budget, Limit, OverBudgetError
 from workers.names.answers import ZONE
 from workers.names.exchange import by_tcp, by_udp, has_question

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundService, FoundTask
-from swarmd.chosen_ports import Chosen
+from swarmd.state.dynamic_ports import Chosen
 
 
 @dataclass(frozen=True)

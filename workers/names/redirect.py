@@ -13,11 +13,11 @@ import asyncio
 from collections.abc import Collection
 from typing import Final
 
-from swarmd.askers import LOOPBACK
-from swarmd.chosen_ports import Chosen
 from swarmd.clock import Clock, time_limit, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
+from swarmd.state.dns_clients import LOOPBACK
+from swarmd.state.dynamic_ports import Chosen
 
 log = get_logger(__name__)
 TABLE: Final = "ip swarmd-names"

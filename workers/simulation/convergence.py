@@ -9,7 +9,7 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, dependencies, runs
-from workers.manager.dirty import is_dirty
+from workers.manager.placement.dirty import is_dirty
 from workers.simulation import picture as of
 from workers.simulation.invariants import told
 from workers.simulation.picture import Picture

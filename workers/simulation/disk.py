@@ -15,8 +15,8 @@ from typing import Final, Self
 from swarmd import api
 from swarmd.errors import ResourceExhaustedError, UnavailableError
 from swarmd.store import MemoryBackend, Row
-from workers.agent.task_db import TaskDb
-from workers.agent.task_file import Record, Write
+from workers.agent.tasks.task_db import TaskDb
+from workers.agent.tasks.task_file import Record, Write
 from workers.simulation.clock import SimulatedClock
 
 _SLOW_COMMIT_SECONDS: Final = 0.3

@@ -9,10 +9,10 @@ from swarmd import api
 from swarmd.api import defaults, options, tasks
 from workers.agent.agent import Agent
 from workers.agent.executors.choose import Engines
-from workers.agent.node_shutdown import shut_down
-from workers.agent.remotes import Remote, Remotes
-from workers.agent.reporter import Reporter
-from workers.agent.task_set import TaskSet
+from workers.agent.session.remotes import Remote, Remotes
+from workers.agent.session.reporter import Reporter
+from workers.agent.tasks.node_shutdown import shut_down
+from workers.agent.tasks.task_set import TaskSet
 from workers.simulation.clock import SimulatedClock
 from workers.simulation.disk import Memory, SimulatedTaskDb
 from workers.simulation.engine import Engine, Mood, Process, Witness

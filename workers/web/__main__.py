@@ -13,10 +13,10 @@ from swarmd.ipc.environment import LISTENERS
 from swarmd.ipc.messages import Ready
 from swarmd.ipc.parent_link import ParentLink
 from workers.program import run_worker
-from workers.web.engine_api import EngineApi
+from workers.web.dashboard.pages import Pages
+from workers.web.engine_api.app import EngineApi
 from workers.web.host import Host
-from workers.web.page.pages import Pages
-from workers.web.server import Server
+from workers.web.http.server import Server
 
 IDLE_SECONDS: Final = 300.0
 

@@ -10,8 +10,8 @@ from swarmd.clock import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.ipc.messages import MANAGER, WORKER
-from swarmd.state_dir import StateDir
-from workers.web.engine import Engine
+from swarmd.state.state_dir import StateDir
+from workers.web.engine_api.engine import Engine
 
 if TYPE_CHECKING:
     from grpc import aio

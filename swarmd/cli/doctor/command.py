@@ -19,7 +19,7 @@ from swarmd.cli.node_report import NodeReport
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION, node_config
 from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus, SwarmError
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 _CHECKS: Final[dict[str, Callable[[NodeConfig], Iterable[Finding]]]] = {
     "programs": host.check_programs,

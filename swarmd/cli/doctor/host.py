@@ -16,8 +16,8 @@ from swarmd.cli.preflight import uses_saved_options
 from swarmd.cli.systemd import UNIT, find_unit
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError
-from swarmd.etcd_program import find_etcd
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
+from swarmd.system.etcd_program import find_etcd
 from swarmd.system.libc import LIBC
 
 _NETWORK_PACKAGES: Final = {

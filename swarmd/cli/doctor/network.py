@@ -17,7 +17,7 @@ from swarmd.errors import CannotBootError, SwarmError, UnauthenticatedError, Una
 from swarmd.rpc import sockets
 from swarmd.rpc.channel import check_clock
 from swarmd.security.certificates import identity_of, parse_chain
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 _VXLAN_PORT: Final = 4789
 _DNS_PORT: Final = 25353

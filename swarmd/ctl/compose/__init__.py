@@ -25,6 +25,6 @@
     writing.py      the files together as one file again
 
 Pure: the files' bytes, the environment and a way to read further files come in. Used by
-swarmd.ctl.stack and stack_deploy; service_lists reads env files and hosts as these do. Imports
+swarmd.ctl.commands.stack.commands and stack_deploy; service_lists reads env files and hosts as these do. Imports
 api, errors, ctl.values and ctl.service_mounts.
 """

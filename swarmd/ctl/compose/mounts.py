@@ -7,10 +7,10 @@ from typing import Any, Final
 import click
 
 from swarmd import api
+from swarmd.ctl.commands.service.flags.mounts import tmpfs_mount
 from swarmd.ctl.compose.errors import ComposeError, Place
 from swarmd.ctl.compose.objects import Section, full_name, stack_labels
 from swarmd.ctl.compose.project import Surroundings
-from swarmd.ctl.service_mounts import tmpfs_mount
 
 _Type: Final = api.Mount.Type
 _Propagation: Final = api.Mount.BindOptions.Propagation

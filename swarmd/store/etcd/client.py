@@ -13,8 +13,8 @@ from grpc import aio
 from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.api.protos import etcd_pb2_grpc as services
 from swarmd.errors import ResourceExhaustedError, SwarmError, UnavailableError
-from swarmd.spelling import grpc_target
 from swarmd.store.etcd.keys import after
+from swarmd.system.escaping import grpc_target
 
 A = TypeVar("A")
 CALL_SECONDS: Final = 5.0

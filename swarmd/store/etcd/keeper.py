@@ -15,8 +15,8 @@ from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.api.protos import etcd_pb2_grpc as services
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
-from swarmd.spelling import grpc_target
 from swarmd.store.etcd.client import OPTIONS
+from swarmd.system.escaping import grpc_target
 
 log = get_logger(__name__)
 _SIGNS: Final = 5  # in the time of the lease

@@ -26,7 +26,7 @@ from google.protobuf.message import DecodeError
 
 from swarmd.api.protos.raftlog_pb2 import LogRecord
 from swarmd.errors import CorruptStateError
-from swarmd.state_dir import replace_file
+from swarmd.state.state_dir import replace_file
 from swarmd.store.etcd import crc32c
 
 METADATA, ENTRY, STATE, _CHECKSUM, SNAPSHOT = range(1, 6)

@@ -8,11 +8,11 @@ from typing import Final
 
 import pytest
 
-from tests.cluster import RealNode, wait
-from tests.disks import mounting
-from tests.quorum import Managers, formed, why_not
-from tests.shifted_clock import ShiftedClock
-from tests.shifted_clock import why_not as why_no_clock
+from tests.support.cluster import RealNode, wait
+from tests.support.disks import mounting
+from tests.support.quorum import Managers, formed, why_not
+from tests.support.shifted_clock import ShiftedClock
+from tests.support.shifted_clock import why_not as why_no_clock
 
 QUOTA: Final = 32 << 20
 TASKS: Final = 6

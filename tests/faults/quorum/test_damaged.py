@@ -6,9 +6,9 @@ import signal
 import pytest
 
 from swarmd.security import data_key
-from swarmd.state_dir import StateDir
-from tests.cluster import RealNode, wait
-from tests.quorum import Managers
+from swarmd.state.state_dir import StateDir
+from tests.support.cluster import RealNode, wait
+from tests.support.quorum import Managers
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

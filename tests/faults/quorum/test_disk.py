@@ -8,9 +8,9 @@ import grpc
 import pytest
 
 from swarmd import api
-from tests.cluster import RealNode, wait
-from tests.disks import fill
-from tests.quorum import Managers
+from tests.support.cluster import RealNode, wait
+from tests.support.disks import fill
+from tests.support.quorum import Managers
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

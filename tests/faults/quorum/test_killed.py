@@ -12,9 +12,9 @@ import grpc
 import pytest
 
 from swarmd import api
-from tests.cluster import RealNode, wait
 from tests.fakes.running_node import lives
-from tests.quorum import (
+from tests.support.cluster import RealNode, wait
+from tests.support.quorum import (
     FAILOVER_SECONDS,
     Managers,
     etcd_pid,

@@ -8,10 +8,10 @@ from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
 from swarmd.security.tls import channel_credentials
-from swarmd.state_dir import StateDir
-from tests.cluster import RealNode, wait
+from swarmd.state.state_dir import StateDir
 from tests.faults.quorum.conftest import TASKS
-from tests.quorum import (
+from tests.support.cluster import RealNode, wait
+from tests.support.quorum import (
     Managers,
     etcd_pid,
     is_plain_worker,

@@ -13,11 +13,11 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.state_dir import StateDir
-from tests.cluster import RealNode, wait
+from swarmd.state.state_dir import StateDir
 from tests.faults.quorum.conftest import Three
-from tests.quorum import etcd_pid, node_id
-from tests.shifted_clock import why_not as why_no_clock
+from tests.support.cluster import RealNode, wait
+from tests.support.quorum import etcd_pid, node_id
+from tests.support.shifted_clock import why_not as why_no_clock
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

@@ -20,12 +20,12 @@ from swarmd.api.protos import etcd_pb2_grpc
 from swarmd.security import data_key, unlock_key
 from swarmd.security.encryption import key_id
 from swarmd.security.key_file import is_sealed
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import keys
 from swarmd.store.etcd.key_record import KeyRecord
-from tests.cluster import RealNode, wait
 from tests.faults.quorum.conftest import QUOTA, TASKS
-from tests.quorum import Managers, host_pids, leads_raft, signal_all
+from tests.support.cluster import RealNode, wait
+from tests.support.quorum import Managers, host_pids, leads_raft, signal_all
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 

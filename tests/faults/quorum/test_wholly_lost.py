@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster import RealNode
-from tests.quorum import Managers
+from tests.support.cluster import RealNode
+from tests.support.quorum import Managers
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(240)]
 

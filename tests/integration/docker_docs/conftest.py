@@ -18,8 +18,8 @@ from swarmd.ctl.main import main
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.server import make_server
 from swarmd.store import MemoryBackend, Store
-from tests import builders, stored
 from tests.integration.rpc.probe import ME, running
+from tests.support import builders, stored
 from tests.unit.manager.control.calls import OnlyMember
 from workers.manager.control.pages import PagesServicer
 from workers.manager.control.server import ControlServicer

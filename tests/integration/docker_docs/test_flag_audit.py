@@ -8,8 +8,8 @@ import click
 import pytest
 
 from swarmd.api.options import OPTIONS
-from swarmd.ctl import service_change
-from swarmd.ctl.cluster import parse_external_ca
+from swarmd.ctl.commands.cluster import parse_external_ca
+from swarmd.ctl.commands.service import change
 from tests.integration.docker_docs.conftest import Swarm
 
 CONTAINER = "Spec.TaskTemplate.ContainerSpec"
@@ -70,7 +70,7 @@ def stored(swarm: Swarm, name: str = "web") -> dict[str, object]:
     return json.loads(swarm(f"docker service inspect --format proto {name}"))[0]["spec"]
 
 
-@pytest.mark.parametrize("command", [service_change.create, service_change.update], ids=str)
+@pytest.mark.parametrize("command", [change.create, change.update], ids=str)
 @pytest.mark.timeout(300)
 def test_every_service_flag_changes_the_stored_spec(swarm: Swarm, command: click.Command):
     for kind in ("secret", "config", "network"):
@@ -82,7 +82,7 @@ def test_every_service_flag_changes_the_stored_spec(swarm: Swarm, command: click
         if name.endswith("_rm"):
             swarm(f"docker service update {sample(params[name.replace('_rm', '_add')])} web")
         before = stored(swarm)
-        if command is service_change.create:
+        if command is change.create:
             swarm("docker service rm web")
             swarm(f"docker service create --name web {mode} {sample(param)} nginx")
         else:

@@ -4,8 +4,8 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from swarmd.state_dir import StateDir
-from tests.docker_engine import (
+from swarmd.state.state_dir import StateDir
+from tests.support.docker_engine import (
     Dockerd,
     DockerEngine,
     docker_daemon,

@@ -12,9 +12,15 @@ from click.testing import CliRunner
 from swarmd.cli.containers import end_containers
 from swarmd.cli.main import main
 from swarmd.errors import UnavailableError
-from swarmd.state_dir import StateDir
-from tests import builders
-from tests.docker_engine import DockerEngine, docker_engine, having, secret_file, state_directory
+from swarmd.state.state_dir import StateDir
+from tests.support import builders
+from tests.support.docker_engine import (
+    DockerEngine,
+    docker_engine,
+    having,
+    secret_file,
+    state_directory,
+)
 from workers.agent.executors.docker import ownership
 from workers.agent.executors.errors import ExecutorError
 

@@ -8,8 +8,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from tests import builders
-from tests.docker_engine import DockerEngine, container_task, output
+from tests.support import builders
+from tests.support.docker_engine import DockerEngine, container_task, output
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.errors import (
     AlreadyStartedError,

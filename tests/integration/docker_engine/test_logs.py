@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from swarmd import api
-from tests.docker_engine import DockerEngine, container_task, output
+from tests.support.docker_engine import DockerEngine, container_task, output
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.errors import ExecutorError
 

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 import pytest
 
 from swarmd import api
-from swarmd.state_dir import StateDir
-from tests import builders
-from tests.cluster import RealNode, wait
-from tests.docker_engine import IMAGE, Dockerd, config_file, forget_files, secret_file
+from swarmd.state.state_dir import StateDir
+from tests.support import builders
+from tests.support.cluster import RealNode, wait
+from tests.support.docker_engine import IMAGE, Dockerd, config_file, forget_files, secret_file
 
 pytestmark = pytest.mark.timeout(120)
 

@@ -10,9 +10,9 @@ import pytest
 from swarmd import api
 from swarmd.clock import SystemClock
 from swarmd.errors import CannotBootError
-from swarmd.state_dir import StateDir
-from tests import builders
-from tests.docker_engine import (
+from swarmd.state.state_dir import StateDir
+from tests.support import builders
+from tests.support.docker_engine import (
     Dockerd,
     DockerEngine,
     docker_engine,
@@ -22,7 +22,7 @@ from tests.docker_engine import (
     secret_file,
     state_directory,
 )
-from tests.host_engine import soon
+from tests.support.host_engine import soon
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.docker.executor import DockerExecutor
 from workers.agent.executors.errors import (

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests import docker_registry
-from tests.docker_engine import Dockerd, DockerEngine, registry_auth
+from tests.support import docker_registry
+from tests.support.docker_engine import Dockerd, DockerEngine, registry_auth
 from workers.agent.executors.errors import RejectedError
 
 pytestmark = pytest.mark.timeout(60)

@@ -8,8 +8,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.state_dir import StateDir
-from tests.docker_engine import Dockerd, DockerEngine, docker_daemon, docker_engine
+from swarmd.state.state_dir import StateDir
+from tests.support.docker_engine import Dockerd, DockerEngine, docker_daemon, docker_engine
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.errors import ExecutorError, TemporaryError
 

@@ -8,9 +8,9 @@ import pytest
 
 from swarmd import api
 from swarmd.api import resources
-from tests import builders
-from tests.docker_engine import DockerEngine, config_file, having, network, secret_file
-from tests.host_engine import soon
+from tests.support import builders
+from tests.support.docker_engine import DockerEngine, config_file, having, network, secret_file
+from tests.support.host_engine import soon
 from workers.agent.executors import Dependencies, MountedVolume
 from workers.agent.executors.errors import ExecutorError, RejectedError
 

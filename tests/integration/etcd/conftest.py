@@ -11,7 +11,7 @@ from swarmd.clock import SystemClock
 from swarmd.security.encryption import Sealer
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease
-from tests.etcd import Member, Quorum, why_not
+from tests.support.etcd import Member, Quorum, why_not
 
 OpenStore = Callable[[Member], Store]
 

@@ -10,8 +10,8 @@ import pytest
 from swarmd import api
 from swarmd.errors import NotLeaderError, SwarmError, UnavailableError
 from swarmd.store import Committed, Created, Deleted, Row, Select, Store, Updated, WriteTx
-from tests.etcd import Quorum
 from tests.integration.etcd.conftest import store_on
+from tests.support.etcd import Quorum
 
 # ruff: noqa: SIM117  one manager's block lies in the other's
 pytestmark = pytest.mark.timeout(120)

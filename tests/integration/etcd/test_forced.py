@@ -14,7 +14,7 @@ from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.api.protos import raftpb_pb2 as raftpb
 from swarmd.errors import UnavailableError
 from swarmd.store.etcd import EtcdClient, wal
-from tests.etcd import Member, Quorum
+from tests.support.etcd import Member, Quorum
 from workers.etcd import unheard
 
 pytestmark = pytest.mark.timeout(120)

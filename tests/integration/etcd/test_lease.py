@@ -10,10 +10,10 @@ from swarmd.errors import UnavailableError
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.etcd.lease import GUARD
-from tests.cluster import wait
-from tests.etcd import Member, Quorum
 from tests.integration.etcd.conftest import store_on
 from tests.integration.etcd.test_backend import create, lease_of, names
+from tests.support.cluster import wait
+from tests.support.etcd import Member, Quorum
 from workers.etcd.lease_guard import LeaseGuard
 
 # ruff: noqa: SIM117  one manager's block lies in the other's

@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from swarmd.errors import NotLeaderError, UnavailableError
-from swarmd.quorum_file import QuorumFile
-from swarmd.state_dir import StateDir
+from swarmd.state.quorum_file import QuorumFile
+from swarmd.state.state_dir import StateDir
 from swarmd.store import AlwaysHeld, MemoryBackend, Store
 from swarmd.store.etcd import EtcdClient
-from tests.etcd import Member, Quorum
 from tests.fakes.clock import FakeClock
+from tests.support.etcd import Member, Quorum
 from tests.unit.store.backends import LosableLease
 from workers.manager.quorum.addresses import AddressBook, KeepAddresses
 from workers.manager.quorum.members import Membership

@@ -12,8 +12,8 @@ from swarmd.security.encryption import Sealer, key_id
 from swarmd.store import Deleted, Select, Store, Updated
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease, keys
 from swarmd.store.etcd.key_record import KeyRecord
-from tests.etcd import Member, Quorum
 from tests.integration.etcd.test_backend import create, following, names, relabel, wait_for
+from tests.support.etcd import Member, Quorum
 
 # ruff: noqa: SIM117  one manager's block lies in the other's
 pytestmark = pytest.mark.timeout(120)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.mesh import MeshLan, mesh
+from tests.support.mesh import MeshLan, mesh
 
 
 @pytest.fixture(scope="module", params=["1", "0"], ids=["bridges-filtered", "bridges-plain"])

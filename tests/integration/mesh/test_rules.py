@@ -6,12 +6,12 @@ from contextlib import closing
 
 import pytest
 
-from tests.namespaces import enter
-from tests.networks import lan
-from workers.agent.mesh import rules as module
-from workers.agent.mesh.programs import run_known
-from workers.agent.mesh.rules import Rules
-from workers.agent.mesh.tables import Elements, Table
+from tests.support.namespaces import enter
+from tests.support.networks import lan
+from workers.agent.networks.ingress import rules as module
+from workers.agent.networks.ingress.programs import run_known
+from workers.agent.networks.ingress.rules import Rules
+from workers.agent.networks.ingress.tables import Elements, Table
 
 
 def table(ports):

@@ -11,14 +11,14 @@ from grpc import aio
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.clock import SystemClock
-from swarmd.ctl.connection import Control, Settings
-from swarmd.ctl.resolve import list_all, tasks_of
+from swarmd.ctl.client.connection import Control, Settings
+from swarmd.ctl.client.resolve import list_all, tasks_of
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.server import make_server
 from swarmd.store import MemoryBackend, Store
-from tests import builders
 from tests.integration.rpc.probe import ME, running
+from tests.support import builders
 from tests.unit.manager.control.calls import OnlyMember
 from workers.manager.control.pages import PagesServicer, pages
 from workers.manager.control.server import ControlServicer

@@ -3,8 +3,8 @@
 import subprocess
 import sys
 
-from tests.networks import Host, lan
-from tests.reference import ROOT
+from tests.support.networks import Host, lan
+from tests.support.reference import ROOT
 
 ASK = "from swarmd.rpc.sockets import default_route_host; print(default_route_host())"
 

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.state_dir import StateDir
-from tests.host_engine import HostEngine, host_engine, state_directory
-from tests.releases import checked_out
+from swarmd.state.state_dir import StateDir
+from tests.support.host_engine import HostEngine, host_engine, state_directory
+from tests.support.releases import checked_out
 from workers.agent.executors.supervisor import own_supervisord
 
 

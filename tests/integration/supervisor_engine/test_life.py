@@ -15,9 +15,9 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import CannotBootError
-from swarmd.state_dir import StateDir
-from tests import first_plugin
-from tests.host_engine import (
+from swarmd.state.state_dir import StateDir
+from tests.support import first_plugin
+from tests.support.host_engine import (
     HostEngine,
     alive,
     exit_of,
@@ -34,9 +34,10 @@ from workers.agent.executors.errors import (
     ExitError,
     RejectedError,
 )
-from workers.agent.executors.supervisor import own_supervisord, plugin
+from workers.agent.executors.supervisor import own_supervisord
 from workers.agent.executors.supervisor.cgroup import V2, parse_mounts, parse_own
 from workers.agent.executors.supervisor.messages import FIRST_PLUGIN
+from workers.agent.executors.supervisor.plugin import interface
 
 pytestmark = pytest.mark.timeout(60)
 as_root = pytest.mark.skipif(os.getuid() != 0, reason="needs root")
@@ -192,7 +193,7 @@ async def test_a_second_executor_adopts_what_runs_and_what_ended_meanwhile(
 async def test_tasks_run_in_a_supervisord_that_the_first_release_started(
     state_dir: StateDir, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    older = own_supervisord._CONFIG.replace(plugin.__name__, first_plugin.__name__)
+    older = own_supervisord._CONFIG.replace(interface.__name__, first_plugin.__name__)
     monkeypatch.setattr(own_supervisord, "_CONFIG", older)
     async with host_engine(state_dir) as engine:
         assert FIRST_PLUGIN == engine.executor._link.plugin
@@ -302,7 +303,7 @@ async def test_a_task_that_supervisorctl_removed_is_gone(engine: HostEngine) -> 
 
 def test_the_plugin_brings_neither_protobuf_nor_grpc_into_supervisord() -> None:
     code = (
-        "import sys, workers.agent.executors.supervisor.plugin\n"
+        "import sys, workers.agent.executors.supervisor.plugin.interface\n"
         "print([name for name in ('google.protobuf', 'grpc', 'asyncio') if name in sys.modules])"
     )
     said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)

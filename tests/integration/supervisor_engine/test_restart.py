@@ -12,7 +12,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import labels, tasks, times
-from tests.host_engine import HostEngine, exit_of, first_line, host_task, soon
+from tests.support.host_engine import HostEngine, exit_of, first_line, host_task, soon
 from workers.agent.executors.errors import GoneError, RejectedError
 
 pytestmark = pytest.mark.timeout(90)

@@ -14,8 +14,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.state_dir import StateDir
-from tests.host_engine import (
+from swarmd.state.state_dir import StateDir
+from tests.support.host_engine import (
     HostEngine,
     alive,
     exit_of,

@@ -9,16 +9,9 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.state_dir import StateDir
-from tests import builders
-from tests.host_engine import (
-    HostEngine,
-    alive,
-    exit_of,
-    host_task,
-    soon,
-    state_directory,
-)
+from swarmd.state.state_dir import StateDir
+from tests.support import builders
+from tests.support.host_engine import HostEngine, alive, exit_of, host_task, soon, state_directory
 from workers.agent.executors import Dependencies, MountedVolume
 from workers.agent.executors.errors import ExecutorError, RejectedError
 from workers.agent.executors.supervisor.controller import SupervisorController

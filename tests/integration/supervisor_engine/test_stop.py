@@ -8,13 +8,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from tests.host_engine import (
-    HostEngine,
-    alive,
-    exit_of,
-    first_line,
-    soon,
-)
+from tests.support.host_engine import HostEngine, alive, exit_of, first_line, soon
 from workers.agent.executors.supervisor.controller import SupervisorController
 
 pytestmark = pytest.mark.timeout(60)

@@ -16,7 +16,7 @@ import pytest
 from docker.errors import APIError, NotFound
 from docker.types import ServiceMode
 
-from tests.cluster import RealNode, free_port, wait
+from tests.support.cluster import RealNode, free_port, wait
 
 pytestmark = [pytest.mark.interop, pytest.mark.timeout(180)]
 

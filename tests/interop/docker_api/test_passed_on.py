@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from docker import APIClient
 
-from tests.cluster import RealNode, wait
-from tests.docker_engine import busybox_tar, docker_daemon, why_not
-from tests.reference import ROOT
+from tests.support.cluster import RealNode, wait
+from tests.support.docker_engine import busybox_tar, docker_daemon, why_not
+from tests.support.reference import ROOT
 
 pytestmark = [
     pytest.mark.interop,

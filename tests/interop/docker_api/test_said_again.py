@@ -5,9 +5,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.cluster import RealNode
-from tests.docker_engine import busybox_tar, docker_daemon, why_not
 from tests.interop.docker_api.replay import SAID, Replay
+from tests.support.cluster import RealNode
+from tests.support.docker_engine import busybox_tar, docker_daemon, why_not
 
 pytestmark = [
     pytest.mark.interop,

@@ -17,9 +17,9 @@ from swarmd.errors import (
 )
 from tests.fakes.clock import FakeClock
 from workers.agent.agent import Agent
-from workers.agent.manager_contact import ManagerContact
-from workers.agent.remotes import Remote, Remotes
-from workers.agent.reporter import Reporter
+from workers.agent.session.manager_contact import ManagerContact
+from workers.agent.session.remotes import Remote, Remotes
+from workers.agent.session.reporter import Reporter
 
 
 class Managers:

@@ -1,8 +1,8 @@
 """A dispatcher's message, to what changed."""
 
 from swarmd import api
-from tests import builders
-from workers.agent.assignments import changes, continues
+from tests.support import builders
+from workers.agent.session.assignments import changes, continues
 
 Type = api.AssignmentsMessage.Type
 Action = api.AssignmentChange.AssignmentAction

@@ -3,10 +3,10 @@
 import pytest
 
 from swarmd import api
-from tests import builders
-from workers.agent.assignments import Changes, Difference, VolumeChanges
-from workers.agent.dependencies import DependencySet
+from tests.support import builders
 from workers.agent.executors.errors import RejectedError, TemporaryError
+from workers.agent.session.assignments import Changes, Difference, VolumeChanges
+from workers.agent.tasks.dependencies import DependencySet
 
 NONE = Difference({}, frozenset())
 

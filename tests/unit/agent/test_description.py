@@ -8,7 +8,7 @@ import swarmd
 from swarmd import api
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError
-from workers.agent.description import Describer
+from workers.agent.session.description import Describer
 
 
 async def no_engines(description: api.NodeDescription) -> None:

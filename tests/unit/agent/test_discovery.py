@@ -13,7 +13,7 @@ from swarmd.api.protos.discovery_pb2_grpc import (
     add_DiscoveryServicer_to_server,
 )
 from swarmd.clock import SystemClock
-from workers.agent.discovery import Discovery
+from workers.agent.networks.discovery import Discovery
 
 
 class Manager(DiscoveryServicer):
@@ -90,7 +90,7 @@ async def test_an_older_manager_tells_nothing_and_is_not_asked_again(tmp_path):
 
 
 async def test_broken_stream_is_reported_once(tmp_path, channel, manager, caplog):
-    caplog.set_level("INFO", "workers.agent.discovery")
+    caplog.set_level("INFO", "workers.agent.networks.discovery")
     discovery = new(tmp_path)
     changes = aiter(discovery.changes())
     await anext(changes)

@@ -10,16 +10,16 @@ import pytest
 
 from swarmd import api
 from swarmd.api import labels, restarts, tasks, times
-from tests import builders
 from tests.fakes.dispatcher import Type, change
 from tests.fakes.executor import FakeExecutor, Knobs
-from workers.agent.config_cache import ConfigCache
+from tests.support import builders
 from workers.agent.executors.choose import Engines
 from workers.agent.executors.errors import RejectedError, TemporaryError
-from workers.agent.node_shutdown import stop_in_order
-from workers.agent.reporter import Reporter
-from workers.agent.task_db import TaskDb
-from workers.agent.task_set import TaskSet
+from workers.agent.session.reporter import Reporter
+from workers.agent.tasks.config_cache import ConfigCache
+from workers.agent.tasks.node_shutdown import stop_in_order
+from workers.agent.tasks.task_db import TaskDb
+from workers.agent.tasks.task_set import TaskSet
 from workers.simulation.clock import SimulatedClock
 from workers.simulation.loop import VirtualLoop
 

@@ -15,9 +15,9 @@ from swarmd.api.protos.logbroker_pb2_grpc import (
     add_LogBrokerServicer_to_server,
 )
 from swarmd.errors import UnavailableError
-from tests import builders
 from tests.fakes.clock import FakeClock
-from workers.agent.log_publisher import LogPublisher
+from tests.support import builders
+from workers.agent.session.log_publisher import LogPublisher
 
 
 class Broker(LogBrokerServicer):

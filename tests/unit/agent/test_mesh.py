@@ -16,13 +16,13 @@ from swarmd.api.protos.discovery_pb2 import (
     FoundTask,
 )
 from tests.fakes.clock import FakeClock
-from workers.agent.discovery import Discovery
-from workers.agent.mesh import hearing, plan, ruleset, tables
-from workers.agent.mesh.farewell import forgotten
-from workers.agent.mesh.hearing import Hearing
-from workers.agent.mesh.listeners import Listener
-from workers.agent.mesh.plan import Here, Peer, Place, Plan
-from workers.agent.mesh.pulse import Pulse
+from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.ingress import plan, readiness, ruleset, tables
+from workers.agent.networks.ingress.drain import forgotten
+from workers.agent.networks.ingress.listeners import Listener
+from workers.agent.networks.ingress.liveness import Pulse
+from workers.agent.networks.ingress.plan import Here, Peer, Place, Plan
+from workers.agent.networks.ingress.readiness import Hearing
 
 ADDRESSES = {"n1": "10.1.0.1", "n2": "10.1.0.2", "n3": "10.1.0.3"}
 
@@ -81,7 +81,7 @@ def test_a_port_on_which_a_task_does_not_listen_yet_is_led_elsewhere():
 
 
 def test_a_port_that_is_never_heard_of_is_waited_for_half_a_minute(monkeypatch):
-    monkeypatch.setattr(hearing, "listeners", lambda *_: [Listener("tcp", "0.0.0.0", 80, "1")])
+    monkeypatch.setattr(readiness, "listeners", lambda *_: [Listener("tcp", "0.0.0.0", 80, "1")])
     clock = FakeClock()
     ears, ports = Hearing(clock), {"a": {80, 443}}
     assert {("a", 443)} == ears.deaf([("a", 7)], ports)

@@ -3,10 +3,10 @@
 import pytest
 
 from swarmd import api
-from tests import builders
+from tests.support import builders
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError
-from workers.agent.payloads import Payloads
+from workers.agent.tasks.payloads import Payloads
 
 HIDDEN = "correct-horse"
 GOLANG = api.Driver(name="golang")

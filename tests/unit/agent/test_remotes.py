@@ -6,8 +6,8 @@ from random import Random
 import pytest
 
 from swarmd.errors import CannotBootError, UnavailableError
-from workers.agent import peers_file
-from workers.agent.remotes import BAD, GOOD, Remote, Remotes
+from workers.agent.session import peers_file
+from workers.agent.session.remotes import BAD, GOOD, Remote, Remotes
 
 A, B, C = (Remote(name, f"10.0.0.{name}:4242") for name in "123")
 

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from workers.agent.renewal import renewal_time
+from workers.agent.certificates.renewal import renewal_time
 
 HOUR = 3600.0
 DAY = 24 * HOUR

@@ -13,7 +13,7 @@ from swarmd.errors import (
     UnavailableError,
 )
 from tests.fakes.clock import FakeClock
-from workers.agent.reporter import Reporter
+from workers.agent.session.reporter import Reporter
 
 S = api.TaskState
 

@@ -7,8 +7,8 @@ import pytest
 
 from swarmd import api
 from tests.fakes.clock import FakeClock
-from workers.agent.reporter import Reporter
-from workers.agent.statuses import Statuses
+from workers.agent.session.reporter import Reporter
+from workers.agent.tasks.statuses import Statuses
 
 
 class Disk:

@@ -14,10 +14,10 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import CannotBootError
-from tests import builders
 from tests.fakes.clock import FakeClock
-from workers.agent import task_file
-from workers.agent.task_db import TaskDb
+from tests.support import builders
+from workers.agent.tasks import task_file
+from workers.agent.tasks.task_db import TaskDb
 
 S = api.TaskState
 
@@ -168,7 +168,7 @@ import asyncio, os, random, sys
 from pathlib import Path
 from swarmd import api
 from swarmd.clock import SystemClock
-from workers.agent.task_db import TaskDb
+from workers.agent.tasks.task_db import TaskDb
 
 async def main():
     async with TaskDb(Path(sys.argv[1]), SystemClock(), random.Random(0)) as db:

@@ -6,13 +6,13 @@ import random
 import pytest
 
 from swarmd import api
-from tests import builders
 from tests.fakes.clock import FakeClock
 from tests.fakes.executor import FakeController, FakeExecutor, Knobs
+from tests.support import builders
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import ExecutorError, GoneError, RejectedError, TemporaryError
-from workers.agent.start_limit import StartLimit
-from workers.agent.task_manager import TaskManager
+from workers.agent.tasks.start_limit import StartLimit
+from workers.agent.tasks.task_manager import TaskManager
 
 S = api.TaskState
 

@@ -7,14 +7,14 @@ from contextlib import asynccontextmanager
 import pytest
 
 from swarmd import api
-from tests import builders
 from tests.fakes.clock import FakeClock
 from tests.fakes.dispatcher import Action, Type, change
 from tests.fakes.executor import FakeExecutor, Knobs
+from tests.support import builders
 from workers.agent.executors.choose import Engines
-from workers.agent.reporter import Reporter
-from workers.agent.task_db import TaskDb
-from workers.agent.task_set import TaskSet
+from workers.agent.session.reporter import Reporter
+from workers.agent.tasks.task_db import TaskDb
+from workers.agent.tasks.task_set import TaskSet
 
 S = api.TaskState
 

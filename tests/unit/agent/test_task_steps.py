@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from workers.agent.task_steps import STEPS, Call, after_failure, has_ended, next_step
+from workers.agent.tasks.task_steps import STEPS, Call, after_failure, has_ended, next_step
 
 S = api.TaskState
 STATES = list(S.values())

@@ -1,7 +1,7 @@
 """A node whose host managers do not know is found as this node finds that manager."""
 
 from swarmd.api.protos.discovery_pb2 import FoundNode
-from workers.agent.whereabouts import place
+from workers.agent.networks.node_addresses import place
 
 
 def placed(manager_at: str, *hosts: str) -> list[str]:

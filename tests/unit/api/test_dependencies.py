@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from swarmd import api
 from swarmd.api import dependencies
 from swarmd.api.dependencies import Condition
-from tests import builders
+from tests.support import builders
 
 State = api.TaskState
 

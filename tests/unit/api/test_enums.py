@@ -2,7 +2,7 @@
 
 from swarmd import api
 from swarmd.api.enums import enum_name
-from swarmd.ctl.rows import ports_of
+from swarmd.ctl.output.rows import ports_of
 
 
 def test_a_value_without_a_name_is_shown_as_its_number():

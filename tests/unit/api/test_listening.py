@@ -5,7 +5,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import labels, listening, networks
-from swarmd.ctl.service_ports import merge_ports
+from swarmd.ctl.commands.service.flags.ports import merge_ports
 
 
 def spec(**flags: list[str]) -> api.ServiceSpec:

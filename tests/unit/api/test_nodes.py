@@ -2,7 +2,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import nodes
-from tests import builders
+from tests.support import builders
 
 Availability = api.NodeSpec.Availability
 NodeState = api.NodeStatus.State

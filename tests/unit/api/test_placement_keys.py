@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.placement_keys import KEYS, doubts, unmet
-from workers.manager import constraints
+from workers.manager.placement import constraints
 
 
 @pytest.mark.parametrize(

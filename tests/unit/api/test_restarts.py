@@ -6,7 +6,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import defaults, restarts
-from tests import builders
+from tests.support import builders
 
 FAILED, COMPLETE = api.TaskState.FAILED, api.TaskState.COMPLETE
 

@@ -2,7 +2,7 @@
 
 from swarmd import api
 from swarmd.api import said
-from tests import builders
+from tests.support import builders
 
 
 def test_a_status_and_a_version_say_nothing():

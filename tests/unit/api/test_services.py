@@ -1,6 +1,6 @@
 from swarmd import api
 from swarmd.api import services
-from tests import builders
+from tests.support import builders
 
 State = api.UpdateStatus.UpdateState
 

@@ -1,6 +1,6 @@
 from swarmd import api
 from swarmd.api import tasks, times
-from tests import builders
+from tests.support import builders
 
 State = api.TaskState
 

@@ -7,7 +7,7 @@ from swarmd.clock import SystemClock
 from swarmd.security.root_ca import RootCA
 from swarmd.security.sealed_parts import Kind, PartWriter
 from swarmd.store import MemoryBackend, Store, backup
-from tests import builders
+from tests.support import builders
 
 PASSPHRASE = "correct horse battery staple"
 KEY = bytes(range(32))

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from swarmd.cli.logs import log_path, logs
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 LINES = [
     "2026-01-01T00:00:00.000Z info    swarmd  node is ready",

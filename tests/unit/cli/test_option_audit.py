@@ -13,8 +13,8 @@ from swarmd.cli.options import node_config, source_warnings, with_live_changes
 from swarmd.cli.preflight import check_start, parse_options
 from swarmd.node.option_warnings import option_warnings
 from swarmd.node.plan import NodeFacts
-from swarmd.state_dir import StateDir
-from workers.manager import option_warnings as manager
+from swarmd.state.state_dir import StateDir
+from workers.manager.startup import option_warnings as manager
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from click.testing import CliRunner, Result
 from swarmd.cli import options
 from swarmd.cli.options import environment, node_config, node_options, with_live_changes
 from swarmd.config import NodeConfig
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 DEFAULT = Path("/var/lib/swarmd")
 is_member = options._is_member

@@ -13,10 +13,10 @@ from swarmd.security import data_key, recovery_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
 from swarmd.security.sealed_parts import Kind
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store import Loaded, SqliteBackend
 from swarmd.store.findings import by_kind, findings
-from tests import builders
+from tests.support import builders
 from tests.unit.cli.backups import KEY, PASSPHRASE, rooted_cluster, write_backup
 
 SHOWN = recovery_key.show(KEY)

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from swarmd.cli import status, status_page
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.tasks_here import TaskHere, by_service, last_line
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 NOW = time.time()
 

@@ -13,9 +13,9 @@ from swarmd.cli.restore import restore
 from swarmd.cli.store import store
 from swarmd.errors import ExitStatus
 from swarmd.security import data_key, recovery_key, unlock_key
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store import Row, SqliteBackend
-from tests import builders
+from tests.support import builders
 from tests.unit.cli.backups import KEY, write_backup
 
 SECRET = builders.secret("Key", data=b"hidden")

@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd.api.protos.explain_pb2 import FilterVerdict, NodeVerdict, Placement
-from swarmd.ctl.advice import last_lines, no_node
+from swarmd.ctl.rollout.advice import last_lines, no_node
 
 
 def verdict(host: str, *details: str) -> NodeVerdict:

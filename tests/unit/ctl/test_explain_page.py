@@ -7,8 +7,9 @@ from swarmd.api import times
 from swarmd.api.protos.explain_pb2 import ExplainNodeResponse, ExplainServiceResponse, Placement
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalEntry
-from swarmd.ctl import explain_page, held
-from tests import builders
+from swarmd.ctl.commands import explain_page
+from swarmd.ctl.commands.service import resume
+from tests.support import builders
 
 State = api.TaskState
 HELD = "held: 5 tasks in 3 slots on 1 node ended alike (exit code 3); next try in 9 s"
@@ -111,4 +112,4 @@ def test_only_what_is_held_has_a_sentence():
         ),
     ]
     expected = "held: 5 tasks in 1 slot on 1 node ended alike (exit code 3); trying one task, t"
-    assert {"b": expected} == held.sentences(found, 0)
+    assert {"b": expected} == resume.sentences(found, 0)

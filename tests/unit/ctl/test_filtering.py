@@ -3,8 +3,8 @@
 import click
 import pytest
 
-from swarmd.ctl.filtering import BY_ANNOTATIONS, filtered
-from tests import builders
+from swarmd.ctl.output.filtering import BY_ANNOTATIONS, filtered
+from tests.support import builders
 
 WEB = builders.service("web", labels={"tier": "front", "zone": "a"})
 WORKER = builders.service("worker", labels={"tier": "back"})

@@ -6,8 +6,8 @@ import click
 import pytest
 
 from swarmd import api
-from swarmd.ctl.formats import fill, show_list, show_objects
-from swarmd.ctl.table import Coloured
+from swarmd.ctl.output.formats import fill, show_list, show_objects
+from swarmd.ctl.output.table import Coloured
 
 COLUMNS = {"ID": "ID", "Name": "NAME", "Label": "LABEL"}
 ROWS = [

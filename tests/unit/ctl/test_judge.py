@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from swarmd.api import labels, services
-from swarmd.ctl.judge import Verdict, judge
+from swarmd.ctl.rollout.verdicts import Verdict, judge
 from workers.manager.orchestrators import restart_policy
 
 State = api.TaskState

@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from swarmd.ctl.log_order import AS_THEY_COME, ByTime
+from swarmd.ctl.commands.service.log_order import AS_THEY_COME, ByTime
 
 
 def message(task: str, at: int, data: bytes) -> api.LogMessage:

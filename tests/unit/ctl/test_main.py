@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from swarmd import api
-from swarmd.ctl.connection import not_in_a_message
+from swarmd.ctl.client.connection import not_in_a_message
 from swarmd.ctl.main import main
 
 
@@ -36,7 +36,7 @@ def test_what_asks_no_manager_imports_nothing_to_ask_one(words: list[str]):
 
 def test_a_list_imports_no_more_than_it_shows():
     code = (
-        "import sys; import swarmd.ctl.main, swarmd.ctl.service_list\n"
+        "import sys; import swarmd.ctl.main, swarmd.ctl.commands.service.listing\n"
         "heavy = ('rich', 'yaml', 'cryptography', 'swarmd.api.protos.dispatcher_pb2')\n"
         "print([name for name in heavy if name in sys.modules])"
     )

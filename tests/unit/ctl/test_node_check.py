@@ -1,6 +1,6 @@
 """What the containers of a check say of each other, and what that means."""
 
-from swarmd.ctl.node_check import Heard, faults
+from swarmd.ctl.commands.node.check import Heard, faults
 
 ADDRESSES = {"a": "10.0.1.3", "b": "10.0.1.4"}
 NAMES = {"a": "one", "b": "two"}

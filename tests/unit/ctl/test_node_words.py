@@ -3,9 +3,9 @@
 import pytest
 
 from swarmd import api
-from swarmd.ctl.joining import page
-from swarmd.ctl.node_words import what_follows
-from swarmd.ctl.resolve import ambiguous
+from swarmd.ctl.client.resolve import ambiguous
+from swarmd.ctl.commands.cluster import page
+from swarmd.ctl.commands.node.messages import what_follows
 
 Availability = api.NodeSpec.Availability
 

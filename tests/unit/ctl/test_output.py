@@ -2,7 +2,7 @@
 
 import pytest
 
-from swarmd.ctl.output import span
+from swarmd.ctl.output.render import span
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
 

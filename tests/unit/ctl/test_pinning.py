@@ -3,8 +3,8 @@
 import pytest
 
 from swarmd import api
-from swarmd.ctl.pinning import settle
-from swarmd.ctl.registry import Found
+from swarmd.ctl.client.image_digests import settle
+from swarmd.ctl.client.registry import Found
 
 OLD, NEW = "sha256:" + "0" * 64, "sha256:" + "1" * 64
 HERE = ("linux", "amd64")

@@ -4,8 +4,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import restarts
-from swarmd.ctl import ps
-from tests import builders
+from swarmd.ctl.output import task_table
+from tests.support import builders
 
 
 @pytest.mark.parametrize(
@@ -15,5 +15,5 @@ def test_current_state_shows_local_restarts(count, suffix):
     task = builders.task(state=api.TaskState.RUNNING)
     task.status.timestamp.seconds = 1_700_000_000
     restarts.set_local_restarts(task.status, count)
-    row = ps._row(ps.Named(task, {}, {}), whole=False, brief=False)
+    row = task_table._row(task_table.Named(task, {}, {}), whole=False, brief=False)
     assert str(row["CurrentState"]).endswith(suffix)

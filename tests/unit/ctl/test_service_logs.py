@@ -5,8 +5,8 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
-from swarmd.ctl import service_logs
-from swarmd.ctl.service_logs import Printer, subscription_options
+from swarmd.ctl.commands.service import logs
+from swarmd.ctl.commands.service.logs import Printer, subscription_options
 
 FLAGS = {"follow": False, "tail": "all", "since": None, "streams": ()}
 NOW = 1_700_000_000.0
@@ -41,14 +41,14 @@ def test_streams_go_by_name():
     ],
 )
 def test_since_is_a_time_or_so_long_ago(text: str, seconds: float):
-    found: Timestamp = service_logs._since(text, NOW)
+    found: Timestamp = logs._since(text, NOW)
     assert seconds == pytest.approx(found.ToNanoseconds() / 1e9)
 
 
 @pytest.mark.parametrize("text", ["2023-14-14", "yesterday", "-"])
 def test_another_since_is_named(text: str):
     with pytest.raises(click.BadParameter, match="is not a"):
-        service_logs._since(text, NOW)
+        logs._since(text, NOW)
 
 
 class Names:

@@ -8,9 +8,9 @@ import pytest
 from click.testing import CliRunner
 
 from swarmd import api
-from swarmd.ctl.references import drop_references
-from swarmd.ctl.service_flags import create_options, update_options
-from swarmd.ctl.service_spec import check_command, merge, new_spec
+from swarmd.ctl.client.references import drop_references
+from swarmd.ctl.commands.service.flags.definitions import create_options, update_options
+from swarmd.ctl.commands.service.flags.service_spec import check_command, merge, new_spec
 
 Restart = api.RestartPolicy.RestartCondition
 made: list[api.ServiceSpec] = []

@@ -1,7 +1,7 @@
 """What a deploy makes of a service that is there already."""
 
 from swarmd import api
-from swarmd.ctl.stack_deploy import wanted_spec
+from swarmd.ctl.commands.stack.deploy import wanted_spec
 
 
 def spec(image: str = "nginx", credentials: str = "", forced: int = 0) -> api.ServiceSpec:

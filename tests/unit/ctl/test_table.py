@@ -7,7 +7,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from rich.cells import cell_len
 
-from swarmd.ctl.table import Coloured, for_pipe, for_terminal, paint, printable
+from swarmd.ctl.output.table import Coloured, for_pipe, for_terminal, paint, printable
 
 TITLES = ("ID", "TASK", "IMAGE", "NODE", "ERROR")
 ROWS = [

@@ -1,7 +1,7 @@
 """Which tasks of a large service are shown."""
 
 from swarmd import api
-from swarmd.ctl.task import examples
+from swarmd.ctl.commands.task import examples
 
 
 def test_of_tasks_that_fail_alike_a_few_are_shown_and_errors_come_first():

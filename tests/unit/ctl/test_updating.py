@@ -5,7 +5,7 @@ import pytest
 from grpc import aio
 
 from swarmd import api
-from swarmd.ctl.updating import send_update
+from swarmd.ctl.client.updating import send_update
 from swarmd.errors import OutOfSequenceError
 
 

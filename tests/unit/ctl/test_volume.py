@@ -6,8 +6,8 @@ import click
 import pytest
 
 from swarmd import api
-from swarmd.ctl import volume_spec
-from swarmd.ctl.volume import create
+from swarmd.ctl.commands import volume_spec
+from swarmd.ctl.commands.volume import create
 
 Scope = api.VolumeAccessMode.Scope
 Sharing = api.VolumeAccessMode.Sharing

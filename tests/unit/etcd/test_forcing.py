@@ -6,8 +6,8 @@ import pytest
 
 from swarmd.api.protos.raftlog_pb2 import LogOwner
 from swarmd.errors import CannotBootError
-from swarmd.quorum_file import FORCED, QuorumFile
-from swarmd.state_dir import StateDir
+from swarmd.state.quorum_file import FORCED, QuorumFile
+from swarmd.state.state_dir import StateDir
 from tests.unit.migration.raft_files import LogWriter
 from workers.etcd import unheard
 from workers.etcd.forcing import quorum_at_start

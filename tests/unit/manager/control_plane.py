@@ -6,13 +6,13 @@ from random import Random
 from swarmd import api
 from swarmd.api import kinds, shutdown, tasks, times
 from swarmd.store import by
-from tests import builders
+from tests.support import builders
 from tests.unit.manager.dispatcher.agents import Agent
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.scheduler.cluster import node
 from workers.manager.dispatcher.server import Dispatcher
+from workers.manager.gc.reaper import Reaper
 from workers.manager.orchestrators.orchestrator import Orchestrator
-from workers.manager.reaper import Reaper
 from workers.manager.scheduler.scheduler import Scheduler
 
 Condition = api.RestartPolicy.RestartCondition

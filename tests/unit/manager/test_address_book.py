@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from swarmd import api
 from swarmd.api import network_addresses
 from swarmd.store import MemoryBackend, Store, WriteTx
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
-from workers.manager.address_book import AddressBook, NoAddressError
+from tests.support import builders, stored
+from workers.manager.ipam.address_pool import AddressBook, NoAddressError
 
 
 def small(subnet: str = "10.9.0.0/29", **config) -> api.Network:

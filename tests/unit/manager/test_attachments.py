@@ -11,9 +11,9 @@ from swarmd import api
 from swarmd.errors import Status, SwarmError
 from swarmd.security.identity import WORKER, Caller
 from swarmd.store import MemoryBackend, Store
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
-from workers.manager.attachments import Attachments
+from tests.support import builders, stored
+from workers.manager.apis.attachments import Attachments
 
 
 @pytest.fixture

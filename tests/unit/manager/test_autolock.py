@@ -11,13 +11,13 @@ from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.security import data_key, key_file, unlock_key
 from swarmd.security.identity import MANAGER
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store import SqliteBackend, Store
-from tests import stored
 from tests.fakes.clock import FakeClock
-from workers.manager.autolock import Autolock
-from workers.manager.bootstrap import bootstrap
-from workers.manager.sealed_store import open_backend
+from tests.support import stored
+from workers.manager.startup.autolock import Autolock
+from workers.manager.startup.bootstrap import bootstrap
+from workers.manager.startup.encrypted_store import open_backend
 
 KEY, OTHER = b"k" * 32, b"o" * 32
 CONFIG = NodeConfig(hostname="h")

@@ -12,12 +12,12 @@ from swarmd.security import certificates, join_tokens, key_file, root_ca
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER, WORKER, Identity
 from swarmd.security.root_ca import RootCA
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store import MemoryBackend, Store
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from tests.unit.security.builders import node_of
-from workers.manager.bootstrap import bootstrap
+from workers.manager.startup.bootstrap import bootstrap
 
 CONFIG = NodeConfig(hostname="host1")
 NINETY_DAYS = 90 * 24 * 3600

@@ -7,9 +7,9 @@ import pytest
 from swarmd import api
 from swarmd.api import resources
 from swarmd.store import MemoryBackend, Store
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
-from workers.manager.constraint_enforcer import MESSAGE, REASON, ConstraintEnforcer
+from tests.support import builders, stored
+from workers.manager.enforcers.constraint_enforcer import MESSAGE, REASON, ConstraintEnforcer
 
 Availability = api.NodeSpec.Availability
 State = api.TaskState

@@ -4,7 +4,13 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import Status
-from workers.manager.constraints import Constraint, InvalidConstraintError, label, matches, parse
+from workers.manager.placement.constraints import (
+    Constraint,
+    InvalidConstraintError,
+    label,
+    matches,
+    parse,
+)
 
 
 def node() -> api.Node:

@@ -1,9 +1,9 @@
 import pytest
 
 from swarmd import api
-from tests import builders
-from workers.manager.dirty import is_dirty
+from tests.support import builders
 from workers.manager.orchestrators import new_task
+from workers.manager.placement.dirty import is_dirty
 
 State = api.TaskState
 

@@ -3,7 +3,7 @@
 from swarmd import api
 from swarmd.errors import Status
 from tests.unit.manager.control.calls import refusal
-from workers.manager.health import RAFT, HealthServicer
+from workers.manager.apis.health import RAFT, HealthServicer
 
 SERVING = api.HealthCheckResponse.ServingStatus.SERVING
 NOT_SERVING = api.HealthCheckResponse.ServingStatus.NOT_SERVING

@@ -8,9 +8,9 @@ from contextlib import AsyncExitStack, ExitStack
 
 from swarmd.config import NodeConfig
 from swarmd.store import MemoryBackend, Store
-from tests.cluster import free_port
 from tests.fakes.clock import FakeClock
-from workers.manager.http_pages import HttpPages, _serve
+from tests.support.cluster import free_port
+from workers.manager.monitoring.http_pages import HttpPages, _serve
 
 CROWD = 100
 

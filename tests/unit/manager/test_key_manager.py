@@ -8,8 +8,8 @@ import pytest
 from swarmd import api
 from swarmd.errors import ResourceExhaustedError
 from swarmd.store import MemoryBackend, Select, Store
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from workers.manager.key_manager import (
     ROTATION_SECONDS,
     SUBSYSTEMS,

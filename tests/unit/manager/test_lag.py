@@ -1,6 +1,6 @@
 """How old a manager's copy of the store is."""
 
-from workers.manager.lag import Lag
+from workers.manager.monitoring.lag import Lag
 
 
 def test_a_manager_that_has_what_the_leader_had_is_not_behind():

@@ -11,10 +11,10 @@ from swarmd import api
 from swarmd.api import labels
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.store import MemoryBackend, Store
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
-from workers.manager.http_pages import with_head
-from workers.manager.metrics import ServiceCounters, metrics_app
+from tests.support import builders, stored
+from workers.manager.monitoring.http_pages import with_head
+from workers.manager.monitoring.metrics import ServiceCounters, metrics_app
 
 State = api.TaskState
 

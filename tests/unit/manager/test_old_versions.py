@@ -8,9 +8,9 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.store import MemoryBackend, Store
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
-from workers.manager.old_versions import REST_SECONDS, OldVersions, unread
+from tests.support import builders, stored
+from workers.manager.gc.old_versions import REST_SECONDS, OldVersions, unread
 
 State = api.TaskState
 
@@ -71,7 +71,7 @@ async def test_unused_versions_are_deleted_in_several_batches(store):
 
 
 async def test_failed_deletion_is_not_logged_as_removed(store, caplog):
-    caplog.set_level("INFO", "workers.manager.old_versions")
+    caplog.set_level("INFO", "workers.manager.gc.old_versions")
     store.retire()
     await collect(store)
     assert ["failed to remove unused versions"] == caplog.messages

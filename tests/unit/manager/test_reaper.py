@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 from swarmd import api
 from swarmd.api import times
 from swarmd.store import MemoryBackend, Store
-from tests import builders
 from tests.fakes.clock import FakeClock
-from tests.stored import add, edit
-from workers.manager.reaper import Reaper, outlived
+from tests.support import builders
+from tests.support.stored import add, edit
+from workers.manager.gc.reaper import Reaper, outlived
 
 State = api.TaskState
 Update = api.UpdateStatus.UpdateState

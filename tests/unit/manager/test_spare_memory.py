@@ -2,7 +2,7 @@
 
 import pytest
 
-from workers.manager.spare_memory import is_worth_it
+from workers.manager.gc.memory_trim import is_worth_it
 
 MEBIBYTE = 1 << 20
 

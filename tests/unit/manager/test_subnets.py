@@ -10,9 +10,9 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.errors import InvalidArgumentError, ResourceExhaustedError
 from swarmd.store import MemoryBackend, Store
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
-from workers.manager import subnets
+from tests.support import builders, stored
+from workers.manager.ipam import subnets
 
 VXLAN_IDS = subnets.VXLAN_IDS
 

@@ -8,9 +8,9 @@ from typing import Any
 
 from swarmd import api
 from swarmd.store import MemoryBackend, Store
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
-from workers.manager.volume_enforcer import VolumeEnforcer
+from tests.support import builders, stored
+from workers.manager.enforcers.volume_enforcer import VolumeEnforcer
 
 State = api.TaskState
 Availability = api.VolumeSpec.VolumeAvailability

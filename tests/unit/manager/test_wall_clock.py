@@ -6,7 +6,7 @@ import logging
 import pytest
 
 from tests.fakes.clock import FakeClock
-from workers.manager.wall_clock import WallClock
+from workers.manager.monitoring.wall_clock import WallClock
 
 
 async def test_each_jump_is_told_once(caplog: pytest.LogCaptureFixture):

@@ -9,10 +9,10 @@ import pytest
 from swarmd import api
 from swarmd.errors import Status
 from swarmd.store import MemoryBackend, Store
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from tests.unit.manager.control.calls import INVALID, put, refusal
-from workers.manager.watch_api import WatchServicer
+from workers.manager.apis.watch import WatchServicer
 
 CREATE, UPDATE, REMOVE = 1, 2, 4
 ALL = CREATE | UPDATE | REMOVE

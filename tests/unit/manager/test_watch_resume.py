@@ -8,8 +8,8 @@ from hypothesis import strategies as st
 from swarmd import api
 from swarmd.store import MemoryBackend, Store
 from swarmd.store.transaction import WriteTx
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from tests.unit.manager.test_watch_api import ALL, Stream, entry
 
 NAMES = ["a", "b", "c"]

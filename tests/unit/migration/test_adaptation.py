@@ -5,7 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.errors import CorruptStateError
 from swarmd.migration.adaptation import adapt
-from tests import builders
+from tests.support import builders
 
 MANAGER = api.NodeRole.MANAGER
 RUNNING, SHUTDOWN = api.TaskState.RUNNING, api.TaskState.SHUTDOWN

@@ -5,7 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.migration import duplicates
-from tests import builders
+from tests.support import builders
 
 RUNNING, FAILED = api.TaskState.RUNNING, api.TaskState.FAILED
 ADDRESS = "10.0.1.5/24"

@@ -12,7 +12,7 @@ from swarmd import api
 from swarmd.errors import CorruptStateError, FailedPreconditionError
 from swarmd.migration.raft_directory import read_raft_directory
 from swarmd.migration.sealed_records import RecordOpener
-from tests import builders
+from tests.support import builders
 from tests.unit.migration.raft_files import (
     KEY,
     LogWriter,

@@ -7,8 +7,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundNode, FoundTask
-from swarmd.askers import Asker
-from tests.names import NODE, network, service
+from swarmd.state.dns_clients import Asker
+from tests.support.names import NODE, network, service
 from workers.names.answers import answer
 from workers.names.messages import Code, Query, Type, read_name
 from workers.names.picture import Picture

@@ -15,8 +15,8 @@ import pytest
 from dns.message import make_query
 from dns.rcode import FORMERR, NOERROR, NOTIMP, NXDOMAIN, REFUSED, SERVFAIL
 
-from swarmd.askers import Asker, Askers
 from swarmd.clock import SystemClock
+from swarmd.state.dns_clients import Asker, Askers
 from tests.fuzz import dns_messages
 from tests.fuzz.run import mutations
 from workers.names import host_servers, server

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd.errors import CannotBootError
 from swarmd.node.foreign import refuse_raft_log
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 
 
 @pytest.fixture

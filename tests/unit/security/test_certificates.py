@@ -9,7 +9,7 @@ from swarmd.security import certificates as module
 from swarmd.security import key_file
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.root_ca import RootCA
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import START
 from tests.unit.security.builders import node_of
 

@@ -9,7 +9,7 @@ from swarmd.security import data_key, key_file, unlock_key
 from swarmd.security.data_key import DataKeys, finish, lock, open_data_keys
 from swarmd.security.key_file import LockedError
 from swarmd.security.root_ca import RootCA
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from tests.unit.security.builders import node_of
 
 FIRST, SECOND = b"1" * 32, b"2" * 32

@@ -10,8 +10,8 @@ from swarmd.errors import CorruptStateError, FailedPreconditionError
 from swarmd.store import Loaded, MemoryBackend, Store, backup
 from swarmd.store.backup import Unpacked
 from swarmd.store.findings import by_kind
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 
 NOW = 1_800_000_000.0
 

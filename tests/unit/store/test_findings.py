@@ -12,7 +12,7 @@ from swarmd.security.root_ca import RootCA
 from swarmd.store import Loaded, Row
 from swarmd.store.findings import findings
 from swarmd.store.tables import ALL_KINDS
-from tests import builders
+from tests.support import builders
 
 NAMES = {kind.message: kind.name for kind in ALL_KINDS}
 ROOT = RootCA.create(1_800_000_000.0)

@@ -15,8 +15,8 @@ from swarmd.store.findings import by_kind, findings
 from swarmd.store.rows import Contents
 from swarmd.store.tables import KIND_BY_NAME, Kind, Table
 from swarmd.store.takeover import take_over
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from tests.unit.cli.backups import rooted_cluster
 from tests.unit.store.conftest import Reopen
 

@@ -7,8 +7,8 @@ import pytest
 from swarmd import api
 from swarmd.store import MemoryBackend, Store, WriteTx, by
 from swarmd.store.queries import Query
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 
 
 def using(secret: str, config: str, network: str) -> api.TaskSpec:

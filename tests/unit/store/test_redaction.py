@@ -6,7 +6,7 @@ import pytest
 
 from swarmd import api
 from swarmd.store.redaction import redacted
-from tests import builders
+from tests.support import builders
 
 SECRET = b"s3cr3t"
 TEXT = SECRET.decode()

@@ -7,8 +7,8 @@ from swarmd.errors import ResourceExhaustedError
 from swarmd.store import Store
 from swarmd.store.memory import MemoryBackend
 from swarmd.store.room import ENDLESS, Level, Room
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 
 GIB = 1 << 30
 SCARCE = Room(quota=100 * GIB).after(92 * GIB)

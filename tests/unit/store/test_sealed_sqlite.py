@@ -12,8 +12,8 @@ from swarmd.store import SqliteBackend, Store
 from swarmd.store import sqlite as sqlite_module
 from swarmd.store.backend import Row
 from swarmd.store.sqlite_file import row_checksum
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
+from tests.support import builders, stored
 
 HOME = Path("certificates/swarm-node.key")
 SEALER = Sealer(b"1" * 32, HOME)

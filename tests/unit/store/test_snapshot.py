@@ -3,8 +3,8 @@
 from swarmd import api
 from swarmd.store import MemoryBackend, Store
 from swarmd.store.snapshot import put_in
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
+from tests.support import builders, stored
 
 
 async def filled() -> api.StoreSnapshot:

@@ -17,8 +17,8 @@ from swarmd import api
 from swarmd.errors import CannotBootError, CorruptStateError, ResourceExhaustedError, SwarmError
 from swarmd.store import SqliteBackend, Store, WriteTx, by
 from swarmd.store.backend import Row
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
+from tests.support import builders, stored
 
 TASKS = 60
 

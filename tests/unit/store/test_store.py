@@ -18,8 +18,8 @@ from swarmd.errors import (
     UnavailableError,
 )
 from swarmd.store import Backend, MemoryBackend, Store, WriteTx, by
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from tests.unit.store.backends import FailingBackend, GatedBackend, LosableLease
 
 

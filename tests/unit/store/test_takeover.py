@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.errors import CorruptStateError
 from swarmd.store import Loaded, Row
 from swarmd.store.takeover import FURTHER, Takeover, take_over
-from tests import builders
+from tests.support import builders
 
 NOW = 1_800_000_000.0
 MANAGER, WORKER = api.NodeRole.MANAGER, api.NodeRole.WORKER

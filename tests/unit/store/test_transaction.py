@@ -10,7 +10,7 @@ from swarmd.errors import (
     OutOfSequenceError,
 )
 from swarmd.store import Store, WriteTx, by
-from tests import builders
+from tests.support import builders
 
 
 async def test_a_copy_is_ours_and_does_not_touch_what_is_stored(store: Store) -> None:

@@ -21,8 +21,8 @@ from swarmd.store import (
     WriteTx,
     watch,
 )
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from tests.unit.store.backends import FailingBackend, GatedBackend
 
 

@@ -6,9 +6,9 @@ import socket
 
 import pytest
 
-from workers.web.callers import Caller
-from workers.web.connection import Connection
-from workers.web.limits import Account, ListenerBudgets
+from workers.web.http.callers import Caller
+from workers.web.http.connection import Connection
+from workers.web.http.limits import Account, ListenerBudgets
 
 
 class Client:

@@ -1,8 +1,8 @@
 """What was written for Docker runs where no node carries networks."""
 
 from swarmd import api
-from tests import builders
-from workers.web.adaptation import adapt
+from tests.support import builders
+from workers.web.engine_api.adaptation import adapt
 
 HOST = api.PortConfig.PublishMode.HOST
 

@@ -5,9 +5,9 @@ import json
 
 import pytest
 
-from workers.web.connection import LONGEST_HEAD
-from workers.web.http import HttpError, Response, TakenOver, error_response, json_response
-from workers.web.limits import RESPONSE_BYTES, ListenerBudgets
+from workers.web.http.connection import LONGEST_HEAD
+from workers.web.http.limits import RESPONSE_BYTES, ListenerBudgets
+from workers.web.http.messages import HttpError, Response, TakenOver, error_response, json_response
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -152,7 +152,7 @@ async def test_request_target_without_a_path(client, method, target, status):
     [("_HEAD_SECONDS", "A: "), ("_BODY_SECONDS", "Content-Length: 9999\r\n\r\n")],
 )
 async def test_trickled_request_times_out(client, monkeypatch, deadline, rest):
-    monkeypatch.setattr(f"workers.web.connection.{deadline}", 0.2)
+    monkeypatch.setattr(f"workers.web.http.connection.{deadline}", 0.2)
     async with client(echo) as docker:
         await docker.say(f"POST / HTTP/1.1\r\nHost: x\r\n{rest}")
         response = asyncio.create_task(docker.answer())

@@ -7,11 +7,11 @@ from grpc import StatusCode, aio
 
 from swarmd.config import NodeConfig
 from swarmd.errors import AlreadyExistsError, UnavailableError
-from workers.web import engine_api
-from workers.web.engine_api import EngineApi, split_version
+from workers.web.engine_api import app
+from workers.web.engine_api.app import EngineApi, split_version
 from workers.web.host import Host
-from workers.web.http import HttpError, Request, Response, json_response
-from workers.web.routes import NEWEST, Route, Routes
+from workers.web.http.messages import HttpError, Request, Response, json_response
+from workers.web.http.routes import NEWEST, Route, Routes
 
 
 async def _bytes(*parts):
@@ -25,7 +25,7 @@ def ask(tmp_path, monkeypatch):
 
     async def ask(handler, path="/things/x", body=(), method="GET", **headers):
         routes = (Route(method, "/things/{name}", handler),)
-        monkeypatch.setattr(engine_api.system, "ROUTES", routes)
+        monkeypatch.setattr(app.system, "ROUTES", routes)
         api = EngineApi(Host(NodeConfig(state_dir=tmp_path, listen_control_api=tmp_path / "s")))
         headers = {name.replace("_", "-"): text for name, text in headers.items()}
         return await api(Request(method=method, path=path, body=_bytes(*body), headers=headers))

@@ -10,12 +10,12 @@ from swarmd.api.protos.condition_pb2 import GetConditionResponse, NodeCondition
 from swarmd.api.protos.explain_pb2 import FilterVerdict, NodeVerdict, Placement
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.errors import UnavailableError
-from tests import builders
 from tests.fakes.clock import FakeClock
-from workers.web.page.details import placement_shape
-from workers.web.page.feed import Feed
-from workers.web.page.links import LINK_SECONDS, Links, Rights
-from workers.web.page.picture import (
+from tests.support import builders
+from workers.web.dashboard.details import placement_shape
+from workers.web.dashboard.feed import Feed
+from workers.web.dashboard.links import LINK_SECONDS, Links, Rights
+from workers.web.dashboard.picture import (
     cluster_shape,
     node_shape,
     service_shape,

@@ -2,8 +2,8 @@
 
 import pytest
 
-from workers.web import queries
-from workers.web.http import HttpError
+from workers.web.engine_api import queries
+from workers.web.http.messages import HttpError
 
 
 @pytest.mark.parametrize(

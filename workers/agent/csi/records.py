@@ -10,7 +10,7 @@ from google.protobuf.message import DecodeError
 
 from swarmd import api
 from swarmd.logs import fields, get_logger
-from swarmd.state_dir import replace_file
+from swarmd.state.state_dir import replace_file
 
 _PRIVATE: Final = 0o700
 

@@ -14,12 +14,12 @@ from swarmd.csi import convert
 from swarmd.csi.driver import Drivers
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
-from workers.agent.assignments import VolumeChanges
 from workers.agent.csi import records
 from workers.agent.csi.node_plugin import NodePlugin
 from workers.agent.csi.reports import VolumeReports
 from workers.agent.executors import MountedVolume
 from workers.agent.executors.errors import TemporaryError
+from workers.agent.session.assignments import VolumeChanges
 
 log = get_logger(__name__)
 

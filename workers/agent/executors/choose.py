@@ -15,7 +15,7 @@ from swarmd.api.engines import EngineKind, engine_of
 from swarmd.clock import Clock
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from workers.agent.executors import Controller, Dependencies, Executor, SweepsOrphans
 from workers.agent.executors.errors import RejectedError
 

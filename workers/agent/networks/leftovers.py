@@ -13,10 +13,10 @@ from google.protobuf.message import DecodeError
 
 from swarmd import api
 from swarmd.errors import SwarmError
-from swarmd.state_dir import StateDir
-from workers.agent.mesh import ways
-from workers.agent.networks import firewall, plan
-from workers.agent.networks.kernel import Kernel
+from swarmd.state.state_dir import StateDir
+from workers.agent.networks.ingress import routes
+from workers.agent.networks.overlay import firewall, plan
+from workers.agent.networks.overlay.kernel import Kernel
 from workers.names import redirect
 
 
@@ -28,7 +28,7 @@ async def main(state_dir: StateDir) -> int:
         return 0
     kernel = Kernel()
     try:
-        await ways.take_up()
+        await routes.take_up()
         await kernel.change_links(plan.removal(await kernel.look(), node.id, ()))
         await redirect.remove()
     except SwarmError as error:

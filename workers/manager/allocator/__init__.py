@@ -9,7 +9,7 @@
 A task that needs neither ports nor networks does not come here: whoever makes it takes it on to
 PENDING in the same transaction. Watchers see both states, and the store writes it once less.
 
-The subnet of a network is chosen by `workers.manager.subnets`, an address by `address_book`, which
+The subnet of a network is chosen by `workers.manager.ipam.subnets`, an address by `address_book`, which
 the scheduler uses as well: it gives a node its address together with the task that needs it.
 Networks have subnets once a node carries them, which Docker Engines in the swarm do. Before that a
 task that asks for one stays NEW, and its status says why.

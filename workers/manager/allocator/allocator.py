@@ -27,8 +27,6 @@ from swarmd.store import (
     WriteTx,
     by,
 )
-from workers.manager import carriers, subnets
-from workers.manager.address_book import AddressBook, NoAddressError
 from workers.manager.allocator import networks, news
 from workers.manager.allocator.ports import (
     PortBook,
@@ -36,6 +34,8 @@ from workers.manager.allocator.ports import (
     allocate,
     is_allocated,
 )
+from workers.manager.ipam import drivers, subnets
+from workers.manager.ipam.address_pool import AddressBook, NoAddressError
 
 log = get_logger(__name__)
 
@@ -150,7 +150,7 @@ class Allocator:
     async def _give_subnets(self) -> bool:
         """Whether any network got its subnet: none does while no node would carry it."""
         tx = self._store.view()
-        waiting = [one for one in networks.unallocated(tx) if not carriers.why_none(tx, one.spec)]
+        waiting = [one for one in networks.unallocated(tx) if not drivers.why_none(tx, one.spec)]
         results = await self._store.batch([partial(_give_subnet, network_id=n.id) for n in waiting])
         for network, result in zip(waiting, results, strict=True):
             if isinstance(result, SwarmError):
@@ -161,7 +161,7 @@ class Allocator:
 
     async def _add_ingress(self) -> None:
         """One more where a second kind of carrier came; it gets its subnet as its event comes."""
-        for one in list(carriers.missing_ingress(self._store.view())):
+        for one in list(drivers.missing_ingress(self._store.view())):
             one.id = new_id(self._random)
             await self._commit([partial(_create, network=one)])
 

@@ -3,7 +3,7 @@
 There are three kinds. Some are the node's own, and need nothing of the cluster: `host`, `bridge`
 and `none`, which stand in the store so that services can name them. Some have a driver such as
 `macvlan`: each Docker Engine makes them for itself. All others span nodes: Docker Engines in the
-swarm or swarmd's own nodes carry them (`workers.manager.carriers`), on subnets and addresses that
+swarm or swarmd's own nodes carry them (`workers.manager.ipam.drivers`), on subnets and addresses that
 are given here. While nobody does they are not allocated. An engine that is sent a task on such a
 network ends: so that task never leaves NEW.
 """
@@ -15,8 +15,8 @@ from swarmd import api
 from swarmd.api import networks, tasks
 from swarmd.errors import SwarmError
 from swarmd.store import ReadTx, WriteTx, by
-from workers.manager import carriers, subnets
-from workers.manager.address_book import AddressBook
+from workers.manager.ipam import drivers, subnets
+from workers.manager.ipam.address_pool import AddressBook
 
 OF_NODES: Final[Mapping[str, str]] = {"bridge": "bridge", "host": "host", "none": "null"}
 """The networks that each node has by itself, with their drivers."""
@@ -55,7 +55,7 @@ def of_service(tx: ReadTx, service: api.Service) -> Sequence[api.Network]:
     spec = service.spec
     if spec.endpoint.mode != api.EndpointSpec.ResolutionMode.VIP:
         return ()
-    ingress = carriers.ingress_of(tx, service) if networks.has_ingress_port(spec) else None
+    ingress = drivers.ingress_of(tx, service) if networks.has_ingress_port(spec) else None
     asked = (tx.networks.get(one.target) for one in spec.task.networks or spec.networks)
     return [*([ingress] if ingress else []), *(one for one in asked if one and _is_had(one))]
 
@@ -182,7 +182,7 @@ def _asked(
 
 def _reason(tx: ReadTx, network: api.Network, consequence: str = "") -> SwarmError:
     """Why it has no subnet; the `consequence` is told where that is because nobody carries it."""
-    if uncarried := carriers.why_none(tx, network.spec):
+    if uncarried := drivers.why_none(tx, network.spec):
         return NetworkUnavailableError(": ".join(filter(None, (consequence, uncarried))))
     tried = api.Network()
     tried.CopyFrom(network)

@@ -7,7 +7,7 @@ from swarmd import api
 from swarmd.api import network_addresses, networks, tasks
 from swarmd.store import Created, Deleted, Updated
 from swarmd.store.events import AnyChange
-from workers.manager import carriers
+from workers.manager.ipam import drivers
 
 
 def of_task(event: Any) -> bool:
@@ -50,11 +50,11 @@ def is_carrier(event: AnyChange) -> bool:
     if not isinstance(event.object, api.Node):
         return False
     if isinstance(event, Deleted):
-        return bool(carriers.held_back(event.object))
+        return bool(drivers.held_back(event.object))
     if isinstance(event, Created):
         return bool(_can(event.object))
     new, old = event.object, event.old
-    return bool(_can(new) - _can(old) or carriers.held_back(old) - carriers.held_back(new))
+    return bool(_can(new) - _can(old) or drivers.held_back(old) - drivers.held_back(new))
 
 
 def _can(node: api.Node) -> set[str]:

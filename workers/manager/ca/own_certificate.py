@@ -18,7 +18,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.rpc.forward import Leader, calling_leader
 from swarmd.security.certificates import BadCertificateError, NodeCertificates, new_request
 from swarmd.security.root_ca import BACKDATE_SECONDS
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store import Select, Store, Watcher, the_cluster
 from workers.manager.ca.requests import request_renewal
 from workers.manager.ca.rotation import is_of_next

@@ -18,7 +18,7 @@ from swarmd.clock import Clock
 from swarmd.security.certificates import BadCertificateError, parse_chain
 from swarmd.store import Store, the_cluster
 from workers.manager.condition.warnings import Facts, Life, warnings
-from workers.manager.lag import Lag
+from workers.manager.monitoring.lag import Lag
 
 _MOST_CERTIFICATES: Final = 20_000  # whose dates are kept: reading one takes as long as 50 nodes
 

@@ -1,6 +1,6 @@
 """Network calls.
 
-A network gets its subnet as it is made, where somebody carries it (`workers.manager.carriers`).
+A network gets its subnet as it is made, where somebody carries it (`workers.manager.ipam.drivers`).
 Networks of other drivers, such as macvlan, are the matter of each Docker Engine in the swarm.
 Elsewhere a network is kept, and that is all: a service attached to one waits for it. The ingress
 network stands for published ports.
@@ -34,10 +34,11 @@ from swarmd.errors import (
     UnimplementedError,
 )
 from swarmd.store import WriteTx, by
-from workers.manager import carriers, subnets
 from workers.manager.control import filters, names
 from workers.manager.control.handlers import Context, Handlers, invalid_argument
 from workers.manager.control.port_checks import needs_ingress
+from workers.manager.ipam import drivers as carriers
+from workers.manager.ipam import subnets
 
 _REST_SECONDS: Final = 60.0
 _IPAM_DRIVER: Final = "default"

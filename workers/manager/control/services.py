@@ -14,7 +14,6 @@ from swarmd.errors import (
 )
 from swarmd.store import ReadTx, WriteTx, by
 from swarmd.store.transaction import MAX_BYTES
-from workers.manager import carriers
 from workers.manager.control import filters, port_checks, references
 from workers.manager.control.dependency_checks import check_dependencies
 from workers.manager.control.handlers import Context, Handlers, invalid_argument
@@ -24,6 +23,7 @@ from workers.manager.control.service_checks import (
     check_service_spec,
     check_size,
 )
+from workers.manager.ipam import drivers
 
 _BESIDE_SPECS: Final = 1_024  # what else changes in a service
 
@@ -166,7 +166,7 @@ def _create(tx: WriteTx, service: api.Service) -> api.Service:
 
 def _has_networks(tx: ReadTx, spec: api.ServiceSpec) -> bool:
     """Whether its tasks could be on networks between nodes; asked of host processes alone."""
-    return not images.is_host(spec.task.container.image) or networks.NODES in carriers.offered(tx)
+    return not images.is_host(spec.task.container.image) or networks.NODES in drivers.offered(tx)
 
 
 def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> None:

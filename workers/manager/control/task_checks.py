@@ -6,9 +6,9 @@ from typing import Final
 
 from swarmd import api
 from swarmd.errors import InvalidArgumentError, UnimplementedError
-from workers.manager import constraints
 from workers.manager.control import container_checks
 from workers.manager.control.durations import nanos
+from workers.manager.placement import constraints
 
 _LEAST_NANO_CPUS: Final = 1_000_000
 _LEAST_MEMORY: Final = 4 << 20

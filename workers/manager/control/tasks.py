@@ -5,7 +5,7 @@ from swarmd.errors import NotFoundError
 from swarmd.store import ReadTx, by, task_name
 from workers.manager.control import filters
 from workers.manager.control.handlers import Context, Handlers, invalid_argument
-from workers.manager.dirty import is_dirty
+from workers.manager.placement.dirty import is_dirty
 
 
 class Tasks(Handlers):

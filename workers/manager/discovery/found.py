@@ -9,7 +9,7 @@ from swarmd.api.protos.discovery_pb2 import FoundNetwork, FoundNode, FoundServic
 from swarmd.rpc.sockets import split_host_port
 from swarmd.store import Created, Deleted, ReadTx, Updated
 from swarmd.store.events import Change
-from workers.manager import carriers
+from workers.manager.ipam import drivers
 
 Found = FoundNetwork | FoundNode | FoundService | FoundTask
 
@@ -92,7 +92,7 @@ def _is_ours(one: api.Network) -> bool:
 def _networks_of(tx: ReadTx, service: api.Service) -> Iterator[FoundService.Network]:
     spec = service.spec
     if networks.has_ingress_port(spec):
-        ingress = carriers.ingress_of(tx, service)
+        ingress = drivers.ingress_of(tx, service)
         if ingress is not None and _is_ours(ingress):
             yield FoundService.Network(id=ingress.id)
     for asked in spec.task.networks or spec.networks:

@@ -13,7 +13,7 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError, TooLargeError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Store, WriteTx
-from workers.manager import affinity
+from workers.manager.placement import affinity
 
 _LONGEST_PAUSE_SECONDS: Final = 0.1
 _FIRST_RETRY_SECONDS: Final = 0.1

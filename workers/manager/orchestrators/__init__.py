@@ -25,5 +25,5 @@ from a service).
 
 What they know stands in the store, in part as labels of the tasks (swarmd.update,
 swarmd.restart.*): another leader goes on where this one stopped, between any two commits.
-Imports: store, api, base, and workers.manager.affinity, dirty and fit.
+Imports: store, api, base, and workers.manager.placement.affinity, dirty and fit.
 """

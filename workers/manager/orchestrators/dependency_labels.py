@@ -10,9 +10,8 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api import labels, tasks
-from swarmd.clock import Clock
+from swarmd.clock import Clock, in_turns
 from swarmd.store import Created, Event, ReadTx, Select, Store, Updated, WriteTx, by
-from swarmd.turns import in_turns
 from workers.manager.orchestrators.loop import Loop
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from swarmd import api, ids
 from swarmd.api import labels, nodes, options, services, tasks
-from swarmd.clock import Clock
+from swarmd.clock import Clock, in_turns
 from swarmd.store import (
     Created,
     Deleted,
@@ -20,9 +20,6 @@ from swarmd.store import (
     by,
     the_cluster,
 )
-from swarmd.turns import in_turns
-from workers.manager import affinity, fit
-from workers.manager.dirty import is_dirty
 from workers.manager.orchestrators import (
     new_task,
     news,
@@ -35,6 +32,8 @@ from workers.manager.orchestrators import (
 )
 from workers.manager.orchestrators.loop import Change, Loop
 from workers.manager.orchestrators.slots import Slot
+from workers.manager.placement import affinity, fit
+from workers.manager.placement.dirty import is_dirty
 
 
 class GlobalServices(Loop):

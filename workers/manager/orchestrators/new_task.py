@@ -10,8 +10,8 @@ from typing import Final
 from swarmd import api
 from swarmd.api import breakers, labels, services, tasks, times
 from swarmd.store import ReadTx, WriteTx
-from workers.manager import affinity
 from workers.manager.orchestrators import slots, waiting
+from workers.manager.placement import affinity
 
 UPDATE_LABEL: Final = labels.UPDATE
 CREATED: Final = "created"

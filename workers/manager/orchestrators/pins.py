@@ -10,8 +10,8 @@ from swarmd.api import kinds, options, runs, tasks
 from swarmd.api.protos.pins_pb2 import Pin
 from swarmd.clock import Clock
 from swarmd.store import Created, Deleted, Event, Select, Store, Updated, WriteTx, by
-from workers.manager import affinity
 from workers.manager.orchestrators.loop import Change, Loop
+from workers.manager.placement import affinity
 
 _KIND: Final = "pin"
 _LABEL: Final = options.OPTIONS["pin"].label

@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 from swarmd import api
 from swarmd.api import nodes, tasks
+from swarmd.clock import in_turns
 from swarmd.store import ReadTx
-from swarmd.turns import in_turns
 
 Owns = Callable[[api.Service | None], bool]
 

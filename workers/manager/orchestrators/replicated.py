@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from swarmd import api, ids
 from swarmd.api import images, nodes, services, tasks
-from swarmd.clock import Clock
+from swarmd.clock import Clock, in_turns
 from swarmd.logs import fields, get_logger
 from swarmd.store import (
     Created,
@@ -21,14 +21,13 @@ from swarmd.store import (
     by,
     the_cluster,
 )
-from swarmd.turns import in_turns
-from workers.manager import affinity
 from workers.manager.orchestrators import new_task, news, recovery, restart_policy, restarts, slots
 from workers.manager.orchestrators.loop import Change
 from workers.manager.orchestrators.portions import PortionLoop
 from workers.manager.orchestrators.removals import remove
 from workers.manager.orchestrators.slots import Slot
 from workers.manager.orchestrators.updater import Updater
+from workers.manager.placement import affinity
 
 log = get_logger(__name__)
 

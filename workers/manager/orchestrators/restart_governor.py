@@ -18,10 +18,10 @@ from swarmd.api.restarts import MAX_BACKOFF_SECONDS
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, WriteTx, by
-from workers.manager import affinity
 from workers.manager.orchestrators import news, restart_breaker, restart_policy, restarts
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.restart_breaker import State, Streak
+from workers.manager.placement import affinity
 
 log = get_logger(__name__)
 UPDATED: Final = "the service was updated"

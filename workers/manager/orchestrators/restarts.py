@@ -28,10 +28,10 @@ from swarmd.store import (
     by,
     the_cluster,
 )
-from workers.manager import affinity
-from workers.manager.dirty import is_dirty
 from workers.manager.orchestrators import new_task, recovery, restart_policy, waiting
 from workers.manager.orchestrators.loop import Change, TimedLoop
+from workers.manager.placement import affinity
+from workers.manager.placement.dirty import is_dirty
 
 OLD_TASK_SECONDS: Final = 60.0  # so long after its grace period, what does not stop is in no way
 _READY: Final = api.TaskState.READY

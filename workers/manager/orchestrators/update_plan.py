@@ -22,10 +22,10 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import defaults, labels, services, tasks, times
-from workers.manager.dirty import is_dirty
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.new_task import is_of_update
 from workers.manager.orchestrators.slots import Slot
+from workers.manager.placement.dirty import is_dirty
 
 Key = int | str  # a slot by its number, or by its node
 NodeOf = Callable[[str], api.Node | None]

@@ -12,16 +12,15 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import labels, services, tasks, times
-from swarmd.clock import Clock
+from swarmd.clock import Clock, in_turns
 from swarmd.logs import fields, get_logger
 from swarmd.store import Event, ReadTx, Select, Store, WriteTx, by
-from swarmd.turns import in_turns
-from workers.manager import fit
 from workers.manager.orchestrators import new_task, restart_policy, slots, update_plan, waiting
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.restarts import neighbours, replacement
 from workers.manager.orchestrators.slots import Slot
 from workers.manager.orchestrators.update_plan import Key, Rollout, Step, UpdateState, Verdict
+from workers.manager.placement import fit
 
 log = get_logger(__name__)
 _DEPENDENCIES_SECONDS: Final = 1.0  # so long until it is seen that these are updated

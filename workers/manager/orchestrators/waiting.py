@@ -7,7 +7,7 @@ from swarmd import api
 from swarmd.api import dependencies, labels, services, tasks
 from swarmd.api.dependencies import Condition
 from swarmd.store import ReadTx, by
-from workers.manager import dirty
+from workers.manager.placement import dirty
 
 _RESTART: Final = "restart"
 _RESUME: Final = "resume"

@@ -20,10 +20,10 @@ from swarmd.api.protos.quorum_pb2_grpc import QuorumStub
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.quorum_file import QuorumFile, change
 from swarmd.rpc.channel import dial_manager
 from swarmd.security.certificates import NodeCertificates
-from swarmd.state_dir import StateDir
+from swarmd.state.quorum_file import QuorumFile, change
+from swarmd.state.state_dir import StateDir
 from swarmd.store import Store, by
 from workers.manager.addresses import OwnAddress, is_of_another
 from workers.manager.quorum.members import Membership

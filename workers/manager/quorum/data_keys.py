@@ -23,8 +23,8 @@ from swarmd.store.etcd import keys as layout
 from swarmd.store.etcd.key_record import KeyRecord, Step, next_step
 from swarmd.store.etcd.shared_keys import SharedKeys
 from swarmd.store.room import Level
-from workers.manager.autolock import manager_key
 from workers.manager.quorum.members import Membership
+from workers.manager.startup.autolock import manager_key
 
 log = get_logger(__name__)
 _LOOK_SECONDS: Final = 1.0

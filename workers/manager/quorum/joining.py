@@ -20,15 +20,15 @@ from swarmd.errors import (
     SwarmError,
     UnavailableError,
 )
-from swarmd.etcd_program import find_etcd
 from swarmd.logs import fields, get_logger
-from swarmd.quorum_file import EXISTING, QuorumFile, discard
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.forward import calling_leader
 from swarmd.security import data_key
 from swarmd.security.certificates import NodeCertificates
-from swarmd.state_dir import PRIVATE_DIR, StateDir
+from swarmd.state.quorum_file import EXISTING, QuorumFile, discard
+from swarmd.state.state_dir import PRIVATE_DIR, StateDir
+from swarmd.system.etcd_program import find_etcd
 from workers.manager.addresses import OwnAddress
 
 log = get_logger(__name__)

@@ -11,13 +11,13 @@ from swarmd.api.protos.ca_pb2_grpc import NodeCAStub
 from swarmd.errors import UnavailableError
 from swarmd.ipc.messages import CertificateRenewed, Quorum, UnlockKey, Up
 from swarmd.logs import fields, get_logger
-from swarmd.quorum_file import discard
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.security import data_key
 from swarmd.security.certificates import NodeCertificates, new_request
 from swarmd.security.identity import MANAGER
-from swarmd.state_dir import StateDir
+from swarmd.state.quorum_file import discard
+from swarmd.state.state_dir import StateDir
 
 log = get_logger(__name__)
 _CALL_SECONDS: Final = 10.0

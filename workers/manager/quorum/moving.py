@@ -14,15 +14,15 @@ from typing import Final
 
 from swarmd.clock import Clock, time_limit
 from swarmd.errors import SwarmError, UnavailableError
-from swarmd.etcd_program import find_etcd
 from swarmd.ipc.messages import Quorum, Up
 from swarmd.logs import fields, get_logger
-from swarmd.quorum_file import MOVING, QuorumFile, change, discard
 from swarmd.security import data_key
-from swarmd.state_dir import PRIVATE_DIR, StateDir
+from swarmd.state.quorum_file import MOVING, QuorumFile, change, discard
+from swarmd.state.state_dir import PRIVATE_DIR, StateDir
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.etcd.transfer import copy_into
+from swarmd.system.etcd_program import find_etcd
 from workers.manager.quorum.disk import check_room
 from workers.manager.quorum.leaving import forget
 

@@ -12,16 +12,16 @@ from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, ResourceExhaustedError, UnavailableError
-from swarmd.etcd_program import shared_etcd
 from swarmd.ipc.messages import Quorum, Up
 from swarmd.logs import fields, get_logger
-from swarmd.quorum_file import MOVING, sweep
 from swarmd.security import data_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
-from swarmd.state_dir import StateDir
+from swarmd.state.quorum_file import MOVING, sweep
+from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease
 from swarmd.store.sqlite_file import beside
+from swarmd.system.etcd_program import shared_etcd
 from workers.manager.quorum.addresses import AddressBook
 from workers.manager.quorum.disk import check_room
 from workers.manager.quorum.joining import (

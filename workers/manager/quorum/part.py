@@ -14,19 +14,19 @@ from typing import Final
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.errors import CannotBootError, FailedPreconditionError, SwarmError, UnavailableError
-from swarmd.etcd_program import find_etcd
 from swarmd.ipc.messages import Up
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.hand_over import DOOR
 from swarmd.security import data_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.encryption import Sealer
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdClient, EtcdLease
 from swarmd.store.etcd.shared_keys import SharedKeys
+from swarmd.system.etcd_program import find_etcd
 from workers.manager.addresses import OwnAddress
-from workers.manager.health import RAFT, HealthServicer
+from workers.manager.apis.health import RAFT, HealthServicer
 from workers.manager.leadership import Component
 from workers.manager.quorum.addresses import AddressBook, KeepAddresses, MeetOthers
 from workers.manager.quorum.data_keys import HoldKeys, ReplaceKey, by_id

@@ -19,8 +19,8 @@ from swarmd.errors import (
     NotFoundError,
     UnavailableError,
 )
-from swarmd.quorum_file import FORCED
 from swarmd.rpc.authorize import caller
+from swarmd.state.quorum_file import FORCED
 from swarmd.store import Store, WriteTx, by
 from workers.manager.addresses import as_seen, takes_connections
 from workers.manager.quorum.addresses import AddressBook

@@ -17,10 +17,10 @@ from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.hand_over import DOOR
 from swarmd.rpc.server import make_server
 from swarmd.security.certificates import NodeCertificates
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import EtcdClient
 from workers.manager.addresses import OwnAddress, port_to_open
-from workers.manager.health import HealthServicer
+from workers.manager.apis.health import HealthServicer
 from workers.manager.quorum.absent import Absent
 from workers.manager.quorum.addresses import AddressBook, MeetOthers
 from workers.manager.quorum.joining import check_standing

@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.api import nodes, times
 from swarmd.errors import SwarmError
 from swarmd.store import WriteTx
-from workers.manager.address_book import AddressBook
+from workers.manager.ipam.address_pool import AddressBook
 from workers.manager.scheduler.node_info import NodeInfo, is_wanted
 from workers.manager.scheduler.placement import Assignment
 

@@ -24,7 +24,7 @@ from swarmd.api.protos.explain_pb2 import (
 from swarmd.api.protos.explain_pb2_grpc import ExplainServicer
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, Store, by
-from workers.manager import affinity
+from workers.manager.placement import affinity
 from workers.manager.scheduler import verdicts
 from workers.manager.scheduler.node_info import Kind, NodeInfo, is_wanted, kind_of
 from workers.manager.scheduler.node_set import NodeSet

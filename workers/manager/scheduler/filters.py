@@ -14,7 +14,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import networks, options
 from swarmd.api.engines import EngineKind, engine_of
-from workers.manager import constraints
+from workers.manager.placement import constraints
 from workers.manager.scheduler.node_info import Demand, NodeInfo
 from workers.manager.scheduler.volumes import VolumeSet, mounts
 

@@ -8,14 +8,13 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.clock import Clock
+from swarmd.clock import Clock, in_turns
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, by
 from swarmd.store.events import AnyChange
-from swarmd.turns import in_turns
-from workers.manager import affinity
-from workers.manager.address_book import AddressBook, NoAddressError
+from workers.manager.ipam.address_pool import AddressBook, NoAddressError
+from workers.manager.placement import affinity
 from workers.manager.scheduler import decisions
 from workers.manager.scheduler.backlog import Backlog
 from workers.manager.scheduler.decisions import Decision

@@ -13,7 +13,7 @@ from swarmd.api import kinds, networks, nodes, options, tasks
 from swarmd.api.engines import engine_of
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.explain_pb2 import FilterVerdict, NodeVerdict, Placement
-from workers.manager import constraints
+from workers.manager.placement import constraints
 from workers.manager.scheduler import filters
 from workers.manager.scheduler.filters import Filter
 from workers.manager.scheduler.node_info import Demand, NodeInfo

@@ -11,11 +11,11 @@ import pytest
 from swarmd import api
 from swarmd.clock import SystemClock
 from swarmd.csi.driver import Drivers
-from tests import builders
 from tests.fakes.csi_driver import CsiDriver
-from workers.agent.assignments import VolumeChanges
+from tests.support import builders
 from workers.agent.csi.volume_set import VolumeSet
 from workers.agent.executors.errors import TemporaryError
+from workers.agent.session.assignments import VolumeChanges
 
 
 class Node:

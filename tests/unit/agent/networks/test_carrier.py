@@ -10,14 +10,14 @@ import pytest
 from swarmd import api
 from tests.fakes.clock import FakeClock
 from tests.unit.agent.networks.test_wanted import NODE, attached, task
-from workers.agent.discovery import Discovery
 from workers.agent.executors.errors import NotYetError, RejectedError, TemporaryError
-from workers.agent.networks import carrier, kernel
-from workers.agent.networks.carrier import Carrier
-from workers.agent.networks.encryption import Encryption
-from workers.agent.networks.found import Found
-from workers.agent.networks.kernel import Kernel, KernelError
-from workers.agent.networks.wanted import VXLAN_IDS
+from workers.agent.networks.discovery import Discovery
+from workers.agent.networks.overlay import driver, kernel
+from workers.agent.networks.overlay.desired import VXLAN_IDS
+from workers.agent.networks.overlay.driver import Carrier
+from workers.agent.networks.overlay.encryption import Encryption
+from workers.agent.networks.overlay.kernel import Kernel, KernelError
+from workers.agent.networks.overlay.observed import Found
 
 WEB = task("busybox", "10.0.1.7/24")
 
@@ -65,8 +65,8 @@ class FakeEncryption(Encryption):
 
 @pytest.fixture
 def made(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(carrier.greeting, "announce", lambda *_: None)
-    monkeypatch.setattr(carrier.firewall, "put", list)
+    monkeypatch.setattr(driver.greeting, "announce", lambda *_: None)
+    monkeypatch.setattr(driver.firewall, "put", list)
 
     def make(host: FakeKernel, **given) -> Carrier:
         discovery = Discovery(tmp_path / "discovery", FakeClock(), Random(1))
@@ -168,7 +168,7 @@ async def test_what_changes_elsewhere_costs_no_look_at_the_host(made):
 
 
 async def test_a_network_goes_as_soon_as_its_last_task_has_ended(made, monkeypatch):
-    monkeypatch.setattr(carrier, "rung", lambda _: contextlib.nullcontext())
+    monkeypatch.setattr(driver, "rung", lambda _: contextlib.nullcontext())
     one, live, changed = made(FakeKernel()), [WEB], asyncio.Event()
     await one.configure(NODE)
     running = asyncio.create_task(one.run(lambda: live, changed.set))
@@ -178,7 +178,7 @@ async def test_a_network_goes_as_soon_as_its_last_task_has_ended(made, monkeypat
         live.clear()
         one.look()
         await one._clock.wait_sleepers()
-        one._clock.advance(seconds=carrier._REST_SECONDS)
+        one._clock.advance(seconds=driver._REST_SECONDS)
         await changed.wait()
     with pytest.raises(NotYetError):
         one.of(WEB)

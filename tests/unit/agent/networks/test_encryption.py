@@ -6,10 +6,10 @@ import pytest
 
 from swarmd import api
 from tests.unit.agent.networks.test_wireguard import tunnel
-from workers.agent.networks import encryption
-from workers.agent.networks.encryption import Encryption
-from workers.agent.networks.found import Found
-from workers.agent.networks.kernel import KernelError
+from workers.agent.networks.overlay import encryption
+from workers.agent.networks.overlay.encryption import Encryption
+from workers.agent.networks.overlay.kernel import KernelError
+from workers.agent.networks.overlay.observed import Found
 
 
 async def told(one: Encryption) -> tuple[str, str]:

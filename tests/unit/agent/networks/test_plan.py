@@ -6,9 +6,9 @@ from ipaddress import IPv4Interface
 
 import pytest
 
-from workers.agent.networks import plan, wireguard
-from workers.agent.networks.found import Device, Found
-from workers.agent.networks.wanted import HostNetwork
+from workers.agent.networks.overlay import plan, wireguard
+from workers.agent.networks.overlay.desired import HostNetwork
+from workers.agent.networks.overlay.observed import Device, Found
 
 FRONT = HostNetwork(
     id="front1",

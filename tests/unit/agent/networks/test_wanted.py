@@ -5,10 +5,10 @@ from ipaddress import IPv4Address
 from swarmd import api
 from swarmd.api import networks
 from swarmd.api.protos.discovery_pb2 import FoundNode, FoundService
-from tests import builders
-from workers.agent.networks import arp, wireguard
-from workers.agent.networks.found import read
-from workers.agent.networks.wanted import HostNetwork, mac, used, wanted
+from tests.support import builders
+from workers.agent.networks.overlay import arp, wireguard
+from workers.agent.networks.overlay.desired import HostNetwork, mac, used, wanted
+from workers.agent.networks.overlay.observed import read
 
 OTHERS = {
     "n1": FoundNode(id="n1", host="192.0.2.1", addresses={"front": "10.0.1.5"}),

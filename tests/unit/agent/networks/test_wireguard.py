@@ -6,9 +6,9 @@ from ipaddress import IPv6Address
 import pytest
 
 from swarmd.api.protos.discovery_pb2 import FoundNode
-from workers.agent.networks import wireguard
-from workers.agent.networks.found import Device
-from workers.agent.networks.wireguard import Peer, Tunnel
+from workers.agent.networks.overlay import wireguard
+from workers.agent.networks.overlay.observed import Device
+from workers.agent.networks.overlay.wireguard import Peer, Tunnel
 
 OTHERS = {
     "n1": FoundNode(id="n1", host="192.0.2.1", addresses={"x": "10.0.1.5"}, wireguard_key="own"),

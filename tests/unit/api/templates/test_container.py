@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api.templates import TemplateError, context, expand_container
-from tests import builders
+from tests.support import builders
 
 SERVICE = builders.service("web")
 VALUES = context(

@@ -16,7 +16,7 @@ from swarmd.ctl.compose.format import FILE
 from swarmd.ctl.compose.project import load
 from swarmd.ctl.compose.stack import stack_of
 from swarmd.ctl.compose.writing import write
-from tests.compose import around, project
+from tests.support.compose import around, project
 
 SURROUNDINGS = around({"f": b"A=1\nB\n"}, HOME="/home/me", A="1", B="yes", C="$x")
 TEXTS = st.one_of(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.compose import refused, stack
+from tests.support.compose import refused, stack
 
 
 def file(**on: str) -> str:

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.stack import stack_of
-from tests.compose import around, project, refused, refused_service
+from tests.support.compose import around, project, refused, refused_service
 
 
 @pytest.mark.parametrize(

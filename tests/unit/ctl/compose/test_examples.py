@@ -6,8 +6,8 @@ from collections.abc import Callable
 import pytest
 
 from swarmd import api
-from tests.compose import stack
-from tests.reference import ROOT
+from tests.support.compose import stack
+from tests.support.reference import ROOT
 
 Condition = api.RestartPolicy.RestartCondition
 Mount = api.Mount.Type

@@ -4,7 +4,7 @@ import pytest
 
 from swarmd.ctl.compose import host_services
 from swarmd.ctl.compose.errors import ComposeError
-from tests.compose import around, project, stack
+from tests.support.compose import around, project, stack
 
 
 def check(service: str) -> None:

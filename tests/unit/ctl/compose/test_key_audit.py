@@ -16,7 +16,7 @@ from swarmd.ctl.compose.format import FILE
 from swarmd.ctl.compose.project import load
 from swarmd.ctl.compose.stack import Stack, stack_of
 from swarmd.ctl.compose.writing import write
-from tests.compose import around, project, refused_service, service, stack
+from tests.support.compose import around, project, refused_service, service, stack
 
 EVERY_KEY = json.loads(
     json.dumps(

@@ -5,8 +5,8 @@ from dataclasses import replace
 from swarmd import api
 from swarmd.ctl.compose.carriers import in_cluster, left_out
 from swarmd.ctl.compose.stack import Stack, stack_of
-from tests import builders
-from tests.compose import around, project
+from tests.support import builders
+from tests.support.compose import around, project
 
 Mode = api.PortConfig.PublishMode
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.compose import refused, stack
+from tests.support.compose import refused, stack
 
 
 def test_what_is_not_honoured_is_named():

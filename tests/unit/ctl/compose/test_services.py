@@ -6,7 +6,7 @@ import pytest
 from google.protobuf.json_format import MessageToDict
 
 from swarmd import api
-from tests.compose import refused, service, stack
+from tests.support.compose import refused, service, stack
 
 HOST = api.PortConfig.PublishMode.HOST
 

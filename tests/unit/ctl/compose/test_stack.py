@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.compose import project, refused, stack
+from tests.support.compose import project, refused, stack
 
 SERVICE = "services: {web: {image: host}}\n"
 LABELS = {"com.docker.stack.namespace": "st"}

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from google.protobuf.json_format import MessageToDict
 
-from tests.compose import refused_service, service
+from tests.support.compose import refused_service, service
 
 VOLUMES = """
 volumes:

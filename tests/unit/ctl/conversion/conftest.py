@@ -1,6 +1,6 @@
 import pytest
 
-from tests.conversion import Workspace
+from tests.support.conversion import Workspace
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import capabilities, options
-from swarmd.ctl.conversion import systemd_calendar, systemd_syntax
+from swarmd.ctl.importers import systemd_calendar, systemd_syntax
 from tests.fuzz import unit_files
 from tests.fuzz.run import mutations
 

@@ -10,12 +10,12 @@ import pytest
 from swarmd import api
 from swarmd.api import network_addresses
 from swarmd.store import MemoryBackend, Store
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
-from workers.manager.address_book import AddressBook
+from tests.support import builders, stored
 from workers.manager.allocator.allocator import Allocator
-from workers.manager.bootstrap import ingress_network
+from workers.manager.ipam.address_pool import AddressBook
 from workers.manager.scheduler.scheduler import Scheduler
+from workers.manager.startup.bootstrap import ingress_network
 
 State = api.TaskState
 DNSRR = api.EndpointSpec.ResolutionMode.DNSRR

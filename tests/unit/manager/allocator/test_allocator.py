@@ -8,10 +8,10 @@ from random import Random
 from swarmd import api
 from swarmd.api import networks
 from swarmd.store import MemoryBackend, Store, by
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
+from tests.support import builders, stored
 from workers.manager.allocator.allocator import Allocator
-from workers.manager.bootstrap import ingress_network
+from workers.manager.startup.bootstrap import ingress_network
 
 State = api.TaskState
 

@@ -2,9 +2,9 @@
 
 from swarmd import api
 from swarmd.api import kinds, networks
-from tests import builders, stored
+from tests.support import builders, stored
 from tests.unit.manager.allocator.test_addresses import engine, network, on, running, settle
-from workers.manager.bootstrap import ingress_network
+from workers.manager.startup.bootstrap import ingress_network
 
 MANAGER = api.NodeRole.MANAGER
 

@@ -9,9 +9,9 @@ from swarmd.config import NodeConfig
 from swarmd.security.root_ca import RootCA
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from workers.manager.bootstrap import first_cluster
 from workers.manager.ca.server import CAServer
 from workers.manager.ca.signer import Signer
+from workers.manager.startup.bootstrap import first_cluster
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ from swarmd.rpc.authorize import Standing
 from swarmd.security.certificates import NodeCertificates, new_request, parse_chain
 from swarmd.security.identity import MANAGER, WORKER, Identity
 from swarmd.security.reentry import QUORUM_HEADER
-from tests import builders
+from tests.support import builders
 from tests.unit.manager.ca.asking import (
     NOBODY,
     ONE_OF_OURS,

@@ -10,13 +10,13 @@ from swarmd.api import times
 from swarmd.config import NodeConfig
 from swarmd.security.certificates import NodeCertificates, new_request
 from swarmd.security.root_ca import RootCA
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from workers.manager.bootstrap import bootstrap
 from workers.manager.ca.own_certificate import OwnCertificate
 from workers.manager.ca.requests import request_renewal
 from workers.manager.ca.signer import Signer
+from workers.manager.startup.bootstrap import bootstrap
 
 DAY = 24 * 3600.0
 State = api.IssuanceStatus.State

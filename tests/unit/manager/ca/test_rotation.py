@@ -11,8 +11,8 @@ from swarmd.security import join_tokens
 from swarmd.security.certificates import issuer_of, parse_chain
 from swarmd.security.root_ca import RootCA, digest
 from swarmd.store import MemoryBackend, Store
-from tests import builders
 from tests.fakes.clock import START, FakeClock
+from tests.support import builders
 from workers.manager.ca.rotation import BATCH, PATIENCE_SECONDS, PERIOD_SECONDS, RootRotation
 
 OLD, NEXT = RootCA.create(START), RootCA.create(START)

@@ -10,12 +10,12 @@ from swarmd.api.protos.backup_pb2 import TakeBackupRequest
 from swarmd.api.protos.condition_pb2 import GetConditionRequest, GetConditionResponse
 from swarmd.api.vitals import Vitals
 from swarmd.store import MemoryBackend, Store
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from tests.unit.manager.dispatcher.agents import Context
-from workers.manager.backup_api import BackupApi
+from workers.manager.apis.backup import BackupApi
 from workers.manager.condition.server import ConditionApi
-from workers.manager.lag import Lag
+from workers.manager.monitoring.lag import Lag
 
 
 @pytest.fixture

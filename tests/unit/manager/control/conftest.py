@@ -7,8 +7,8 @@ import pytest
 
 from swarmd import api
 from swarmd.store import MemoryBackend, Store
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from tests.unit.manager.control.calls import OnlyMember
 from workers.manager.control.server import ControlServicer
 

@@ -13,8 +13,8 @@ from swarmd import api
 from swarmd.errors import Status
 from swarmd.rpc.forward import FORCE
 from swarmd.store import Store, WriteTx
-from tests import builders
 from tests.fakes.clock import START, FakeClock
+from tests.support import builders
 from tests.unit.manager.control.calls import INVALID_ARGUMENT, OnlyMember, put, refusal
 from workers.manager.control.server import ControlServicer
 

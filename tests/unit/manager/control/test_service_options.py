@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.api.tasks import PINNED_TO
 from swarmd.errors import Status
 from swarmd.store import Store
-from tests import builders
+from tests.support import builders
 from tests.unit.manager.control.calls import (
     INVALID,
     container,
@@ -20,8 +20,8 @@ from tests.unit.manager.control.calls import (
     update_service,
 )
 from workers.manager.control.server import ControlServicer
-from workers.manager.dirty import is_dirty
 from workers.manager.orchestrators.new_task import template
+from workers.manager.placement.dirty import is_dirty
 
 INVALID_LABELS = [
     "umask=999",

@@ -7,8 +7,8 @@ import pytest
 from swarmd import api
 from swarmd.errors import Status
 from swarmd.store import Store
-from tests import builders
 from tests.fakes.clock import START
+from tests.support import builders
 from tests.unit.manager.control.calls import (
     INVALID,
     INVALID_ARGUMENT,

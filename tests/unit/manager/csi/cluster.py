@@ -11,8 +11,8 @@ from swarmd import api
 from swarmd.clock import SystemClock
 from swarmd.csi.driver import Drivers
 from swarmd.store import MemoryBackend, Store
-from tests import builders, stored
 from tests.fakes.csi_driver import CsiDriver
+from tests.support import builders, stored
 from workers.manager.csi.volume_manager import VolumeManager
 
 State = api.VolumePublishStatus.State

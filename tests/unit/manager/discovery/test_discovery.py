@@ -8,8 +8,8 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.api.protos.discovery_pb2 import FollowRequest
 from swarmd.store import MemoryBackend, Store
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from workers.manager.discovery import server
 from workers.manager.discovery.server import DiscoveryApi
 

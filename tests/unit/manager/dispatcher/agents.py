@@ -9,8 +9,8 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.security.identity import WORKER, Caller
 from swarmd.store import Select, Store, WriteTx
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from workers.manager.dispatcher.attention import no_calls_wait
 from workers.manager.dispatcher.server import Dispatcher
 

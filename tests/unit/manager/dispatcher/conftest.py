@@ -5,8 +5,8 @@ from collections.abc import AsyncIterator
 import pytest
 
 from swarmd.store import MemoryBackend, Store
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from tests.unit.manager.dispatcher.agents import Cluster
 
 

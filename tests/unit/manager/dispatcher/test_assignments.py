@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from swarmd import api
-from tests import builders
+from tests.support import builders
 from workers.manager.dispatcher.assignments import AssignmentSet, is_news
 
 ASSIGNED, RUNNING, COMPLETE = (

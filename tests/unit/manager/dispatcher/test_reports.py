@@ -11,8 +11,8 @@ from swarmd.api.vitals import Vitals
 from swarmd.errors import InvalidArgumentError, PermissionDeniedError, ResourceExhaustedError
 from swarmd.store import MemoryBackend, Row, Store
 from swarmd.store.transaction import MAX_BYTES
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from tests.unit.manager.dispatcher.agents import (
     ASSIGNED,
     READY,

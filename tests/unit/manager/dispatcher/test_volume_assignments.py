@@ -1,7 +1,7 @@
 """What an agent is told of volumes, and what its word on them changes."""
 
 from swarmd import api
-from tests import builders
+from tests.support import builders
 from tests.unit.manager.dispatcher.agents import Agent, Cluster, soon, turn
 
 State = api.VolumePublishStatus.State

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from swarmd import api
 from swarmd.security.identity import WORKER, Caller
-from tests import builders
+from tests.support import builders
 from workers.manager.dispatcher.assignments import AssignmentSet
 from workers.manager.dispatcher.messages import session_message, whole
 from workers.manager.log_broker.subscriptions import Subscription

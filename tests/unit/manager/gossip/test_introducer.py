@@ -8,8 +8,8 @@ import pytest
 
 from swarmd import api
 from swarmd.store import MemoryBackend, Store
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from tests.unit.manager.gossip.engines import Engine
 from workers.manager.gossip.introducer import Introducer, engine_at
 from workers.manager.gossip.messages import ring

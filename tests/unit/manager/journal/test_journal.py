@@ -12,7 +12,7 @@ from swarmd import api
 from swarmd.api import restarts, times
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, WatchJournalRequest
 from swarmd.store import WriteTx
-from tests import builders
+from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from workers.manager.journal.journal import Journal
 from workers.manager.journal.server import JournalApi

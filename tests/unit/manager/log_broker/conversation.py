@@ -9,8 +9,8 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.security.identity import WORKER, Caller
 from swarmd.store import Store
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from workers.manager.log_broker.server import LogBroker
 
 RUNNING = api.TaskState.RUNNING

@@ -10,8 +10,8 @@ from typing import Any, Self
 from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.store import MemoryBackend, Store, WriteTx, by
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
+from tests.support import builders, stored
 from workers.manager.orchestrators.orchestrator import Orchestrator
 
 State = api.TaskState

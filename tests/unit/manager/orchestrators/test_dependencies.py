@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from tests import builders
+from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 
 

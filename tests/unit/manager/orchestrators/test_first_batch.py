@@ -1,7 +1,7 @@
 """An update of a service that says nothing of its updates watches its first batch."""
 
 from swarmd import api
-from tests import builders
+from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.orchestrators.test_updater import begin, image, images
 

@@ -2,7 +2,7 @@ from functools import partial
 
 from swarmd import api
 from swarmd.api import times
-from tests import builders
+from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.global_services import succeed

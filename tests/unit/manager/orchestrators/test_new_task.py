@@ -1,7 +1,7 @@
 from swarmd import api
 from swarmd.store import Created, MemoryBackend, Select, Store, Updated
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from workers.manager.orchestrators import new_task
 
 State = api.TaskState

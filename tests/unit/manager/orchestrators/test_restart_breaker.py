@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from swarmd import api
 from swarmd.api import breakers, tasks, times
 from swarmd.api.protos.governor_pb2 import Breaker
-from tests import builders
+from tests.support import builders
 from workers.manager.orchestrators import restart_breaker
 from workers.manager.orchestrators.restart_breaker import TRIES, Death, Event, State, Streak
 

@@ -5,7 +5,7 @@ import pytest
 from swarmd import api
 from swarmd.api import breakers, services, times
 from swarmd.api.protos.governor_pb2 import ListBreakersRequest, ResumeServiceRequest
-from tests import builders
+from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State, runs
 from workers.manager.orchestrators import restart_governor, restarts
 from workers.manager.orchestrators.restart_api import RESUMED, GovernorApi

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from swarmd.api import restarts, services, tasks, times
-from tests import builders
+from tests.support import builders
 from workers.manager.orchestrators import restart_policy
 from workers.manager.orchestrators.restart_policy import Restart
 

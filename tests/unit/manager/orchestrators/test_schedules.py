@@ -4,7 +4,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import runs, times
-from tests import builders
+from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 
 MINUTE, HOUR = 60, 3600

@@ -2,7 +2,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd import api
-from tests import builders
+from tests.support import builders
 from workers.manager.orchestrators import slots
 
 State = api.TaskState

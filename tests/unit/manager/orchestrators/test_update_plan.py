@@ -3,7 +3,7 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from swarmd.api import times
-from tests import builders
+from tests.support import builders
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.update_plan import MOVES, Rollout
 

@@ -1,6 +1,6 @@
 from swarmd import api
 from swarmd.api import times
-from tests import builders
+from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 
 Action = api.UpdateConfig.FailureAction

@@ -3,9 +3,9 @@
 import time
 
 from swarmd.api.protos.quorum_pb2 import MeetResponse
-from swarmd.quorum_file import QuorumFile
 from swarmd.security.root_ca import RootCA
-from swarmd.state_dir import StateDir
+from swarmd.state.quorum_file import QuorumFile
+from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
 from tests.unit.security.builders import node_of
 from workers.manager.quorum import absent

@@ -2,7 +2,7 @@
 
 import pytest
 
-from swarmd.quorum_file import QuorumFile
+from swarmd.state.quorum_file import QuorumFile
 from workers.manager.quorum.addresses import believed
 
 FILE = QuorumFile(

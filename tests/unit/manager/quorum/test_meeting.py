@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from swarmd.api.protos.quorum_pb2 import MeetResponse
-from swarmd.quorum_file import QuorumFile
-from swarmd.state_dir import StateDir
+from swarmd.state.quorum_file import QuorumFile
+from swarmd.state.state_dir import StateDir
 from tests.fakes.clock import FakeClock
 from workers.manager.quorum import addresses
 from workers.manager.quorum.addresses import AddressBook, MeetOthers

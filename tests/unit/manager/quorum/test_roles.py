@@ -10,13 +10,13 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import UnavailableError
-from swarmd.quorum_file import FORCED, QuorumFile
-from swarmd.state_dir import StateDir
+from swarmd.state.quorum_file import FORCED, QuorumFile
+from swarmd.state.state_dir import StateDir
 from swarmd.store import MemoryBackend, Store
 from swarmd.store.backend import AlwaysHeld
-from tests import builders
 from tests.fakes.clock import FakeClock
-from tests.stored import add, edit
+from tests.support import builders
+from tests.support.stored import add, edit
 from workers.manager.quorum.addresses import AddressBook
 from workers.manager.quorum.forced import Forced
 from workers.manager.quorum.members import KeepMembers, Member

@@ -14,8 +14,8 @@ from swarmd.api.protos.explain_pb2 import (
 )
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import MemoryBackend, Store
-from tests import builders, stored
 from tests.fakes.clock import FakeClock
+from tests.support import builders, stored
 from tests.unit.manager.scheduler.cluster import node, reserving, tasks
 from workers.manager.scheduler import verdicts
 from workers.manager.scheduler.explain_api import ExplainApi

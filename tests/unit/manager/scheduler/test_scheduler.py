@@ -9,8 +9,8 @@ import pytest
 from swarmd import api
 from swarmd.api.resources import discrete, named
 from swarmd.store import MemoryBackend, Select, Store, Updated, WriteTx
-from tests import builders
 from tests.fakes.clock import FakeClock
+from tests.support import builders
 from tests.unit.manager.scheduler.cluster import node, reserving
 from workers.manager.scheduler.scheduler import Scheduler
 

@@ -10,10 +10,9 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults, tasks
-from swarmd.askers import Askers
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
-from workers.agent.asking import asker_of
+from swarmd.state.dns_clients import Askers
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import container, images, output, ports, requirements, state
 from workers.agent.executors.docker.engine import Engine
@@ -30,8 +29,9 @@ from workers.agent.executors.errors import (
     RejectedError,
     TemporaryError,
 )
-from workers.agent.payloads import Payloads
-from workers.agent.templates import expand_spec
+from workers.agent.networks.dns_scope import asker_of
+from workers.agent.tasks.payloads import Payloads
+from workers.agent.tasks.templates import expand_spec
 
 log = get_logger(__name__)
 

@@ -10,11 +10,11 @@ from urllib.parse import urlsplit
 
 from swarmd import api
 from swarmd.api.engines import EngineKind, engine_of
-from swarmd.askers import Askers
 from swarmd.clock import Clock
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
-from swarmd.state_dir import StateDir
+from swarmd.state.dns_clients import Askers
+from swarmd.state.state_dir import StateDir
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import container, description, ownership, requirements
 from workers.agent.executors.docker.controller import DockerController, Surroundings

@@ -19,7 +19,7 @@ from swarmd import api
 from workers.agent.executors.docker import mounts
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.memory import MemoryDirectory, NoMemoryError
-from workers.agent.payloads import Payloads
+from workers.agent.tasks.payloads import Payloads
 
 _PLACES: Final = (Path("/run"), Path("/dev/shm"))  # noqa: S108  our directory there is private
 _PRIVATE: Final = 0o700

@@ -17,14 +17,14 @@ from typing import Final
 from docker import APIClient
 from docker.errors import APIError
 
-from swarmd.state_dir import StateDir
+from swarmd.state.state_dir import StateDir
 from workers.agent.executors.docker import networks, ownership, state
 from workers.agent.executors.docker.container import OWNER_LABEL, TASK_ID_LABEL
 from workers.agent.executors.docker.engine import connect
 from workers.agent.executors.docker.errors import ENGINE_ERRORS, NONSENSE, nonsense, translated
 from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.docker.run_markers import RunMarker
-from workers.agent.networks.kernel import KernelError
+from workers.agent.networks.overlay.kernel import KernelError
 
 _AT_ONCE: Final = 32
 _GRACE_SECONDS: Final = 24 * 3600  # the caller ends it when it takes too long

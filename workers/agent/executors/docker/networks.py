@@ -18,7 +18,7 @@ from workers.agent.executors.docker.container import OWNER_LABEL, network_name
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
-from workers.agent.networks.kernel import KernelError, remove_unmarked
+from workers.agent.networks.overlay.kernel import KernelError, remove_unmarked
 
 log = get_logger(__name__)
 _BRIDGE: Final = "com.docker.network.bridge.name"

@@ -4,7 +4,7 @@ from pathlib import Path
 from random import Random
 
 from swarmd import ids
-from swarmd.state_dir import StateDir, replace_file
+from swarmd.state.state_dir import StateDir, replace_file
 
 
 def owner(state_dir: StateDir, random: Random) -> str:

@@ -6,7 +6,7 @@ A marker holds the container's start time, so it stops applying once the contain
 import enum
 from pathlib import Path
 
-from swarmd.state_dir import replace_file
+from swarmd.state.state_dir import replace_file
 from workers.agent.executors.docker.state import ContainerState
 
 

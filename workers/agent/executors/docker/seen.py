@@ -14,7 +14,7 @@ from google.protobuf import json_format
 
 from swarmd import api
 from swarmd.clock import Clock
-from swarmd.state_dir import replace_file
+from swarmd.state.state_dir import replace_file
 
 _OFFERED_SECONDS: Final = 60.0
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
-from workers.agent.executors.supervisor.plugin_child import (
+from workers.agent.executors.supervisor.plugin.child import (
     Child,
     Descriptors,
     die_with_parent,

@@ -12,7 +12,7 @@ from workers.agent.executors.supervisor import command, lookup, own_supervisord
 from workers.agent.executors.supervisor.health import HealthCheck, Result
 from workers.agent.executors.supervisor.leftovers import INSTANCE_MARK, TASK_MARK, instance_of
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
-from workers.agent.executors.supervisor.plugin_child import Child
+from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.program import DEFAULT_PATH
 
 

@@ -24,7 +24,7 @@ from workers.agent.executors.memory import MemoryDirectory, NoMemoryError
 from workers.agent.executors.supervisor.account import Account
 from workers.agent.executors.supervisor.leftovers import remove_tree
 from workers.agent.executors.supervisor.program import CREDENTIALS
-from workers.agent.payloads import Payloads
+from workers.agent.tasks.payloads import Payloads
 
 _PLACES: Final = ("/run", f"/run/user/{os.getuid()}", "/dev/shm")  # noqa: S108 - memory is meant
 _PASS_THROUGH: Final = 0o711

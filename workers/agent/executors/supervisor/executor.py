@@ -7,12 +7,12 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.askers import Askers
-from swarmd.chosen_ports import ChosenPorts
 from swarmd.clock import Clock, time_limit
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
-from swarmd.state_dir import (
+from swarmd.state.dns_clients import Askers
+from swarmd.state.dynamic_ports import ChosenPorts
+from swarmd.state.state_dir import (
     LONGEST_SOCKET,
     StateDir,
     make_socket_directory,
@@ -33,8 +33,8 @@ from workers.agent.executors.supervisor.rpc import (
     SupervisorClient,
     UnreachableError,
 )
-from workers.agent.payloads import Payloads
-from workers.agent.templates import expand_spec
+from workers.agent.tasks.payloads import Payloads
+from workers.agent.tasks.templates import expand_spec
 
 log = get_logger(__name__)
 

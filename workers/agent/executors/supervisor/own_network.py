@@ -8,15 +8,15 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import host_tasks
-from swarmd.askers import Askers
-from swarmd.chosen_ports import ChosenPorts
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
-from workers.agent.asking import asker_of
+from swarmd.state.dns_clients import Askers
+from swarmd.state.dynamic_ports import ChosenPorts
 from workers.agent.executors.errors import TemporaryError
 from workers.agent.executors.supervisor import resolver
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.own_ports import OwnPorts
+from workers.agent.networks.dns_scope import asker_of
 
 log = get_logger(__name__)
 _LOOK_SECONDS: Final = 5.0

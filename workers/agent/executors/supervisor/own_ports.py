@@ -13,7 +13,7 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from swarmd.state_dir import PRIVATE_DIR
+from swarmd.state.state_dir import PRIVATE_DIR
 from workers.agent.executors.errors import TemporaryError
 
 RANGE: Final = range(20_000, 30_000)

@@ -13,8 +13,8 @@ from typing import Final
 
 import workers
 from swarmd.clock import time_limit
-from swarmd.spelling import supervisor_value
-from swarmd.state_dir import make_socket_directory, replace_file
+from swarmd.state.state_dir import make_socket_directory, replace_file
+from swarmd.system.escaping import supervisor_value
 from workers.agent.executors.errors import TemporaryError
 
 _DESCRIPTORS: Final = 65536  # a running task takes four

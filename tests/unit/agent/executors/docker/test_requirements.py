@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from swarmd import api
-from tests import builders
+from tests.support import builders
 from workers.agent.executors.docker import requirements
 from workers.agent.executors.docker.requirements import Facts
 from workers.agent.executors.errors import RejectedError

@@ -6,13 +6,13 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from tests import builders
+from tests.support import builders
 from workers.agent.executors import Dependencies, memory
 from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor import credentials
 from workers.agent.executors.supervisor.account import Account
 from workers.agent.executors.supervisor.credentials import Credential, CredentialStore
-from workers.agent.payloads import Payloads
+from workers.agent.tasks.payloads import Payloads
 
 ME = Account(uid=os.getuid(), gid=os.getgid(), groups=(), name="me", home="/")
 FILE = Credential("key", b"data", 0o400, os.getuid(), os.getgid())

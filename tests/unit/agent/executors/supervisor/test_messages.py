@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.first_plugin import KNOWN
+from tests.support.first_plugin import KNOWN
 from workers.agent.executors.supervisor.messages import (
     FIRST_PLUGIN,
     Changes,

@@ -9,8 +9,9 @@ from supervisor.loggers import LogRecord
 from swarmd import api
 from swarmd.api import times
 from tests.fakes.clock import START, FakeClock
-from workers.agent.executors.supervisor import line_times, output, plugin_output
+from workers.agent.executors.supervisor import line_times, output
 from workers.agent.executors.supervisor.output import Line
+from workers.agent.executors.supervisor.plugin import output as plugin_output
 
 OUT, ERR = api.LogStream.LOG_STREAM_STDOUT, api.LogStream.LOG_STREAM_STDERR
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from workers.agent.executors.supervisor.plugin_exec import explain, interpreter
+from workers.agent.executors.supervisor.plugin.execute import explain, interpreter
 
 
 def refusal(file: Path, content: bytes) -> str:

@@ -1,0 +1,176 @@
+"""The commands swarmctl stack from-supervisor, from-systemd and from-crontab."""
+
+import asyncio
+import functools
+import os
+import socket
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, Final
+
+import click
+import grpc
+
+from swarmd.api import calendars
+from swarmd.clock import time_limit
+from swarmd.ctl.aliases import SwarmCommand
+from swarmd.ctl.client.connection import Control, with_settings
+from swarmd.ctl.client.resolve import SELF, resolve
+from swarmd.ctl.completion import files
+from swarmd.ctl.importers import (
+    crontab,
+    owners,
+    sources,
+    supervisor,
+    supervisor_file,
+    systemd,
+    systemd_file,
+)
+from swarmd.ctl.importers.draft import Draft, pinning_note
+from swarmd.ctl.settings import Settings
+from swarmd.errors import SwarmError
+from swarmd.rpc.control_socket import dial_control
+
+_LOOKUP_SECONDS: Final = 5
+_timezone_option: Final = click.option(
+    "--timezone", default="", help="Time zone of the schedules [default: this host's]"
+)
+
+
+def _converter(convert: Callable[..., Draft]) -> Callable[..., None]:
+    """Add the placement options to a command, and print its draft and warnings."""
+
+    @click.option(
+        "--node", default="", metavar="HOST", help="Pin services to this node [default: this host]"
+    )
+    @click.option("--no-pin", is_flag=True, help="Let services run on any node")
+    @with_settings
+    @functools.wraps(convert)
+    def run(settings: Settings, node: str, no_pin: bool, **arguments: Any) -> None:
+        if node and no_pin:
+            raise click.UsageError("--node and --no-pin cannot be combined")
+        try:
+            draft = convert(**arguments)
+        except OSError as error:
+            raise click.ClickException(str(error)) from error
+        for warning in draft.warnings():
+            click.echo(f"warning: {warning}", err=True)
+        if not draft.services:
+            click.echo("warning: the input defines no programs or jobs to convert", err=True)
+        elif not (node or no_pin):
+            node = asyncio.run(_local_node_name(settings))
+            click.echo(pinning_note(node), err=True)
+        click.echo(draft.write(node), nl=False)
+
+    return run
+
+
+async def _local_node_name(settings: Settings) -> str:
+    """Return the local manager's name, which --hostname may have changed, or the host name."""
+    try:
+        async with time_limit(_LOOKUP_SECONDS), await dial_control(settings.socket) as channel:
+            node = await resolve(Control(channel, settings), "node", SELF)
+    except (SwarmError, OSError, grpc.RpcError):
+        return socket.gethostname()
+    return str(node.description.hostname) or socket.gethostname()
+
+
+def _timezone(name: str) -> str:
+    """Return the given time zone or the system's. Cron and systemd ignore the caller's TZ."""
+    zone = name or os.path.realpath("/etc/localtime").partition("zoneinfo/")[2]
+    if not zone and Path("/etc/timezone").exists():
+        zone = Path("/etc/timezone").read_text().strip()
+    if not zone and Path("/etc/localtime").exists():
+        raise click.UsageError("cannot determine this host's time zone: use --timezone")
+    if zone in ("", "UTC", "Etc/UTC", "UTC0", "Etc/Universal"):
+        return "UTC"
+    try:
+        calendars.read_zone(zone)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--timezone") from error
+    return zone
+
+
+@click.command(
+    "from-supervisor",
+    cls=SwarmCommand,
+    examples="""
+    swarmctl stack from-supervisor /etc/supervisor/supervisord.conf > shop.yml
+    swarmctl stack deploy -c shop.yml shop
+    """,
+)
+@click.argument("file", type=click.Path(path_type=Path), shell_complete=files)
+@click.option(
+    "--run-as",
+    default="",
+    metavar="USER",
+    help="User that supervisord runs as [default: the file's owner or the current user]",
+)
+@_converter
+def from_supervisor(file: Path, run_as: str) -> Draft:
+    """Convert a supervisord.conf to a Compose file"""
+    config = supervisor_file.read(file, os.environ)
+    return supervisor.convert(config, owners.resolve(run_as, file))
+
+
+@click.command(
+    "from-systemd",
+    cls=SwarmCommand,
+    examples="""
+    swarmctl stack from-systemd redis-server.service web.service > shop.yml
+    swarmctl stack from-systemd /lib/systemd/system/backup.timer > nightly.yml
+    """,
+)
+@click.argument("units", nargs=-1, required=True, type=click.Path(), shell_complete=files)
+@click.option(
+    "--run-as", default="", metavar="USER", help="Convert units of this user's systemctl --user"
+)
+@_timezone_option
+@_converter
+def from_systemd(units: tuple[str, ...], run_as: str, timezone: str) -> Draft:
+    """Convert systemd services and timers to a Compose file
+
+    Each unit is a file or the name of an installed unit. A timer includes its service.
+    """
+    return systemd.convert(systemd_file.load_all(units, run_as), _timezone(timezone))
+
+
+@click.command(
+    "from-crontab",
+    cls=SwarmCommand,
+    examples="""
+    crontab -l | swarmctl stack from-crontab - > nightly.yml
+    swarmctl stack from-crontab /etc/cron.d/backup > nightly.yml
+    """,
+)
+@click.argument("file", type=click.Path(allow_dash=True), shell_complete=files)
+@click.option(
+    "--system/--user",
+    default=None,
+    help="Whether entries have a user column [default: in /etc/crontab and /etc/cron.d]",
+)
+@click.option(
+    "--run-as",
+    default="",
+    metavar="USER",
+    help="Owner of a user crontab [default: the file's owner or the current user]",
+)
+@_timezone_option
+@_converter
+def from_crontab(file: str, system: bool | None, run_as: str, timezone: str) -> Draft:
+    """Convert a crontab to scheduled jobs in a Compose file"""
+    if file == "-":
+        path = None
+        source = sources.decode("<stdin>", sys.stdin.buffer.read(sources.MAX_FILE_BYTES + 1))
+    else:
+        path = Path(file).absolute()
+        source = sources.read(Path(file))
+        if system is None:
+            system = path.match("etc/crontab") or path.match("cron.d/*")
+        if not system and any(map(path.match, ("crontabs/*", "spool/cron/*", "cron/tabs/*"))):
+            run_as = run_as or path.name
+    if system and run_as:
+        raise click.UsageError("--run-as does not apply to a system crontab, which names its users")
+    owner = None if system else owners.resolve(run_as, path)
+    return crontab.convert(source, _timezone(timezone), owner)

@@ -1,0 +1,157 @@
+"""Convert crontab entries to scheduled jobs.
+
+Every line other than a comment is a variable, an entry or an error.
+"""
+
+import re
+import shlex
+from typing import Any, Final, NamedTuple
+
+from swarmd.api import calendars, labels
+from swarmd.api.options import OPTIONS
+from swarmd.ctl.importers.directives import Directive, Notice, Section
+from swarmd.ctl.importers.draft import Draft, Service, service_name
+from swarmd.ctl.importers.owners import Owner
+from swarmd.ctl.importers.placeholders import render_templates
+from swarmd.ctl.importers.sources import ConversionError, Location, Source
+
+_ASSIGNMENT: Final = re.compile(r"""(["']?)([^\s="']+)\1\s*=\s*(.*)""")
+_TIME_FIELDS: Final = 5
+_COMMON_USERS: Final = re.compile("root|www-data|nobody|ubuntu|debian|ec2-user|vagrant|pi")
+_SETUP_COMMAND: Final = re.compile(r"cd|test|\[+|command|export|\.|source|sleep|fi|done|\d+")
+_SHELL_KEYWORD: Final = re.compile(r"^\s*(?:if|then|else|while|do|exec|!)\s")
+_DEFAULT_ENVIRONMENT: Final = {
+    # cron's own directories come first. Some distributions add the others.
+    "PATH": "/usr/bin:/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/sbin",
+    "SHELL": "/bin/sh",
+}
+_NO_MAIL: Final = (
+    f"no mail is sent; use `swarmctl service logs` and the label {labels.CRON_ON_FAILURE}"
+)
+# Variables that cron itself interprets.
+_CRON_VARIABLES: Final = {
+    "MAILTO": _NO_MAIL,
+    "MAILFROM": _NO_MAIL,
+    "CONTENT_TYPE": _NO_MAIL,
+    "CONTENT_TRANSFER_ENCODING": _NO_MAIL,
+    "RANDOM_DELAY": "jobs start exactly on schedule",
+    "MLS_LEVEL": "SELinux contexts are not supported",
+    "LOGNAME": "cron does not allow it to be changed",
+}
+_NO_REBOOT: Final = "@reboot is not converted: define a service for a program that starts at boot"
+_NO_OVERLAP: Final = (
+    "runs of a job do not overlap as they do under cron: the next run waits until the previous"
+    f" run and its background processes have exited (see {labels.CRON_OVERLAP})"
+)
+
+
+class _Entry(NamedTuple):
+    schedule: str
+    user: str
+    command: str
+
+
+def convert(source: Source, zone: str, owner: Owner | None) -> Draft:
+    """Convert the crontab of `owner`, or a system crontab (with a user column) if it is None."""
+    draft, variables = Draft([source.name], []), Section()
+    for location, line in source.lines():
+        text = line.strip()
+        if not text or text.startswith("#"):
+            continue
+        if assignment := _ASSIGNMENT.fullmatch(text):
+            variables.add(Directive(assignment[2], _unquote(assignment[3]), location))
+            continue
+        try:
+            entry = _parse_entry(text, owner)
+        except ValueError as error:
+            raise ConversionError(str(error), location) from error
+        if entry.schedule.lower() == "@reboot":
+            draft.notices.append(Notice(location, _NO_REBOOT))
+            continue
+        name = service_name(_program_name(entry.command), (job.name for job in draft.services))
+        draft.services.append(Service(name, _job(entry, variables, zone)))
+    draft.notices += variables.notices({"*": "no job follows it"})
+    if draft.services:
+        draft.notices.append(Notice(Location(source.name), _NO_OVERLAP))
+        draft.notices += owner.notices(source.name) if owner else []
+    return draft
+
+
+def _unquote(text: str) -> str:
+    is_quoted = len(text) > 1 and text[0] == text[-1] and text[0] in "\"'"
+    return text[1:-1] if is_quoted else text
+
+
+def _parse_entry(text: str, owner: Owner | None) -> _Entry:
+    text = text.removeprefix("-")  # only disables cronie's log message
+    time_fields = 1 if text.startswith("@") else _TIME_FIELDS
+    columns = time_fields + (owner is None)
+    fields = text.split(None, columns)
+    if len(fields) <= columns:
+        expected = "a schedule and a command" if owner else "a schedule, a user and a command"
+        raise ValueError(f"invalid entry {text!r}: expected {expected}")
+    schedule, command = " ".join(fields[:time_fields]), fields[-1]
+    user = owner.name if owner else fields[time_fields]
+    if owner and _COMMON_USERS.fullmatch(program := command.split()[0]):
+        raise ValueError(f"{program} is a user, not a program: use --system for a user column")
+    if "/" in user:
+        raise ValueError(f"{user} is not a user: use --user if there is no user column")
+    if schedule.lower() != "@reboot":
+        calendars.read(schedule)
+    return _Entry(schedule, user, command)
+
+
+def _job(entry: _Entry, variables: Section, zone: str) -> dict[str, Any]:
+    environment = dict(_DEFAULT_ENVIRONMENT)
+    for variable in variables.consume("*"):
+        if variable.key in _CRON_VARIABLES and variable.value:
+            variables.warn(variable, f"is not converted: {_CRON_VARIABLES[variable.key]}")
+        if variable.key not in ("CRON_TZ", "LOGNAME"):
+            environment[variable.key] = render_templates(variable.value)
+    if own_zone := variables.take("CRON_TZ"):  # TZ affects only the commands
+        with variables.converting(own_zone):
+            calendars.read_zone(zone := own_zone.value)
+        variables.warn(own_zone, "is applied as in cronie; Debian's cron ignores it")
+    return {
+        "command": [environment["SHELL"], "-c", render_templates(_script(entry.command))],
+        "user": entry.user,
+        "environment": environment,
+        "labels": {OPTIONS["wait_for_children"].label: "true"},
+        "deploy": {
+            "mode": "replicated-job",
+            "labels": {
+                labels.CRON: entry.schedule,
+                labels.CRON_TIMEZONE: None if zone == "UTC" else zone,
+                labels.CRON_OVERLAP: "queue",
+                labels.CRON_MISSED: "skip",
+            },
+            "restart_policy": {"condition": "none"},
+        },
+    }
+
+
+def _script(command: str) -> str:
+    """Run a command in the home directory. Each unescaped % starts a line of standard input."""
+    parts = [""]
+    for piece in re.findall(r"\\.|.", command):
+        if piece == "%":
+            parts.append("")
+        else:
+            escapes = ("\\%", "\\\\") if len(parts) == 1 else ("\\%",)
+            parts[-1] += piece[1] if piece in escapes else piece
+    script, *lines = parts
+    if lines and not lines[-1]:
+        lines.pop()
+    if lines:
+        script = f"printf '%s\\n' {shlex.join(lines)} | eval {shlex.quote(script)}"
+    return f"cd; {script}"
+
+
+def _program_name(command: str) -> str:
+    """Return the name of the first program that is more than preparation."""
+    for part in re.split(r"[;|&({})]", command):
+        words = _SHELL_KEYWORD.sub("", part).split()
+        program = next((word for word in words if not re.match(r"\w+=", word)), "")
+        if program and not _SETUP_COMMAND.fullmatch(program):
+            return re.sub(r"\.(sh|py|pl|rb|php)$", "", program.strip("\"'").rpartition("/")[2])
+    return "job"

@@ -1,0 +1,259 @@
+"""Convert supervisord programs to services."""
+
+import posixpath
+import re
+import resource
+import shlex
+import signal
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+from supervisor.datatypes import RestartUnconditionally, RestartWhenExitUnexpected
+
+from swarmd.api import labels
+from swarmd.ctl.compose.errors import ComposeError
+from swarmd.ctl.compose.short_forms import words
+from swarmd.ctl.importers.directives import Notice
+from swarmd.ctl.importers.draft import Draft, Service, byte_size, service_name, ulimit
+from swarmd.ctl.importers.owners import ROOT, Owner
+from swarmd.ctl.importers.placeholders import render_templates, split_variables, variable_names
+from swarmd.ctl.importers.supervisor_file import Config, Program
+
+_DEFAULT_UMASK: Final = 0o022
+_DEFAULT_MONITOR_SECONDS: Final = 5
+_DISABLED: Final = ("0", "false", "no", "off")
+_DISCARDED: Final = ("none", "off", "/dev/null")
+_CONSOLE: Final = re.compile(r"/dev/std(out|err)|/(dev|proc/self|proc/1)/fd/[12]")
+_COMMAND_PIECE: Final = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|(?:\\.|[^\s'"\\])+""", re.DOTALL)
+_PROGRAM_HINTS: Final = {
+    "std???_capture_maxbytes std???_events_enabled": "Supervisor events are not generated",
+    "std???_logfile std???_syslog": "the node stores the output; use `swarmctl service logs`",
+    "std???_logfile_*": "both streams use the size limit in `logging.options`",
+    "serverurl": "programs cannot control the node's supervisord; use swarmctl",
+    "startretries": "failed starts follow the restart policy, with backoff and no retry limit",
+    "killasgroup": "all remaining child processes are killed when a task stops",
+}
+_SECTION_HINTS: Final = {
+    "eventlistener": "Supervisor events are not generated; use `swarmctl explain` or metrics",
+    "fcgi-program": "no FastCGI socket is passed; make the program listen on its own socket",
+    "inet_http_server": "use `swarmctl ui` for a web interface",
+}
+# These configure supervisord and supervisorctl themselves and do not affect any program.
+_CONTROL_SECTIONS: Final = ("supervisorctl", "unix_http_server", "rpcinterface:supervisor")
+_DAEMON_OPTIONS: Final = "logfile logfile_maxbytes logfile_backups loglevel pidfile silent nodaemon"
+
+
+def convert(config: Config, owner: Owner) -> Draft:
+    """Convert all programs. `owner` is the user who started supervisord."""
+    draft = Draft(config.files, [], list(config.notices))
+    if daemon_user := config.inherited("user"):
+        owner = Owner(daemon_user)
+    for program in config.programs:
+        name = service_name(program.name, (service.name for service in draft.services))
+        definition = _definition(name, program, config, owner)
+        draft.services.append(Service(name, definition, program.section.notices(_PROGRAM_HINTS)))
+    if not all(program.process.user for program in config.programs):
+        draft.notices += owner.notices(config.files[0])
+    _order_by_priority(draft.services, config.programs)
+    draft.notices += _other_sections(config)
+    return draft
+
+
+def _definition(name: str, program: Program, config: Config, owner: Owner) -> dict[str, Any]:
+    program.section.accept("killasgroup", ("1", "true", "yes", "on"))
+    program.section.accept("serverurl", ("auto",))
+    stop_signal, start_seconds = program.take("stopsignal"), program.take("startsecs")
+    has_grace_period = program.section.peek("stopwaitsecs")
+    return {
+        "command": _command(program),
+        "working_dir": _directory(program, config),
+        "user": _user(program, owner),
+        "environment": _environment(program, config),
+        "labels": {
+            labels.STOP_AS_GROUP: "true" if program.take("stopasgroup") else None,
+            labels.UMASK: _umask(program, config),
+            labels.EXIT_CODES: _exit_codes(program),
+        },
+        "stop_signal": None if stop_signal == signal.SIGTERM else signal.Signals(stop_signal).name,
+        "stop_grace_period": f"{program.take('stopwaitsecs')}s" if has_grace_period else None,
+        "ulimits": dict(_ulimits(config)),
+        "logging": _logging(program),
+        "deploy": {
+            "replicas": _replicas(name, program),
+            "labels": {
+                "supervisor.group": None if program.group == program.name else program.group
+            },
+            "restart_policy": {"condition": _restart_condition(program)},
+            "update_config": {
+                "monitor": f"{start_seconds}s" if start_seconds > _DEFAULT_MONITOR_SECONDS else None
+            },
+        },
+    }
+
+
+def _command(program: Program) -> str | list[str]:
+    """Return the original line if Compose splits it the same way, or else an equivalent."""
+    line: str = program.take("command")
+    with program.section.converting(program.section.peek("command")[-1]):
+        arguments = [render_templates(argument) for argument in shlex.split(line)]
+        if not arguments:
+            raise ValueError("must not be empty")
+    with suppress(ComposeError):
+        if words(line) == arguments:
+            return line
+    # Only a string is split after interpolation, which lets a variable hold several arguments.
+    return _COMMAND_PIECE.sub(_requote, line) if variable_names(line) else arguments
+
+
+def _requote(piece: re.Match[str]) -> str:
+    """Render the templates in part of a command line without changing how variables are quoted."""
+    (text,) = shlex.split(piece[0])
+    if piece[0].startswith("'"):
+        return f"'{render_templates(text)}'"
+    if piece[0].startswith('"'):
+        return '"' + re.sub(r'(["\\])', r"\\\1", render_templates(text)) + '"'
+    return "".join(shlex.quote(render_templates(part)) for part in split_variables(text))
+
+
+def _directory(program: Program, config: Config) -> str | None:
+    # supervisord applies its own directory and umask only when it daemonizes.
+    base = "" if config.inherited("nodaemon") else config.inherited("directory")
+    own = program.take("directory")
+    path = own if own and _is_absolute(own) else posixpath.join(base, own) if own else base
+    executable = shlex.split(program.process.command)[0]
+    if not _is_absolute(path) and (path or ("/" in executable and not _is_absolute(executable))):
+        path = posixpath.normpath(posixpath.join(config.directory, path))
+        directive = program.section.peek("directory" if own else "command")[-1]
+        text = f"depends on the directory supervisord was started in; assuming {config.directory}"
+        program.section.warn(directive, text)
+    return render_templates(path) or None
+
+
+def _is_absolute(path: str) -> bool:
+    """Return whether a path starts with a slash, or with a variable such as HOME."""
+    return bool(path and (path.startswith("/") or variable_names(split_variables(path)[0])))
+
+
+def _user(program: Program, owner: Owner) -> str:
+    user: str = program.take("user") or owner.name
+    if user != owner.name and owner.name not in ROOT and (user in ROOT or not owner.evidence):
+        text = f"takes effect, although a supervisord running as {owner.name} cannot switch users"
+        program.section.warn(program.section.peek("user")[-1], text)
+    return user
+
+
+def _environment(program: Program, config: Config) -> dict[str, str]:
+    environment = {
+        "SUPERVISOR_ENABLED": "1",
+        "SUPERVISOR_GROUP_NAME": program.group,
+        "SUPERVISOR_PROCESS_NAME": program.take("process_name"),
+        **config.inherited("environment"),
+        **program.take("environment"),
+    }
+    return {name: render_templates(value) for name, value in environment.items()}
+
+
+def _umask(program: Program, config: Config) -> str | None:
+    inherited = _DEFAULT_UMASK if config.inherited("nodaemon") else config.inherited("umask")
+    own = program.take("umask")
+    mask = inherited if own is None else own
+    return None if mask == _DEFAULT_UMASK else f"{mask & 0o777:03o}"
+
+
+def _exit_codes(program: Program) -> str | None:
+    codes = program.take("exitcodes")
+    return None if codes in ([], [0]) else ",".join(map(str, codes))
+
+
+def _ulimits(config: Config) -> Iterator[tuple[str, Any]]:
+    """Raise the current limits to `minfds` and `minprocs`. Like supervisord, never lower them."""
+    for name, option, default, kind in (
+        ("nofile", "minfds", 1024, resource.RLIMIT_NOFILE),
+        ("nproc", "minprocs", 200, resource.RLIMIT_NPROC),
+    ):
+        if (minimum := config.inherited(option)) > default:
+            limits = resource.getrlimit(kind)
+            yield name, ulimit(*(-1 if limit < 0 else max(limit, minimum) for limit in limits))
+
+
+def _logging(program: Program) -> dict[str, Any]:
+    section, process = program.section, program.process
+    for option in ("syslog", "events_enabled", "capture_maxbytes"):
+        section.accept(f"stdout_{option}", _DISABLED)
+        section.accept(f"stderr_{option}", _DISABLED)
+    streams = ["stdout", "stderr"]
+    if program.take("redirect_stderr"):  # `service logs` merges the streams by default
+        section.consume("stderr_logfile", "stderr_logfile_maxbytes", "stderr_logfile_backups")
+        streams.pop()
+    targets = {}
+    for stream in streams:
+        directives = section.peek(f"{stream}_logfile")
+        targets[stream] = directives[-1].value.lower() if directives else "auto"
+    uses_syslog = process.stdout_syslog or process.stderr_syslog
+    discards_all = not uses_syslog and all(target in _DISCARDED for target in targets.values())
+    options: dict[str, str] = {}
+    for stream, target in targets.items():
+        rotation = (f"{stream}_logfile_maxbytes", f"{stream}_logfile_backups")
+        size, backups = (getattr(process, option) for option in rotation)
+        section.accept(f"{stream}_logfile", ("auto",))
+        if discards_all or _CONSOLE.fullmatch(target):
+            section.consume(f"{stream}_logfile", *rotation)
+        elif size and section.peek(*rotation):
+            requested = {"max-size": byte_size(size), "max-file": str(backups + 1)}
+            if options in ({}, requested):
+                options = requested
+                section.consume(*rotation)
+    return {"driver": "none"} if discards_all else {"options": options}
+
+
+def _replicas(name: str, program: Program) -> int | None:
+    if program.take("autostart"):
+        return None if program.count == 1 else program.count
+    text = f"is false: start it with `swarmctl service scale STACK_{name}={program.count}`"
+    program.section.warn(program.section.peek("autostart")[-1], text)
+    return 0
+
+
+def _restart_condition(program: Program) -> str:
+    """Convert `autorestart`. `max_attempts` is not used, since it would count healthy runs too."""
+    conditions = {RestartUnconditionally: "any", RestartWhenExitUnexpected: "on-failure"}
+    condition = conditions.get(program.take("autorestart"), "none")
+    if condition == "none" and program.take("startretries") and program.take("startsecs"):
+        for directive in program.section.peek("startretries") or program.section.peek(
+            "autorestart"
+        ):
+            program.section.warn(directive, "differs: a failed start is not retried")
+    return condition
+
+
+def _order_by_priority(services: Sequence[Service], programs: Sequence[Program]) -> None:
+    """Start each program after those with the next lower priority."""
+    levels: dict[tuple[int, int], list[Service]] = {}
+    for service, program in zip(services, programs, strict=True):
+        if program.process.autostart and program.count:
+            levels.setdefault(program.priority, []).append(service)
+    previous: list[str] = []
+    for priority in sorted(levels):
+        for service in levels[priority]:
+            service.definition["depends_on"] = previous
+        previous = [service.name for service in levels[priority]]
+
+
+def _other_sections(config: Config) -> Iterator[Notice]:
+    """Report everything outside the [program:x] sections that was not consumed."""
+    daemon = config.sections["supervisord"]
+    daemon.consume(*_DAEMON_OPTIONS.split())
+    daemon.accept("strip_ansi", _DISABLED)
+    daemon.accept("nocleanup", _DISABLED)
+    hints = {
+        "directory umask": "supervisord ignores it with nodaemon=true",
+        "childlogdir": "the node stores the output; use `swarmctl service logs`",
+        "files": "supervisord ignores [include] in an included file",
+    }
+    for name, section in config.sections.items():
+        if name in ("supervisord", "include") or name.startswith("group:"):
+            yield from section.notices(hints if config.programs else {"*": "there are no programs"})
+        elif not name.startswith("program:") and name not in _CONTROL_SECTIONS:
+            hint = _SECTION_HINTS.get(name.partition(":")[0], "unknown or unsupported section")
+            yield Notice(config.headers[name], f"[{name}] is not converted: {hint}")

@@ -1,0 +1,387 @@
+"""Nodes in one ingress network, with nothing of them but their mesh, and small servers as tasks.
+
+with mesh(tmp_path, nodes=3) as net:
+    net.publish(8080, net.process(net.nodes[0]), net.container(net.nodes[1]))
+    net.ask(net.client, net.nodes[2])         # who answered, and whom it saw: [("10.255.1.1", …)]
+"""
+
+import contextlib
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import IO
+
+from swarmd import api
+from swarmd.api.protos.discovery_pb2 import (
+    FollowResponse,
+    FoundNetwork,
+    FoundNode,
+    FoundService,
+    FoundTask,
+)
+from tests.support.networks import Host, Lan, lan
+from workers.agent.networks.ingress import ruleset
+from workers.agent.networks.ingress.plan import Peer
+
+DEVICE = "sw4096"
+_TARGET = 80
+_ROOT = Path(__file__).parents[2]
+
+_SERVER = """
+import socket, sys, threading, signal
+port, name = int(sys.argv[1]), sys.argv[2]
+def answer_udp():
+    udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    udp.bind(("0.0.0.0", port))
+    while True:
+        _, client = udp.recvfrom(100)
+        udp.sendto(f"{name} {client[0]}".encode(), client)
+def serve(one, client):
+    with one:
+        one.sendall(f"{name} {client[0]}\\n".encode())
+        while data := one.recv(100):
+            one.sendall(data)
+threading.Thread(target=answer_udp, daemon=True).start()
+server = socket.create_server(("0.0.0.0", port), backlog=512)
+print("ready", flush=True)
+while True:
+    threading.Thread(target=serve, args=server.accept(), daemon=True).start()
+"""
+
+_CLIENT = """
+import socket, sys
+address, port, count, kind, own, wait = sys.argv[1:]
+for _ in range(int(count)):
+    one = socket.socket(socket.AF_INET, socket.SOCK_DGRAM if kind == "udp" else socket.SOCK_STREAM)
+    with one:
+        one.settimeout(float(wait))
+        one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        one.bind(("0.0.0.0", int(own)))
+        try:
+            one.connect((address, int(port)))
+            if kind == "udp":
+                one.send(b"hello")
+            print(one.recv(100).decode().strip())
+        except OSError as error:
+            print(type(error).__name__, "-")
+"""
+
+
+_HOLDER = """
+import socket, sys
+address, port, own = sys.argv[1:]
+one = socket.socket()
+one.settimeout(10)
+one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+one.bind(("0.0.0.0", int(own)))
+one.connect((address, int(port)))
+print(one.recv(100).decode().strip(), flush=True)
+for line in sys.stdin:
+    one.sendall(line.encode())
+    print(one.recv(100).decode().strip(), flush=True)
+"""
+
+
+class Connection:
+    """One that stays open, in a process of its own."""
+
+    def __init__(self, process: "subprocess.Popen[str]") -> None:
+        self._process = process
+
+    def hear(self) -> str:
+        return _stream(self._process.stdout).readline().strip()
+
+    def echo(self, text: str) -> str:
+        _stream(self._process.stdin).write(f"{text}\n")
+        _stream(self._process.stdin).flush()
+        return self.hear()
+
+
+@dataclass
+class MeshNode:
+    host: Host
+    peer: Peer
+    program: "subprocess.Popen[str]"
+    log: Path
+    running: list[api.Task] = field(default_factory=list)
+
+    @property
+    def id(self) -> str:
+        return self.host.name
+
+    @property
+    def address(self) -> str:
+        return self.host.address
+
+    def say(self, word: str, name: str) -> float:
+        """Have its mesh do that; how long it took."""
+        _stream(self.program.stdin).write(f"{word} {name}\n")
+        _stream(self.program.stdin).flush()
+        return float(_stream(self.program.stdout).readline())
+
+    def enter(self, *command: str) -> list[str]:
+        return self.host.enter(*command)
+
+    def set(self, name: str, value: str) -> None:
+        """A setting of the kernel for its network."""
+        _run(*self.enter("sh", "-c", f"echo {value} > /proc/sys/net/{name}"))
+
+
+@dataclass
+class Server:
+    """A task, as managers tell of it, and its process."""
+
+    node: MeshNode
+    found: FoundTask
+    process: "subprocess.Popen[str]"
+    network: list[str]
+
+    def enter(self, *command: str) -> list[str]:
+        return [*self.network, *command]
+
+    @property
+    def address(self) -> str:
+        return self.found.addresses["ingress"]
+
+
+class MeshLan:
+    def __init__(self, net: Lan, directory: Path, nodes: int) -> None:
+        self.net = net
+        self.client = net.host()
+        self._directory = directory
+        self.servers: dict[str, Server] = {}
+        self._processes: list[subprocess.Popen[str]] = []
+        self._services: dict[str, FoundService] = {}
+        self._tasks: dict[str, FoundTask] = {}
+        hosts = [net.host() for _ in range(nodes)]
+        self._peers = [Peer(one.address, f"10.255.0.{n}") for n, one in enumerate(hosts, 1)]
+        self.nodes = [self._node(*pair) for pair in zip(hosts, self._peers, strict=True)]
+
+    def process(self, node: MeshNode, port: int = _TARGET) -> Server:
+        """A host process, with an address of its own in the ingress network."""
+        address = self._next_address()
+        _run(*node.enter("ip", "addr", "add", f"{address}/32", "dev", DEVICE))
+        return self._serve(node, address, node.enter(), port, image="host")
+
+    def container(self, node: MeshNode, port: int = _TARGET) -> Server:
+        """A network of its own on the bridge, as Docker makes it."""
+        address = self._next_address()
+        number = len(self._tasks)
+        name = f"{node.host.name}c{number}"
+        self.net._namespace(name)
+        peer = ("peer", f"veth{number}", "netns", node.host.name)
+        _run("ip", "-n", name, "link", "add", "eth0", "type", "veth", *peer)
+        _run("ip", "-n", node.host.name, "link", "set", f"veth{number}", "master", DEVICE, "up")
+        _run("ip", "-n", name, "addr", "add", f"{address}/16", "dev", "eth0")
+        for link in ("lo", "eth0"):
+            _run("ip", "-n", name, "link", "set", link, "up")
+        _run("ip", "-n", name, "route", "add", "default", "via", node.peer.address)
+        return self._serve(node, address, ["ip", "netns", "exec", name], port, image="nginx")
+
+    def publish(
+        self,
+        port: int,
+        *servers: Server,
+        name: str = "web",
+        to: Sequence[MeshNode] | None = None,
+    ) -> None:
+        """These take the connections to that port now, and no others; all nodes hear of it."""
+        self._services[name] = _service(name, port)
+        self._tasks = {key: one for key, one in self._tasks.items() if one.service_id != name}
+        for server in servers:
+            server.found.service_id = name
+            self._tasks[server.found.id] = server.found
+        self.tell(*(self.nodes if to is None else to))
+
+    def publish_many(self, count: int, server: Server) -> None:
+        """So many services more, each with one task there."""
+        for number in range(count):
+            name = f"crowd{number}"
+            self._services[name] = _service(name, 10000 + number)
+            task = FoundTask()
+            task.CopyFrom(server.found)
+            task.id, task.service_id = f"task-{name}", name
+            self._tasks[task.id] = task
+        self.tell(*self.nodes)
+
+    def tell(self, *nodes: MeshNode) -> float:
+        """These nodes hear all that managers know; how long the slowest took to act on it."""
+        path = self._directory / "told"
+        told = FollowResponse(
+            complete=True,
+            networks=[FoundNetwork(id="ingress", name="ingress", ingress=True)],
+            nodes=[
+                FoundNode(id=one.id, host=one.address, addresses={"ingress": one.peer.address})
+                for one in self.nodes
+            ],
+            services=self._services.values(),
+            tasks=self._tasks.values(),
+        )
+        path.write_bytes(told.SerializeToString())
+        return max((node.say("learn", str(path)) for node in nodes), default=0)
+
+    def ask(
+        self,
+        who: Host | MeshNode | Server,
+        whom: MeshNode | str,
+        port: int = 8080,
+        *,
+        count: int = 4,
+        kind: str = "tcp",
+        own: int = 0,
+        seconds: float = 2,
+    ) -> list[tuple[str, str]]:
+        """The address of who answered, and the one that it saw; or the name of an error."""
+        address = whom if isinstance(whom, str) else whom.address
+        options = (address, str(port), str(count), kind, str(own), str(seconds))
+        lines = _run(*who.enter(), sys.executable, "-c", _CLIENT, *options).splitlines()
+        return [(line.split()[0], line.split()[1]) for line in lines]
+
+    @contextlib.contextmanager
+    def running(self, node: MeshNode, *words: str) -> Iterator[int]:
+        """A program of the host that is no task: Python with these words; its process id."""
+        process = subprocess.Popen(node.enter(sys.executable, *words), stderr=subprocess.DEVNULL)
+        try:
+            yield process.pid
+        finally:
+            process.kill()
+            process.wait()
+
+    def http(self, who: Host, whom: MeshNode, port: int = 8080) -> str:
+        """The first line that a web server there answers."""
+        asks = (
+            "import socket, sys;"
+            "one = socket.create_connection((sys.argv[1], int(sys.argv[2])), 5);"
+            'one.sendall(b"GET / HTTP/1.0\\r\\n\\r\\n"); print(one.recv(100).decode())'
+        )
+        return _run(*who.enter(sys.executable, "-c", asks, whom.address, str(port)))
+
+    @contextlib.contextmanager
+    def connect(
+        self, who: Host, whom: MeshNode, port: int = 8080, *, own: int = 0
+    ) -> Iterator[Connection]:
+        command = who.enter(sys.executable, "-c", _HOLDER, whom.address, str(port), str(own))
+        pipe = subprocess.PIPE
+        with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
+            try:
+                yield Connection(process)
+            finally:
+                process.kill()
+
+    def close(self) -> None:
+        for node in self.nodes:
+            node.program.kill()
+        for process in self._processes:
+            process.kill()
+        for process in (*self._processes, *(node.program for node in self.nodes)):
+            process.communicate()
+
+    def start(self, node: MeshNode) -> None:
+        """Its mesh again, after it was killed. It knows what the one before knew."""
+        node.program = self._program(node.host, node.log)
+        self.say_running(node)
+
+    def _node(self, host: Host, me: Peer) -> MeshNode:
+        def run(*command: str) -> None:
+            _run(*host.enter(*command))
+
+        vxlan = ("type", "vxlan", "id", "4096", "dstport", "4789", "local", host.address)
+        run("ip", "link", "add", "name", DEVICE, "address", ruleset.mac(me), "type", "bridge")
+        run("ip", "addr", "add", f"{me.address}/16", "dev", DEVICE)
+        run("ip", "link", "add", "vx4096", *vxlan)
+        run("ip", "link", "set", "vx4096", "mtu", "1450", "master", DEVICE, "up")
+        run("ip", "link", "set", DEVICE, "mtu", "1450", "up")
+        for peer in self._peers:
+            if peer != me:
+                every = ("00:00:00:00:00:00", "dev", "vx4096", "dst", peer.host)
+                run("bridge", "fdb", "append", *every)
+        masquerade = (  # as Docker does for each of its networks
+            "table ip docker { chain post { type nat hook postrouting priority 100; "
+            f'ip saddr 10.255.0.0/16 oifname != "{DEVICE}" masquerade; }}; }}'
+        )
+        run("nft", masquerade)
+        log = self._directory / f"{host.name}.log"
+        node = MeshNode(host, me, self._program(host, log), log)
+        node.set("ipv4/ip_forward", "1")
+        return node
+
+    def _program(self, host: Host, log: Path) -> "subprocess.Popen[str]":
+        directory = self._directory / host.name
+        directory.mkdir(exist_ok=True)
+        command = host.enter(
+            sys.executable, "-m", "tests.support.mesh_program", host.name, str(directory)
+        )
+        with log.open("a") as errors:
+            pipe = subprocess.PIPE
+            return subprocess.Popen(
+                command, stdin=pipe, stdout=pipe, stderr=errors, text=True, cwd=_ROOT
+            )
+
+    def _next_address(self) -> str:
+        return f"10.255.1.{len(self._processes) + 1}"
+
+    def _serve(
+        self, node: MeshNode, address: str, enter: list[str], port: int, image: str
+    ) -> Server:
+        number = len(self._processes)
+        process = subprocess.Popen(
+            [*enter, sys.executable, "-c", _SERVER, str(port), address],
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+        self._processes.append(process)
+        assert "ready\n" == _stream(process.stdout).readline()
+        found = FoundTask(
+            id=f"task{number}", slot=number, node_id=node.id, addresses={"ingress": address}
+        )
+        self._tasks[found.id] = found
+        task = api.Task(id=found.id, service_annotations=api.Annotations(name="web"))
+        task.spec.container.image = image
+        joined = task.networks.add(addresses=[f"{address}/16"])
+        joined.network.spec.ingress = True
+        task.status.state = api.TaskState.RUNNING
+        task.status.container.pid = process.pid
+        node.running.append(task)
+        self.say_running(node)
+        self.servers[address] = Server(node, found, process, enter)
+        return self.servers[address]
+
+    def say_running(self, node: MeshNode) -> None:
+        path = self._directory / f"{node.id}.tasks"
+        path.write_bytes(api.StoreSnapshot(tasks=node.running).SerializeToString())
+        node.say("tasks", str(path))
+
+
+@contextlib.contextmanager
+def mesh(directory: Path, nodes: int) -> Iterator[MeshLan]:
+    """Such nodes until the block ends; skips the test where this user may make none."""
+    with lan() as net:
+        made = MeshLan(net, directory, nodes)
+        try:
+            yield made
+        finally:
+            made.close()
+
+
+def _service(name: str, port: int) -> FoundService:
+    """One that publishes that port, for TCP and UDP."""
+    protocols = (api.PortConfig.TCP, api.PortConfig.UDP)
+    ports = [
+        api.PortConfig(protocol=one, published_port=port, target_port=_TARGET) for one in protocols
+    ]
+    return FoundService(
+        id=name, name=name, networks=[FoundService.Network(id="ingress")], ports=ports
+    )
+
+
+def _stream(stream: IO[str] | None) -> IO[str]:
+    assert stream is not None
+    return stream
+
+
+def _run(*command: str) -> str:
+    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=60)
+    assert 0 == done.returncode, f"{command}: {done.stderr}"
+    return done.stdout

@@ -1,0 +1,23 @@
+"""Notices that this host has lost the address from which it speaks to its manager.
+
+Nobody tells the connection: what it sends goes nowhere, and only a heartbeat that is not answered
+would end it, up to ten seconds later.
+"""
+
+import asyncio
+
+from swarmd.rpc.sockets import is_own_host, source_host
+from workers.agent.networks.overlay.link_monitor import WAYS, rung
+
+
+async def wait_moved(manager: str) -> None:
+    """Return once this host reaches HOST:PORT from another address, and has lost that of now."""
+    own, changed = await asyncio.to_thread(source_host, manager), asyncio.Event()
+    with rung(changed.set, WAYS):
+        while not await asyncio.to_thread(_has_moved, own, manager):
+            await changed.wait()
+            changed.clear()
+
+
+def _has_moved(own: str, manager: str) -> bool:
+    return bool(own) and not is_own_host(own) and bool(source_host(manager))

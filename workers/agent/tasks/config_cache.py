@@ -1,0 +1,70 @@
+"""Configs on disk, so that global and pinned tasks can start after a reboot without a manager.
+
+Secrets and templated configs are never written. Each config is one file, named by its ID.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from pathlib import Path
+
+from google.protobuf.message import DecodeError
+
+from swarmd import api
+from swarmd.logs import fields, get_logger
+from swarmd.state.state_dir import replace_file
+
+log = get_logger(__name__)
+
+
+class ConfigCache:
+    """A directory of configs. A missing or damaged file only makes its task wait for a manager."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self._configs: dict[str, api.Config] | None = None
+        self._changed = asyncio.Event()
+
+    def load(self) -> dict[str, api.Config]:
+        """Read the cached configs, by ID."""
+        configs = {}
+        for path in self._directory.glob("*"):
+            try:
+                config = api.Config.FromString(path.read_bytes())
+            except (OSError, DecodeError) as error:
+                log.warning("ignoring a cached config", extra=fields(file=path, reason=error))
+                continue
+            if config.id == path.name and config.HasField("spec"):
+                configs[config.id] = config
+        return configs
+
+    def replace(self, configs: Iterable[api.Config]) -> None:
+        """Cache these configs and delete all others, in the background."""
+        cacheable = {
+            config.id: config
+            for config in configs
+            if config.id.isalnum() and not config.spec.HasField("templating")
+        }
+        if self._configs is None or cacheable.keys() != self._configs.keys():
+            self._configs = cacheable
+            self._changed.set()
+
+    async def run(self) -> None:
+        """Write changes until cancelled."""
+        while True:
+            await self._changed.wait()
+            self._changed.clear()
+            try:
+                await asyncio.to_thread(self._write, self._configs or {})
+            except OSError as error:
+                details = fields(directory=self._directory, reason=error)
+                log.warning("failed to cache configs", extra=details)
+                if not self._changed.is_set():
+                    self._configs = None  # retry with the next assignments
+
+    def _write(self, configs: dict[str, api.Config]) -> None:
+        for path in self._directory.glob("*"):
+            if path.name not in configs:
+                path.unlink()
+        for config_id in configs.keys() - self.load().keys():
+            self._directory.mkdir(mode=0o700, exist_ok=True)
+            replace_file(self._directory / config_id, configs[config_id].SerializeToString())

@@ -1,0 +1,278 @@
+"""Apply the restart policy on this node if no manager does.
+
+Every exit is saved and reported as usual. A manager responds by setting the task's desired state
+to SHUTDOWN and creating a replacement. If that response does not arrive, the agent withdraws the
+exit status and runs the task again under the same ID. After the outage there are two cases:
+
+- The manager never stored the exit. The task is still RUNNING there, with a new restart count.
+- The manager stored the exit or moved the task. Its assignments stop the local run.
+
+A manager can also fail while a replacement is waiting for its restart delay in desired state READY.
+The agent then starts that replacement.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from random import Random
+from typing import Final
+
+from swarmd import api
+from swarmd.api import defaults, labels, options, restarts, tasks, times
+from swarmd.clock import Clock
+from swarmd.logs import fields, get_logger
+from workers.agent.session.manager_contact import ManagerContact
+from workers.agent.session.reporter import Reporter
+from workers.agent.tasks.task_manager import TaskManager
+
+log = get_logger(__name__)
+
+REPORT_TIMEOUT_SECONDS: Final = 3.0
+"""How long a connected manager has to acknowledge an exit. It may be hung or partitioned."""
+DECISION_TIMEOUT_SECONDS: Final = 15.0
+"""How long it has to act on an acknowledged exit. It may lack quorum or disk space."""
+
+_REPLACEMENT_OUTAGE_SECONDS: Final = 5.0  # a manager restart must not cut its backoff short
+_DEPENDENCY_TIMEOUT_SECONDS: Final = 30.0
+_SAME_COMMIT_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 0.25
+
+
+@dataclass(slots=True)
+class _History:
+    """The earlier local restarts of one task."""
+
+    attempt_times: list[float] = field(default_factory=list)
+    failures: int | None = None
+    last_delay: float = 0.0
+
+
+@dataclass(slots=True)
+class _Exit:
+    """An exit after which the policy requires a restart. Times are monotonic."""
+
+    noticed_at: float
+    restart_at: float
+    is_interruption: bool
+    blocked_by: str = ""
+
+
+class LocalRestarts:
+    """Decides when to restart each of the assigned tasks in `managers`.
+
+    `missing` describes the secrets, configs and volumes that a task lacks, if any.
+    """
+
+    def __init__(
+        self,
+        managers: Mapping[str, TaskManager],
+        *,
+        contact: ManagerContact,
+        reporter: Reporter,
+        missing: Callable[[api.Task], str],
+        boot_time: float,
+        clock: Clock,
+        rng: Random,
+    ) -> None:
+        self._managers = managers
+        self._contact = contact
+        self._reporter = reporter
+        self._missing = missing
+        self._boot_time = boot_time
+        self._clock = clock
+        self._rng = rng
+        self._exits: dict[str, _Exit] = {}
+        self._histories: dict[str, _History] = {}
+        self._from_previous_boot: set[str] = set()
+
+    def adopt(self, manager: TaskManager) -> None:
+        """Take over a task from the previous agent process."""
+        recorded_at = times.seconds(manager.status.timestamp)
+        # For a RUNNING task the engine is a better witness than the clock.
+        if recorded_at < self._boot_time and manager.status.state != api.TaskState.RUNNING:
+            self._from_previous_boot.add(manager.task.id)
+        if count := restarts.local_restarts(manager.status):
+            # Their times are not saved, so assume the latest possible.
+            count = min(count, manager.task.spec.restart.max_attempts)
+            self._histories[manager.task.id] = _History([recorded_at] * count)
+        if manager.has_exited:
+            self.record_exit(manager)
+
+    def record_exit(self, manager: TaskManager) -> None:
+        """Schedule a restart of a task that has exited, if its policy requires one."""
+        if not manager.should_run:
+            return
+        task = manager.snapshot()
+        if tasks.is_of_job(task) and not tasks.cannot_move(task):
+            return  # another node may already have completed it
+        history = self._histories.setdefault(task.id, _History())
+        if not restarts.should_restart(task, _attempts(task, history)):
+            return
+        is_interruption = tasks.was_interrupted(task)
+        if is_interruption and not manager.started_locally:
+            self._from_previous_boot.add(task.id)
+            delay = 0.0
+        else:
+            delay = self._next_delay(task, history, manager.uptime)
+        now = self._clock.monotonic()
+        restart_at = now + delay - self._seconds_in_state(manager)
+        self._exits[task.id] = _Exit(now, restart_at, is_interruption)
+
+    def forget(self, task_id: str) -> None:
+        self._exits.pop(task_id, None)
+        self._histories.pop(task_id, None)
+        self._from_previous_boot.discard(task_id)
+
+    def may_have_moved(self, task: api.Task) -> bool:
+        """Return whether a manager may have replaced the task elsewhere while the node was down."""
+        is_unconfirmed = task.id in self._from_previous_boot and not self._contact.has_connected
+        return is_unconfirmed and not tasks.cannot_move(task)
+
+    def waiting(self) -> list[str]:
+        """Describe each overdue restart and what it is waiting for."""
+        return sorted(
+            f"{_replica_name(self._managers[task_id].task)} {pending.blocked_by}"
+            for task_id, pending in self._exits.items()
+            if pending.blocked_by
+        )
+
+    def reconcile(self) -> float | None:
+        """Start the tasks that are due; return the seconds until the next check, if any."""
+        if self._contact.is_rejected:
+            return None
+        waits = []
+        if not self._contact.is_connected and self._start_replacements():
+            waits.append(_POLL_SECONDS)
+        for task_id, pending in list(self._exits.items()):
+            manager = self._managers[task_id]
+            remaining = pending.restart_at - self._clock.monotonic()
+            if not manager.should_run:
+                del self._exits[task_id]
+            elif remaining > 0:
+                waits.append(max(remaining, _POLL_SECONDS))
+            elif not self._try_restart(manager, pending):
+                waits.append(_POLL_SECONDS)
+        return min(waits, default=None)
+
+    def _next_delay(self, task: api.Task, history: _History, uptime: float) -> float:
+        previous = history.failures
+        if previous is None:  # continue the manager's backoff
+            previous = int(task.annotations.labels.get(labels.RESTART_FAILURES, 0))
+        failures = restarts.count_failures(task, previous, uptime, history.last_delay)
+        delay = restarts.delay(task, failures, uptime, self._rng)
+        if uptime < _POLL_SECONDS:
+            delay = max(delay, _POLL_SECONDS)  # no round trip to a manager slows this loop down
+        history.failures, history.last_delay = failures, delay
+        return delay
+
+    def _try_restart(self, manager: TaskManager, pending: _Exit) -> bool:
+        task = manager.task
+        if not self._is_manager_overdue(task, pending):
+            return False
+        blocked_by = self._obstacle(task, pending)
+        if blocked_by:
+            if blocked_by != pending.blocked_by:
+                details = fields(task=tasks.name(task), reason=blocked_by)
+                log.warning("cannot restart task yet", extra=details)
+            pending.blocked_by = blocked_by
+            return False
+        del self._exits[task.id]
+        if task.spec.restart.max_attempts and not pending.is_interruption:
+            attempt_times = self._histories[task.id].attempt_times
+            attempt_times.append(self._clock.now())
+            del attempt_times[: -task.spec.restart.max_attempts]
+        details = fields(task=tasks.name(task), reason=manager.status.err or "exited")
+        log.info("restarting task without a manager", extra=details)
+        manager.restart(is_attempt=not pending.is_interruption)
+        return True
+
+    def _is_manager_overdue(self, task: api.Task, pending: _Exit) -> bool:
+        contact = self._contact
+        if not contact.is_connected:
+            return contact.is_outage()
+        if task.desired_state == api.TaskState.READY:
+            return False  # the manager is holding this replacement back
+        is_acknowledged = self._reporter.is_acknowledged(task.id)
+        timeout = DECISION_TIMEOUT_SECONDS if is_acknowledged else REPORT_TIMEOUT_SECONDS
+        return self._clock.monotonic() >= max(pending.noticed_at, contact.connected_at) + timeout
+
+    def _obstacle(self, task: api.Task, pending: _Exit) -> str:
+        if self.may_have_moved(task):
+            return "needs a manager because it may have been moved to another node"
+        if missing := self._missing(task):
+            return f"needs {missing} from a manager"
+        waited = self._clock.monotonic() - pending.noticed_at
+        if pending.is_interruption and waited < _DEPENDENCY_TIMEOUT_SECONDS:
+            depends_on = options.of_task(task).depends_on
+            for other in self._managers.values() if depends_on else ():
+                name = other.task.service_annotations.name
+                if name in depends_on and self._is_starting(other):
+                    return f"is waiting for {name} to start"
+        return ""
+
+    def _is_starting(self, manager: TaskManager) -> bool:
+        task = manager.task
+        if task.id in self._exits:
+            return not (self.may_have_moved(task) or self._missing(task))
+        return manager.is_starting
+
+    def _start_replacements(self) -> bool:
+        """Start prepared replacements whose delay has passed; return whether any still wait."""
+        any_waiting = False
+        for manager in self._managers.values():
+            task = manager.task
+            if manager.desired_state != api.TaskState.READY or tasks.is_of_job(task):
+                continue
+            previous = _predecessor(task, self._managers.values())
+            if previous is None or self.may_have_moved(task):
+                continue
+            backoff = tasks.start_time(task) - tasks.created(task)
+            delay = max(backoff, defaults.restart_delay(task.spec))
+            has_waited = self._seconds_in_state(previous) >= delay
+            if has_waited and self._contact.is_outage(_REPLACEMENT_OUTAGE_SECONDS):
+                log.info("starting task without a manager", extra=fields(task=tasks.name(task)))
+                manager.start_locally()
+                if manager.has_exited:
+                    self.record_exit(manager)
+            else:
+                any_waiting = True
+        return any_waiting
+
+    def _seconds_in_state(self, manager: TaskManager) -> float:
+        return max(0.0, self._clock.now() - times.seconds(manager.status.timestamp))
+
+
+def same_replica(task: api.Task, other: api.Task) -> bool:
+    """Return whether two different tasks on this node belong to the same slot of a service."""
+    same_slot = task.service_id == other.service_id and task.slot == other.slot
+    return same_slot and task.id != other.id and tasks.is_of_service(task)
+
+
+def _predecessor(task: api.Task, managers: Iterable[TaskManager]) -> TaskManager | None:
+    """Return the stopped task that `task` replaces, if it ran on this node and the slot is free."""
+    slot = [other for other in managers if same_replica(task, other.task)]
+    if not slot or any(tasks.is_wanted(other.task) or not other.has_exited for other in slot):
+        return None
+    previous = max(slot, key=lambda other: tasks.created(other.task))
+    if previous.task.spec != task.spec and options.of_task(task).depends_on:
+        return None  # a new version may be waiting for a migration
+    # An older entry is only history: the slot may have run on another node since then.
+    retired_at = times.seconds(previous.task.meta.updated_at)
+    is_direct = retired_at >= tasks.created(task) - _SAME_COMMIT_SECONDS
+    return previous if is_direct or tasks.cannot_move(task) else None
+
+
+def _attempts(task: api.Task, history: _History) -> int:
+    """Return the number of restarts that count against max_attempts."""
+    used = restarts.attempts_used(task)
+    window = times.seconds(task.spec.restart.window)
+    if not window:
+        return used
+    # Of the manager's restarts, only the time of the last one is known here.
+    by_manager = [tasks.created(task)] if used > restarts.local_restarts(task.status) else []
+    window_start = times.seconds(task.status.timestamp) - window
+    return sum(time > window_start for time in (*by_manager, *history.attempt_times))
+
+
+def _replica_name(task: api.Task) -> str:
+    service = task.service_annotations.name or task.id
+    return f"{service}.{task.slot}" if task.slot else service

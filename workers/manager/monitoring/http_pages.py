@@ -1,0 +1,232 @@
+"""What a manager shows of itself over HTTP: /metrics for Prometheus, /debug/ for its developers.
+
+Served from threads, on the addresses of --listen-metrics and --listen-debug; neither is
+listened on unless asked for, and neither shows a secret.
+"""
+
+import asyncio
+import contextlib
+import gc
+import io
+import socket
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AsyncExitStack
+from functools import partial
+from http import HTTPStatus
+from socketserver import TCPServer, ThreadingMixIn
+from typing import Any, Final
+from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
+
+from swarmd.config import NodeConfig
+from swarmd.errors import CannotBootError
+from swarmd.logs import fields, get_logger
+from swarmd.store import Store
+from workers.budgets import Budget, ConnectionTable, Limit, OverBudgetError, Slot
+
+log = get_logger(__name__)
+
+_App = Callable[[dict[str, Any], Callable[..., Any]], Iterable[bytes]]
+_CONNECTIONS: Final = Limit("connections", per_client=32, total=64)
+_REQUESTS: Final = Limit("concurrent requests", per_client=8, total=16)
+_MAX_HEAD_BYTES: Final = 32 << 10
+_TIMEOUT_SECONDS: Final = 5.0  # to receive the whole request, and again to send the response
+_PLAIN: Final = [("Content-Type", "text/plain; charset=utf-8")]
+
+
+class HttpPages:
+    """The two HTTP listeners of a manager."""
+
+    def __init__(self, config: NodeConfig, store: Store) -> None:
+        self._config = config
+        self._store = store
+
+    async def run(self) -> None:
+        """Serve until cancelled; raises CannotBootError for an address that cannot be had."""
+        loop = asyncio.get_running_loop()
+        async with AsyncExitStack() as stack:
+            if self._config.listen_debug:
+                await _serve(stack, "--listen-debug", self._config.listen_debug, _debug_app(loop))
+            if self._config.listen_metrics:
+                # Here, and not above: most managers never need it, and all of them start faster.
+                from workers.manager.monitoring.metrics import (
+                    ServiceCounters,
+                    metrics_app,  # noqa: PLC0415
+                )
+
+                counters = ServiceCounters(self._store)
+                app = metrics_app(self._store, loop, counters)
+                await _serve(stack, "--listen-metrics", self._config.listen_metrics, app)
+                await counters.run()
+            await asyncio.Event().wait()
+
+
+def _debug_app(loop: asyncio.AbstractEventLoop) -> _App:
+    pages: dict[str, Callable[[], str]] = {
+        "/debug/stacks": _stacks,
+        "/debug/tasks": lambda: _tasks(loop),
+        "/debug/objects": _objects,
+    }
+
+    def app(environ: dict[str, Any], start: Callable[..., Any]) -> Iterable[bytes]:
+        page = pages.get(environ["PATH_INFO"])
+        known = page or environ["PATH_INFO"] in {"/", "/debug", "/debug/"}
+        start("200 OK" if known else "404 Not Found", [*_PLAIN])  # wsgiref adds to its list
+        return [(page() if page else "\n".join(pages) + "\n").encode()]
+
+    return app
+
+
+def _stacks() -> str:
+    names = {thread.ident: thread.name for thread in threading.enumerate()}
+    return "\n".join(
+        f"{names.get(ident, ident)}\n{''.join(traceback.format_stack(frame))}"
+        for ident, frame in sys._current_frames().items()  # noqa: SLF001 - the documented way
+    )
+
+
+def _tasks(loop: asyncio.AbstractEventLoop) -> str:
+    lines = (f"{task.get_name()}: {task.get_coro()}" for task in asyncio.all_tasks(loop))
+    return "\n".join(sorted(lines)) + "\n"
+
+
+def _objects() -> str:
+    counts: dict[str, int] = {}
+    for one in gc.get_objects():
+        name = type(one).__name__
+        counts[name] = counts.get(name, 0) + 1
+    most = sorted(counts.items(), key=lambda pair: -pair[1])[:50]
+    return "\n".join(f"{count:8} {name}" for name, count in most) + "\n"
+
+
+class _Handler(WSGIRequestHandler):
+    server: "_Server"
+    error_content_type = "text/plain; charset=utf-8"
+    error_message_format = "%(explain)s\n"
+
+    def handle(self) -> None:
+        """Read the request within the limits, then let wsgiref parse and serve it."""
+        self.requestline = self.request_version = self.command = ""  # send_error needs them
+        try:
+            head = self._read_head()
+        except TimeoutError:
+            reason = f"request incomplete after {_TIMEOUT_SECONDS:g} s"
+            self.send_error(HTTPStatus.REQUEST_TIMEOUT, explain=reason)
+            return
+        if len(head) > _MAX_HEAD_BYTES:
+            reason = f"request headers exceed {_MAX_HEAD_BYTES} bytes"
+            self.send_error(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, explain=reason)
+            return
+        self.rfile.close()
+        self.rfile = io.BytesIO(head)
+        self.connection.settimeout(_TIMEOUT_SECONDS)
+        try:
+            with self.server.serving(self.connection):
+                super().handle()
+        except OverBudgetError as error:
+            self.send_error(error.status, explain=str(error))
+
+    def _read_head(self) -> bytes:
+        head, deadline = b"", time.monotonic() + _TIMEOUT_SECONDS
+        while len(head) <= _MAX_HEAD_BYTES and b"\n\r\n" not in head and b"\n\n" not in head:
+            if (remaining := deadline - time.monotonic()) <= 0:
+                raise TimeoutError
+            self.connection.settimeout(remaining)
+            if not (data := self.connection.recv(_MAX_HEAD_BYTES)):
+                raise ConnectionAbortedError("the client disconnected")
+            head += data
+        return head
+
+    def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - wsgiref's name
+        log.debug("http", extra=fields(request=format % args))
+
+
+class _Server(ThreadingMixIn, WSGIServer):
+    """A thread for each client, so that a slow one keeps nobody waiting.
+
+    At the connection limit, a connection that has not sent its request yet is evicted.
+    """
+
+    daemon_threads = True  # so that shutting down waits for no client
+    request_queue_size = 64
+
+    def __init__(self, host: str, port: int) -> None:
+        self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
+        self._clients: dict[socket.socket, Slot] = {}
+        self._connections = ConnectionTable(_CONNECTIONS)
+        self._requests = Budget(_REQUESTS)
+        self._changing = threading.Lock()
+        super().__init__((host, port), _Handler)
+
+    def server_bind(self) -> None:
+        """Like HTTPServer's, but without looking up the host's name, which can take long."""
+        TCPServer.server_bind(self)
+        self.server_name, self.server_port = str(self.server_address[0]), self.server_address[1]
+        self.setup_environ()
+
+    def process_request(self, request: Any, client_address: Any) -> None:
+        with self._changing:
+            evict = partial(_disconnect, request)
+            self._clients[request] = self._connections.add(client_address[0], evict)
+        super().process_request(request, client_address)
+
+    @contextlib.contextmanager
+    def serving(self, connection: socket.socket) -> Iterator[None]:
+        """Account for a request and protect it from eviction. Raises OverBudgetError."""
+        with self._changing:
+            slot = self._clients[connection]
+            self._requests.acquire(slot.client)
+            slot.busy = True
+        try:
+            yield
+        finally:
+            with self._changing:
+                self._requests.release(slot.client)
+                slot.busy = False
+
+    def shutdown_request(self, request: Any) -> None:
+        with self._changing:
+            if slot := self._clients.pop(request, None):
+                self._connections.discard(slot)
+        super().shutdown_request(request)
+
+    def handle_error(self, request: Any, client_address: Any) -> None:
+        log.debug(
+            "HTTP request failed", extra=fields(client=client_address, reason=sys.exception())
+        )
+
+
+def _disconnect(connection: socket.socket) -> None:
+    with contextlib.suppress(OSError):  # the client has already disconnected
+        connection.shutdown(socket.SHUT_RDWR)  # its thread closes it
+
+
+async def _serve(stack: AsyncExitStack, flag: str, address: str, app: _App) -> None:
+    host, _, port = address.rpartition(":")
+    try:
+        server = _Server(host.strip("[]"), int(port))
+    except (OSError, ValueError, OverflowError) as error:
+        raise CannotBootError(f"{flag} {address}: cannot listen: {error}") from error
+    server.set_app(with_head(app))
+    stack.callback(server.server_close)
+    stack.push_async_callback(asyncio.to_thread, server.shutdown)  # takes up to half a second
+    threading.Thread(target=server.serve_forever, name=flag.strip("-"), daemon=True).start()
+    log.info("serving HTTP", extra=fields(flag=flag, address=address))
+
+
+def with_head(app: _App) -> _App:
+    """The application, which answers HEAD as it would GET, without the body."""
+
+    def answer(environ: dict[str, Any], start: Callable[..., Any]) -> Iterable[bytes]:
+        if environ["REQUEST_METHOD"] != "HEAD":
+            return app(environ, start)
+        told: list[Any] = []
+        body = app({**environ, "REQUEST_METHOD": "GET"}, lambda *words: told.extend(words))
+        status, headers = told[:2]
+        start(status, [*headers, ("Content-Length", str(sum(map(len, body))))])
+        return []
+
+    return answer

@@ -1,0 +1,150 @@
+"""Rules that keep a replica on the node that has its files.
+
+A host process prefers the node it last ran on, and skips nodes that lack its executable, directory
+or user. Both facts are passed from task to task in labels. A replica of a service with `swarmd.pin`
+requires its node; that is stored as a Pin, which outlives the tasks.
+"""
+
+from dataclasses import dataclass
+from typing import Final
+
+from swarmd import api
+from swarmd.api import labels, nodes, options, runs, services, tasks
+from swarmd.store import ReadTx, WriteTx
+from workers.manager.placement import fit
+
+MAX_SKIPPED_NODES: Final = 16
+"""The number of nodes that are skipped in a row before the restart policy applies."""
+
+
+@dataclass(frozen=True, slots=True)
+class Affinity:
+    """The node that a task prefers or requires, and the nodes that it avoids."""
+
+    node_id: str = ""
+    pinned: bool = False
+    skipped: frozenset[str] = frozenset()
+
+
+NONE: Final = Affinity()
+
+
+def has_pins(service: api.Service | None) -> bool:
+    """Return whether the service has numbered replicas and the `swarmd.pin` option."""
+    if service is None or services.is_per_node(service):
+        return False
+    return options.of_service(service.spec).pin
+
+
+def pin_id(task: api.Task) -> str:
+    """Return the ID of the Pin for the task's replica."""
+    return f"{task.service_id}-{task.slot}"
+
+
+def of(tx: ReadTx, task: api.Task) -> Affinity:
+    """Return the task's affinity under the current spec of its service."""
+    previous = task.annotations.labels.get(labels.PREVIOUS_NODE, "")
+    if has_pins(tx.services.get(task.service_id)):
+        pin = tx.pins.get(pin_id(task))
+        # The label covers the time until the pin is stored.
+        if node_id := previous if pin is None else pin.node_id:
+            return Affinity(node_id, pinned=True)
+    skipped = _skipped_nodes(task)
+    return Affinity("" if previous in skipped else previous, skipped=skipped)
+
+
+def inherit(task: api.Task, previous: api.Task) -> None:
+    """Label a new task with the affinity that follows from the previous task of its replica."""
+    if task.node_id or not (tasks.is_host_process(task) or options.of_task(task).pin):
+        return
+    if node_id := last_node(previous):
+        task.annotations.labels[labels.PREVIOUS_NODE] = node_id
+    if tasks.was_skipped(previous) and task.spec == previous.spec:
+        skipped = _skipped_nodes(previous) | {previous.node_id}
+        task.annotations.labels[labels.SKIPPED_NODES] = ",".join(sorted(skipped))
+
+
+def last_node(task: api.Task) -> str:
+    """Return the node on which the replica last ran or may be running, or "" if there is none."""
+    if tasks.has_started(task):
+        return task.node_id
+    assigned = "" if task.status.state == api.TaskState.REJECTED else task.node_id
+    return task.annotations.labels.get(labels.PREVIOUS_NODE, assigned)
+
+
+def can_skip_node(tx: ReadTx, task: api.Task) -> bool:
+    """Return whether the task's node lacks a prerequisite and another node is left to try."""
+    if not tasks.lacks_prerequisite(task) or runs.is_aftermath(task):
+        return False
+    affinity = of(tx, task)
+    if affinity.pinned or services.is_per_node(tx.services.get(task.service_id)):
+        return False
+    if task.node_id in affinity.skipped or len(affinity.skipped) >= MAX_SKIPPED_NODES:
+        return False
+    return _has_other_node(tx, task.spec, affinity.skipped | {task.node_id})
+
+
+def waits_for_node(tx: ReadTx, task: api.Task) -> bool:
+    """Return whether the task's node is down and no other node may run its replica.
+
+    Such a task is not replaced: it may still be running, and it resumes when the node boots.
+    """
+    node, service = tx.nodes.get(task.node_id), tx.services.get(task.service_id)
+    if node is None or service is None or services.is_job(service):
+        return False
+    if not nodes.is_down(node) or nodes.is_drained(node) or not tasks.is_assigned(task):
+        return False
+    spec = service.spec.task
+    if not fit.satisfies(spec, node):
+        return False
+    if has_pins(service):
+        return True
+    if services.is_global(service):
+        keeps = tasks.is_host_process(task) or options.of_service(service.spec).pin
+        return keeps and tasks.is_running(task)
+    constrained = tasks.is_host_process(task) and bool(tasks.node_constraint(spec))
+    # A reinstalled host joins as a new node with the same hostname.
+    return constrained and not _has_other_node(tx, spec, frozenset({node.id}))
+
+
+def keep_for_node(tx: WriteTx, task: api.Task) -> bool:
+    """Return whether the task `waits_for_node`, and if so explain that in its status.
+
+    The agent overwrites the explanation when it reconnects.
+    """
+    waits = tasks.is_wanted(task) and waits_for_node(tx, task)
+    error = pin_message(tx, task, task.node_id) if waits else ""
+    if waits and task.status.err != error:
+        task = tx.tasks.copy(task.id)
+        task.status.err = error
+        tx.tasks.update(task)
+    return waits
+
+
+def pin_message(tx: ReadTx, task: api.Task, node_id: str, reason: str = "") -> str:
+    """Explain why a pinned task waits and how to release it; `reason` is the scheduler's."""
+    node, service = tx.nodes.get(node_id), tx.services.get(task.service_id)
+    hostname = node_id if node is None else node.description.hostname or node_id
+    reason = "removed" if node is None else nodes.why_unavailable(node) or reason
+    if services.is_global(service):
+        return f"{tasks.PINNED_TO}{hostname} ({reason})"
+    flag = "--label-rm swarmd.pin"
+    if service is not None and not has_pins(service):
+        flag = f"--constraint-rm '{tasks.node_constraint(service.spec.task)}'"
+    command = f"swarmctl service update {flag} {task.service_annotations.name}"
+    return f"{tasks.PINNED_TO}{hostname} ({reason}); to let it move without its files: {command}"
+
+
+def _skipped_nodes(task: api.Task) -> frozenset[str]:
+    node_ids = task.annotations.labels.get(labels.SKIPPED_NODES, "")
+    return frozenset(node_ids.split(",") if node_ids else ())
+
+
+def _has_other_node(tx: ReadTx, spec: api.TaskSpec, excluded: frozenset[str]) -> bool:
+    return any(
+        node.id not in excluded
+        and nodes.can_take_tasks(node)
+        and not nodes.is_of_another_kind(node)
+        and fit.satisfies(spec, node)
+        for node in tx.nodes.find()
+    )

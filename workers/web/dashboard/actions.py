@@ -1,0 +1,70 @@
+"""What can be done from the page, each by the same calls as swarmctl's."""
+
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final
+
+from swarmd import api
+from workers.web.cluster import Cluster
+from workers.web.http.messages import HttpError
+
+
+async def _scale(cluster: Cluster, object_id: str, given: Mapping[str, Any]) -> None:
+    count = given.get("count")
+    if type(count) is not int or count < 0:
+        raise HttpError(400, f"{count!r} is no number of replicas")
+
+    def change(service: api.Service) -> None:
+        if not service.spec.HasField("replicated"):
+            raise HttpError(400, "only replicated services are scaled")
+        service.spec.replicated.replicas = count
+
+    await _update(cluster, object_id, change)
+
+
+async def _restart(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
+    def change(service: api.Service) -> None:
+        service.spec.task.force_update += 1
+
+    await _update(cluster, object_id, change)
+
+
+async def _roll_back(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
+    back = api.UpdateServiceRequest.Rollback.PREVIOUS
+    await _update(cluster, object_id, lambda _: None, rollback=back)
+
+
+async def _update(
+    cluster: Cluster, service_id: str, change: Callable[[api.Service], None], **how: Any
+) -> None:
+    service = await cluster.find("service", service_id)
+    change(service)
+    request = api.UpdateServiceRequest(
+        service_id=service.id, service_version=service.meta.version, spec=service.spec, **how
+    )
+    await cluster.call("UpdateService", request)
+
+
+async def _drain(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
+    await _set(cluster, object_id, api.NodeSpec.Availability.DRAIN)
+
+
+async def _activate(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
+    await _set(cluster, object_id, api.NodeSpec.Availability.ACTIVE)
+
+
+async def _set(
+    cluster: Cluster, node_id: str, availability: api.NodeSpec.Availability.ValueType
+) -> None:
+    node = await cluster.find("node", node_id)
+    node.spec.availability = availability
+    request = api.UpdateNodeRequest(node_id=node.id, node_version=node.meta.version, spec=node.spec)
+    await cluster.call("UpdateNode", request)
+
+
+ACTIONS: Final[Mapping[str, Callable[[Cluster, str, Mapping[str, Any]], Awaitable[None]]]] = {
+    "scale": _scale,
+    "restart": _restart,
+    "roll back": _roll_back,
+    "drain": _drain,
+    "activate": _activate,
+}

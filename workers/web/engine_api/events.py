@@ -1,0 +1,224 @@
+"""/events: what changes in the cluster, one JSON object a line, and what this host's engine tells.
+
+The managers keep changes of late: so `since` finds them also when this worker is new.
+"""
+
+import asyncio
+import json
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
+from typing import Any, Final
+
+from grpc import aio
+
+from swarmd import api, logs
+from swarmd.api.enums import ANY_ACTION
+from swarmd.clock import time_limit
+from swarmd.docker_json.tables import Shape
+from swarmd.docker_json.words import (
+    AVAILABILITIES,
+    NODE_STATES,
+    REACHABILITIES,
+    ROLES,
+    UPDATE_STATES,
+)
+from swarmd.errors import UnavailableError
+from swarmd.ipc.messages import WORKER
+from swarmd.rpc.lists import KEPT
+from workers.web.cluster import Cluster
+from workers.web.engine_api import queries
+from workers.web.engine_api.timestamps import NANO, nanoseconds
+from workers.web.http.messages import HttpError, Response
+from workers.web.http.routes import Call, Route
+
+log = logs.get_logger(__name__)
+_KINDS: Final = ("service", "node", "network", "secret", "config")
+_FILTERS: Final = (
+    *("type", "event", "scope", "label", "container", "daemon", "image", "plugin", "volume"),
+    *_KINDS,
+)
+_ACTIONS: Final = {
+    api.WatchActionKind.WATCH_ACTION_CREATE: "create",
+    api.WatchActionKind.WATCH_ACTION_UPDATE: "update",
+    api.WatchActionKind.WATCH_ACTION_REMOVE: "remove",
+}
+
+_TOLD: Final[Mapping[str, Mapping[str, Callable[[Any], str]]]] = {
+    "service": {
+        "image": lambda one: one.spec.task.container.image,
+        "replicas": lambda one: (
+            str(one.spec.replicated.replicas) if one.spec.HasField("replicated") else ""
+        ),
+        "updatestate": lambda one: (
+            UPDATE_STATES.word(one.update_status.state) if one.HasField("update_status") else ""
+        ),
+    },
+    "node": {
+        "availability": lambda one: AVAILABILITIES.word(one.spec.availability),
+        "role": lambda one: ROLES.word(one.spec.desired_role),
+        "state": lambda one: NODE_STATES.word(one.status.state),
+        "leader": lambda one: str(one.manager_status.leader).lower() if _manages(one) else "",
+        "reachability": lambda one: (
+            REACHABILITIES.word(one.manager_status.reachability) if _manages(one) else ""
+        ),
+    },
+}
+"""What an update tells of, as it was and as it is."""
+
+
+def _manages(node: api.Node) -> bool:
+    return node.HasField("manager_status")
+
+
+async def events(call: Call) -> Response:
+    query = call.request.query
+    wanted = queries.filters(query, _FILTERS)
+    queries.check_choices(wanted, "scope", ("local", "swarm"))
+    since, until = (nanoseconds(query.get(name, ""), name) for name in ("since", "until"))
+    if since and until and since > until:
+        raise HttpError(400, f"`since` time ({since}) cannot be after `until` time ({until})")
+    now = time.time_ns()
+    is_past = 0 < until <= now
+    sources = []
+    engine = call.host.engine if _includes_local(wanted) else None
+    if engine is None or call.host.report().get("role") != WORKER:
+        cluster = await call.cluster()
+        sources.append(_cluster_events(cluster, wanted, since if since or until else None, until))
+    if engine is not None:
+        try:
+            await engine.result("GET", "/version")
+        except UnavailableError as error:
+            if not sources:
+                raise
+            call.warnings.append(f"local events are omitted: {error}")
+        else:
+            local = {"filters": json.dumps({**wanted, "scope": ["local"]})}
+            for name, value in (("since", since if since or until else now), ("until", until)):
+                if value:
+                    local[name] = f"{value // NANO}.{value % NANO:09d}"
+            sources.append(engine.events(local, f"1.{call.minor}"))
+    headers = {"Content-Type": "application/json"}
+    if is_past:
+        past = [event for source in sources async for event in source]
+        past.sort(key=lambda event: event["timeNano"])
+        return Response(headers=headers, body=_replay(past))
+    return Response(headers=headers, body=_merge(sources, until))
+
+
+def _includes_local(wanted: queries.Filters) -> bool:
+    types = set(wanted.get("type", ["container"])) - {"service", "node", "secret", "config"}
+    return bool(types) and "local" in wanted.get("scope", ["local"])
+
+
+def _line(event: Shape) -> bytes:
+    return json.dumps(event, ensure_ascii=False, separators=(",", ":")).encode() + b"\n"
+
+
+async def _replay(past: Sequence[Shape]) -> AsyncIterator[bytes]:
+    """Send one event per chunk, as the Docker SDK expects."""
+    for event in past:
+        yield _line(event)
+
+
+async def _merge(
+    sources: Sequence[AsyncGenerator[Shape, None]], until: int
+) -> AsyncIterator[bytes]:
+    """Interleave the sources. If one ends early, end the stream so that the client reconnects."""
+    pending = {asyncio.ensure_future(anext(source, None)): source for source in sources}
+    try:
+        while pending:
+            done, _ = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+            for task in done:
+                source = pending.pop(task)
+                if event := task.result():
+                    yield _line(event)
+                    pending[asyncio.ensure_future(anext(source, None))] = source
+                elif not 0 < until <= time.time_ns() + NANO:
+                    return
+    except (aio.AioRpcError, UnavailableError) as error:
+        log.info("event stream interrupted", extra=logs.fields(reason=error))
+        raise ConnectionAbortedError from error
+    finally:
+        for task in pending:
+            task.cancel()
+        await asyncio.gather(*pending, return_exceptions=True)
+        for source in sources:
+            await source.aclose()
+
+
+async def _cluster_events(
+    cluster: Cluster, wanted: queries.Filters, since: int | None, until: int
+) -> AsyncGenerator[Shape, None]:
+    """Yield matching events, starting with the manager's history unless `since` is None.
+
+    The watch opens with an empty message. A second one marks the end of the history.
+    """
+    entries = [api.WatchRequest.WatchEntry(kind=kind, action=ANY_ACTION) for kind in _KINDS]
+    request = api.WatchRequest(entries=entries, include_old_object=True)
+    watch = cluster.watch.Watch(request, metadata=() if since is None else (KEPT,))
+    messages, markers = aiter(watch), 1 if since is None else 2
+    try:
+        while markers or not 0 < until <= time.time_ns():
+            try:
+                async with time_limit(
+                    until / NANO - time.time() if until and not markers else None
+                ):
+                    message = await anext(messages)
+            except (TimeoutError, StopAsyncIteration):
+                return
+            if markers and not message.events:
+                markers -= 1
+            for event in _convert(message, wanted, live=not markers):
+                if (since or 0) <= event["timeNano"] <= (until or event["timeNano"]):
+                    yield event
+    finally:
+        watch.cancel()
+
+
+def _convert(message: api.WatchMessage, wanted: queries.Filters, *, live: bool) -> Iterator[Shape]:
+    for change in message.events:
+        kind = change.object.WhichOneof("Object") or ""
+        changed, old = getattr(change.object, kind), getattr(change.old_object, kind)
+        action = _ACTIONS[change.action]
+        # In its history, the manager sets updated_at to the time of a removal.
+        stamp = changed.meta.created_at if action == "create" else changed.meta.updated_at
+        moment = time.time_ns() if live and action == "remove" else stamp.ToNanoseconds()
+        event = {
+            "Type": kind,
+            "Action": action,
+            "Actor": {"ID": changed.id, "Attributes": _attributes(kind, action, changed, old)},
+            "scope": "swarm",
+            "time": moment // NANO,
+            "timeNano": moment,
+        }
+        if _fits(event, changed.spec.annotations.labels, wanted):
+            yield event
+
+
+def _attributes(kind: str, action: str, one: Any, old: Any) -> dict[str, str]:
+    name = one.spec.annotations.name
+    told = {"name": name or (one.description.hostname if kind == "node" else "")}
+    for what, tell in _TOLD.get(kind, {}).items() if action == "update" else ():
+        before, after = tell(old), tell(one)
+        if after and before != after:
+            told |= {f"{what}.new": after} | ({f"{what}.old": before} if before else {})
+    return dict(sorted(told.items()))
+
+
+def _fits(event: Shape, labels: Mapping[str, str], wanted: queries.Filters) -> bool:
+    actor = event["Actor"]
+    exact = {"type": event["Type"], "event": event["Action"], "scope": event["scope"]}
+    if any(value not in wanted[name] for name, value in exact.items() if name in wanted):
+        return False
+    if not queries.has_labels({**labels, **actor["Attributes"]}, wanted.get("label", ())):
+        return False
+    named = [kind for kind in wanted if kind not in (*exact, "label")]
+    if not named:
+        return True
+    return event["Type"] in named and any(
+        actor["ID"].startswith(one) or actor["Attributes"]["name"].startswith(one)
+        for one in wanted[event["Type"]]
+    )
+
+
+ROUTES: Final = (Route("GET", "/events", events),)

@@ -1,0 +1,320 @@
+"""Host tasks of this node among the containers: `docker ps` lists them, with the image host.
+
+They are shown as what they are: no image, no file system, no network of their own. What is asked of
+any other container is the engine's business.
+"""
+
+import asyncio
+import contextlib
+import json
+import math
+import shlex
+import time
+from collections.abc import Iterator, Sequence
+from datetime import UTC, datetime
+from http import HTTPStatus
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote, urlencode
+
+import humanize
+import psutil
+
+from swarmd import api
+from swarmd.api import defaults, host_tasks, images, tasks, times
+from swarmd.clock import time_limit
+from swarmd.docker_json.kinds import NO_TIME, when
+from swarmd.docker_json.tables import Shape
+from swarmd.errors import InvalidArgumentError, UnavailableError
+from workers.web.engine_api import container_filters, logs, passthrough, queries
+from workers.web.engine_api.timestamps import NANO, nanoseconds
+from workers.web.http.messages import Answer, HttpError, Response, json_response
+from workers.web.http.routes import Call, Handler, Route
+
+_POLL_SECONDS: Final = 0.05
+_CLOCK_SLACK_SECONDS: Final = 2.0
+_SIZES: Final = {"SizeRw": 0, "SizeRootFs": 0}  # a host task has no image layers
+_TITLES: Final = ("UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD")
+
+
+async def listed(call: Call) -> Response:
+    """List the engine's containers and this node's host tasks, newest first."""
+    query = call.request.query
+    wanted = dict(queries.filters(query, passthrough.CONTAINER_FILTERS))
+    wanted |= {name: [query[name]] for name in ("before", "since") if query.get(name)}
+    container_filters.validate(wanted)
+    limit, size = max(queries.integer(query, "limit") or 0, 0), queries.is_set(query, "size")
+    everything = queries.is_set(query, "all") or bool(limit) or "status" in wanted
+    local = await _here(call) if call.host.is_manager() else []
+    local.sort(key=lambda task: times.seconds(task.meta.created_at), reverse=True)
+    # The engine cannot resolve the name of a host task, so those bounds are applied here.
+    before = await _created(call, local, wanted, "before") or math.inf
+    since = await _created(call, local, wanted, "since")
+    containers: list[Shape] = []
+    if call.host.engine is not None:
+        forwarded = {"all": everything, "size": size, "filters": json.dumps(wanted)}
+        theirs = await call.host.engine.result("GET", f"/containers/json?{urlencode(forwarded)}")
+        containers += [item for item in theirs if int(since) <= item["Created"] <= before]
+    for task in local:
+        summary = _summary(task) | (_SIZES if size else {})
+        if (
+            (everything or tasks.is_running(task))
+            and since < times.seconds(task.meta.created_at) < before
+            and container_filters.matches(task, summary, wanted)
+        ):
+            containers.append(summary)
+    containers.sort(key=lambda item: item["Created"], reverse=True)
+    return json_response(containers[: limit or None])
+
+
+async def _created(
+    call: Call, local: Sequence[api.Task], wanted: dict[str, Sequence[str]], name: str
+) -> float:
+    """Return the creation time of the container that a filter names, or 0 without that filter.
+
+    If it is a host task, the filter is removed from `wanted`.
+    """
+    if name not in wanted:
+        return 0
+    reference, *others = wanted[name]
+    if others:
+        raise HttpError(400, f"invalid filter '{name}': only one container may be given")
+    if task := await _resolve(call, local, reference):
+        del wanted[name]
+        return times.seconds(task.meta.created_at)
+    if call.host.engine is None:
+        raise HttpError(404, f"No such container: {reference}")
+    details = await call.host.engine.result("GET", f"/containers/{quote(reference, safe='')}/json")
+    return nanoseconds(details["Created"], name) / NANO
+
+
+async def _here(call: Call) -> list[api.Task]:
+    """Those that began on this node."""
+    node_id = str(call.host.report().get("node_id", ""))
+    found = await (await call.cluster()).list("task", node_ids=[node_id], runtimes=["container"])
+    return [
+        one
+        for one in found
+        if images.is_host(one.spec.container.image) and one.status.container.container_id
+    ]
+
+
+def _name(task: api.Task) -> str:
+    service = task.service_annotations.name or task.service_id
+    return f"{service}.{task.slot or task.node_id}.{task.id}"
+
+
+def _command(task: api.Task) -> list[str]:
+    container = task.spec.container
+    return [*container.command, *container.args]
+
+
+def _labels(task: api.Task) -> dict[str, str]:
+    """As Docker marks a service's containers."""
+    mark = "com.docker.swarm"
+    return dict(task.spec.container.labels) | {
+        mark: "",
+        f"{mark}.node.id": task.node_id,
+        f"{mark}.service.id": task.service_id,
+        f"{mark}.service.name": task.service_annotations.name,
+        f"{mark}.task.id": task.id,
+        f"{mark}.task.name": _name(task),
+    }
+
+
+def _summary(task: api.Task) -> Shape:
+    since = datetime.fromtimestamp(times.seconds(task.status.timestamp), UTC)
+    ago = humanize.naturaldelta(datetime.now(UTC) - since)
+    running = tasks.is_running(task)
+    ended = f"Exited ({task.status.container.exit_code}) {ago} ago"
+    return {
+        "Id": task.id,
+        "Names": [f"/{_name(task)}"],
+        "Image": "host",
+        "ImageID": "",
+        "Command": shlex.join(_command(task)),
+        "Created": int(times.seconds(task.meta.created_at)),
+        "Ports": [],
+        "Labels": _labels(task),
+        "State": "running" if running else "exited",
+        "Status": f"Up {ago}" if running else ended,
+        "HostConfig": {"NetworkMode": "host"},
+        "NetworkSettings": {"Networks": {}},
+        "Mounts": [],
+    }
+
+
+def _whole(task: api.Task) -> Shape:
+    container, status = task.spec.container, task.status
+    running = tasks.is_running(task)
+    path, *args = _command(task) or [""]
+    changed = when(status.timestamp)
+    return {
+        "Id": task.id,
+        "Created": when(task.meta.created_at),
+        "Path": path,
+        "Args": args,
+        "State": {
+            "Status": "running" if running else "exited",
+            "Running": running,
+            "Paused": False,
+            "Restarting": False,
+            "OOMKilled": False,
+            "Dead": False,
+            "Pid": status.container.pid if running else 0,
+            "ExitCode": status.container.exit_code,
+            "Error": status.err,
+            "StartedAt": changed if running else NO_TIME,
+            "FinishedAt": NO_TIME if running else changed,
+        },
+        "Image": "host",
+        "Name": f"/{_name(task)}",
+        "RestartCount": 0,
+        "HostConfig": {"NetworkMode": "host"},
+        "Mounts": [],
+        "Config": {
+            "User": container.user,
+            "Tty": container.tty,
+            "Env": list(container.env),
+            "Cmd": _command(task),
+            "Image": "host",
+            "WorkingDir": container.dir,
+            "Labels": _labels(task),
+        },
+        "NetworkSettings": {"Networks": {}},
+    }
+
+
+async def inspect(call: Call, task: api.Task) -> Response:
+    return json_response(
+        _whole(task) | (_SIZES if queries.is_set(call.request.query, "size") else {})
+    )
+
+
+async def log(call: Call, task: api.Task) -> Response:
+    return await logs.response(call, api.LogSelector(task_ids=[task.id]), tty=False)
+
+
+async def top(call: Call, task: api.Task) -> Response:
+    """Its processes, as `ps -ef` shows them."""
+    if (arguments := call.request.query.get("ps_args") or "-ef") != "-ef":
+        raise HttpError(400, f"unsupported ps options {arguments!r}: host tasks support only -ef")
+    try:
+        rows = list(_processes(_main_process(task)))
+    except psutil.NoSuchProcess as error:
+        raise HttpError(409, f"container {task.id} is not running") from error
+    return json_response({"Titles": _TITLES, "Processes": rows})
+
+
+def _processes(first: psutil.Process) -> Iterator[list[str]]:
+    for one in (first, *first.children(recursive=True)):
+        spent = sum(one.cpu_times()[:2])
+        yield [
+            one.username(),
+            str(one.pid),
+            str(one.ppid()),
+            "0",
+            time.strftime("%H:%M", time.localtime(one.create_time())),
+            "?",
+            time.strftime("%H:%M:%S", time.gmtime(spent)),
+            shlex.join(one.cmdline()) or one.name(),
+        ]
+
+
+def _main_process(task: api.Task) -> psutil.Process:
+    """Return the task's process. Raises NoSuchProcess if it has exited or its PID was reused."""
+    pid = task.status.container.pid
+    if pid > 0 and not tasks.is_terminal(task):
+        process = psutil.Process(pid)
+        if process.create_time() <= times.seconds(task.status.timestamp) + _CLOCK_SLACK_SECONDS:
+            return process
+        # Setting the clock shifts start times, but the task's cgroup still identifies it.
+        with contextlib.suppress(OSError):
+            if task.id in Path(f"/proc/{pid}/cgroup").read_text():
+                return process
+    raise psutil.NoSuchProcess(pid)
+
+
+def _signal(name: str) -> int:
+    try:
+        return host_tasks.stop_signal(name)
+    except InvalidArgumentError as error:
+        raise HttpError(400, f"invalid signal: {name}") from error
+
+
+async def kill(call: Call, task: api.Task) -> Response:
+    """Signal the main process. If it exits, the service's restart policy applies."""
+    number = _signal(call.request.query.get("signal") or "KILL")
+    try:
+        _main_process(task).send_signal(number)
+    except psutil.NoSuchProcess as error:
+        raise HttpError(409, f"container {task.id} is not running") from error
+    return Response(status=204)
+
+
+async def stop(call: Call, task: api.Task) -> Response:
+    """Remove the task, so that its service replaces it.
+
+    The agent uses the service's stop signal and grace period, so overrides are applied first.
+    """
+    name, timeout = call.request.query.get("signal"), queries.integer(call.request.query, "t")
+    if name or timeout is not None:
+        number = _signal(name or task.spec.container.stop_signal)
+        seconds = defaults.stop_grace(task.spec) if timeout is None else timeout
+        with contextlib.suppress(psutil.NoSuchProcess):
+            process = _main_process(task)
+            process.send_signal(number)
+            try:
+                async with time_limit(seconds if seconds >= 0 else None):
+                    while process.is_running():  # noqa: ASYNC110  not a child, so it is polled
+                        await asyncio.sleep(_POLL_SECONDS)
+            except TimeoutError:
+                process.kill()
+    cluster = await call.cluster()
+    if await cluster.get("task", task.id):
+        await cluster.call("RemoveTask", api.RemoveTaskRequest(task_id=task.id))
+    return Response(status=204)
+
+
+async def _resolve(call: Call, local: Sequence[api.Task], reference: str) -> api.Task | None:
+    """Find a host task by ID or name, or by an ID prefix that the engine does not know."""
+    reference = reference.removeprefix("/")
+    exact = [task for task in local if reference in {task.id, _name(task)}]
+    matching = exact or [task for task in local if task.id.startswith(reference)]
+    if len(matching) == 1 and (exact or not await _is_theirs(call, reference)):
+        return matching[0]
+    return None
+
+
+async def _is_theirs(call: Call, wanted: str) -> bool:
+    """Whether the engine has a container of that name, or with an id that begins so."""
+    if call.host.engine is None:
+        return False
+    with contextlib.suppress(UnavailableError):
+        status, _ = await call.host.engine.ask("GET", f"/containers/{quote(wanted, safe='')}/json")
+        return status == HTTPStatus.OK
+    return False
+
+
+def _ours_or_theirs(handler: Any) -> Handler:
+    """The handler for a host task of that name; else the engine answers."""
+
+    async def answer(call: Call) -> Answer:
+        local = await _here(call) if call.host.is_manager() else []
+        if task := await _resolve(call, local, call.names["id"]):
+            done: Answer = await handler(call, task)
+            return done
+        return await passthrough.answer(call)
+
+    return answer
+
+
+ROUTES: Final = (
+    Route("GET", "/containers/json", listed),
+    Route("GET", "/containers/{id}/json", _ours_or_theirs(inspect)),
+    Route("GET", "/containers/{id}/logs", _ours_or_theirs(log)),
+    Route("GET", "/containers/{id}/top", _ours_or_theirs(top)),
+    Route("POST", "/containers/{id}/stop", _ours_or_theirs(stop)),
+    Route("POST", "/containers/{id}/restart", _ours_or_theirs(stop)),
+    Route("POST", "/containers/{id}/kill", _ours_or_theirs(kill)),
+)

@@ -1,0 +1,90 @@
+"""/secrets and /configs, which are alike but for what may be seen of them."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from swarmd import api
+from swarmd.docker_json import payloads
+from swarmd.docker_json.tables import Table, shown
+from workers.web.engine_api import queries
+from workers.web.http.messages import Response, json_response
+from workers.web.http.routes import Call, Route
+
+
+@dataclass(frozen=True, slots=True)
+class Payloads:
+    """The calls for one kind."""
+
+    kind: str
+    table: Table
+    read: Callable[[Any, list[str]], Any]
+    filters: Sequence[str]
+
+    async def listed(self, call: Call) -> Response:
+        """Docker takes those that have the name or the id, where both are asked for."""
+        wanted = queries.filters(call.request.query, self.filters)
+        cluster = await call.cluster()
+        labels = queries.labels(wanted.get("label", ()))
+        ways = [
+            {field: wanted[name]}
+            for name, field in (
+                ("name", "name_prefixes"),
+                ("names", "names"),
+                ("id", "id_prefixes"),
+            )
+            if name in wanted
+        ]
+        found = {
+            one.id: one
+            for way in ways or [{}]
+            for one in await cluster.list(self.kind, labels=labels, **way)
+        }
+        return json_response([shown(self.table, one) for one in found.values()])
+
+    async def inspect(self, call: Call) -> Response:
+        found = await (await call.cluster()).find(self.kind, call.names["id"])
+        return json_response(shown(self.table, found))
+
+    async def create(self, call: Call) -> Response:
+        spec = self.read(await call.request.json(), call.warnings)
+        reply = await (await call.cluster()).call(*self._request("Create", spec=spec))
+        return json_response({"ID": getattr(reply, self.kind).id}, 201)
+
+    async def update(self, call: Call) -> Response:
+        body = await call.request.json()
+        version = api.Version(index=queries.version(call.request.query, self.kind))
+        spec = self.read(body, call.warnings)
+        cluster = await call.cluster()
+        found = await cluster.find(self.kind, call.names["id"])
+        known = {f"{self.kind}_id": found.id, f"{self.kind}_version": version}
+        await cluster.call(*self._request("Update", spec=spec, **known))
+        return Response()
+
+    async def remove(self, call: Call) -> Response:
+        cluster = await call.cluster()
+        found = await cluster.find(self.kind, call.names["id"])
+        await cluster.call(*self._request("Remove", **{f"{self.kind}_id": found.id}))
+        return Response(status=204)
+
+    def _request(self, verb: str, **fields: Any) -> tuple[str, Any]:
+        method = verb + self.kind.capitalize()
+        return method, getattr(api, f"{method}Request")(**fields)
+
+    @property
+    def routes(self) -> Sequence[Route]:
+        path = f"/{self.kind}s"
+        return (
+            Route("GET", path, self.listed),
+            Route("GET", f"{path}/{{id}}", self.inspect),
+            Route("POST", f"{path}/create", self.create),
+            Route("POST", f"{path}/{{id}}/update", self.update),
+            Route("DELETE", f"{path}/{{id}}", self.remove),
+        )
+
+
+_SECRETS: Final = Payloads(
+    "secret", payloads.SECRET, payloads.read_secret, ("name", "names", "id", "label")
+)
+_CONFIGS: Final = Payloads("config", payloads.CONFIG, payloads.read_config, ("name", "id", "label"))
+ROUTES: Final = (*_SECRETS.routes, *_CONFIGS.routes)

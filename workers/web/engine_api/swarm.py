@@ -1,0 +1,134 @@
+"""/swarm: the cluster as a whole, its tokens and its unlock key.
+
+A node of ours is always in one: so it cannot begin or join another in this way.
+"""
+
+from typing import Any, Final
+
+from grpc import StatusCode, aio
+
+from swarmd import api
+from swarmd.api.protos.autolock_pb2 import UnlockRequest
+from swarmd.api.protos.autolock_pb2_grpc import AutolockStub
+from swarmd.api.protos.ca_pb2_grpc import CAStub
+from swarmd.docker_json.swarm import read_swarm
+from swarmd.docker_json.swarm import swarm as shape
+from swarmd.docker_json.tables import lowered
+from swarmd.security import unlock_key as keys
+from workers.web.cluster import Cluster
+from workers.web.engine_api import queries
+from workers.web.http.messages import HttpError, Response, json_response
+from workers.web.http.routes import Call, Route
+
+_CALL_SECONDS: Final = 30.0
+_RAFT_DEFAULTS: Final = {
+    "snapshot_interval": 10000,
+    "log_entries_for_slow_followers": 500,
+    "election_tick": 10,
+    "heartbeat_tick": 1,
+}
+_MEMBER: Final = (
+    'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join'
+    " another one."
+)
+_MANAGES: Final = (
+    "You are attempting to leave the swarm on a node that is participating as a manager. Removing"
+    " the last manager erases all current state of the swarm. Use `--force` to ignore this message."
+    " "
+)
+_LEAVING: Final = (
+    "this node leaves its cluster by a command of its own, which also ends its tasks:"
+    " `swarmd leave` on this host"
+)
+
+
+async def inspect(call: Call) -> Response:
+    cluster = await call.cluster()
+    return json_response(shape(await cluster.swarm(), await root(cluster, call)))
+
+
+async def root(cluster: Cluster, call: Call) -> api.NodeTLSInfo:
+    """The root certificate as this node describes the one that it trusts."""
+    node = await cluster.get("node", str(call.host.report().get("node_id", "")))
+    found: api.NodeTLSInfo = node.description.tls_info if node else api.NodeTLSInfo()
+    return found
+
+
+async def update(call: Call) -> Response:
+    body, query = await call.request.json(), call.request.query
+    version = queries.version(query, "swarm")
+    rotation = api.KeyRotation(
+        worker_join_token=queries.is_true(query, "rotateWorkerToken"),
+        manager_join_token=queries.is_true(query, "rotateManagerToken"),
+        manager_unlock_key=queries.is_true(query, "rotateManagerUnlockKey"),
+    )
+    spec = read_swarm(body, call.warnings)
+    cluster = await call.cluster()
+    found = await cluster.swarm()
+    _keep(found.spec, spec)
+    request = api.UpdateClusterRequest(
+        cluster_id=found.id,
+        cluster_version=api.Version(index=version),
+        spec=spec,
+        rotation=rotation,
+    )
+    await cluster.call("UpdateCluster", request)
+    return Response()
+
+
+def _keep(old: api.ClusterSpec, new: api.ClusterSpec) -> None:
+    """Keep the settings that the client omitted, and reject changes that would have no effect."""
+    new.acceptance_policy.CopyFrom(old.acceptance_policy)
+    if not new.task_defaults.HasField("log_driver"):
+        new.task_defaults.CopyFrom(old.task_defaults)
+    elif not new.task_defaults.log_driver.ByteSize():
+        new.task_defaults.ClearField("log_driver")
+    for field, value in new.raft.ListFields():
+        if value not in (getattr(old.raft, field.name), _RAFT_DEFAULTS.get(field.name)):
+            reason = "swarmd does not use SwarmKit's Raft log; omit this setting"
+            raise HttpError(400, f"cannot set Raft {field.name} to {value}: {reason}")
+    new.raft.CopyFrom(old.raft)
+
+
+async def unlock_key(call: Call) -> Response:
+    """Empty where the managers do not lock themselves."""
+    ca: Any = CAStub(await call.host.channel())
+    reply = await ca.GetUnlockKey(api.GetUnlockKeyRequest(), timeout=_CALL_SECONDS)
+    return json_response({"UnlockKey": keys.show(reply.unlock_key) if reply.unlock_key else ""})
+
+
+async def unlock(call: Call) -> Response:
+    given = lowered(await call.request.json()).get("unlockkey", "")
+    if call.host.report().get("phase") != "locked":
+        raise HttpError(409, "swarm is not locked")
+    lock: Any = AutolockStub(await call.host.channel())
+    try:
+        await lock.Unlock(UnlockRequest(unlock_key=str(given)), timeout=_CALL_SECONDS)
+    except aio.AioRpcError as error:
+        if error.code() is StatusCode.UNAVAILABLE:
+            raise
+        raise HttpError(401, "swarm could not be unlocked: invalid key provided") from error
+    return Response()
+
+
+async def member(call: Call) -> Response:
+    """To begin a swarm, or to join one."""
+    await call.request.json()
+    raise HttpError(503, _MEMBER)
+
+
+async def leave(call: Call) -> Response:
+    if call.host.is_manager() and not queries.is_set(call.request.query, "force"):
+        raise HttpError(503, _MANAGES)
+    raise HttpError(501, _LEAVING)
+
+
+ROUTES: Final = (
+    Route("GET", "/swarm", inspect),
+    Route("POST", "/swarm/update", update),
+    Route("GET", "/swarm/unlockkey", unlock_key),
+    Route("POST", "/swarm/unlock", unlock),
+    Route("POST", "/swarm/init", member),
+    Route("POST", "/swarm/join", member),
+    Route("POST", "/swarm/leave", leave),
+)

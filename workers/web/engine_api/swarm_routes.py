@@ -1,0 +1,31 @@
+"""Everything that is served of the cluster; each file has its own part of the list."""
+
+from typing import Final
+
+from workers.web.engine_api import (
+    events,
+    host_processes,
+    info,
+    logs,
+    networks,
+    nodes,
+    payloads,
+    services,
+    swarm,
+    tasks,
+    volumes,
+)
+
+ROUTES: Final = (
+    *info.ROUTES,
+    *swarm.ROUTES,
+    *nodes.ROUTES,
+    *services.ROUTES,
+    *tasks.ROUTES,
+    *logs.ROUTES,
+    *payloads.ROUTES,
+    *networks.ROUTES,
+    *volumes.ROUTES,
+    *events.ROUTES,
+    *host_processes.ROUTES,
+)

@@ -1,0 +1,274 @@
+"""One client's connection: HTTP/1.1 by h11 between its bytes and an application."""
+
+import asyncio
+import contextlib
+import re
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
+from dataclasses import replace
+from typing import Final
+from urllib.parse import parse_qsl
+
+import h11
+
+from swarmd import logs
+from swarmd.clock import time_limit
+from workers.budgets import OverBudgetError
+from workers.web.http.callers import Caller
+from workers.web.http.limits import Account
+from workers.web.http.messages import (
+    App,
+    ClientLeftError,
+    HttpError,
+    Request,
+    Response,
+    TakenOver,
+    error_response,
+)
+
+log = logs.get_logger(__name__)
+CHUNK: Final = 1 << 16
+LONGEST_HEAD: Final = 1 << 20  # a filter with hundreds of ids, a registry's token
+_FIRST_READ_BYTES: Final = 4096
+_REST_SECONDS: Final = 5.0
+_HEAD_SECONDS: Final = 10.0
+_BODY_SECONDS: Final = 60.0
+_WRITE_SECONDS: Final = 60.0
+_MAX_FIELDS: Final = 100  # headers, and query parameters
+_ORIGIN: Final = re.compile(r"^https?://([^/?]*)/?", re.IGNORECASE)
+_NO_CONTENT: Final = 204
+_Event = (
+    h11.Event | type[h11.NEED_DATA] | type[h11.PAUSED]
+)  # the first never leaves this file's loop
+
+
+class Connection:
+    """`idle` is called with whether it waits for a request; nobody is cut off while it does not."""
+
+    def __init__(
+        self,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        app: App,
+        caller: Caller,
+        idle: Callable[[bool], None],
+        *,
+        account: Account,
+    ) -> None:
+        self._account = account
+        self._reader = reader
+        self._writer = writer
+        self._app = app
+        self._caller = caller
+        self._idle = idle
+        self._is_head = False
+        self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=LONGEST_HEAD)
+
+    async def serve(self) -> None:
+        """Answer one request after the other until either side wants no more."""
+        if self._caller.client:
+            with contextlib.suppress(OverBudgetError):  # reported in response to its request
+                self._account.authenticate(self._caller.client, busy=False)
+        with contextlib.suppress(ClientLeftError, ConnectionError, TimeoutError):
+            try:
+                while await self._serve_one():
+                    self._account.end_request()
+                    self._http.start_next_cycle()
+            except (HttpError, OverBudgetError) as error:
+                refusal = error_response(error.status, str(error))
+            else:
+                return
+            await self._refuse(refusal)
+
+    async def _serve_one(self) -> bool:
+        """Serve one request, and return whether another may follow."""
+        self._idle(True)
+        head = await self._read_head()
+        self._idle(False)
+        if not isinstance(head, h11.Request):
+            return False
+        self._is_head = head.method == b"HEAD"
+        if self._caller.client:
+            self._account.authenticate(self._caller.client)
+        with self._account.call():
+            answer = await self._app(self._request(head))
+        if isinstance(answer, TakenOver):
+            await answer.talk(_Wire(self._reader, self._writer, self._http.trailing_data[0]))
+            return False
+        # Only reads are refused at this point: a change has already been made.
+        if head.method in (b"GET", b"HEAD") and isinstance(answer.body, bytes):
+            self._account.charge_response(len(answer.body))
+        await self._respond(answer, headless=self._is_head)
+        return await self._read_rest()
+
+    async def _read_head(self) -> _Event:
+        self._is_head = False
+        if not self._http.trailing_data[0]:
+            self._http.receive_data(await self._reader.read(_FIRST_READ_BYTES))
+        else:
+            await asyncio.sleep(0)  # let other clients run between pipelined requests
+        try:
+            async with time_limit(_HEAD_SECONDS):
+                return await self._next_event()
+        except TimeoutError as error:
+            raise HttpError(408, f"request headers incomplete after {_HEAD_SECONDS:g} s") from error
+        except h11.RemoteProtocolError as error:
+            reason = f"not an HTTP request: {error!s:.200}"
+            raise HttpError(error.error_status_hint, reason) from error
+
+    def _request(self, head: h11.Request) -> Request:
+        if len(head.headers) > _MAX_FIELDS:
+            raise HttpError(431, f"too many request headers: the limit is {_MAX_FIELDS}")
+        headers: dict[str, str] = {}
+        for raw_name, raw_value in head.headers:
+            name, value = raw_name.decode("ascii"), raw_value.decode("latin-1")
+            separator = "; " if name == "cookie" else ", "
+            headers[name] = headers[name] + separator + value if name in headers else value
+        target = head.target.decode("latin-1")
+        if origin := _ORIGIN.match(target):  # absolute form (RFC 9112, section 3.2.2)
+            headers["host"], target = origin[1], "/" + target[origin.end() :]
+        if not target.startswith("/") and (head.method, target) != (b"OPTIONS", "*"):
+            raise HttpError(400, f"invalid request target {target[:200]!r}: must start with /")
+        path, _, query = target.partition("?")
+        if query.count("&") >= _MAX_FIELDS:
+            raise HttpError(400, f"too many query parameters: the limit is {_MAX_FIELDS}")
+        return Request(
+            method=head.method.decode("ascii"),
+            path=path,
+            raw_query=query,
+            query=dict(reversed(parse_qsl(query, keep_blank_values=True))),
+            headers=headers,
+            body=self._body(),
+            caller=self._caller.name,
+            authenticate=self._account.authenticate,
+        )
+
+    async def _body(self) -> AsyncIterator[bytes]:
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + _BODY_SECONDS
+        while True:
+            if self._http.they_are_waiting_for_100_continue:
+                await self._send(h11.InformationalResponse(status_code=100, headers=[]))
+            try:
+                async with time_limit(deadline - loop.time()):
+                    event = await self._next_event()
+            except TimeoutError as error:
+                reason = f"request body incomplete after {_BODY_SECONDS:g} s"
+                raise HttpError(408, reason) from error
+            except h11.RemoteProtocolError as error:
+                reason = f"the request's body is not sound HTTP: {error!s:.200}"
+                raise HttpError(error.error_status_hint, reason) from error
+            if not isinstance(event, h11.Data):
+                return
+            yield bytes(event.data)
+
+    async def _next_event(self) -> _Event:
+        while (event := self._http.next_event()) is h11.NEED_DATA:
+            data = await self._reader.read(CHUNK)
+            if not data and self._http.their_state is not h11.IDLE:
+                raise ClientLeftError
+            self._account.charge_request(len(data))
+            self._http.receive_data(data)
+        return event
+
+    async def _respond(self, response: Response, *, headless: bool) -> None:
+        headers, body = list(response.headers.items()), response.body
+        if isinstance(body, bytes):
+            if response.status != _NO_CONTENT:
+                headers.append(("Content-Length", str(len(body))))
+            async with time_limit(_WRITE_SECONDS):
+                await self._send(h11.Response(status_code=response.status, headers=headers))
+            for start in range(0, 0 if headless else len(body), CHUNK):
+                async with time_limit(_WRITE_SECONDS):
+                    await self._send(h11.Data(data=body[start : start + CHUNK]))
+        else:
+            await self._read_rest()
+            await self._send(h11.Response(status_code=response.status, headers=headers))
+            if not headless:
+                await self._stream(body)
+        await self._send(h11.EndOfMessage())
+
+    async def _stream(self, parts: AsyncIterator[bytes]) -> None:
+        """Send each part as it comes; a client that leaves ends their source at once."""
+        sending = asyncio.create_task(self._send_parts(parts))
+        leaving = asyncio.create_task(self._wait_left())
+        try:
+            await asyncio.wait([sending, leaving], return_when=asyncio.FIRST_COMPLETED)
+            if not sending.done():
+                raise ClientLeftError
+            sending.result()
+        finally:
+            for task in (sending, leaving):
+                task.cancel()
+            await asyncio.gather(sending, leaving, return_exceptions=True)
+
+    async def _send_parts(self, parts: AsyncIterator[bytes]) -> None:
+        try:
+            async for part in parts:
+                await self._send(h11.Data(data=part))
+        finally:
+            if isinstance(parts, AsyncGenerator):
+                await parts.aclose()
+
+    async def _wait_left(self) -> None:
+        """Return when the client disconnects, or pipelines more than CHUNK bytes."""
+        ahead = len(self._http.trailing_data[0])
+        while ahead < CHUNK and (data := await self._reader.read(CHUNK - ahead)):
+            self._http.receive_data(data)
+            ahead += len(data)
+
+    async def _read_rest(self) -> bool:
+        """Let go of a body that nobody wanted; whether it ended, so that a request can follow.
+
+        Without that, the client could not write on, and would never read the answer.
+        """
+        try:
+            async with time_limit(_REST_SECONDS):
+                while self._http.their_state is h11.SEND_BODY:
+                    await self._next_event()
+        except (TimeoutError, h11.RemoteProtocolError):
+            return False
+        return self._http.their_state is h11.DONE and self._http.our_state in {
+            h11.DONE,
+            h11.SEND_RESPONSE,
+        }
+
+    async def _refuse(self, response: Response) -> None:
+        """Send a final error response if that is still possible, and free the request."""
+        if self._http.our_state in {h11.IDLE, h11.SEND_RESPONSE}:
+            headers = {**response.headers, "Connection": "close"}
+            await self._respond(replace(response, headers=headers), headless=self._is_head)
+        self._http = h11.Connection(h11.SERVER)
+        self._account.end_request()
+        _Wire(self._reader, self._writer, b"").end()
+        # Closing with unread input would reset the connection and could discard the response.
+        async with time_limit(_REST_SECONDS):
+            while await self._reader.read(CHUNK):
+                pass
+
+    async def _send(self, event: h11.Event) -> None:
+        if data := self._http.send(event):
+            self._writer.write(data)
+            await self._writer.drain()
+
+
+class _Wire:
+    """The connection as plain bytes; `received` are those that were read with the head."""
+
+    def __init__(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, received: bytes
+    ) -> None:
+        self._reader = reader
+        self._writer = writer
+        self._received = received
+
+    async def read(self) -> bytes:
+        received, self._received = self._received, b""
+        return received or await self._reader.read(CHUNK)
+
+    async def write(self, data: bytes) -> None:
+        self._writer.write(data)
+        await self._writer.drain()
+
+    def end(self) -> None:
+        with contextlib.suppress(OSError, NotImplementedError):  # it is closed; TLS has no such end
+            self._writer.write_eof()

@@ -1,0 +1,152 @@
+"""The clients of the listeners that the parent holds: let in, counted, and cut off when idle."""
+
+import asyncio
+import contextlib
+import socket
+import ssl
+from dataclasses import dataclass
+from typing import Final
+
+from swarmd import logs
+from swarmd.clock import Clock
+from workers.web.http.callers import caller_of
+from workers.web.http.connection import CHUNK, Connection
+from workers.web.http.limits import Account, ListenerBudgets
+from workers.web.http.messages import App
+
+log = logs.get_logger(__name__)
+_HANDSHAKE_SECONDS: Final = 10.0
+_RETRY_SECONDS: Final = 1.0
+_ACCEPT_BATCH: Final = 8  # small, so that a request is read before newer connections can evict it
+
+
+@dataclass(frozen=True, slots=True)
+class _Listener:
+    socket: socket.socket
+    app: App
+    tls: ssl.SSLContext | None
+    budgets: ListenerBudgets
+
+
+class Server:
+    """Serves until `close`; `idle_seconds` is how long a client may ask nothing."""
+
+    def __init__(self, clock: Clock, idle_seconds: float) -> None:
+        self._clock = clock
+        self._idle_seconds = idle_seconds
+        self._listeners: list[socket.socket] = []
+        self._clients: dict[asyncio.Task[None], float | None] = {}  # idle since; None: at work
+        self._empty_since = clock.monotonic()
+
+    def listen(self, listener: socket.socket, app: App, tls: ssl.SSLContext | None = None) -> None:
+        """Let clients in from now on."""
+        listener.setblocking(False)
+        self._listeners.append(listener)
+        self._watch(_Listener(listener, app, tls, ListenerBudgets()))
+
+    async def wait_unused(self) -> None:
+        """Cut off who is idle for too long; returns when for as long there was nobody.
+
+        Nobody is let in any more then: who comes now waits in the listener, for the next worker.
+        """
+        while True:
+            now = self._clock.monotonic()
+            for task, since in self._clients.items():
+                if since is not None and now - since >= self._idle_seconds:
+                    task.cancel()
+            if not self._clients and now - self._empty_since >= self._idle_seconds:
+                break
+            await self._clock.sleep(self._idle_seconds / 10)
+        self._stop_listening()
+
+    async def close(self) -> None:
+        """Cut off everybody."""
+        self._stop_listening()
+        clients = list(self._clients)
+        for task in clients:
+            task.cancel()
+        await asyncio.gather(*clients, return_exceptions=True)
+
+    def _stop_listening(self) -> None:
+        while self._listeners:
+            asyncio.get_running_loop().remove_reader(self._listeners.pop())
+
+    def _accept(self, listener: _Listener) -> None:
+        """Accept without awaiting, so that no client is accepted while the worker exits."""
+        for _ in range(_ACCEPT_BATCH):
+            try:
+                plain, address = listener.socket.accept()
+            except (BlockingIOError, ConnectionAbortedError):
+                return
+            except OSError as error:  # out of descriptors: pause to avoid a busy loop
+                log.warning("failed to accept a connection", extra=logs.fields(reason=error))
+                loop = asyncio.get_running_loop()
+                loop.remove_reader(listener.socket)
+                loop.call_later(_RETRY_SECONDS, self._watch, listener)
+                return
+            host = address[0] if isinstance(address, tuple) else ""
+            task = asyncio.create_task(self._serve(plain, host, listener), name="client")
+            self._clients[task] = self._clock.monotonic()
+            task.add_done_callback(self._forget)
+
+    def _watch(self, listener: _Listener) -> None:
+        if listener.socket in self._listeners:
+            asyncio.get_running_loop().add_reader(listener.socket, self._accept, listener)
+
+    def _forget(self, task: asyncio.Task[None]) -> None:
+        del self._clients[task]
+        self._empty_since = self._clock.monotonic()
+        if not task.cancelled() and (error := task.exception()):
+            log.error("a client's connection failed", exc_info=error)
+
+    async def _serve(self, plain: socket.socket, host: str, listener: _Listener) -> None:
+        task = asyncio.current_task()
+        assert task is not None
+
+        def idle(waits: bool) -> None:
+            self._clients[task] = self._clock.monotonic() if waits else None
+
+        with contextlib.closing(Account(listener.budgets, host, task.cancel)) as account:
+            try:
+                reader, writer = await _open_streams(plain, listener.tls)
+            except OSError as error:  # includes a missing or untrusted client certificate
+                log.info("refused a client", extra=logs.fields(reason=error))
+                return
+            try:
+                caller = caller_of(writer.transport)
+                await Connection(
+                    reader, writer, listener.app, caller, idle, account=account
+                ).serve()
+                account.end_request()
+                idle(True)
+                writer.close()
+                with contextlib.suppress(OSError):
+                    await writer.wait_closed()
+            finally:
+                # close() alone keeps the socket open for as long as the client does not read.
+                if plain.fileno() >= 0:
+                    writer.transport.abort()
+
+
+async def _open_streams(
+    plain: socket.socket, tls: ssl.SSLContext | None
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    loop = asyncio.get_running_loop()
+    reader = asyncio.StreamReader(limit=CHUNK // 4)
+    protocol = _BoundedProtocol(reader)
+    transport, _ = await loop.connect_accepted_socket(
+        lambda: protocol, plain, ssl=tls, ssl_handshake_timeout=_HANDSHAKE_SECONDS if tls else None
+    )
+    return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
+
+
+class _BoundedProtocol(asyncio.StreamReaderProtocol, asyncio.BufferedProtocol):
+    """Read at most CHUNK bytes at a time. By default, asyncio reads 256 KiB per connection."""
+
+    _buffer: Final = memoryview(bytearray(CHUNK))  # shared: it is copied before the next read
+
+    def get_buffer(self, _sizehint: int, /) -> memoryview:
+        return self._buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self.data_received(bytes(self._buffer[:nbytes]))
