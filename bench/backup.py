@@ -22,13 +22,13 @@ import grpc
 
 from bench.daemon import Daemon, daemon
 from bench.figures import Figure, show
-from bench.store import TASKS_A_SERVICE, create, new_task
+from bench.store import TASKS_PER_SERVICE, create, new_task
 from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.clock import SystemClock
 from swarmd.ids import new_id
-from swarmd.rpc.channel import OPTIONS, leaf_shown
+from swarmd.rpc.channel import OPTIONS, fetch_server_certificate
 from swarmd.security import data_key
 from swarmd.store import SqliteBackend, Store, WriteTx
 
@@ -43,8 +43,8 @@ def fill(one: Daemon, count: int, tasks: int) -> None:
 
 
 async def _filled(one: Daemon, count: int, running: int) -> None:
-    keys = data_key.open_data_keys(one.state_dir.node_key)
-    backend = SqliteBackend(one.state_dir.store, keys.sealer(one.state_dir.node_key))
+    keys = data_key.ensure_data_keys(one.state_dir.node_key)
+    backend = SqliteBackend(one.state_dir.store, keys.make_cipher(one.state_dir.node_key))
     async with Store(backend, SystemClock()) as store:
         await store.update(_slow_heartbeats)
         tasks = [_running(number) for number in range(running)]
@@ -82,7 +82,7 @@ def _service(number: int, service_id: str) -> api.Service:
     spec = api.ServiceSpec(
         annotations=api.Annotations(name=f"web-{number}", labels={"tier": "front"}),
         task=new_task(number).spec,
-        replicated=api.ReplicatedService(replicas=TASKS_A_SERVICE),
+        replicated=api.ReplicatedService(replicas=TASKS_PER_SERVICE),
     )
     return api.Service(id=service_id, spec=spec, spec_version=api.Version(index=7))
 
@@ -107,7 +107,7 @@ class _Client(threading.Thread):
     def run(self) -> None:
         with socket.socket(socket.AF_UNIX) as plain:
             plain.connect(str(self._path))
-            credentials = grpc.ssl_channel_credentials(leaf_shown(plain))
+            credentials = grpc.ssl_channel_credentials(fetch_server_certificate(plain))
         with grpc.secure_channel(f"unix:{self._path}", credentials, OPTIONS) as channel:
             stub = ControlStub(channel)  # type: ignore[no-untyped-call]
             while not self._enough.is_set():
@@ -164,7 +164,7 @@ def measure(count: int) -> Iterator[Figure]:
             yield Figure("start after it", restored.start(), "s")
         finally:
             restored.stop()
-            restored.end_tasks()
+            restored.stop_tasks()
 
 
 @click.command()

@@ -23,7 +23,7 @@ from bench.daemon import daemon
 from bench.figures import Figure, show
 from bench.fleet import Behaviour, Fleet, phases
 from bench.fleet.cluster import Cluster
-from swarmd.rpc.wakeups import take_all
+from swarmd.rpc.wakeups import batch_grpc_events
 from swarmd.state.state_dir import StateDir
 
 _IDLE_SECONDS = 20.0
@@ -56,13 +56,13 @@ def main(rounds: int, manager: str | None, **size: Any) -> None:
 def _ours(size: Size) -> Iterator[tuple[Row, float]]:
     with daemon() as one:
         one.start()
-        address, pid = one.report()["remote_addr"], one.worker("manager")["pid"]
+        address, pid = one.report()["remote_addr"], one.child("manager")["pid"]
         yield from _figures((), f"{address},{one.state_dir.root},{pid}", size)
 
 
 def _dockers(size: Size) -> Iterator[tuple[Row, float]]:
     # Imported here: who measures ours alone needs no Docker Engine.
-    from tests.interop.peers import docker_host  # noqa: PLC0415
+    from tests.interop.docker_hosts import docker_host  # noqa: PLC0415
     from tests.support.networks import lan  # noqa: PLC0415
 
     with lan() as net, docker_host(net) as one:
@@ -88,7 +88,7 @@ def _figures(where: Sequence[str], manager: str, size: Size) -> Iterator[tuple[R
 
 def _measure(manager: str, size: Size) -> Iterator[Figure]:
     with asyncio.Runner() as runner:
-        take_all(runner.get_loop())
+        batch_grpc_events(runner.get_loop())
         figures = _phases(manager, size)
         while figure := runner.run(anext(figures, None)):
             yield figure
@@ -97,7 +97,7 @@ def _measure(manager: str, size: Size) -> Iterator[Figure]:
 async def _phases(manager: str, size: Size) -> AsyncIterator[Figure]:
     address, state_dir, pid = manager.split(",")
     async with (
-        Cluster.by_port(address, StateDir(Path(state_dir)), int(pid)) as cluster,
+        Cluster.connect_remote(address, StateDir(Path(state_dir)), int(pid)) as cluster,
         Fleet(cluster.address, cluster.token) as fleet,
     ):
         await cluster.drain_all()
@@ -116,10 +116,10 @@ async def _phases(manager: str, size: Size) -> AsyncIterator[Figure]:
 
 async def _on_a_network(cluster: Cluster, fleet: Fleet, size: Size) -> AsyncIterator[Figure]:
     async for figure in phases.join(
-        cluster, fleet, size["nodes"], Behaviour(carries_networks=True)
+        cluster, fleet, size["nodes"], Behaviour(supports_overlay=True)
     ):
         yield figure
-    await cluster.make_network(_SUBNET)
+    await cluster.create_network(_SUBNET)
     async for figure in phases.tasks(cluster, fleet, size["tasks"]):
         yield figure
 

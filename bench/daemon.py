@@ -16,17 +16,17 @@ from typing import Any
 
 from swarmd.state.state_dir import StateDir
 
-PATIENCE_SECONDS = 180.0
-LOOK_SECONDS = 0.005
+TIMEOUT = 180.0
+POLL_INTERVAL = 0.005
 
 
-def wait(condition: Callable[[], Any], seconds: float = PATIENCE_SECONDS) -> Any:
+def wait(condition: Callable[[], Any], seconds: float = TIMEOUT) -> Any:
     """The first true value of `condition`; raises TimeoutError."""
     deadline = time.monotonic() + seconds
     while not (value := condition()):
         if time.monotonic() > deadline:
             raise TimeoutError(f"nothing after {seconds} s")
-        time.sleep(LOOK_SECONDS)
+        time.sleep(POLL_INTERVAL)
     return value
 
 
@@ -68,7 +68,7 @@ class Daemon:
         assert self.process is not None, "started first"
         begin = time.monotonic()
         self.process.terminate()
-        self.process.wait(PATIENCE_SECONDS)
+        self.process.wait(TIMEOUT)
         return time.monotonic() - begin
 
     def report(self) -> dict[str, Any]:
@@ -79,18 +79,18 @@ class Daemon:
             return {}
         return facts
 
-    def worker(self, name: str) -> dict[str, Any]:
+    def child(self, name: str) -> dict[str, Any]:
         return next(one for one in self.report()["processes"] if one["name"] == name)
 
     def kill(self, worker: str) -> float:
         """Seconds from kill -9 of a worker to a node that is ready again."""
-        pid = self.worker(worker)["pid"]
+        pid = self.child(worker)["pid"]
         begin = time.monotonic()
         os.kill(pid, signal.SIGKILL)
-        wait(lambda: self.worker(worker)["pid"] not in (pid, None, 0) and self.report()["ready"])
+        wait(lambda: self.child(worker)["pid"] not in (pid, None, 0) and self.report()["ready"])
         return time.monotonic() - begin
 
-    def end_tasks(self) -> None:
+    def stop_tasks(self) -> None:
         """`swarmd stop --tasks`: nothing is left running."""
         command = [sys.executable, "-m", "swarmd", "stop", "--tasks"]
         command += ["--state-dir", str(self.state_dir.root)]
@@ -107,7 +107,7 @@ def daemon(**environment: str) -> Iterator[Daemon]:
         finally:
             if one.process is not None and one.process.poll() is None:
                 one.stop()
-            one.end_tasks()
+            one.stop_tasks()
 
 
 def _free_port() -> int:

@@ -6,14 +6,14 @@ from collections.abc import Callable, Iterator, Sequence
 
 from bench.daemon import wait
 from bench.managers import config_name
-from bench.writer import Door
-from tests.interop.peers import DockerHost, docker_host
+from bench.writer import Connector
+from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support.networks import lan
 
 _PATIENCE_SECONDS = 120.0
 
 
-class Dockers:
+class DockerManagers:
     """Of one swarm; containerd lives on when one is killed, as it has no part in it."""
 
     settle_seconds = 4.0
@@ -25,7 +25,7 @@ class Dockers:
         self._stops: list[threading.Thread] = []
 
     @property
-    def doors(self) -> Sequence[Door]:
+    def connectors(self) -> Sequence[Connector]:
         return [_door(host) for host in self._hosts]
 
     def leader(self) -> int:
@@ -43,7 +43,7 @@ class Dockers:
         self._stops.append(threading.Thread(target=self._hosts[number].stop))
         self._stops[-1].start()
 
-    def bring_back(self, number: int) -> None:
+    def restart(self, number: int) -> None:
         while self._stops:
             self._stops.pop().join()
         self._hosts[number].start()
@@ -51,7 +51,7 @@ class Dockers:
 
 
 @contextlib.contextmanager
-def docker_managers(count: int) -> Iterator[Dockers]:
+def docker_managers(count: int) -> Iterator[DockerManagers]:
     """So many in one swarm; nothing of them is left. Raises pytest's Skipped with what lacks."""
     with contextlib.ExitStack() as stack:
         net = stack.enter_context(lan())
@@ -61,7 +61,7 @@ def docker_managers(count: int) -> Iterator[Dockers]:
             own = f"--advertise-addr={one.host.address}"
             token = first.token("manager")
             one.docker("swarm", "join", own, "--token", token, first.manager_address)
-        yield Dockers(hosts)
+        yield DockerManagers(hosts)
 
 
 def _is_whole(host: DockerHost) -> bool:
@@ -69,7 +69,7 @@ def _is_whole(host: DockerHost) -> bool:
     return "Leader" in said and "Unreachable" not in said
 
 
-def _door(host: DockerHost) -> Door:
+def _door(host: DockerHost) -> Connector:
     @contextlib.contextmanager
     def door() -> Iterator[Callable[[], object]]:
         with contextlib.closing(host.client()) as client:

@@ -17,7 +17,7 @@ import psutil
 from bench.daemon import daemon, wait
 from bench.figures import Figure, show
 from swarmd.rpc.unix_http import UnixConnection
-from tests.interop.peers import docker_host
+from tests.interop.docker_hosts import docker_host
 from tests.support.networks import lan
 
 _RUNS = 200
@@ -43,7 +43,7 @@ def measure(services: int) -> Iterator[Figure]:
         place = node.home / "swarmd-docker.sock"
         yield Figure("ours: first answer, from a node that nobody asked before", _first(place), "s")
         yield from _ask("ours", place, services)
-        memory = psutil.Process(node.worker("web")["pid"]).memory_full_info().pss
+        memory = psutil.Process(node.child("web")["pid"]).memory_full_info().pss
         yield Figure("ours: memory of the web worker (PSS)", memory / (1 << 20), "MiB")
     with lan() as net, docker_host(net) as host:
         host.docker("swarm", "init", f"--advertise-addr={host.host.address}")

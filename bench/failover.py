@@ -15,12 +15,12 @@ from typing import Any, Final
 import click
 import pytest
 
-from bench.docker_managers import Dockers, docker_managers
-from bench.failing import failovers
+from bench.docker_managers import DockerManagers, docker_managers
+from bench.failover_timing import time_failovers
 from bench.figures import Figure, show
-from bench.large import large
-from bench.managers import Managers, Ours, managers
-from bench.writer import Door, Writer
+from bench.large_store import measure_large_store
+from bench.managers import Managers, SwarmdManagers, managers
+from bench.writer import Connector, Writer
 
 _HOLD_SECONDS: Final = 3.0
 _HANDOVER_SECONDS: Final = 0.3
@@ -37,7 +37,7 @@ def _both(name: str, spent: list[float], hold: float | None = None) -> Iterator[
 
 def writes(of: Managers) -> Iterator[Figure]:
     """By one client at the leader, then by many."""
-    door = of.doors[of.leader()]
+    door = of.connectors[of.leader()]
     spent = sorted(_creates(door))
     yield Figure(f"{of.name}: a create, p50", spent[len(spent) // 2] * 1000, "ms")
     yield Figure(f"{of.name}: a create, p99", spent[len(spent) * 99 // 100] * 1000, "ms")
@@ -47,11 +47,11 @@ def writes(of: Managers) -> Iterator[Figure]:
     time.sleep(_WRITING_SECONDS)
     for writer in writers:
         writer.stop()
-    total = sum(len(writer.done) for writer in writers)
+    total = sum(len(writer.acknowledged) for writer in writers)
     yield Figure(f"{of.name}: creates by {_CLIENTS} clients", total / _WRITING_SECONDS, "/s")
 
 
-def _creates(door: Door) -> Iterator[float]:
+def _creates(door: Connector) -> Iterator[float]:
     with door() as create:
         for _ in range(_WRITES):
             begun = time.monotonic()
@@ -59,19 +59,19 @@ def _creates(door: Door) -> Iterator[float]:
             yield time.monotonic() - begun
 
 
-def ours(three: Ours, runs: int) -> Iterator[Figure]:
+def ours(three: SwarmdManagers, runs: int) -> Iterator[Figure]:
     """Of swarmd's managers, each way for the lead to end."""
     hold, handover = _HOLD_SECONDS, _HANDOVER_SECONDS
-    yield from _both("leader's host killed", failovers(three, three.kill, runs), hold)
-    killed = failovers(three, three.kill_worker, runs)
+    yield from _both("leader's host killed", time_failovers(three, three.kill, runs), hold)
+    killed = time_failovers(three, three.kill_manager_process, runs)
     yield from _both("leader's manager worker killed", killed, hold)
-    yield from _both("leader stopped", failovers(three, three.stop, runs), handover)
+    yield from _both("leader stopped", time_failovers(three, three.stop, runs), handover)
 
 
-def dockers(three: Dockers, runs: int) -> Iterator[Figure]:
+def dockers(three: DockerManagers, runs: int) -> Iterator[Figure]:
     """The same of Docker Engine's, which are one process each."""
-    yield from _both("Docker's leader killed", failovers(three, three.kill, runs))
-    yield from _both("Docker's leader stopped", failovers(three, three.stop, runs))
+    yield from _both("Docker's leader killed", time_failovers(three, three.kill, runs))
+    yield from _both("Docker's leader stopped", time_failovers(three, three.stop, runs))
 
 
 def measure(runs: int, docker_runs: int, sizes: Sequence[int], objects: int) -> Iterator[Figure]:
@@ -87,11 +87,13 @@ def measure(runs: int, docker_runs: int, sizes: Sequence[int], objects: int) -> 
     if docker_runs:
         yield from _of_docker(_FORM, partial(dockers, runs=docker_runs))
     if objects:
-        yield from large(objects, objects // 10)
-        yield from large(objects, objects)
+        yield from measure_large_store(objects, objects // 10)
+        yield from measure_large_store(objects, objects)
 
 
-def _of_docker(count: int, measured: Callable[[Dockers], Iterator[Figure]]) -> Iterator[Figure]:
+def _of_docker(
+    count: int, measured: Callable[[DockerManagers], Iterator[Figure]]
+) -> Iterator[Figure]:
     try:
         with docker_managers(count) as some:
             yield from measured(some)

@@ -16,8 +16,8 @@ from bench.daemon import Daemon, daemon
 from bench.figures import Figure
 from bench.fleet import Fleet, phases
 from bench.fleet.cluster import Cluster
-from bench.plot import Panel, drawing
-from swarmd.rpc.wakeups import take_all
+from bench.plot import Panel, render_svg
+from swarmd.rpc.wakeups import batch_grpc_events
 
 _NODES: Final = (100, 300, 1_000, 3_000)
 _TASKS: Final = (1_000, 10_000, 100_000)
@@ -50,7 +50,7 @@ def main(kept: Path, plot: Path) -> None:
     by_tasks = [(_USUAL_NODES, tasks) for tasks in _TASKS]
     by_nodes = [(nodes, _USUAL_TASKS) for nodes in _NODES]
     with asyncio.Runner() as runner:
-        take_all(runner.get_loop())
+        batch_grpc_events(runner.get_loop())
         for nodes, tasks in dict.fromkeys([*by_tasks, *by_nodes]):
             if f"{nodes}/{tasks}" not in known:
                 known[f"{nodes}/{tasks}"] = found = _measure(runner, nodes, tasks)
@@ -66,7 +66,7 @@ def main(kept: Path, plot: Path) -> None:
             for name, title in _BY_TASKS.items()
         ],
     }
-    plot.write_text(drawing(rows))
+    plot.write_text(render_svg(rows))
 
 
 def _measure(runner: asyncio.Runner, nodes: int, tasks: int) -> Found:
@@ -76,13 +76,13 @@ def _measure(runner: asyncio.Runner, nodes: int, tasks: int) -> Found:
 
 
 async def _grow(one: Daemon, nodes: int, tasks: int) -> Found:
-    async with Cluster.of(one) as cluster, Fleet(cluster.address, cluster.token) as fleet:
+    async with Cluster.connect(one) as cluster, Fleet(cluster.address, cluster.token) as fleet:
         await cluster.drain_all()
         spent = cluster.cpu_seconds
         while missing := nodes - len(fleet.agents):
-            await fleet.join(min(missing, _AT_ONCE), trusting=True)
+            await fleet.join(min(missing, _AT_ONCE), share_root_ca=True)
         join = cluster.cpu_seconds - spent
-        await cluster.wait_quiet(nodes)
+        await cluster.wait_idle(nodes)
         (idle,) = await _values(phases.idle(cluster, _IDLE_SECONDS))
         _, running, _, work, *_, memory, beat = await _values(phases.tasks(cluster, fleet, tasks))
     return {

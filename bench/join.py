@@ -58,22 +58,22 @@ def _join_one(manager: Daemon) -> float:
 
 
 async def _door(manager: Daemon) -> tuple[str, str]:
-    async with Cluster.of(manager) as cluster:
+    async with Cluster.connect(manager) as cluster:
         return cluster.address, cluster.token
 
 
 async def _check_ready(manager: Daemon, node_id: str) -> None:
     """The manager sees it too: a node says that it is ready once it is registered."""
-    async with Cluster.of(manager) as cluster:
+    async with Cluster.connect(manager) as cluster:
         (node,) = [node for node in await cluster.nodes() if node.id == node_id]
         assert node.status.state == api.NodeStatus.State.READY, node.status
 
 
 async def _join_many(manager: Daemon, nodes: int, *, trusting: bool) -> list[Figure]:
     """With `trusting`, the root CA is given: two connections a node, and four without."""
-    async with Cluster.of(manager) as cluster, Fleet(cluster.address, cluster.token) as fleet:
+    async with Cluster.connect(manager) as cluster, Fleet(cluster.address, cluster.token) as fleet:
         begin, spent = time.monotonic(), cluster.cpu_seconds
-        await fleet.join(nodes, trusting=trusting)
+        await fleet.join(nodes, share_root_ca=trusting)
         seconds, spent = time.monotonic() - begin, cluster.cpu_seconds - spent
     how = "root CA given" if trusting else "root CA fetched by each"
     name = f"{nodes:,} nodes join at once, {how}"
@@ -92,7 +92,7 @@ def _secret(manager: Daemon, number: int) -> float:
 
 
 async def _serve_secret(manager: Daemon, name: str) -> str:
-    async with Cluster.of(manager) as cluster:
+    async with Cluster.connect(manager) as cluster:
         spec = api.SecretSpec(annotations=api.Annotations(name=name), data=b"s" * _SECRET_BYTES)
         made = await cluster.control.CreateSecret(api.CreateSecretRequest(spec=spec))
         service = api.ServiceSpec(annotations=api.Annotations(name=name))
@@ -107,7 +107,7 @@ async def _serve_secret(manager: Daemon, name: str) -> str:
 
 
 async def _remove(manager: Daemon, service_id: str) -> None:
-    async with Cluster.of(manager) as cluster:
+    async with Cluster.connect(manager) as cluster:
         request = api.RemoveServiceRequest(service_id=service_id)
         await cluster.control.RemoveService(request)
 

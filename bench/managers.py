@@ -14,10 +14,10 @@ import grpc
 import psutil
 
 from bench.daemon import Daemon, daemon, wait
-from bench.writer import Door
+from bench.writer import Connector
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
-from swarmd.rpc.channel import OPTIONS, leaf_shown
+from swarmd.rpc.channel import OPTIONS, fetch_server_certificate
 
 
 class Managers(Protocol):
@@ -28,7 +28,7 @@ class Managers(Protocol):
     """After one came back, until who leads is as it stays."""
 
     @property
-    def doors(self) -> Sequence[Door]: ...
+    def connectors(self) -> Sequence[Connector]: ...
 
     def leader(self) -> int: ...
 
@@ -38,53 +38,53 @@ class Managers(Protocol):
     def stop(self, number: int) -> None:
         """In good order; does not wait for it."""
 
-    def bring_back(self, number: int) -> None:
+    def restart(self, number: int) -> None:
         """Once it is gone, so that all of them are there again."""
 
 
-class Ours:
+class SwarmdManagers:
     """swarmd's."""
 
     settle_seconds = 4.0  # until the raft's lead is on another host than the swarm's
 
     def __init__(self, of: Sequence[Daemon]) -> None:
-        self.of = list(of)
+        self.nodes = list(of)
         self.name = f"{len(of)} manager{'s' if len(of) > 1 else ''}"
 
     @property
-    def doors(self) -> Sequence[Door]:
-        return [_door(one.socket) for one in self.of]
+    def connectors(self) -> Sequence[Connector]:
+        return [_door(one.socket) for one in self.nodes]
 
     def leader(self) -> int:
-        return self.of.index(leader_of(self.of))
+        return self.nodes.index(wait_for_leader(self.nodes))
 
     def kill(self, number: int) -> None:
         names = ("manager", "agent", "etcd")  # etcd itself ends with its worker
-        one = self.of[number]
-        for pid in (one.report()["pid"], *(one.worker(name)["pid"] for name in names)):
+        one = self.nodes[number]
+        for pid in (one.report()["pid"], *(one.child(name)["pid"] for name in names)):
             os.kill(pid, signal.SIGKILL)
 
-    def kill_worker(self, number: int) -> None:
+    def kill_manager_process(self, number: int) -> None:
         """The manager worker alone: its parent starts it again."""
-        os.kill(self.of[number].worker("manager")["pid"], signal.SIGKILL)
+        os.kill(self.nodes[number].child("manager")["pid"], signal.SIGKILL)
 
     def stop(self, number: int) -> None:
-        process = self.of[number].process
+        process = self.nodes[number].process
         assert process is not None
         process.terminate()
 
-    def bring_back(self, number: int) -> None:
-        process = self.of[number].process
+    def restart(self, number: int) -> None:
+        process = self.nodes[number].process
         assert process is not None
         if process.poll() is not None or not self._is_ready(number):
             process.wait(60)
-            self.of[number].start()
-        wait(lambda: all(map(self._is_ready, range(len(self.of)))))
+            self.nodes[number].start()
+        wait(lambda: all(map(self._is_ready, range(len(self.nodes)))))
 
-    def beside(self, leader: Daemon) -> dict[str, psutil.Process]:
+    def other_processes(self, leader: Daemon) -> dict[str, psutil.Process]:
         """The quorum's processes beside the leader's manager, by what they are."""
         found = {}
-        for number, one in enumerate(self.of, 1):
+        for number, one in enumerate(self.nodes, 1):
             place = "leader" if one is leader else f"follower {number}"
             workers = {each["name"]: each["pid"] for each in one.report()["processes"]}
             if one is not leader:
@@ -96,22 +96,22 @@ class Ours:
         return found
 
     def _is_ready(self, number: int) -> bool:
-        return bool(self.of[number].report().get("ready"))
+        return bool(self.nodes[number].report().get("ready"))
 
 
 @contextlib.contextmanager
-def managers(count: int) -> Iterator[Ours]:
+def managers(count: int) -> Iterator[SwarmdManagers]:
     """So many in one quorum, ready."""
     with contextlib.ExitStack() as stack:
         found = [stack.enter_context(daemon())]
         found[0].start()
         while len(found) < count:
-            found.append(stack.enter_context(daemon(**as_manager(found[0]))))
+            found.append(stack.enter_context(daemon(**manager_join_environment(found[0]))))
             found[-1].start()
-        yield Ours(found)
+        yield SwarmdManagers(found)
 
 
-def as_manager(first: Daemon) -> dict[str, str]:
+def manager_join_environment(first: Daemon) -> dict[str, str]:
     """The environment of one that joins it."""
     with control(first.socket) as stub:
         cluster = stub.ListClusters(api.ListClustersRequest(), timeout=10).clusters[0]
@@ -120,7 +120,7 @@ def as_manager(first: Daemon) -> dict[str, str]:
     return {"SWARMD_JOIN_ADDR": address, "SWARMD_JOIN_TOKEN": token}
 
 
-def leader_of(some: Sequence[Daemon]) -> Daemon:
+def wait_for_leader(some: Sequence[Daemon]) -> Daemon:
     """The one that leads, as soon as one does."""
 
     def found() -> Daemon | None:
@@ -140,12 +140,12 @@ def control(path: Path) -> Iterator[Any]:
     with socket.socket(socket.AF_UNIX) as plain:
         plain.settimeout(5)
         plain.connect(str(path))
-        credentials = grpc.ssl_channel_credentials(leaf_shown(plain))
+        credentials = grpc.ssl_channel_credentials(fetch_server_certificate(plain))
     with grpc.secure_channel(f"unix:{path}", credentials, OPTIONS) as channel:
         yield ControlStub(channel)  # type: ignore[no-untyped-call]
 
 
-def _door(path: Path) -> Door:
+def _door(path: Path) -> Connector:
     @contextlib.contextmanager
     def door() -> Iterator[Callable[[], object]]:
         with control(path) as stub:

@@ -105,7 +105,7 @@ def measure(runs: int, seconds: float, proxies: tuple[str, ...]) -> Iterator[Fig
         asked, other = net.nodes
         server = net.process(other, 81)
         with _running(other, sys.executable, "-c", _SERVER, "82"):
-            server.found.chosen_ports[80] = 82
+            server.task.chosen_ports[80] = 82
             net.publish(8080, server)
             ways: dict[str, tuple[MeshNode, int, psutil.Process | None]] = {
                 "plain TCP": (other, 82, None),
@@ -161,7 +161,7 @@ def _change(net: MeshLan, node: MeshNode, runs: int) -> float:
     times = []
     for turn in range(2 * runs):
         net.publish(8080, *([task] if turn % 2 else []), to=())
-        times.append(1000 * net.tell(node))
+        times.append(1000 * net.send_state(node))
     return statistics.median(times)
 
 

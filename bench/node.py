@@ -8,7 +8,7 @@ from typing import Any
 
 import psutil
 
-from bench.daemon import LOOK_SECONDS, PATIENCE_SECONDS, Daemon, daemon, wait
+from bench.daemon import POLL_INTERVAL, TIMEOUT, Daemon, daemon, wait
 from bench.figures import Figure
 from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
@@ -114,6 +114,6 @@ async def _run_tasks(one: Daemon, count: int) -> float:
             spent = time.monotonic() - begin
             if status.running_tasks == count:
                 return spent
-            if spent > PATIENCE_SECONDS:
+            if spent > TIMEOUT:
                 raise TimeoutError(f"{status.running_tasks} of {count} run")
-            await asyncio.sleep(LOOK_SECONDS * 10)
+            await asyncio.sleep(POLL_INTERVAL * 10)

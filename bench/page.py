@@ -17,7 +17,7 @@ from bench.figures import Figure, show
 from bench.fleet import Fleet, phases
 from bench.fleet.cluster import Cluster
 from swarmd.rpc.unix_http import UnixConnection
-from swarmd.rpc.wakeups import take_all
+from swarmd.rpc.wakeups import batch_grpc_events
 from tests.support.browser import Browser, browser
 
 _LOOK_SECONDS = 8.0
@@ -42,14 +42,14 @@ def measure(nodes: int, tasks: int) -> Iterator[Figure]:
             yield Figure("first picture, from a web worker that slept", _opened(node, page), "s", 1)
         with daemon(SWARMD_ENGINE_ADDR="supervisor://") as node, asyncio.Runner() as runner:
             node.start()
-            take_all(runner.get_loop())
+            batch_grpc_events(runner.get_loop())
             figures = _with_fleet(node, page, nodes, tasks)
             while figure := runner.run(anext(figures, None)):
                 yield figure
 
 
 async def _with_fleet(node: Daemon, page: Browser, nodes: int, tasks: int) -> AsyncIterator[Figure]:
-    async with Cluster.of(node) as cluster, Fleet(cluster.address, cluster.token) as fleet:
+    async with Cluster.connect(node) as cluster, Fleet(cluster.address, cluster.token) as fleet:
         await cluster.drain_all()
         async for _ in phases.join(cluster, fleet, nodes):
             pass

@@ -31,7 +31,7 @@ class Panel(NamedTuple):
         return math.log(more / value) / math.log(larger / size)
 
 
-def drawing(rows: Mapping[str, Sequence[Panel]]) -> str:
+def render_svg(rows: Mapping[str, Sequence[Panel]]) -> str:
     """A row of panels for each thing of which there is more."""
     width, height = _WIDTH * max(map(len, rows.values())), _HEIGHT * len(rows)
     parts = [

@@ -102,7 +102,7 @@ async def _serve_ours(certificates: NodeCertificates, tell: Callable[[int], None
         Authorizer(certificates.identity),
         certificates=certificates,
         clock=SystemClock(),
-        random=random.Random(0),
+        rng=random.Random(0),
     )
     tell(server.listen_remote("127.0.0.1:0"))
     await server.run()
@@ -147,7 +147,7 @@ def _certified(root: RootCA, role: str) -> NodeCertificates:
     csr, key = new_request()
     identity = Identity(role[-6:] * 4, role, _CLUSTER)
     chain = root.signer().sign(csr, identity, DEFAULT_EXPIRY_SECONDS, time.time())
-    return NodeCertificates.of(root.certificate_pem, chain, key)
+    return NodeCertificates.from_pem(root.certificate_pem, chain, key)
 
 
 # The client.

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass
 
 import click
 
-from workers.simulation.many import run_batch
+from workers.simulation.runner import run_batch
 from workers.simulation.scenario import Plan
 
 

@@ -31,7 +31,7 @@ from swarmd.api.enums import ANY_ACTION
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.api.protos.watch_pb2_grpc import WatchStub
 from swarmd.rpc.channel import dial_control
-from swarmd.rpc.wakeups import take_all
+from swarmd.rpc.wakeups import batch_grpc_events
 
 _SERVICES = 20
 _MOST_REPLICAS = 40
@@ -92,7 +92,7 @@ class World:
     async def move(self) -> None:
         """A node vanishes, and a new one comes."""
         await self.fleet.lose(1)
-        await self.fleet.join(1, Behaviour(), trusting=True)
+        await self.fleet.join(1, Behaviour(), share_root_ca=True)
 
     async def settle(self) -> None:
         """Each service has its tasks, each slot one, and nobody else has any; or TimeoutError.
@@ -129,7 +129,7 @@ def main(as_json: bool, minutes: float, nodes: int, seed: int, storm: bool) -> N
 def _measure(minutes: float, nodes: int, chance: Random, storm: bool) -> Iterator[Figure]:
     with daemon() as one, asyncio.Runner() as runner:
         one.start()
-        take_all(runner.get_loop())
+        batch_grpc_events(runner.get_loop())
         figures = _rounds(one, minutes, nodes, chance, storm)
         while figure := runner.run(anext(figures, None)):
             yield figure
@@ -140,9 +140,9 @@ async def _rounds(
 ) -> AsyncIterator[Figure]:
     until = time.monotonic() + 60 * minutes
     number = 0
-    async with Cluster.of(one) as cluster, Fleet(cluster.address, cluster.token) as fleet:
+    async with Cluster.connect(one) as cluster, Fleet(cluster.address, cluster.token) as fleet:
         await cluster.drain_all()
-        await fleet.join(nodes, trusting=True)
+        await fleet.join(nodes, share_root_ca=True)
         world = World(cluster, fleet, chance)
         while time.monotonic() < until:
             number += 1
@@ -151,20 +151,20 @@ async def _rounds(
                     await world.change()
                 await world.settle()
             gc.collect()  # grpcio keeps a closed channel's socket while a traceback has its calls
-            await cluster.wait_quiet(nodes)
+            await cluster.wait_idle(nodes)
             for figure in _sizes(one, number):
                 yield figure
             if number % _ROUNDS_OF_A_MANAGER == 0:
                 await asyncio.to_thread(one.kill, "manager")
-                cluster.manager = psutil.Process(one.worker("manager")["pid"])
+                cluster.manager = psutil.Process(one.child("manager")["pid"])
                 await fleet.wait_registered()
         if storm:
-            slowest = max(agent.slowest_beat for agent in fleet.agents)
+            slowest = max(agent.slowest_heartbeat for agent in fleet.agents)
             yield Figure("slowest heartbeat", slowest, "s")
 
 
 def _sizes(one: Daemon, number: int) -> Iterator[Figure]:
-    manager = psutil.Process(one.worker("manager")["pid"])
+    manager = psutil.Process(one.child("manager")["pid"])
     store = one.state_dir.store
     size = sum(file.stat().st_size for file in store.parent.glob(f"{store.name}*"))
     yield Figure(f"round {number}: memory", manager.memory_info().rss / 2**20, "MiB")

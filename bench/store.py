@@ -18,11 +18,11 @@ from pathlib import Path
 
 from swarmd import api, ids
 from swarmd.clock import SystemClock
-from swarmd.security.encryption import Sealer
+from swarmd.security.encryption import RecordCipher
 from swarmd.store import Backend, MemoryBackend, SqliteBackend, Store, WriteTx
 
 WRITERS = 200
-TASKS_A_SERVICE = 1_000
+TASKS_PER_SERVICE = 1_000
 NODES = 100
 _random = random.Random(1)
 
@@ -32,11 +32,11 @@ Open = Callable[[], Backend]
 
 def new_task(number: int) -> api.Task:
     """A task as an orchestrator makes it, some 400 bytes of it."""
-    service = number // TASKS_A_SERVICE
+    service = number // TASKS_PER_SERVICE
     return api.Task(
         id=ids.new_id(_random),
         service_id=f"service{service:018}",
-        slot=number % TASKS_A_SERVICE + 1,
+        slot=number % TASKS_PER_SERVICE + 1,
         node_id=f"node{number % NODES:021}",
         service_annotations=api.Annotations(name=f"web-{service}", labels={"tier": "front"}),
         spec=api.TaskSpec(
@@ -121,7 +121,7 @@ def measure_each(runs: int, count: int, load: int) -> dict[str, Figures]:
     for _ in range(runs):
         memory = MemoryBackend()
         found["memory"].append(asyncio.run(measure(partial(_same, memory), count, load)))
-        for name, sealer in (("sqlite", None), ("sealed", Sealer(bytes(32), Path("bench")))):
+        for name, sealer in (("sqlite", None), ("sealed", RecordCipher(bytes(32), Path("bench")))):
             with tempfile.TemporaryDirectory(prefix="swarmd-bench") as directory:
                 path = Path(directory) / "swarm.db"
                 run = measure(partial(SqliteBackend, path, sealer), count, load)

@@ -29,7 +29,7 @@ from rich.console import Console
 from rich.table import Table
 from supervisor.xmlrpc import SupervisorTransport
 
-from bench.daemon import PATIENCE_SECONDS, daemon, wait
+from bench.daemon import TIMEOUT, daemon, wait
 from swarmd import api
 from swarmd.api import restarts
 from swarmd.api.protos.control_pb2_grpc import ControlStub
@@ -133,7 +133,7 @@ def _measure(manager: ProcessManager, scale: int) -> Iterator[tuple[str, float, 
 def _read_pids(pipe: int, count: int) -> list[int]:
     pids: list[int] = []
     while len(pids) < count:
-        if not select.select([pipe], [], [], PATIENCE_SECONDS)[0]:
+        if not select.select([pipe], [], [], TIMEOUT)[0]:
             raise TimeoutError(f"only {len(pids)} of {count} programs started")
         pids += map(int, os.read(pipe, 1 << 20).split())
     return pids

@@ -12,7 +12,7 @@ from docker.errors import DockerException
 
 from bench.daemon import wait
 
-Door = Callable[[], AbstractContextManager[Callable[[], object]]]
+Connector = Callable[[], AbstractContextManager[Callable[[], object]]]
 """The way to a manager; what it gives creates one object, durably, or raises what says it cannot.
 """
 _WATCHED_SECONDS = 4.0
@@ -22,9 +22,9 @@ _PAUSE_SECONDS = 0.005
 class Writer(threading.Thread):
     """Creates, one after the other, by the first of these doors that opens; notes the times."""
 
-    def __init__(self, doors: Sequence[Door]) -> None:
+    def __init__(self, doors: Sequence[Connector]) -> None:
         super().__init__(daemon=True)
-        self.done: list[float] = []
+        self.acknowledged: list[float] = []
         self._doors = doors
         self._stopped = threading.Event()
 
@@ -36,7 +36,7 @@ class Writer(threading.Thread):
             ):
                 while not self._stopped.is_set():
                     create()
-                    self.done.append(time.monotonic())
+                    self.acknowledged.append(time.monotonic())
             if self._stopped.wait(_PAUSE_SECONDS):
                 return
 
@@ -45,11 +45,11 @@ class Writer(threading.Thread):
         self.join()
 
     def wait_first(self) -> None:
-        wait(lambda: self.done)
+        wait(lambda: self.acknowledged)
 
     def gap_after(self, since: float) -> float:
         """The longest time without an acknowledged write, of those seconds that come then."""
-        wait(lambda: self.done and self.done[-1] > since + _WATCHED_SECONDS)
-        last = max(end for end in self.done if end < since)
-        ends = [end for end in self.done if end >= last]
+        wait(lambda: self.acknowledged and self.acknowledged[-1] > since + _WATCHED_SECONDS)
+        last = max(end for end in self.acknowledged if end < since)
+        ends = [end for end in self.acknowledged if end >= last]
         return max(later - earlier for earlier, later in itertools.pairwise(ends))

@@ -20,7 +20,7 @@ from swarmd.config import DEFAULT_QUOTA_BYTES
 from swarmd.ctl.main import main as swarmctl
 from swarmd.store import Store
 from swarmd.store.memory import MemoryBackend
-from swarmd.store.room import Room
+from swarmd.store.quota import QuotaUsage
 from workers.manager.monitoring.metrics import ServiceCounters, StoreCollector
 
 REFERENCE_DIR: Final = Path(__file__).parent / "reference"
@@ -107,7 +107,7 @@ def _option_details(option: Option) -> Iterator[str]:
 async def _collect_metrics() -> list[Metric]:
     """Collect from an empty store, with a quota so that the quota metrics are included."""
     store = Store(MemoryBackend(), SystemClock())
-    store.room = Room(quota=DEFAULT_QUOTA_BYTES)
+    store.quota_usage = QuotaUsage(quota=DEFAULT_QUOTA_BYTES)
     collector = StoreCollector(store, asyncio.get_running_loop(), ServiceCounters(store))
     return await asyncio.to_thread(lambda: list(collector.collect()))
 

@@ -79,15 +79,15 @@ async def wait_event(event: asyncio.Event, clock: Clock, seconds: float | None) 
 
 
 T = TypeVar("T")
-MOST_IN_A_TURN: Final = 200  # at some 20 µs for each, others wait for milliseconds
+BATCH_SIZE: Final = 200  # at some 20 µs for each, others wait for milliseconds
 
 
-async def in_turns(items: Iterable[T], most: int = MOST_IN_A_TURN) -> AsyncIterator[T]:
+async def iter_cooperatively(items: Iterable[T], batch_size: int = BATCH_SIZE) -> AsyncIterator[T]:
     """Each item; between every `most` of them the event loop runs.
 
     What is iterated must not change meanwhile: a list that a view gave does not.
     """
     for number, one in enumerate(items):
-        if number and number % most == 0:
+        if number and number % batch_size == 0:
             await asyncio.sleep(0)
         yield one

@@ -20,7 +20,7 @@ _LATER: Final = (
     "engine_api_tls",
     "networks",
 )
-MANY: Final = frozenset(
+LIST_OPTIONS: Final = frozenset(
     {
         "engine_addr",
         "csi_plugin",
@@ -105,6 +105,6 @@ class NodeConfig:
         known = {one.name: given[one.name] for one in fields(cls) if one.name in given}
         for name in {"state_dir", "listen_control_api"} & known.keys():
             known[name] = Path(known[name])
-        for name in MANY & known.keys():
+        for name in LIST_OPTIONS & known.keys():
             known[name] = tuple(known[name])
         return cls(**known)

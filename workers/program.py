@@ -43,10 +43,10 @@ from swarmd.ipc.messages import (
 )
 from swarmd.ipc.parent_link import ParentLink
 from swarmd.ipc.pipe import LineReader, LineWriter
-from swarmd.rpc.wakeups import take_all
+from swarmd.rpc.wakeups import batch_grpc_events
 from swarmd.security import unlock_key
 from swarmd.state.state_dir import StateDir
-from swarmd.system.process import settle_in
+from swarmd.system.process import configure_process
 
 Main = Callable[[ParentLink], Awaitable[None]]
 log = logs.get_logger(__name__)
@@ -65,7 +65,7 @@ def run_worker(name: str, main: Main) -> NoReturn:
     if STATUS_FD not in os.environ:
         log.error("workers are started by swarmd, not by hand")
         sys.exit(ExitStatus.USAGE)
-    settle_in()
+    configure_process()
     status = asyncio.run(_run(name, main))
     logging.shutdown()
     # At once: threads of gRPC and of executors can hold the interpreter's own way out for seconds.
@@ -73,7 +73,7 @@ def run_worker(name: str, main: Main) -> NoReturn:
 
 
 async def _run(name: str, main: Main) -> ExitStatus:
-    take_all(asyncio.get_running_loop())
+    batch_grpc_events(asyncio.get_running_loop())
     ends = _Ends(name)
     async with asyncio.TaskGroup() as group:
         alive = group.create_task(_say_alive(ends, float(os.environ.pop(ALIVE_SECONDS, "0.5"))))
@@ -105,7 +105,7 @@ class _Ends:
 
     def report(self, message: Up) -> None:
         # A parent that does not read (stopped in a debugger, say) need not hear this twice.
-        if not (isinstance(message, Alive) and self._up.is_behind):
+        if not (isinstance(message, Alive) and self._up.has_pending):
             self._up.write(messages.encode(message))
 
     def _take(self, line: bytes) -> None:
@@ -144,7 +144,7 @@ class _Ends:
         """Whatever of this process reads or writes the node's key file finds it open."""
         if self._key_file is not None:
             key = unlock_key.parse(self._unlock_key) if self._unlock_key else b""
-            unlock_key.remember(self._key_file, key)
+            unlock_key.cache(self._key_file, key)
 
     def _parent_is_gone(self) -> None:
         log.warning("parent process is gone: stopping")

@@ -81,7 +81,7 @@ def _be(
     os.environ.clear()
     os.environ.update(request["environment"])
     _place(descriptors, request["descriptors"])
-    show(sys.executable, "-P", "-m", request["module"])
+    set_process_title(sys.executable, "-P", "-m", request["module"])
     gc.enable()
     from workers.program import run_worker  # noqa: PLC0415  it is imported long since
 
@@ -98,12 +98,12 @@ def _place(descriptors: Sequence[int], numbers: Sequence[int]) -> None:
         os.close(one)
 
 
-def show(*command: str) -> None:
+def set_process_title(*command: str) -> None:
     """Have `ps` show what would have been executed: it reads that where our own words lie."""
-    write_over(_ARGV, command)
+    overwrite_strings(_ARGV, command)
 
 
-def write_over(place: int, words: Sequence[str]) -> None:
+def overwrite_strings(place: int, words: Sequence[str]) -> None:
     """Put these where /proc has this process's own, if they fit."""
     fields = Path("/proc/self/stat").read_text().rpartition(")")[2].split()
     begin, end = int(fields[place]), int(fields[place + 1])
@@ -112,13 +112,13 @@ def write_over(place: int, words: Sequence[str]) -> None:
         ctypes.memmove(begin, shown.ljust(end - begin, b"\0"), end - begin)
 
 
-def end_with_parent() -> None:
+def exit_with_parent() -> None:
     """Be killed once the parent is gone, however it ended."""
     ctypes.CDLL(None).prctl(_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
 
 
 if __name__ == "__main__":
-    end_with_parent()  # also while it imports
+    exit_with_parent()  # also while it imports
     gc.disable()
     importlib.import_module("workers.agent.__main__")  # every node has one: do not wait to be told
     serve(socket.socket(fileno=int(os.environ.pop(TEMPLATE_FD))))

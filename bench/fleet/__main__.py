@@ -13,8 +13,8 @@ from bench.daemon import Daemon
 from bench.figures import Figure, show
 from bench.fleet import Behaviour, Fleet, phases
 from bench.fleet.cluster import Cluster
-from bench.managers import Ours, managers
-from swarmd.rpc.wakeups import take_all
+from bench.managers import SwarmdManagers, managers
+from swarmd.rpc.wakeups import batch_grpc_events
 
 Phase = Callable[[Daemon, Cluster, Fleet], AsyncIterator[Figure]]
 
@@ -50,24 +50,24 @@ def measure(chosen: list[Phase], count: int) -> Iterator[Figure]:
     """So many fresh managers, and one phase after another."""
     with managers(count) as some, asyncio.Runner() as runner:
         figures = _measure(some, chosen)
-        take_all(runner.get_loop())
+        batch_grpc_events(runner.get_loop())
         while figure := runner.run(anext(figures, None)):
             yield figure
 
 
-async def _measure(some: Ours, chosen: list[Phase]) -> AsyncIterator[Figure]:
-    one = some.of[some.leader()]
-    further = [str(other.report()["remote_addr"]) for other in some.of if other is not one]
+async def _measure(some: SwarmdManagers, chosen: list[Phase]) -> AsyncIterator[Figure]:
+    one = some.nodes[some.leader()]
+    further = [str(other.report()["remote_addr"]) for other in some.nodes if other is not one]
     async with (
-        Cluster.of(one) as cluster,
-        Fleet(cluster.address, cluster.token, further=further) as fleet,
+        Cluster.connect(one) as cluster,
+        Fleet(cluster.address, cluster.token, other_managers=further) as fleet,
     ):
-        cluster.others = some.beside(one)
+        cluster.others = some.other_processes(one)
         await cluster.drain_all()
         for phase in chosen:
             async for figure in phase(one, cluster, fleet):
                 yield figure
-        slowest = max(agent.slowest_beat for agent in fleet.agents)
+        slowest = max(agent.slowest_heartbeat for agent in fleet.agents)
         yield Figure("slowest heartbeat of all", slowest, "s")
         for why, count in fleet.losses.items():
             yield Figure(f"sessions lost: {why}", count, "")

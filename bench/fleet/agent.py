@@ -9,7 +9,7 @@ from typing import Any, Final
 from grpc import aio
 from grpc.aio import EOF  # type: ignore[attr-defined]  # the stubs have forgotten it
 
-from bench.fleet.behaviour import Behaviour, Step, steps
+from bench.fleet.behaviour import Behaviour, Step, plan_steps
 from swarmd import api
 from swarmd.api import times, vitals
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
@@ -17,7 +17,7 @@ from swarmd.backoff import Backoff
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import dial_manager
 from swarmd.security.certificates import NodeCertificates
-from workers.agent.agent import run_apart
+from workers.agent.agent import run_in_task
 
 log = get_logger(__name__)
 
@@ -39,13 +39,13 @@ class Agent:
         self.id = certificates.identity.node_id
         self.behaviour = behaviour
         self.tasks: dict[str, api.Task] = {}
-        self.told: dict[str, api.TaskState.ValueType] = {}
+        self.reported: dict[str, api.TaskState.ValueType] = {}
         """The newest state of each task that is assigned."""
         self.registered = asyncio.Event()
         self.sessions = 0
         self.losses: list[str] = []
         """Why each session that broke did so."""
-        self.slowest_beat = 0.0
+        self.slowest_heartbeat = 0.0
         """Of its heartbeats, the seconds that the slowest took to be answered."""
         self._address = address
         self._certificates = certificates
@@ -65,7 +65,7 @@ class Agent:
         try:
             while True:
                 try:
-                    await run_apart(self._session(backoff))
+                    await run_in_task(self._session(backoff))
                 except (aio.AioRpcError, TimeoutError, ExceptionGroup) as error:
                     self.registered.clear()
                     self.losses.append(_reason(error))
@@ -113,14 +113,14 @@ class Agent:
         while True:
             begin = time.monotonic()
             reply = await stub.Heartbeat(request, timeout=_RPC_SECONDS, metadata=(self._vitals(),))
-            self.slowest_beat = max(self.slowest_beat, time.monotonic() - begin)
+            self.slowest_heartbeat = max(self.slowest_heartbeat, time.monotonic() - begin)
             await asyncio.sleep(times.seconds(reply.period))
 
     def _vitals(self) -> tuple[str, str]:
         """Some load, another one each time."""
         shown, load = self._certificates, self._random.randrange(100)
         life = int(shown.not_before.timestamp()), int(shown.not_after.timestamp())
-        return vitals.said(vitals.Vitals(load, load * _MEMORY // 100, *life))
+        return vitals.to_metadata(vitals.Vitals(load, load * _MEMORY // 100, *life))
 
     # Tasks.
 
@@ -149,7 +149,7 @@ class Agent:
     def _forget(self, task_ids: Iterable[str]) -> None:
         for task_id in task_ids:
             self.tasks.pop(task_id, None)
-            self.told.pop(task_id, None)
+            self.reported.pop(task_id, None)
             self._stop(task_id)
 
     def _wants(self, task: api.Task) -> None:
@@ -158,8 +158,8 @@ class Agent:
         if before is not None and before.desired_state == task.desired_state:
             return
         self._stop(task.id)
-        told = max(self.told.get(task.id, 0), task.status.state)
-        plan = list(steps(task, told, self.behaviour, self._random))
+        told = max(self.reported.get(task.id, 0), task.status.state)
+        plan = list(plan_steps(task, told, self.behaviour, self._random))
         while plan and not plan[0][0]:
             self._tell(task.id, plan.pop(0)[1])
         if plan:
@@ -184,13 +184,13 @@ class Agent:
         status.timestamp.GetCurrentTime()
         if state == api.TaskState.FAILED:
             status.err = "task: simulated"
-        self.told[task_id] = state
+        self.reported[task_id] = state
         self._unsent.setdefault(task_id, []).append(status)
         self._news.set()
 
     async def _report(self, stub: Any, session_id: str) -> None:
         """One report is under way at a time; what comes meanwhile goes with the next."""
-        for task_id, state in self.told.items():  # to a new session, everything again
+        for task_id, state in self.reported.items():  # to a new session, everything again
             self._tell(task_id, state)
         while True:
             await self._news.wait()
@@ -208,7 +208,7 @@ class Agent:
 
     def _plugins(self) -> list[api.PluginDescription]:
         overlay = api.PluginDescription(type="Network", name="overlay")
-        return [overlay] if self.behaviour.carries_networks else []
+        return [overlay] if self.behaviour.supports_overlay else []
 
     def _description(self) -> api.NodeDescription:
         return api.NodeDescription(

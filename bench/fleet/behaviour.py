@@ -25,17 +25,17 @@ class Behaviour:
     start_seconds: float = 0.0
     run_seconds: float | None = None
     """How long a task runs before it completes; None is for ever."""
-    failing: float = 0.0
+    failure_rate: float = 0.0
     """The share of tasks that fail where others run: 0 to 1."""
     every_state: bool = False
     """Report each state on the way to RUNNING, as real agents do, and not RUNNING alone."""
-    carries_networks: bool = False
+    supports_overlay: bool = False
     """Overlay networks, as Docker Engines do: the manager gives addresses then."""
     hostname: str = "fleet"
     labels: dict[str, str] = field(default_factory=dict)
 
 
-def steps(task: api.Task, told: int, how: Behaviour, chance: Random) -> Iterator[Step]:
+def plan_steps(task: api.Task, told: int, how: Behaviour, chance: Random) -> Iterator[Step]:
     """What to report about a task that is new, or wanted otherwise, after the state `told`."""
     wanted = task.desired_state
     if told >= COMPLETE:
@@ -56,7 +56,7 @@ def _on_the_way(states: tuple["_State.ValueType", ...], how: Behaviour) -> Itera
 
 
 def _run(how: Behaviour, chance: Random) -> Iterator[Step]:
-    if chance.random() < how.failing:
+    if chance.random() < how.failure_rate:
         yield how.start_seconds, _State.FAILED
         return
     yield how.start_seconds, _State.RUNNING

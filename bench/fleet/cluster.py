@@ -41,17 +41,19 @@ class Cluster:
 
     @classmethod
     @contextlib.asynccontextmanager
-    async def of(cls, one: Daemon) -> AsyncIterator[Self]:
+    async def connect(cls, one: Daemon) -> AsyncIterator[Self]:
         """That of a daemon which is ready."""
         async with await dial_control(one.socket) as channel:
             control: Any = ControlStub(channel)
             (cluster,) = (await control.ListClusters(api.ListClustersRequest())).clusters
             token = cluster.root_ca.join_tokens.worker
-            yield cls(control, one.report()["remote_addr"], token, one.worker("manager")["pid"])
+            yield cls(control, one.report()["remote_addr"], token, one.child("manager")["pid"])
 
     @classmethod
     @contextlib.asynccontextmanager
-    async def by_port(cls, address: str, state_dir: StateDir, pid: int) -> AsyncIterator[Self]:
+    async def connect_remote(
+        cls, address: str, state_dir: StateDir, pid: int
+    ) -> AsyncIterator[Self]:
         """Any manager of SwarmKit's protocol, with its own node's certificate."""
         async with dial_manager(address, NodeCertificates.load(state_dir)) as channel:
             control: Any = ControlStub(channel)
@@ -71,7 +73,7 @@ class Cluster:
                 )
             )
 
-    async def make_network(self, subnet: str) -> None:
+    async def create_network(self, subnet: str) -> None:
         """One for all services from here on."""
         spec = api.NetworkSpec(annotations=api.Annotations(name="wide"))
         spec.driver_config.name = "overlay"
@@ -123,7 +125,7 @@ class Cluster:
                     return
                 await asyncio.sleep(max(_LOOK_SECONDS, count * _LOOK_SECONDS_A_TASK))
 
-    async def wait_quiet(self, nodes: int = 0) -> float:
+    async def wait_idle(self, nodes: int = 0) -> float:
         """When the manager had stopped working, by time.monotonic().
 
         That is a tenth of a core or less, beside the heartbeats of so many nodes.

@@ -28,7 +28,7 @@ async def enrol(
     A manager that is too busy to take the connection is tried again, as real nodes do. Raises
     aio.AioRpcError, or a SwarmError, where it does not answer or does not want us.
     """
-    root = root_pem or await root_of(address, token)
+    root = root_pem or await fetch_root_ca(address, token)
     csr, key_pem = new_request()
     backoff = Backoff(0.1, 8.0, random)
     while True:
@@ -42,7 +42,7 @@ async def enrol(
             log.info("a simulated node could not enrol", extra=facts)
             await asyncio.sleep(delay)
         else:
-            return NodeCertificates.of(root, certificate, key_pem)
+            return NodeCertificates.from_pem(root, certificate, key_pem)
 
 
 async def _certificate(address: str, token: str, root: bytes, csr: bytes) -> bytes:
@@ -57,6 +57,6 @@ async def _certificate(address: str, token: str, root: bytes, csr: bytes) -> byt
     return bytes(answer.certificate.certificate)
 
 
-async def root_of(address: str, token: str) -> bytes:
+async def fetch_root_ca(address: str, token: str) -> bytes:
     """The cluster's root CA, compared with the token."""
     return await fetch_root(address, join_tokens.parse(token).root_digest)

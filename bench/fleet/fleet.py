@@ -11,7 +11,7 @@ from typing import Self
 
 from bench.fleet.agent import Agent
 from bench.fleet.behaviour import RUNNING, Behaviour
-from bench.fleet.enrolment import enrol, root_of
+from bench.fleet.enrolment import enrol, fetch_root_ca
 
 
 class Fleet:
@@ -26,11 +26,11 @@ class Fleet:
         address: str,
         token: str,
         random: Random | None = None,
-        further: Sequence[str] = (),
+        other_managers: Sequence[str] = (),
     ) -> None:
         self.agents: list[Agent] = []
         self._address = address
-        self._addresses = itertools.cycle([address, *further])
+        self._addresses = itertools.cycle([address, *other_managers])
         self._token = token
         self._random = random or Random(0)
         self._running: list[asyncio.Task[None]] = []
@@ -43,10 +43,10 @@ class Fleet:
         await self.lose(len(self.agents))
 
     async def join(
-        self, count: int, behaviour: Behaviour | None = None, *, trusting: bool = False
+        self, count: int, behaviour: Behaviour | None = None, *, share_root_ca: bool = False
     ) -> list[Agent]:
         """So many more, all at once, each registered; a `trusting` one is given the root CA."""
-        root = await root_of(self._address, self._token) if trusting else b""
+        root = await fetch_root_ca(self._address, self._token) if share_root_ca else b""
         how = behaviour or Behaviour()
         async with asyncio.TaskGroup() as group:
             joins = [group.create_task(self._join(how, root)) for _ in range(count)]
@@ -62,13 +62,13 @@ class Fleet:
         return lost
 
     @property
-    def told(self) -> Counter[int]:
+    def task_states(self) -> Counter[int]:
         """How many assigned tasks are in each state, by what the nodes reported last."""
-        return Counter(state for agent in self.agents for state in agent.told.values())
+        return Counter(state for agent in self.agents for state in agent.reported.values())
 
     @property
     def running(self) -> int:
-        return self.told[RUNNING]
+        return self.task_states[RUNNING]
 
     @property
     def losses(self) -> Counter[str]:

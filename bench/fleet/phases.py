@@ -25,10 +25,10 @@ async def join(
 ) -> AsyncIterator[Figure]:
     """So many at once; each is given the root CA."""
     begin, spent = time.monotonic(), cluster.cpu_seconds
-    await fleet.join(nodes, how, trusting=True)
+    await fleet.join(nodes, how, share_root_ca=True)
     yield Figure(f"{nodes:,} nodes join at once", time.monotonic() - begin, "s")
     yield Figure("… of the manager's CPU", cluster.cpu_seconds - spent, "s")
-    await cluster.wait_quiet(nodes)
+    await cluster.wait_idle(nodes)
 
 
 async def tasks(cluster: Cluster, fleet: Fleet, count: int) -> AsyncIterator[Figure]:
@@ -39,7 +39,7 @@ async def tasks(cluster: Cluster, fleet: Fleet, count: int) -> AsyncIterator[Fig
     created = time.monotonic()
     await cluster.wait_running(service_id, count)
     running = time.monotonic()
-    quiet = max(await cluster.wait_quiet(nodes), running)
+    quiet = max(await cluster.wait_idle(nodes), running)
     yield Figure(f"{count:,} tasks on {nodes:,} nodes: CreateService", created - begin, "s")
     yield Figure("… create to all RUNNING", running - begin, "s")
     yield Figure("… then to quiet", quiet - running, "s")
@@ -47,7 +47,7 @@ async def tasks(cluster: Cluster, fleet: Fleet, count: int) -> AsyncIterator[Fig
     for name, seconds in cluster.others_cpu_seconds.items():
         yield Figure(f"… of the CPU: {name}", seconds - others[name], "s")
     yield Figure("… memory of the manager", cluster.memory_mebibytes, "MiB")
-    slowest = max(agent.slowest_beat for agent in fleet.agents)
+    slowest = max(agent.slowest_heartbeat for agent in fleet.agents)
     yield Figure("… slowest heartbeat", slowest, "s")
 
 
@@ -82,7 +82,7 @@ async def update(cluster: Cluster) -> AsyncIterator[Figure]:
     yield Figure(name, time.monotonic() - begin, "s")
     yield Figure("… of the manager's CPU", cluster.cpu_seconds - spent, "s")
     await cluster.remove(service_id)
-    await cluster.wait_quiet(len(await cluster.nodes()))
+    await cluster.wait_idle(len(await cluster.nodes()))
 
 
 async def lose(cluster: Cluster, fleet: Fleet, tasks: int) -> AsyncIterator[Figure]:

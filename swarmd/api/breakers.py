@@ -13,7 +13,7 @@ def is_open(breaker: Breaker | None) -> bool:
     return breaker is not None and breaker.state != State.CLOSED
 
 
-def holds(breaker: Breaker | None, service: api.Service) -> bool:
+def suspends(breaker: Breaker | None, service: api.Service) -> bool:
     """Whether no task of the service, as it is now, is to start.
 
     It never holds what an update or a rollback makes: that has its own failure action.
@@ -32,7 +32,7 @@ def cause(breaker: Breaker) -> str:
     return f"{counted(breaker.failures, 'task')} in {places} ended alike ({breaker.reason})"
 
 
-def sentence(breaker: Breaker | None, now: float) -> str:
+def describe(breaker: Breaker | None, now: float) -> str:
     """What to tell of it beside its service; nothing where it holds none."""
     if breaker is None or breaker.state == State.CLOSED:
         return ""

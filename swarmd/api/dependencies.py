@@ -22,7 +22,7 @@ def read(spec: api.ServiceSpec) -> dict[str, Condition]:
     return dict(options.of_service(spec).depends_on)
 
 
-def written(wanted: Mapping[str, Condition]) -> str:
+def to_label(wanted: Mapping[str, Condition]) -> str:
     return ",".join(f"{name}={condition}" for name, condition in sorted(wanted.items()))
 
 
@@ -63,7 +63,7 @@ def _has_completed(one: api.Service, found: Collection[api.Task]) -> bool:
     )
 
 
-def sentence(unmet: Mapping[str, Condition]) -> str:
+def describe_unmet(unmet: Mapping[str, Condition]) -> str:
     """`waits until db is healthy and migrate has completed`; nothing where all is met."""
     words = {
         Condition.STARTED: "has started",

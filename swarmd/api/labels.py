@@ -18,7 +18,7 @@ RESTART_DELAY: Final = "swarmd.restart.delay"
 RESTART_HELD: Final = "swarmd.restart.held"
 """On a task that started later still: the seconds that a breaker, or the task before, held it."""
 
-AFTERMATH: Final = "swarmd.aftermath"
+FAILURE_HOOK: Final = "swarmd.aftermath"
 """On a task that runs because a run of its job failed."""
 
 PREVIOUS_NODE: Final = "swarmd.previous-node"
@@ -83,7 +83,7 @@ _OF_TASKS: Final = (
     RESTART_FAILURES,
     RESTART_DELAY,
     RESTART_HELD,
-    AFTERMATH,
+    FAILURE_HOOK,
     PREVIOUS_NODE,
     SKIPPED_NODES,
     SKIPPED,
@@ -92,7 +92,7 @@ _OF_TASKS: Final = (
 )
 
 
-def drop_ours(task: api.Task) -> None:
+def strip_internal(task: api.Task) -> None:
     """Agents have no use for them; engines would show them on the container."""
     for name in _OF_TASKS:
         task.annotations.labels.pop(name, None)

@@ -31,7 +31,7 @@ def parse(text: str) -> dict[str, str]:
     for port, place in _entries(text):
         if not _is_key(port):
             raise ValueError("each entry must be PORT/PROTOCOL=ADDRESS, such as 8080/tcp=127.0.0.1")
-        if not is_place(place):
+        if not is_bind_address(place):
             raise ValueError(f'"{place}" is neither an IPv4 address nor an interface')
         if places.setdefault(port, place) != place:
             raise ValueError(f"port {port} can only be bound to one address or interface")
@@ -40,7 +40,7 @@ def parse(text: str) -> dict[str, str]:
 
 def read(text: str) -> dict[str, str]:
     """Read a stored label, replacing each invalid address with the loopback address."""
-    return {port: place if is_place(place) else LOOPBACK for port, place in _entries(text)}
+    return {port: place if is_bind_address(place) else LOOPBACK for port, place in _entries(text)}
 
 
 def bind_address(text: str, port: api.PortConfig) -> str:
@@ -53,7 +53,7 @@ def bind_address(text: str, port: api.PortConfig) -> str:
     return "" if place in EVERYWHERE else place
 
 
-def resolved(service: api.Service) -> str:
+def effective_label(service: api.Service) -> str:
     """Return a valid label for the service's allocated ports, which agents of any release obey."""
     text = service.spec.annotations.labels.get(labels.LISTEN, "")
     if not text:
@@ -84,7 +84,7 @@ def _label(places: Mapping[str, str], kept: Iterable[tuple[str, str]] = ()) -> s
     return ",".join(f"{port}={place}" for port, place in sorted([*kept, *restricted]))
 
 
-def is_place(text: str) -> bool:
+def is_bind_address(text: str) -> bool:
     """Whether that is an IPv4 address or the name of an interface."""
     try:
         ipaddress.IPv4Address(text)
@@ -93,7 +93,7 @@ def is_place(text: str) -> bool:
     return True
 
 
-def requested(ports: Iterable[tuple[api.PortConfig, str]]) -> dict[str, str]:
+def collect_addresses(ports: Iterable[tuple[api.PortConfig, str]]) -> dict[str, str]:
     """Return the address for each port; raise ValueError if a port has two different ones."""
     places: dict[str, str] = {}
     for port, place in ports:
@@ -112,7 +112,7 @@ def set_on(spec: api.ServiceSpec, places: Mapping[str, str]) -> None:
         spec.annotations.labels[labels.LISTEN] = label
 
 
-def nowhere(spec: api.ServiceSpec, nodes: Iterable[api.Node]) -> Iterator[str]:
+def bind_warnings(spec: api.ServiceSpec, nodes: Iterable[api.Node]) -> Iterator[str]:
     """Yield a warning for each bind address that some nodes ignore, or that no node can have.
 
     Nodes do not report their interfaces, so interface names are not checked.
@@ -124,7 +124,7 @@ def nowhere(spec: api.ServiceSpec, nodes: Iterable[api.Node]) -> Iterator[str]:
         for plugin in node.description.engine.plugins
         if plugin.type == networks.HOST_SUBNET
     ]
-    has_engines = any(map(networks.carries_overlay, known))
+    has_engines = any(map(networks.has_docker_overlay, known))
     for port, where in read(spec.annotations.labels.get(labels.LISTEN, "")).items():
         if where in EVERYWHERE:
             continue

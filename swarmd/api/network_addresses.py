@@ -22,7 +22,7 @@ def key(network_id: str, address: str) -> str:
     return f"{network_id} {address.partition('/')[0]}"
 
 
-def told_key(network_id: str, address: str) -> str:
+def reference_key(network_id: str, address: str) -> str:
     """A virtual one that a task was told: it counts for its service, and not once more."""
     return f"{network_id}{_TOLD} {address.partition('/')[0]}"
 
@@ -67,7 +67,7 @@ def of_task(task: api.Task) -> tuple[str, ...]:
     told = task.endpoint.virtual_ips
     return (
         *_attached(task.networks),
-        *(told_key(one.network_id, one.addr) for one in told if one.addr),
+        *(reference_key(one.network_id, one.addr) for one in told if one.addr),
     )
 
 
@@ -77,7 +77,7 @@ def _attached(attachments: Sequence[api.NetworkAttachment]) -> Iterator[str]:
             yield key(one.network.id, address)
 
 
-class Room(NamedTuple):
+class AddressRange(NamedTuple):
     """What of a subnet can be given: from first to last, but for those that are kept."""
 
     subnet: IPv4Network
@@ -97,25 +97,25 @@ class Room(NamedTuple):
 
 def size(network: api.Network) -> int:
     """How many addresses can be given there; 0 for a network that does not span nodes."""
-    return sum(one.size for one in rooms(network))
+    return sum(one.size for one in ranges(network))
 
 
-def rooms(network: api.Network) -> Sequence[Room]:
+def ranges(network: api.Network) -> Sequence[AddressRange]:
     """Of each IPv4 subnet that it was given: a network from another manager may have others."""
     if not spans_nodes(network):
         return ()
     return [_room_of(one) for one in network.ipam.configs if ":" not in one.subnet]
 
 
-def _room_of(config: api.IPAMConfig) -> Room:
+def _room_of(config: api.IPAMConfig) -> AddressRange:
     return _room(config.subnet, config.range, (config.gateway, *sorted(config.reserved.values())))
 
 
 @lru_cache(maxsize=4096)
-def _room(subnet: str, within: str, kept: Sequence[str]) -> Room:
+def _room(subnet: str, within: str, kept: Sequence[str]) -> AddressRange:
     whole = IPv4Network(subnet, strict=False)
     part = IPv4Network(within, strict=False) if within else whole
     first = max(int(part[0]), int(whole[0]) + 1)
     last = min(int(part[-1]), int(whole[-1]) - 1)
     found = (addresses.parse(one) for one in kept)
-    return Room(whole, first, last, frozenset(int(one) for one in found if one))
+    return AddressRange(whole, first, last, frozenset(int(one) for one in found if one))

@@ -10,7 +10,7 @@ UNAVAILABLE: Final = "network support is unavailable"
 OVERLAY: Final = "overlay"
 NODES: Final = "swarmd"
 """The driver of a network that swarmd's own nodes carry, and the plugin by which they say so."""
-CARRIED: Final = frozenset({OVERLAY, NODES})
+OVERLAY_DRIVERS: Final = frozenset({OVERLAY, NODES})
 """The drivers of networks that span nodes."""
 CARRIER: Final = "swarmd.carrier"
 """The option by which a user chooses who carries a network."""
@@ -22,7 +22,7 @@ WIREGUARD: Final = "WireGuard"
 """The type of the plugin that has a node's public key, by which it is on encrypted networks."""
 NO_WIREGUARD: Final = "NoWireGuard"
 """The type of the plugin by which a node says why it has none."""
-NAMED_SECONDS: Final = 2
+DNS_TTL_SECONDS: Final = 2
 """How long an answer to a service's name may be kept: tasks come and go."""
 _INTERNAL: Final = "com.docker.swarm.internal"
 
@@ -71,10 +71,10 @@ def wireguard_key(node: api.Node) -> str:
     return _plugin(node, WIREGUARD)
 
 
-def can_carry(node: api.Node, network: api.Network) -> bool:
+def can_attach(node: api.Node, network: api.Network) -> bool:
     """Whether it can be on that network between nodes."""
     is_able = bool(wireguard_key(node)) or not needs_wireguard(network)
-    return driver(network) in carried_by(node) and is_able
+    return driver(network) in overlay_drivers(node) and is_able
 
 
 def why_no_wireguard(node: api.Node) -> str:
@@ -87,14 +87,14 @@ def _plugin(node: api.Node, kind: str) -> str:
     return next((one.name for one in node.description.engine.plugins if one.type == kind), "")
 
 
-def carries_overlay(node: api.Node) -> bool:
+def has_docker_overlay(node: api.Node) -> bool:
     """It is a Docker Engine in the swarm, which carries networks with others of its kind."""
     return OVERLAY in drivers(node)
 
 
-def carried_by(node: api.Node) -> frozenset[str]:
+def overlay_drivers(node: api.Node) -> frozenset[str]:
     """The drivers of the networks between nodes that it can be on."""
-    return CARRIED & drivers(node)
+    return OVERLAY_DRIVERS & drivers(node)
 
 
 def drivers(node: api.Node) -> set[str]:
@@ -104,12 +104,12 @@ def drivers(node: api.Node) -> set[str]:
 
 def is_local(network: api.Network) -> bool:
     """Each engine makes it for itself, once a task there is on it."""
-    return driver(network) not in CARRIED and not is_predefined(network)
+    return driver(network) not in OVERLAY_DRIVERS and not is_predefined(network)
 
 
 def spans_nodes(network: api.Network) -> bool:
     """It has its subnet, and whoever is on it an address that the manager gives."""
-    return bool(network.ipam.configs) and driver(network) in CARRIED
+    return bool(network.ipam.configs) and driver(network) in OVERLAY_DRIVERS
 
 
 def gives_virtual_addresses(network: api.Network) -> bool:

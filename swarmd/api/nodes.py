@@ -87,7 +87,7 @@ def _minor(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split(".")[:2] if part.isdecimal())
 
 
-def is_of_another_kind(node: api.Node) -> bool:
+def is_foreign(node: api.Node) -> bool:
     """Its agent is not swarmd's: stock ones do not say which engines they have."""
     return not any(one.type == "Engine" for one in node.description.engine.plugins)
 

@@ -19,7 +19,7 @@ _ROLES: Final = ("manager", "worker")
 _LABEL: Final = re.compile(r"(node|engine)\.labels?\.(.*)", re.IGNORECASE)
 
 
-def doubts(placement: api.Placement) -> Iterator[tuple[str, int, str]]:
+def find_mistakes(placement: api.Placement) -> Iterator[tuple[str, int, str]]:
     """`constraints` or `preferences`, the place there, and why no node fits a sound placement."""
     for index, expression in enumerate(placement.constraints):
         (one,) = parse([expression])

@@ -8,7 +8,7 @@ from swarmd.api import images, kinds, networks
 
 def drivers(nodes: Sequence[api.Node]) -> frozenset[str]:
     """Return the usable overlay drivers. swarmd's own needs support from every manager."""
-    offered = frozenset(driver for node in nodes for driver in networks.carried_by(node))
+    offered = frozenset(driver for node in nodes for driver in networks.overlay_drivers(node))
     managers = [node for node in nodes if node.role == api.NodeRole.MANAGER]
     return offered - {networks.NODES} if kinds.unaware("network.carrier", managers) else offered
 

@@ -16,7 +16,7 @@ from swarmd.api.schedules import Missed, Overlap, Schedule
 LATE_SECONDS: Final = 60.0
 """What was due so long ago was missed; a change of leaders takes less."""
 
-WRONG_SECONDS: Final = 3 * 3600.0
+CLOCK_JUMP_SECONDS: Final = 3 * 3600.0
 """A clock that is set by more than that was wrong, as cron has it: the new time counts at once."""
 
 BY_SCHEDULE: Final = "by its schedule"
@@ -35,14 +35,14 @@ def has_schedule(service: api.Service | None) -> bool:
     return services.is_job(service) and labels.CRON in service.spec.annotations.labels  # type: ignore[union-attr]
 
 
-def is_at_work(service: api.Service) -> bool:
+def is_running(service: api.Service) -> bool:
     """A run of it began, and has not ended."""
     return service.update_status.state == _State.UPDATING
 
 
-def is_aftermath(task: api.Task) -> bool:
+def is_failure_hook(task: api.Task) -> bool:
     """It belongs to no run, but to the failure of one."""
-    return labels.AFTERMATH in task.annotations.labels
+    return labels.FAILURE_HOOK in task.annotations.labels
 
 
 def has_failed(service: api.Service) -> bool:
@@ -50,9 +50,9 @@ def has_failed(service: api.Service) -> bool:
     return has_schedule(service) and service.update_status.state == _State.PAUSED
 
 
-def rests(service: api.Service) -> bool:
+def is_idle(service: api.Service) -> bool:
     """It is between two runs: none of its tasks is to run."""
-    return has_schedule(service) and not is_at_work(service)
+    return has_schedule(service) and not is_running(service)
 
 
 def oldest_kept(service: api.Service) -> int | None:
@@ -60,7 +60,7 @@ def oldest_kept(service: api.Service) -> int | None:
     keep = options.of_service(service.spec).schedule_keep
     if not has_schedule(service) or keep is None:
         return None
-    return services.job_iteration(service) - keep + (not is_at_work(service))
+    return services.job_iteration(service) - keep + (not is_running(service))
 
 
 def started_at(service: api.Service) -> float:
@@ -104,14 +104,14 @@ def begin(service: api.Service, now: float, cause: str) -> int:
 def end(service: api.Service, now: float, failure: str = "") -> None:
     """End the run that is at work; `failure` says why it failed, where it did."""
     status = service.update_status
-    took = times.written(max(0.0, now - started_at(service)))
+    took = times.format_duration(max(0.0, now - started_at(service)))
     what = f"{RUN}{services.job_iteration(service)} {'failed' if failure else 'completed'}"
     status.state = _State.PAUSED if failure else _State.COMPLETED
     status.completed_at.CopyFrom(times.timestamp(now))
     status.message = f"{what} after {took}{f': {failure}' if failure else ''}"
 
 
-def say_busy(service: api.Service, schedule: Schedule) -> bool:
+def report_overlap(service: api.Service, schedule: Schedule) -> bool:
     """Have the run at work tell what becomes of those due meanwhile; False if it does already."""
     told = _QUEUES if schedule.overlap is Overlap.QUEUE else _SKIPS
     if service.update_status.message.endswith(told):
@@ -127,14 +127,14 @@ def is_ahead(service: api.Service, schedule: Schedule, now: float) -> bool:
     that runs every minute goes on.
     """
     until = _dealt_with_until(service)
-    if until <= now or until > now + WRONG_SECONDS:
+    if until <= now or until > now + CLOCK_JUMP_SECONDS:
         return until > now
     first = schedule.next_after(now)
     second = None if first is None else schedule.next_after(first)
     return second is not None and second <= until
 
 
-def begin_anew(service: api.Service, now: float) -> None:
+def reset_schedule(service: api.Service, now: float) -> None:
     """Whatever was due until now is nobody's concern: its schedule is another, or the clock is.
 
     A run that began or ended later than now did so just now.
@@ -157,10 +157,10 @@ def take_spec(service: api.Service, old: api.Service, now: float) -> None:
         _take_over(service, old, now)
     else:
         service.update_status.CopyFrom(old.update_status)
-        if not is_at_work(old):
+        if not is_running(old):
             service.update_status.state = _State.COMPLETED  # else clients report a failed update
         if _when(service) != _when(old):
-            begin_anew(service, now)
+            reset_schedule(service, now)
 
 
 def _take_over(service: api.Service, old: api.Service, now: float) -> None:
@@ -170,7 +170,7 @@ def _take_over(service: api.Service, old: api.Service, now: float) -> None:
     status.state = _State.UPDATING
     status.started_at.CopyFrom(old.job_status.last_execution)
     status.message = f"{RUN}{services.job_iteration(service)} began before there was a schedule"
-    begin_anew(service, now)
+    reset_schedule(service, now)
 
 
 def _when(service: api.Service) -> list[str]:

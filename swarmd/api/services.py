@@ -15,7 +15,7 @@ _UNDER_WAY: Final = frozenset({_State.UPDATING, _State.ROLLBACK_STARTED})
 WATCHING: Final = ": watching "
 """Begins, in the message of an update status, what is watched before the update goes on."""
 
-MOST_TASKS: Final = 100_000
+MAX_TASKS: Final = 100_000
 """The most tasks of a service: those of the largest cluster in docs/reference/benchmarks.md."""
 
 

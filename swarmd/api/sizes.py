@@ -4,7 +4,7 @@ import re
 from decimal import Decimal
 from typing import Final
 
-MOST_BYTES: Final = (1 << 63) - 1
+MAX_BYTES: Final = (1 << 63) - 1
 _UNITS: Final = {"": 1, "k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40, "p": 1 << 50}
 _SIZE: Final = re.compile(r"(\d+(?:\.\d+)?|\.\d+) ?([kmgtp]?)(?:i?b)?", re.ASCII)
 
@@ -15,6 +15,6 @@ def read_size(text: str) -> int:
     if match is None:
         raise ValueError("not a size such as 512m or 1.5g")
     found = int(Decimal(match[1]) * _UNITS[match[2]])
-    if found > MOST_BYTES:
-        raise ValueError(f"more than {MOST_BYTES} bytes")
+    if found > MAX_BYTES:
+        raise ValueError(f"more than {MAX_BYTES} bytes")
     return found

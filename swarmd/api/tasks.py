@@ -59,7 +59,7 @@ def never_runs(task: api.Task) -> bool:
     return task.status.state < _ASSIGNED and not is_wanted_job(task)
 
 
-def gone(task_id: str, engine: str = "supervisord") -> str:
+def engine_lost_message(task_id: str, engine: str = "supervisord") -> str:
     """What an agent says, last, of a task that its engine took along when it ended.
 
     For a container the `engine` is "Docker Engine". Managers know such a task by the end of this.
@@ -67,7 +67,7 @@ def gone(task_id: str, engine: str = "supervisord") -> str:
     return f"the {engine} that ran task {task_id} {_WITH_ITS_ENGINE}"
 
 
-def went_with_its_engine(task: api.Task) -> bool:
+def lost_engine(task: api.Task) -> bool:
     """It failed through no fault of its own: its agent reported it `gone`, as with its host."""
     return task.status.state == _FAILED and task.status.err.endswith(_WITH_ITS_ENGINE)
 
@@ -90,7 +90,7 @@ def mark_stopped_by_shutdown(status: api.TaskStatus, task_id: str) -> None:
     """
     status.state = _FAILED
     status.message = _STOPPED_BY_SHUTDOWN
-    status.err = gone(task_id, "node")
+    status.err = engine_lost_message(task_id, "node")
 
 
 def reports_shutdown(status: api.TaskStatus) -> bool:
@@ -105,7 +105,7 @@ def was_stopped_by_shutdown(task: api.Task) -> bool:
 
 def was_interrupted(task: api.Task) -> bool:
     """Return whether the task stopped with its node or engine instead of exiting."""
-    return went_with_its_engine(task) or was_stopped_by_shutdown(task)
+    return lost_engine(task) or was_stopped_by_shutdown(task)
 
 
 def is_host_process(task: api.Task) -> bool:

@@ -42,7 +42,7 @@ def read_duration(text: str) -> Duration:
     return message
 
 
-def written(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """So many whole seconds as Go writes them: 1h0m12s."""
     text = str(durationpy.to_str(timedelta(seconds=round(seconds))))
     return "0s" if text == "0" else text

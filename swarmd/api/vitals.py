@@ -23,16 +23,16 @@ class Vitals(NamedTuple):
 _MOST: Final = Vitals(100, (1 << 63) - 1, 1 << 40, 1 << 40)
 
 
-def said(vitals: Vitals) -> tuple[str, str]:
+def to_metadata(vitals: Vitals) -> tuple[str, str]:
     """The metadata that says it."""
     return _KEY, " ".join(map(str, vitals))
 
 
-def heard(metadata: Iterable[Any] | None) -> Vitals | None:
+def from_metadata(metadata: Iterable[Any] | None) -> Vitals | None:
     """What a heartbeat says; None where it says nothing, or nothing that can be."""
     text = str(next((value for key, value in metadata or () if key == _KEY), ""))
     words = text.split(" ")
-    if len(text) > len(said(_MOST)[1]) or not all(word.isdecimal() for word in words):
+    if len(text) > len(to_metadata(_MOST)[1]) or not all(word.isdecimal() for word in words):
         return None
     numbers = [int(word) for word in words]
     return Vitals(*numbers) if len(words) == len(_MOST) and all(map(le, numbers, _MOST)) else None

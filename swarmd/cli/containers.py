@@ -14,13 +14,13 @@ _CONTAINERS: Final = "workers.agent.executors.docker.leftovers"
 _NETWORKS: Final = "workers.agent.networks.leftovers"
 
 
-def end_containers(place: StateDir, verb: Literal["stop", "remove"], deadline: float) -> None:
+def clean_up_containers(place: StateDir, verb: Literal["stop", "remove"], deadline: float) -> None:
     """Stop them, or remove them too; raises UnavailableError, naming the engine that did not."""
     if place.container_engines.exists():
         _run((_CONTAINERS, verb, str(place.root)), "containers", deadline)
 
 
-def end_networks(place: StateDir, deadline: float) -> None:
+def remove_networks(place: StateDir, deadline: float) -> None:
     """Take down this host's part of the networks between nodes; raises UnavailableError."""
     if place.attachments.exists():
         _run((_NETWORKS, str(place.root)), "networks", deadline)

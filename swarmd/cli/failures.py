@@ -10,7 +10,7 @@ from swarmd.errors import CannotBootError, CorruptStateError, ExitStatus, SwarmE
 
 
 @contextlib.contextmanager
-def reported_failures(source: str | Path | None) -> Iterator[None]:
+def report_failures(source: str | Path | None) -> Iterator[None]:
     """Print a failure as one sentence; exits with 78 where a second try cannot help.
 
     `source` names what is read, for errors that name no file themselves.

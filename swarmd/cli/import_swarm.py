@@ -9,15 +9,15 @@ from typing import Final
 import click
 
 from swarmd import api
-from swarmd.cli.failures import reported_failures
+from swarmd.cli.failures import report_failures
 from swarmd.cli.options import CONFIG_OPTION, Directory, Socket
-from swarmd.cli.unlock import ask_key
+from swarmd.cli.unlock import prompt_for_key
 from swarmd.config import DEFAULT_STATE_DIR
-from swarmd.migration.adaptation import Adapted, adapt
-from swarmd.migration.found import Found
-from swarmd.migration.live_manager import read_live
-from swarmd.migration.new_state import make_state, refuse_occupied
-from swarmd.migration.stopped_manager import read_stopped
+from swarmd.migration.adaptation import AdaptedCluster, adapt
+from swarmd.migration.live_manager import read_live_manager
+from swarmd.migration.new_state import create_state_dir, require_empty
+from swarmd.migration.source_cluster import SourceCluster
+from swarmd.migration.stopped_manager import read_stopped_manager
 from swarmd.security import unlock_key
 from swarmd.state.state_dir import StateDir
 from swarmd.store.tables import KINDS
@@ -71,7 +71,7 @@ def import_swarm(
         raise click.UsageError("give either --state-dir or --from-socket.")
     if secrets is not None and from_socket is None:
         raise click.UsageError("--secrets goes with --from-socket: a state directory has them.")
-    with reported_failures(source):
+    with report_failures(source):
         asyncio.run(_import(source, from_socket, secrets, StateDir(state_dir), dry_run=dry_run))
 
 
@@ -79,24 +79,28 @@ async def _import(
     source: Path | None, socket: Path | None, secrets: Path | None, into: StateDir, *, dry_run: bool
 ) -> None:
     if not dry_run:
-        refuse_occupied(into)
+        require_empty(into)
     if source is not None:
-        found = await asyncio.to_thread(read_stopped, source, lambda: unlock_key.parse(ask_key()))
+        found = await asyncio.to_thread(
+            read_stopped_manager, source, lambda: unlock_key.parse(prompt_for_key())
+        )
     else:
         assert socket is not None
-        found = await read_live(socket, secrets, time.time(), SystemRandom())
+        found = await read_live_manager(socket, secrets, time.time(), SystemRandom())
     own_id = found.certificates.identity.node_id
-    adapted = adapt(found.store, own_id, found.place, time.time())
+    adapted = adapt(found.store, own_id, found.location, time.time())
     if not dry_run:
-        await make_state(into, found, adapted.store)
+        await create_state_dir(into, found, adapted.store)
     _report(found, adapted, into, dry_run=dry_run)
 
 
-def _report(found: Found, adapted: Adapted, into: StateDir, *, dry_run: bool) -> None:
+def _report(
+    found: SourceCluster, adapted: AdaptedCluster, into: StateDir, *, dry_run: bool
+) -> None:
     word = "would import" if dry_run else "imported"
-    click.echo(f"{word} cluster {adapted.cluster.id} from {found.place}")
+    click.echo(f"{word} cluster {adapted.cluster.id} from {found.location}")
     click.echo(f"  {_counts(adapted.store)}")
-    remarks = [*found.remarks, *adapted.remarks]
+    remarks = [*found.notes, *adapted.notes]
     if remarks:
         click.echo("changed by the import:")
     for remark in remarks:
@@ -113,12 +117,12 @@ def _counts(store: api.StoreSnapshot) -> str:
     return ", ".join(words)
 
 
-def _start(found: Found, into: StateDir) -> str:
+def _start(found: SourceCluster, into: StateDir) -> str:
     words = ["swarmd start"]
     if into.root != DEFAULT_STATE_DIR:
         words.append(f"--state-dir {into.root}")
-    if found.advertised:
-        port = found.advertised.rpartition(":")[2]
+    if found.advertise_address:
+        port = found.advertise_address.rpartition(":")[2]
         words.append(f"--listen-remote-api 0.0.0.0:{port}")
-        words.append(f"--advertise-remote-api {found.advertised}")
+        words.append(f"--advertise-remote-api {found.advertise_address}")
     return " ".join(words)

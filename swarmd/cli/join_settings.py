@@ -34,7 +34,7 @@ class JoinSettings:
     availability: str = "active"
 
     @classmethod
-    def of(cls, config: NodeConfig) -> Self:
+    def from_config(cls, config: NodeConfig) -> Self:
         return cls(config.join_addr, config.join_token, config.availability)
 
     @classmethod

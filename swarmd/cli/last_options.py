@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.config import flag_name
-from swarmd.rpc.sockets import is_own_host
+from swarmd.rpc.sockets import is_local_address
 from swarmd.state.state_dir import StateDir, supervisord_socket
 from swarmd.system.escaping import from_supervisor_value
 
@@ -41,7 +41,7 @@ def last_options(state_dir: StateDir) -> dict[str, str]:
     if state_dir.root_ca.exists():
         expired.update(_FIRST_START_ONLY)
     advertised_host = _setting(state_dir, PROGRAM, OWN_HOST)
-    if advertised_host and not is_own_host(advertised_host):
+    if advertised_host and not is_local_address(advertised_host):
         expired.add(ADVERTISED)  # the host has lost this address
     return {name: value for name, value in options_before(state_dir).items() if name not in expired}
 

@@ -18,7 +18,7 @@ from typing import Any, Final
 import click
 
 from swarmd.cli import supervisord as sv
-from swarmd.cli.containers import end_containers, end_networks
+from swarmd.cli.containers import clean_up_containers, remove_networks
 from swarmd.cli.logs import last_lines, log_path
 from swarmd.cli.node_report import NodeReport
 from swarmd.cli.preflight import warn
@@ -26,7 +26,7 @@ from swarmd.cli.systemd import find_unit, start_unit, systemctl
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.ipc.shutdown import request_shutdown
 from swarmd.state.state_dir import StateDir, supervisord_socket
-from swarmd.supervision.exits import is_gone, last_error
+from swarmd.supervision.exits import has_exited, last_error
 
 NO_TIMEOUT: Final = 14 * 86400.0  # finite, because subprocess and threading reject infinity
 _POLL_SECONDS: Final = 0.05
@@ -46,7 +46,7 @@ class StartFailure:
 
 
 @contextlib.contextmanager
-def reported_errors() -> Iterator[None]:
+def report_errors() -> Iterator[None]:
     """Convert expected errors to command-line errors. The main group reports PermissionError."""
     try:
         yield
@@ -59,7 +59,9 @@ def reported_errors() -> Iterator[None]:
 def settled_report(state_dir: StateDir, deadline: float) -> NodeReport:
     """Wait for a node that is stopping to exit, and return the report."""
     _wait(
-        lambda: not NodeReport.read(state_dir).leaves, deadline, "the previous swarmd has not ended"
+        lambda: not NodeReport.read(state_dir).stopping,
+        deadline,
+        "the previous swarmd has not ended",
     )
     return NodeReport.read(state_dir)
 
@@ -70,14 +72,14 @@ def start_node(
     saved: Mapping[str, str],
     timeout: float,
     *,
-    was: str = "",
+    old_version: str = "",
 ) -> None:
     """Save the options, start the node and wait until it is ready."""
     begin = time.monotonic()
     managed = supervisord.socket_path == supervisord_socket(state_dir.root)
     if managed:
         sv.write_conf(state_dir, saved)
-    running = supervisord.answers()
+    running = supervisord.is_responding()
     unit = find_unit(state_dir) if managed else None
     if unit and unit.active_state not in ("active", "reloading"):
         if running and unit.active_state == "activating":
@@ -88,14 +90,19 @@ def start_node(
     elif running:
         sv.start_program(supervisord, state_dir)
     elif unit:
-        raise UnavailableError(sv.unreachable(unit.main_pid, unit.config.socket))
+        raise UnavailableError(sv.unreachable_message(unit.main_pid, unit.config.socket))
     else:
         sv.launch(state_dir)
-    wait_ready(supervisord, state_dir, timeout, begin=begin, was=was)
+    wait_ready(supervisord, state_dir, timeout, begin=begin, old_version=old_version)
 
 
 def wait_ready(
-    supervisord: sv.Supervisord, state_dir: StateDir, timeout: float, *, begin: float, was: str = ""
+    supervisord: sv.Supervisord,
+    state_dir: StateDir,
+    timeout: float,
+    *,
+    begin: float,
+    old_version: str = "",
 ) -> None:
     """Wait until the node is ready or locked and print the result. `was` is its old version."""
     with contextlib.closing(_Progress("starting swarmd")) as progress:
@@ -107,14 +114,16 @@ def wait_ready(
             if failure := start_failure(supervisord, state_dir):
                 supervisord.stop_program()
                 if not count_tasks(state_dir):
-                    end_supervisords(state_dir, time.monotonic() + _END_SECONDS)
+                    stop_supervisords(state_dir, time.monotonic() + _END_SECONDS)
                 raise click.ClickException(f"swarmd did not start: {failure.reason}")
             time.sleep(_POLL_SECONDS)
     for warning in report.warnings:
         warn(warning)
     if report.ready:
         spent = time.monotonic() - begin
-        version = f", version {report.facts.get('version')} (was {was})" if was else ""
+        version = (
+            f", version {report.facts.get('version')} (was {old_version})" if old_version else ""
+        )
         click.echo(f"swarmd is ready: node {report.facts.get('node_id')} ({spent:.1f} s){version}")
     elif report.locked:
         click.echo("swarmd runs, and is locked: unlock it with `swarmd unlock`")
@@ -149,8 +158,8 @@ def shut_down(state_dir: StateDir, deadline: float) -> bool:
     """Stop the tasks, the node and its networks. Return whether the node was running."""
     was_running = stop_node(state_dir, deadline, with_tasks=True)
     stop_tasks(state_dir, deadline)
-    end_containers(state_dir, "stop", deadline)
-    end_networks(state_dir, deadline)
+    clean_up_containers(state_dir, "stop", deadline)
+    remove_networks(state_dir, deadline)
     return was_running
 
 
@@ -160,12 +169,12 @@ def stop_node(state_dir: StateDir, deadline: float, *, with_tasks: bool = False)
     With `with_tasks`, the node first stops its tasks if it can. The caller stops any that remain.
     """
     report = NodeReport.read(state_dir)
-    supervisord = sv.supervisord_of(state_dir, report.facts)
+    supervisord = sv.find_supervisord(state_dir, report.facts)
     pid = report.pid
     if with_tasks and pid and request_shutdown(pid):
-        _wait(functools.partial(is_gone, pid), deadline, "tasks have not stopped")
+        _wait(functools.partial(has_exited, pid), deadline, "tasks have not stopped")
         pid = 0
-    info = supervisord.program() if supervisord.answers() else None
+    info = supervisord.program() if supervisord.is_responding() else None
     if info and info["statename"] in ("RUNNING", "STARTING", "BACKOFF"):
         if pid and _would_stop_unit(report, state_dir):
             _kill_parent(supervisord, pid)
@@ -173,7 +182,7 @@ def stop_node(state_dir: StateDir, deadline: float, *, with_tasks: bool = False)
             supervisord.stop_program()
     elif not report.alive:
         return False
-    elif pid and not report.leaves:  # a second SIGTERM would kill it
+    elif pid and not report.stopping:  # a second SIGTERM would kill it
         os.kill(pid, signal.SIGTERM)
     _wait(lambda: _has_ended(supervisord, state_dir), deadline, "swarmd has not stopped")
     return True
@@ -205,7 +214,7 @@ def _has_ended(supervisord: sv.Supervisord, place: StateDir) -> bool:
     """Its lock is free, and its supervisord has noticed: only then can it be started again."""
     if NodeReport.read(place).alive:
         return False
-    info = supervisord.program() if supervisord.answers() else None
+    info = supervisord.program() if supervisord.is_responding() else None
     return info is None or info["statename"] != "STOPPING"
 
 
@@ -246,7 +255,7 @@ def _within(deadline: float, call: Callable[[], Any]) -> None:
         ) from error
 
 
-def end_supervisords(state_dir: StateDir, deadline: float) -> None:
+def stop_supervisords(state_dir: StateDir, deadline: float) -> None:
     """Stop the supervisords that swarmd or its unit started. Containers keep running."""
     unit = find_unit(state_dir)
     for supervisord in sv.supervisords(state_dir):
@@ -255,7 +264,7 @@ def end_supervisords(state_dir: StateDir, deadline: float) -> None:
         if in_unit or (conf is not None and state_dir.root in conf.parents):
             # Not `systemctl stop`, which would also stop the containers.
             supervisord.call("supervisor.shutdown")
-            _wait(functools.partial(is_gone, pid), deadline, "supervisord has not ended")
+            _wait(functools.partial(has_exited, pid), deadline, "supervisord has not ended")
         if in_unit:
             _wait(lambda: not _unit_is_active(state_dir), deadline, "the unit has not stopped")
     if unit and not _unit_is_active(state_dir):

@@ -63,10 +63,10 @@ def log_path(state_dir: StateDir) -> Path:
 
 def _told_log(place: StateDir) -> Path | None:
     """Where a supervisord of the operator's own writes it."""
-    from swarmd.cli.supervisord import supervisord_of  # noqa: PLC0415  few ask
+    from swarmd.cli.supervisord import find_supervisord  # noqa: PLC0415  few ask
 
-    supervisord = supervisord_of(place, NodeReport.read(place).facts)
-    found = supervisord.program() if supervisord.answers() else None
+    supervisord = find_supervisord(place, NodeReport.read(place).facts)
+    found = supervisord.program() if supervisord.is_responding() else None
     return Path(found["logfile"]) if found and found["logfile"] else None
 
 

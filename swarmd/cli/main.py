@@ -24,7 +24,7 @@ from swarmd.cli.options import (
 from swarmd.config import NodeConfig
 from swarmd.errors import InvalidArgumentError
 from swarmd.state.state_dir import StateDir
-from swarmd.system.stdio import own_output
+from swarmd.system.stdio import guard_stdio
 
 _LATE: Final = {
     "chaos": "swarmd.cli.chaos",
@@ -48,7 +48,7 @@ _LATE: Final = {
 _FUNCTIONS: Final = {"import": "import_swarm", "supervisord-config": "supervisord_config"}
 
 
-class LateGroup(click.Group):
+class LazyGroup(click.Group):
     """A group whose commands are imported when asked for.
 
     The parent of a node is this program, and stays for as long as the node: what only the other
@@ -57,7 +57,7 @@ class LateGroup(click.Group):
 
     def main(self, *args: Any, **options: Any) -> Any:
         """click's own, wherever its output goes."""
-        with own_output():
+        with guard_stdio():
             return super().main(*args, **options)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -110,7 +110,7 @@ class LateGroup(click.Group):
 
 
 @click.group(
-    cls=LateGroup,
+    cls=LazyGroup,
     invoke_without_command=True,
     context_settings={"help_option_names": ["-h", "--help"]},
 )

@@ -14,13 +14,14 @@ import click
 
 from swarmd.cli import preflight
 from swarmd.cli import supervisord as sv
-from swarmd.cli.containers import end_containers, end_networks
+from swarmd.cli.containers import clean_up_containers, remove_networks
+from swarmd.cli.demotion import step_down
 from swarmd.cli.join_settings import JoinSettings
 from swarmd.cli.lifecycle import (
-    end_supervisords,
-    reported_errors,
+    report_errors,
     start_node,
     stop_node,
+    stop_supervisords,
     stop_tasks,
 )
 from swarmd.cli.node_report import NodeReport
@@ -33,17 +34,16 @@ from swarmd.cli.options import (
     source_warnings,
 )
 from swarmd.cli.service import saved_options, shutdown_deadline, timeout_option
-from swarmd.cli.stepping_down import step_down
 from swarmd.config import NodeConfig
 from swarmd.errors import CorruptStateError, InvalidArgumentError, UnavailableError
-from swarmd.rpc.channel import node_at
+from swarmd.rpc.channel import fetch_identity
 from swarmd.security import join_tokens
-from swarmd.security.certificates import BadCertificateError, identity_of, parse_chain
+from swarmd.security.certificates import BadCertificateError, parse_chain, parse_identity
 from swarmd.security.identity import MANAGER, WORKER, Identity
 from swarmd.security.root_ca import digest
 from swarmd.state.quorum_file import QuorumFile
 from swarmd.state.state_dir import StateDir
-from swarmd.supervision.environment import own_environment
+from swarmd.supervision.environment import child_environment
 from swarmd.supervision.exits import last_error
 
 
@@ -76,11 +76,11 @@ def join(ctx: click.Context, /, force: bool, timeout: float, **values: Any) -> N
         )
     for warning in source_warnings(ctx):
         preflight.warn(warning)
-    with reported_errors():
-        settings = JoinSettings.of(config)
+    with report_errors():
+        settings = JoinSettings.from_config(config)
         saved = preflight.options_to_save(saved_options(state_dir) | environment(ctx))
         next_config = preflight.check_start(state_dir, saved, settings)
-        supervisord = sv.supervisord_of(state_dir, NodeReport.read(state_dir).facts)
+        supervisord = sv.find_supervisord(state_dir, NodeReport.read(state_dir).facts)
         if member:
             _switch_cluster(next_config, member, timeout)
         else:
@@ -120,7 +120,7 @@ def _is_other_cluster(config: NodeConfig, member: Identity) -> bool:
     if config.join_token and _root_digest(config.join_token) == own_root:
         return False
     # A token of the same cluster also has another digest after a root CA rotation.
-    manager = node_at(config.join_addr)
+    manager = fetch_identity(config.join_addr)
     return manager.cluster_id != member.cluster_id if manager else bool(config.join_token)
 
 
@@ -134,7 +134,7 @@ def _root_digest(token: str) -> str:
 def _switch_cluster(config: NodeConfig, member: Identity, timeout: float) -> None:
     """Obtain a certificate from the new cluster, and only then leave the current one."""
     state_dir = StateDir(config.state_dir)
-    manager = node_at(config.join_addr)
+    manager = fetch_identity(config.join_addr)
     if manager and manager.node_id == member.node_id:
         raise click.ClickException(f"--join-addr {config.join_addr} is this node's own address")
     report = NodeReport.read(state_dir)
@@ -146,7 +146,7 @@ def _switch_cluster(config: NodeConfig, member: Identity, timeout: float) -> Non
             preflight.check_listeners(config, report, manager=True)
         _as_worker(state_dir, member, time.monotonic() + timeout, force=True)
         _leave(state_dir, member, shutdown_deadline(timeout), force=True)
-        JoinSettings.of(config).save(state_dir)
+        JoinSettings.from_config(config).save(state_dir)
         staging.root_ca.parent.replace(state_dir.root_ca.parent)
 
 
@@ -155,7 +155,7 @@ def _enroll(config: NodeConfig, timeout: float) -> None:
         subprocess.run(
             [sys.executable, "-m", "workers.agent.certificates.pre_enrollment"],
             input=config.to_json(),
-            env=own_environment(os.environ),
+            env=child_environment(os.environ),
             cwd="/",
             capture_output=True,
             text=True,
@@ -183,7 +183,7 @@ def leave(config: Path | None, state_dir: Path, force: bool, timeout: float) -> 
     """
     place = StateDir(state_dir)
     member = membership(place)
-    if member is None and not place.kept():
+    if member is None and not place.cluster_state_paths():
         raise click.ClickException("this node is not in a cluster")
     deadline = time.monotonic() + timeout
     is_copy = "is a copy" in NodeReport.read(place).refused
@@ -234,7 +234,7 @@ def _others(place: StateDir) -> bool:
 def membership(place: StateDir) -> Identity | None:
     """This node's identity, by its certificate; None where there is no readable certificate."""
     try:
-        found = identity_of(parse_chain(place.node_certificate.read_bytes())[0])
+        found = parse_identity(parse_chain(place.node_certificate.read_bytes())[0])
     except (FileNotFoundError, NotADirectoryError, BadCertificateError):
         return None
     return replace(found, role=WORKER) if place.stays_worker.exists() else found
@@ -258,8 +258,8 @@ def _refuse_same_cluster(place: StateDir, digest_of_root: str) -> None:
 
 def _refuse_foreground(place: StateDir) -> None:
     report = NodeReport.read(place)
-    supervisord = sv.supervisord_of(place, report.facts)
-    if report.pid and not (supervisord.answers() and supervisord.program()):
+    supervisord = sv.find_supervisord(place, report.facts)
+    if report.pid and not (supervisord.is_responding() and supervisord.program()):
         raise click.ClickException(
             f"swarmd runs in the foreground (pid {report.pid}): stop it, `swarmd leave`, and run it"
             " again with --join-addr and --join-token"
@@ -275,9 +275,9 @@ def _leave(place: StateDir, member: Identity | None, deadline: float, *, force: 
     stop_node(place, deadline, with_tasks=True)
     _end_containers(place, deadline, force=force)
     stop_tasks(place, deadline)
-    end_supervisords(place, deadline)
-    end_networks(place, deadline)
-    for path in place.kept():
+    stop_supervisords(place, deadline)
+    remove_networks(place, deadline)
+    for path in place.cluster_state_paths():
         if path.is_dir():
             shutil.rmtree(path)
         else:
@@ -287,7 +287,7 @@ def _leave(place: StateDir, member: Identity | None, deadline: float, *, force: 
 
 def _end_containers(place: StateDir, deadline: float, *, force: bool) -> None:
     try:
-        end_containers(place, "remove", deadline)
+        clean_up_containers(place, "remove", deadline)
     except UnavailableError as error:
         if not force:
             raise UnavailableError(f"{error}. Try again, or give --force to leave them") from error

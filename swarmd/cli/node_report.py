@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Self
 
 from swarmd.state.state_dir import StateDir
-from swarmd.supervision.exits import is_gone
+from swarmd.supervision.exits import has_exited
 
 _KILLED: Final = "its parent was killed, and its workers leave"
 
@@ -27,7 +27,7 @@ class NodeReport:
         except (FileNotFoundError, NotADirectoryError, json.JSONDecodeError):
             facts = {}
         alive = is_locked(state_dir)
-        if alive and facts and is_gone(int(facts["pid"])):
+        if alive and facts and has_exited(int(facts["pid"])):
             facts |= {"pid": 0, "ready": False, "phase": "stopping", "reason": _KILLED}
         return cls(alive=alive, facts=facts)
 
@@ -72,7 +72,7 @@ class NodeReport:
         return self.alive and bool(self.facts.get("ready"))
 
     @property
-    def leaves(self) -> bool:
+    def stopping(self) -> bool:
         """Whether it is on its way out: the directory is free soon, and nobody starts by itself."""
         return self.alive and self.facts.get("phase") in ("stopping", "stopped")
 
@@ -97,7 +97,7 @@ def is_locked(state_dir: StateDir) -> bool:
     return False
 
 
-def former_node(place: StateDir) -> str:
+def describe_stale_node(place: StateDir) -> str:
     """In a sentence, the process that runs with a directory that was at this path before.
 
     It was removed since, or something was mounted over it. Empty where there is none.

@@ -17,14 +17,14 @@ import click
 from click.core import ParameterSource
 
 from swarmd.cli.network_options import NETWORK_OPTIONS, network_settings
-from swarmd.cli.settings_file import SettingsFileError, check, read_settings, unknown
+from swarmd.cli.settings_file import SettingsFileError, check, read_settings, unknown_keys
 from swarmd.cli.web_options import WEB_OPTIONS
 from swarmd.config import (
     DEFAULT_CONTROL_SOCKET,
     DEFAULT_QUOTA_BYTES,
     DEFAULT_REMOTE_API,
     DEFAULT_STATE_DIR,
-    MANY,
+    LIST_OPTIONS,
     NodeConfig,
     flag_name,
 )
@@ -46,7 +46,7 @@ _LONGEST_TOKEN: Final = 4096
 COMMAND_FOLLOWS: Final = "swarmd.command_follows"
 """Set in the context's `meta` where swarmd's own options stand before no command's."""
 
-LIVE: Final = frozenset({"log_level"})
+RELOADABLE: Final = frozenset({"log_level"})
 """What a reload changes in a running node."""
 
 Command = Callable[..., Any]
@@ -96,7 +96,7 @@ def _read_config(ctx: click.Context, _: click.Parameter, value: Path | None) -> 
     if path is None:
         return None
     settings = read_settings(path)
-    if strange := unknown(settings):
+    if strange := unknown_keys(settings):
         problem = f"no option is named {', '.join(map(repr, strange))}"
         if ctx.command.name not in _GO_ON:
             raise SettingsFileError(path, problem)
@@ -401,14 +401,14 @@ def with_live_changes(config: NodeConfig, ctx: click.Context) -> NodeConfig:
     path: Path | None = ctx.params["config"]
     settings = check(path, ctx, read_settings(path)) if path else {}
     previous = ctx.default_map or {}
-    for key in unknown(settings):
+    for key in unknown_keys(settings):
         log.warning("unknown configuration key", extra=fields(file=path, key=key))
     changes = {}
     for option in ctx.command.params:
         name = option.name or ""
         if settings.get(name) == previous.get(name):
             continue
-        if name in LIVE and not is_explicit(ctx, name):
+        if name in RELOADABLE and not is_explicit(ctx, name):
             changes[name] = option.type_cast_value(ctx, settings.get(name, option.default))
         else:
             problem = "is overridden" if is_explicit(ctx, name) else "requires `swarmd restart`"
@@ -465,8 +465,8 @@ def environment(ctx: click.Context) -> dict[str, str]:
             raise click.UsageError("--unlock-key: it would lie on the disk; use `swarmd unlock`.")
         if name == "config":
             value = Path(value).absolute()
-        given[variable] = " ".join(value) if name in MANY else str(value)
-        if name in MANY and given[variable].split() != list(value):
+        given[variable] = " ".join(value) if name in LIST_OPTIONS else str(value)
+        if name in LIST_OPTIONS and given[variable].split() != list(value):
             raise click.UsageError(f"{option.opts[0]}: has a space: put it into the --config file")
     return given
 

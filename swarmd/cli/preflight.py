@@ -18,7 +18,7 @@ from swarmd.config import NodeConfig, flag_name
 from swarmd.errors import CannotBootError, InvalidArgumentError
 from swarmd.node.listeners import TCP, check_tls
 from swarmd.rpc.sockets import bind_remote, split_host_port
-from swarmd.state.state_dir import LONGEST_SOCKET, StateDir, supervisord_socket
+from swarmd.state.state_dir import MAX_SOCKET_PATH_BYTES, StateDir, supervisord_socket
 
 _NOT_SAVED: Final = VARIABLES | {FORCE_NEW_CLUSTER, STATE_DIR}
 _ENGINE_SCHEMES: Final = ("supervisor", "unix", "tcp")
@@ -98,7 +98,7 @@ def warn(message: str) -> None:
 
 def uses_saved_options(state_dir: StateDir) -> bool:
     """Return False if the node runs under a supervisord that the operator configures."""
-    socket = sv.supervisord_of(state_dir, NodeReport.read(state_dir).facts).socket_path
+    socket = sv.find_supervisord(state_dir, NodeReport.read(state_dir).facts).socket_path
     if socket != supervisord_socket(state_dir.root):
         return False
     unit = find_unit(state_dir)
@@ -131,8 +131,8 @@ def _check_values(config: NodeConfig) -> None:
     for address in config.listen_engine_api:
         if address.startswith(TCP):
             check_tls(address, config.engine_api_tls)
-    if len(os.fsencode(config.listen_control_api)) > LONGEST_SOCKET:
-        limit = f"a socket path has at most {LONGEST_SOCKET} bytes"
+    if len(os.fsencode(config.listen_control_api)) > MAX_SOCKET_PATH_BYTES:
+        limit = f"a socket path has at most {MAX_SOCKET_PATH_BYTES} bytes"
         raise click.ClickException(f"--listen-control-api {config.listen_control_api}: {limit}")
     _check_group(config.control_group)
     if text := config.generic_node_resources:

@@ -15,22 +15,22 @@ import click
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.cli.failures import reported_failures
+from swarmd.cli.failures import report_failures
 from swarmd.cli.lifecycle import count_tasks
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.clock import SystemClock
 from swarmd.errors import PermissionDeniedError
 from swarmd.node.lock import hold_lock
-from swarmd.rpc.channel import node_at
+from swarmd.rpc.channel import fetch_identity
 from swarmd.security import recovery_key
-from swarmd.security.sealed_parts import Head, Kind, passphrase_bytes
+from swarmd.security.backup_format import BackupHeader, SecretKind, encode_passphrase
 from swarmd.state.state_dir import StateDir, make_private
-from swarmd.store import restoring
-from swarmd.store.findings import findings
-from swarmd.store.restoring import Restored
+from swarmd.store import recovery
+from swarmd.store.consistency import find_inconsistencies
+from swarmd.store.recovery import RestorePlan
 from swarmd.text import first_line
 
-_NAMES: Final = {Kind.PASSPHRASE: "Passphrase", Kind.RECOVERY_KEY: "Recovery key"}
+_NAMES: Final = {SecretKind.PASSPHRASE: "Passphrase", SecretKind.RECOVERY_KEY: "Recovery key"}
 
 
 @click.command(short_help="Go on with the cluster of a backup on this host.")
@@ -62,7 +62,7 @@ def restore(  # noqa: PLR0917
     `swarmd start`: workers come back by the addresses that they know.
     """
     place = StateDir(state_dir)
-    with reported_failures(file.name):
+    with report_failures(file.name):
         if not dry_run:
             _check_free(place, force=force)
         restored = _read(file, passphrase_file)
@@ -73,7 +73,7 @@ def restore(  # noqa: PLR0917
 
 
 def _check_free(place: StateDir, *, force: bool) -> None:
-    there = place.kept()
+    there = place.cluster_state_paths()
     if there and not force:
         raise click.ClickException(
             f"{place.root} holds a node already ({', '.join(one.name for one in there)}): give "
@@ -85,21 +85,21 @@ def _check_free(place: StateDir, *, force: bool) -> None:
         )
 
 
-def _read(file: BinaryIO, passphrase_file: Any) -> Restored:
+def _read(file: BinaryIO, passphrase_file: Any) -> RestorePlan:
     if file is sys.stdin.buffer and passphrase_file is None:
         raise click.UsageError("with the backup on standard input, give --passphrase-file.")
-    head = Head.read(file, file.name)
+    head = BackupHeader.read(file, file.name)
     secret = _secret(head.kind, passphrase_file)
     try:
-        return restoring.read(file, head, secret, time.time(), SystemRandom())
+        return recovery.read_backup(file, head, secret, time.time(), SystemRandom())
     except PermissionDeniedError:
-        if head.kind is not Kind.PASSPHRASE:
+        if head.kind is not SecretKind.PASSPHRASE:
             raise
     # The first release took the byte-order mark of a passphrase's file for a letter of it.
-    return restoring.read(file, head, BOM_UTF8 + secret, time.time(), SystemRandom())
+    return recovery.read_backup(file, head, BOM_UTF8 + secret, time.time(), SystemRandom())
 
 
-def _secret(kind: Kind, file: Any) -> bytes:
+def _secret(kind: SecretKind, file: Any) -> bytes:
     if file is not None:
         text = first_line(file)
     elif sys.stdin.isatty():
@@ -107,25 +107,25 @@ def _secret(kind: Kind, file: Any) -> bytes:
     else:
         text = sys.stdin.readline()
     text = text.rstrip("\r\n")
-    return passphrase_bytes(text) if kind is Kind.PASSPHRASE else recovery_key.parse(text)
+    return encode_passphrase(text) if kind is SecretKind.PASSPHRASE else recovery_key.parse(text)
 
 
-def _say_what(restored: Restored) -> None:
+def _say_what(restored: RestorePlan) -> None:
     info = restored.info
     taken = datetime.fromtimestamp(times.seconds(info.taken_at), UTC)
     when = f"{taken:%Y-%m-%d %H:%M:%S} UTC"
     click.echo(f"cluster {info.cluster_id} as of {when} (version {info.version})")
     counts = (f"{kind} {count}" for kind, count in sorted(info.counts.items()) if count)
     click.echo(f"  {', '.join(counts)}")
-    for finding in findings(restored.before):
+    for finding in find_inconsistencies(restored.original):
         click.echo(f"Warning: {finding}", err=True)
 
 
-def _say_who_runs(restored: Restored) -> None:
+def _say_who_runs(restored: RestorePlan) -> None:
     """The managers of then, if they were not lost after all."""
     known = {one.id: one.manager_status.addr for one in restored.takeover.removed}
     with ThreadPoolExecutor() as asking:
-        shown = asking.map(node_at, known.values())
+        shown = asking.map(fetch_identity, known.values())
     for (name, address), there in zip(known.items(), shown, strict=True):
         if there is not None and there.node_id == name:
             click.echo(
@@ -135,18 +135,18 @@ def _say_who_runs(restored: Restored) -> None:
             )
 
 
-async def _restore(restored: Restored, place: StateDir, *, force: bool) -> None:
+async def _restore(restored: RestorePlan, place: StateDir, *, force: bool) -> None:
     make_private(place.root)
     async with hold_lock(place.lock, SystemClock(), asyncio.Event()):
         _check_free(place, force=force)
-        made = await restoring.make(restored, place)
-        aside = restoring.put_in_place(made, place)
+        made = await recovery.stage(restored, place)
+        aside = recovery.install_staged(made, place)
     if aside is not None:
         click.echo(f"what was in {place.root} is in {aside} now: delete it once all is well")
     _say_who(restored)
 
 
-def _say_who(restored: Restored) -> None:
+def _say_who(restored: RestorePlan) -> None:
     after = restored.takeover
     click.echo(f"this host is manager {after.node.id}, alone; go on with `swarmd start`")
     if after.removed:

@@ -13,10 +13,10 @@ from swarmd.cli import lifecycle, preflight
 from swarmd.cli import supervisord as sv
 from swarmd.cli.join_settings import VARIABLES, JoinSettings
 from swarmd.cli.last_options import flags, last_options, options_before
-from swarmd.cli.node_report import NodeReport, former_node
+from swarmd.cli.node_report import NodeReport, describe_stale_node
 from swarmd.cli.options import (
     CONFIG_OPTION,
-    LIVE,
+    RELOADABLE,
     STATE_DIR_OPTION,
     environment,
     is_explicit,
@@ -65,9 +65,13 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
     state_dir = StateDir(config.state_dir)
     given = environment(ctx)
     report = lifecycle.settled_report(state_dir, time.monotonic() + timeout)
-    supervisord = sv.supervisord_of(state_dir, report.facts)
+    supervisord = sv.find_supervisord(state_dir, report.facts)
     _warn_about_sources(ctx, state_dir)
-    join = None if VARIABLES.isdisjoint(given) or not config.join_addr else JoinSettings.of(config)
+    join = (
+        None
+        if VARIABLES.isdisjoint(given) or not config.join_addr
+        else JoinSettings.from_config(config)
+    )
     if state_dir.node_certificate.exists() and config.join_addr:
         from swarmd.cli.membership import check_already_joined  # noqa: PLC0415 - loads gRPC
 
@@ -79,7 +83,7 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
     if report.ready:
         click.echo(f"swarmd runs already: pid {report.pid}, node {report.facts.get('node_id')}")
         return
-    with lifecycle.reported_errors():
+    with lifecycle.report_errors():
         if report.alive:
             lifecycle.wait_ready(supervisord, state_dir, timeout, begin=time.monotonic())
             return
@@ -165,12 +169,12 @@ def stop(config: Path | None, state_dir: Path, tasks: bool, timeout: float) -> N
     """
     place = StateDir(state_dir)
     deadline = shutdown_deadline(timeout) if tasks else time.monotonic() + timeout
-    with lifecycle.reported_errors():
+    with lifecycle.report_errors():
         running = lifecycle.count_tasks(place)
         ran = (lifecycle.shut_down if tasks else lifecycle.stop_node)(place, deadline)
         left = lifecycle.count_tasks(place)
         if not left:
-            lifecycle.end_supervisords(place, deadline)
+            lifecycle.stop_supervisords(place, deadline)
     click.echo("swarmd is stopped" if ran else "swarmd is not running")
     if left:
         goes = "1 task goes" if left == 1 else f"{left} tasks go"
@@ -178,7 +182,7 @@ def stop(config: Path | None, state_dir: Path, tasks: bool, timeout: float) -> N
         click.echo(f"{goes} on: `swarmd start` adopts {them}, `swarmd stop --tasks` ends {them}")
     elif running and not ran:
         click.echo("1 task ended" if running == 1 else f"{running} tasks ended")
-    if not ran and (holder := former_node(place)):
+    if not ran and (holder := describe_stale_node(place)):
         raise click.ClickException(holder)
 
 
@@ -193,9 +197,9 @@ def restart(config: Path | None, state_dir: Path, timeout: float) -> None:
     """
     place = StateDir(state_dir)
     report = NodeReport.read(place)
-    supervisord = sv.supervisord_of(place, report.facts)
-    with lifecycle.reported_errors():
-        if not supervisord.answers() and (report.alive or not find_unit(place)):
+    supervisord = sv.find_supervisord(place, report.facts)
+    with lifecycle.report_errors():
+        if not supervisord.is_responding() and (report.alive or not find_unit(place)):
             raise click.ClickException(_why_no_restart(report, place))
         saved = saved_options(place)
         if preflight.uses_saved_options(place):
@@ -208,7 +212,7 @@ def restart(config: Path | None, state_dir: Path, timeout: float) -> None:
             click.echo(f"with {flags(saved)} as at the last start", err=True)
         lifecycle.stop_node(place, time.monotonic() + timeout)
         was = str(report.facts.get("version", ""))
-        lifecycle.start_node(supervisord, place, saved, timeout, was=was)
+        lifecycle.start_node(supervisord, place, saved, timeout, old_version=was)
 
 
 def _warn_about_other_config(config: Path | None, node_context: click.Context) -> None:
@@ -222,7 +226,7 @@ def _warn_about_other_config(config: Path | None, node_context: click.Context) -
 
 def _why_no_restart(report: NodeReport, place: StateDir) -> str:
     if pid := sv.supervisord_pid(place):
-        return sv.unreachable(pid, supervisord_socket(place.root))
+        return sv.unreachable_message(pid, supervisord_socket(place.root))
     if report.pid:
         who = report.facts.get("supervisord") or "a terminal, or another program"
         return f"swarmd (pid {report.pid}) was started by {who}: have that restart it"
@@ -247,11 +251,11 @@ def reload(config: Path | None, state_dir: Path) -> None:
 def _check_reload(state_dir: StateDir, config: Path | None, report: NodeReport) -> None:
     """Validate the node's configuration file and warn about changes that need a restart."""
     saved = last_options(state_dir)
-    with lifecycle.reported_errors():
+    with lifecycle.report_errors():
         requested = preflight.check_start(state_dir, saved).public_options()
     ctx = preflight.parse_options(state_dir, saved)
     _warn_about_other_config(config, ctx)
     running = report.facts.get("options", {})
-    names = ((ctx.default_map or {}).keys() & running.keys()) - LIVE
+    names = ((ctx.default_map or {}).keys() & running.keys()) - RELOADABLE
     if changed := [name for name in names if running[name] != requested[name]]:
         warn(f"run `swarmd restart` to apply {flags(changed)}")

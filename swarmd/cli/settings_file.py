@@ -41,7 +41,7 @@ def read_settings(path: Path) -> dict[str, Any]:
     return settings
 
 
-def unknown(settings: Iterable[str]) -> list[str]:
+def unknown_keys(settings: Iterable[str]) -> list[str]:
     """The keys that are not options of this version."""
     return [name.replace("_", "-") for name in settings if name not in _KNOWN]
 

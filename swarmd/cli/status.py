@@ -30,10 +30,10 @@ from swarmd.api.protos.governor_pb2 import ListBreakersRequest
 from swarmd.api.protos.governor_pb2_grpc import GovernorStub
 from swarmd.cli import status_page
 from swarmd.cli import supervisord as sv
-from swarmd.cli.node_report import NodeReport, former_node
+from swarmd.cli.local_tasks import LocalTask, last_line, summarize_services
+from swarmd.cli.node_report import NodeReport, describe_stale_node
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.cli.systemd import UNIT, find_unit
-from swarmd.cli.tasks_here import TaskHere, by_service, last_line
 from swarmd.clock import time_limit
 from swarmd.errors import ExitStatus, SwarmError, UnavailableError
 from swarmd.rpc.channel import dial_control
@@ -90,7 +90,7 @@ def gather(place: StateDir) -> dict[str, Any]:
     facts = report.facts
     processes = [_parent(report), *facts.get("processes", [])] if report.alive else []
     supervisords = list(sv.supervisords(place))
-    tasks = [TaskHere.of(info) for one in supervisords for info in one.tasks()]
+    tasks = [LocalTask.from_process_info(info) for one in supervisords for info in one.tasks()]
     measured = _measure([one["pid"] for one in processes], [task.pid for task in tasks])
     state, reason = _state(report, place)
     quorum: dict[str, str] = next((one["facts"] for one in processes if one["name"] == "etcd"), {})
@@ -130,7 +130,7 @@ def gather(place: StateDir) -> dict[str, Any]:
 def _state(report: NodeReport, place: StateDir) -> tuple[str, str]:
     """What the parent says of itself, and why where it is not ready."""
     if not report.alive:
-        return "stopped", former_node(place) or _why_stopped(report.facts)
+        return "stopped", describe_stale_node(place) or _why_stopped(report.facts)
     if report.ready:
         wrong = _lost_supervisord(place) or _full_disk(place)
         return ("degraded", wrong) if wrong else ("ready", "")
@@ -146,7 +146,7 @@ def _why_stopped(facts: dict[str, Any]) -> str:
 def _lost_supervisord(place: StateDir) -> str:
     """A supervisord whose socket was removed runs tasks that nobody can stop or replace."""
     pid, socket = sv.supervisord_pid(place), supervisord_socket(place.root)
-    return sv.unreachable(pid, socket) if pid and not socket.exists() else ""
+    return sv.unreachable_message(pid, socket) if pid and not socket.exists() else ""
 
 
 def _full_disk(place: StateDir) -> str:
@@ -186,9 +186,9 @@ def _versions(
 
 
 def _services(
-    place: StateDir, tasks: list[TaskHere], measured: dict[int, tuple[float, int]]
+    place: StateDir, tasks: list[LocalTask], measured: dict[int, tuple[float, int]]
 ) -> list[dict[str, Any]]:
-    rows = by_service([task for task in tasks if task.id], measured)
+    rows = summarize_services([task for task in tasks if task.id], measured)
     for row in rows:
         if failure := row["last_failure"]:
             failure["said"] = last_line(place.tasks / failure["task"])
@@ -215,14 +215,14 @@ def _row(one: dict[str, Any], measured: dict[int, tuple[float, int]]) -> dict[st
     }
 
 
-def _task_row(task: TaskHere, measured: dict[int, tuple[float, int]]) -> dict[str, Any]:
+def _task_row(task: LocalTask, measured: dict[int, tuple[float, int]]) -> dict[str, Any]:
     name = f"{task.slot}.{task.id}" if task.id else task.slot
     one = {
         "name": f"{task.service}:{name}",
         "state": task.state,
         "pid": task.pid,
         "since": task.started_at or None,
-        "reason": task.described,
+        "reason": task.description,
     }
     further = {"id": task.id, "task": task.label, "ended": task.ended}
     return {**_row(one, measured), **further, "exit_code": task.exit_code}
@@ -317,6 +317,6 @@ async def _held(channel: grpc.aio.Channel, control: Any) -> AsyncIterator[str]:
     reply = await governor.ListBreakers(ListBreakersRequest())
     for one in reply.breakers[:_MOST_HELD]:
         service = (await control.GetService(api.GetServiceRequest(service_id=one.id))).service
-        yield f"{service.spec.annotations.name} is {breakers.sentence(one, time.time())}"
+        yield f"{service.spec.annotations.name} is {breakers.describe(one, time.time())}"
     if len(reply.breakers) > _MOST_HELD:
         yield f"and {len(reply.breakers) - _MOST_HELD} more services"

@@ -19,14 +19,15 @@ from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION
 from swarmd.clock import SystemClock
 from swarmd.errors import CannotBootError, ExitStatus, SwarmError, UnavailableError
 from swarmd.security import data_key, key_file, unlock_key
-from swarmd.security.encryption import Sealer
+from swarmd.security.encryption import RecordCipher
 from swarmd.state.quorum_file import QuorumFile
 from swarmd.state.state_dir import StateDir
 from swarmd.store import SqliteBackend
-from swarmd.store.backend import Loaded, Row
+from swarmd.store.backend import Row, Snapshot
+from swarmd.store.consistency import decode_objects, find_inconsistencies
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease
-from swarmd.store.findings import by_kind, findings
-from swarmd.store.redaction import REDACTED, redacted
+from swarmd.store.redaction import REDACTED
+from swarmd.store.redaction import redact as redacted
 from swarmd.store.rows import is_known
 from swarmd.store.tables import ALL_KINDS, KIND_BY_NAME
 
@@ -101,10 +102,10 @@ def check(config: Path | None, state_dir: Path, unlock_key_file: Any) -> None:  
     """
     place = StateDir(state_dir)
     loaded = _load(place, unlock_key_file)
-    found = findings(loaded, str(place.root))
+    found = find_inconsistencies(loaded, str(place.root))
     if found and is_locked(place):  # what is being written just now may come right by itself
         time.sleep(_SETTLE_SECONDS)
-        later = findings(_load(place, None), str(place.root))
+        later = find_inconsistencies(_load(place, None), str(place.root))
         found = [one for one in found if one in later]
     for finding in found:
         click.echo(finding)
@@ -132,7 +133,7 @@ def dump(  # noqa: PLR0917
     """Print every object, kind by kind."""
     place = StateDir(state_dir)
     loaded = _load(place, unlock_key_file)
-    objects = by_kind(loaded, str(place.root))
+    objects = decode_objects(loaded, str(place.root))
     for kind in kinds or _KINDS:
         for one in objects[kind].values():
             click.echo(_shown(kind, redacted(one) if redact else one, form))
@@ -158,7 +159,7 @@ def object_(  # noqa: PLR0917
 ) -> None:
     """Print one object: by its id, the beginning of it, or its name."""
     place = StateDir(state_dir)
-    objects = by_kind(_load(place, unlock_key_file), str(place.root))[kind]
+    objects = decode_objects(_load(place, unlock_key_file), str(place.root))[kind]
     names = KIND_BY_NAME[kind].indexes.get("name", lambda _: ())
     found = [objects[which]] if which in objects else []
     found = found or [one for one in objects.values() if which.lower() in names(one)]
@@ -185,12 +186,12 @@ def _shown_unread(row: Row, form: str, *, redact: bool) -> str:
     return f'{row.kind} {{\n  id: "{row.id}"\n  data: "{data}"\n}}'
 
 
-def _load(place: StateDir, unlock_key_file: Any) -> Loaded:
+def _load(place: StateDir, unlock_key_file: Any) -> Snapshot:
     """Everything, read once; raises SwarmError or OSError."""
     return asyncio.run(_read(place, unlock_key_file))
 
 
-async def _read(place: StateDir, unlock_key_file: Any) -> Loaded:
+async def _read(place: StateDir, unlock_key_file: Any) -> Snapshot:
     quorum = QuorumFile.load(place.quorum)
     if quorum is None and not place.store.exists():
         raise CannotBootError(f"{place.root} has no store: is this node a manager?")
@@ -198,24 +199,24 @@ async def _read(place: StateDir, unlock_key_file: Any) -> Loaded:
     if quorum is None:
         backend = SqliteBackend(place.store, sealer)
         try:
-            return await backend.look()
+            return await backend.read_snapshot()
         finally:
             await backend.close()
     if sealer is None:
-        raise key_file.corrupt(place.node_key, "it holds no data key")
+        raise key_file.corrupt_file_error(place.node_key, "it holds no data key")
     return await _read_etcd(place, quorum, sealer)
 
 
-def _sealer(place: StateDir, unlock_key_file: Any) -> Sealer | None:
+def _sealer(place: StateDir, unlock_key_file: Any) -> RecordCipher | None:
     """What opens the store; raises LockedError where that takes an unlock key."""
     if not place.node_key.exists():
         return None
     if unlock_key_file is not None:
         key_file.unlock(place.node_key, unlock_key.parse(_first_line(unlock_key_file)))
-    elif key_file.is_sealed(place.node_key) and not unlock_key.remembered(place.node_key):
+    elif key_file.is_encrypted(place.node_key) and not unlock_key.get_cached(place.node_key):
         key_file.unlock(place.node_key, unlock_key.parse(_ask()))
     keys = data_key.read_data_keys(place.node_key)
-    return keys.sealer(place.node_key) if keys else None
+    return keys.make_cipher(place.node_key) if keys else None
 
 
 def _first_line(file: Any) -> str:
@@ -233,7 +234,7 @@ def _ask() -> str:
     return str(click.prompt("Unlock key", hide_input=True, err=True))
 
 
-async def _read_etcd(place: StateDir, quorum: QuorumFile, sealer: Sealer) -> Loaded:
+async def _read_etcd(place: StateDir, quorum: QuorumFile, sealer: RecordCipher) -> Snapshot:
     """What the managers keep together; their etcd has to run, and to have a quorum."""
     clock, random = SystemClock(), SystemRandom()
     client = EtcdClient(place.etcd / "client:0")

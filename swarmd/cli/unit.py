@@ -31,7 +31,7 @@ from swarmd.cli.systemd import UnitConfig
 from swarmd.errors import ExitStatus, UnavailableError
 from swarmd.node.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
 from swarmd.state.state_dir import StateDir
-from swarmd.supervision.exits import is_gone
+from swarmd.supervision.exits import has_exited
 
 _READY_SECONDS: Final = 60.0  # less than the unit's TimeoutStartSec
 _POLL_SECONDS: Final = 0.1
@@ -64,7 +64,7 @@ def start(executable: Path, configuration: Path) -> None:
     except UnavailableError as error:
         _fail(str(error), retry=False)
     state_dir, supervisord = config.state_dir, sv.Supervisord(config.socket)
-    adopted = supervisord.answers()
+    adopted = supervisord.is_responding()
     if adopted:
         pid = supervisord.call("supervisor.getPID")
         click.echo(f"adopting supervisord (pid {pid}), which was started outside the unit")
@@ -90,10 +90,10 @@ def start(executable: Path, configuration: Path) -> None:
 @_CONFIGURATION
 def resume(configuration: Path) -> None:
     """Start the node if it is stopped while supervisord and the tasks are running."""
-    with lifecycle.reported_errors():
+    with lifecycle.report_errors():
         config = UnitConfig.read(configuration)
         state_dir, supervisord = config.state_dir, sv.Supervisord(config.socket)
-        if not supervisord.answers() or NodeReport.read(state_dir).alive:
+        if not supervisord.is_responding() or NodeReport.read(state_dir).alive:
             return
         sv.start_program(supervisord, state_dir)
         pid = supervisord.call("supervisor.getPID")
@@ -108,7 +108,7 @@ def stop(configuration: Path) -> None:
     """Stop the tasks and then the node. systemd stops supervisord afterwards."""
     if not os.environ.get("MAINPID"):
         return  # supervisord crashed, or exited after `swarmd stop`: containers keep running
-    with lifecycle.reported_errors():
+    with lifecycle.report_errors():
         config = UnitConfig.read(configuration)
         with _extending_timeout(sv.Supervisord(config.socket)):
             lifecycle.shut_down(config.state_dir, time.monotonic() + lifecycle.NO_TIMEOUT)
@@ -141,7 +141,7 @@ def _wait_started(
     """Wait for the node. One that is locked or waiting for other managers counts as started."""
     deadline = time.monotonic() + _READY_SECONDS
     while not cancelled.is_set():
-        if is_gone(pid):
+        if has_exited(pid):
             return lifecycle.StartFailure("supervisord exited: see `journalctl -u swarmd`")
         report = NodeReport.read(state_dir)
         if report.ready or report.locked or time.monotonic() > deadline:
@@ -163,7 +163,7 @@ def _abort(supervisord: sv.Supervisord, pid: int, state_dir: StateDir) -> None:
             lifecycle.stop_node(state_dir, deadline, with_tasks=True)
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, signal.SIGTERM)
-        while not is_gone(pid):
+        while not has_exited(pid):
             extend_timeout()
             time.sleep(_POLL_SECONDS)
 
@@ -194,7 +194,7 @@ def _extending_timeout(supervisord: sv.Supervisord) -> Iterator[None]:
 
     def extend() -> None:
         while not finished.wait(EXTEND_INTERVAL_SECONDS):
-            if supervisord.answers():
+            if supervisord.is_responding():
                 extend_timeout()
 
     threading.Thread(target=extend, daemon=True).start()

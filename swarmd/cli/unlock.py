@@ -34,7 +34,7 @@ def unlock(config: Path | None, state_dir: Path) -> None:  # noqa: ARG001
         raise click.ClickException("swarmd is not running: start it first")
     if report.facts.get("phase") != "locked":
         raise click.ClickException("this node is not locked")
-    key = ask_key()
+    key = prompt_for_key()
     try:
         asyncio.run(_unlock(Path(report.facts["control_api"]), key))
     except aio.AioRpcError as error:
@@ -44,7 +44,7 @@ def unlock(config: Path | None, state_dir: Path) -> None:  # noqa: ARG001
     click.echo("unlocked")
 
 
-def ask_key() -> str:
+def prompt_for_key() -> str:
     """The unlock key as its owner has it: typed in, or from standard input."""
     if sys.stdin.isatty():
         return str(click.prompt("Unlock key", hide_input=True))

@@ -23,7 +23,7 @@ _MODES: Final = {
 }
 
 
-def capability(mode: api.VolumeAccessMode) -> csi.VolumeCapability:
+def to_capability(mode: api.VolumeAccessMode) -> csi.VolumeCapability:
     """How the volume is going to be accessed."""
     found = csi.VolumeCapability(
         access_mode=csi.VolumeCapability.AccessMode(
@@ -38,14 +38,14 @@ def capability(mode: api.VolumeAccessMode) -> csi.VolumeCapability:
     return found
 
 
-def capacity(wanted: api.CapacityRange) -> csi.CapacityRange | None:
+def to_capacity_range(wanted: api.CapacityRange) -> csi.CapacityRange | None:
     """None where no size is asked for: the interface cannot express an open range."""
     if not (wanted.required_bytes or wanted.limit_bytes):
         return None
     return csi.CapacityRange(required_bytes=wanted.required_bytes, limit_bytes=wanted.limit_bytes)
 
 
-def requirement(wanted: api.TopologyRequirement) -> csi.TopologyRequirement | None:
+def to_topology_requirement(wanted: api.TopologyRequirement) -> csi.TopologyRequirement | None:
     """None where the volume may be anywhere."""
     if not (wanted.requisite or wanted.preferred):
         return None
@@ -55,7 +55,7 @@ def requirement(wanted: api.TopologyRequirement) -> csi.TopologyRequirement | No
     )
 
 
-def volume_info(made: csi.Volume) -> api.VolumeInfo:
+def to_volume_info(made: csi.Volume) -> api.VolumeInfo:
     """What the store keeps of a volume that was made."""
     return api.VolumeInfo(
         capacity_bytes=made.capacity_bytes,
@@ -67,7 +67,7 @@ def volume_info(made: csi.Volume) -> api.VolumeInfo:
     )
 
 
-def node_info(plugin: str, answer: csi.NodeGetInfoResponse) -> api.NodeCSIInfo:
+def to_node_info(plugin: str, answer: csi.NodeGetInfoResponse) -> api.NodeCSIInfo:
     """What a node reports of a plugin on it."""
     info = api.NodeCSIInfo(
         plugin_name=plugin,
@@ -79,7 +79,7 @@ def node_info(plugin: str, answer: csi.NodeGetInfoResponse) -> api.NodeCSIInfo:
     return info
 
 
-def secrets(
+def resolve_secrets(
     wanted: Iterable[api.VolumeSecret], find: Callable[[str], api.Secret | None]
 ) -> dict[str, str]:
     """The secrets' data by the plugin's own keys; raises FailedPreconditionError."""

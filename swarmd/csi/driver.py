@@ -14,7 +14,7 @@ from swarmd.errors import Status, SwarmError, UnavailableError
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.system.escaping import grpc_target
 
-RPC_SECONDS: Final = 15.0
+RPC_TIMEOUT_SECONDS: Final = 15.0
 _CONTROLLER: Final = csi.PluginCapability.Service.CONTROLLER_SERVICE
 _TOPOLOGY: Final = csi.PluginCapability.Service.VOLUME_ACCESSIBILITY_CONSTRAINTS
 _CREATES: Final = csi.ControllerServiceCapability.RPC.CREATE_DELETE_VOLUME
@@ -35,11 +35,11 @@ class DriverError(SwarmError):
 
 
 @dataclass(frozen=True, slots=True)
-class Abilities:
+class ControllerCapabilities:
     """What a plugin's Controller does; a call for anything else is not made."""
 
-    creates: bool = False
-    publishes: bool = False
+    can_create: bool = False
+    can_publish: bool = False
     has_topology: bool = False
 
 
@@ -50,29 +50,31 @@ class Driver:
         self.name = name
         self._socket = socket
         self._channel: aio.Channel | None = None
-        self._abilities: Abilities | None = None
+        self._abilities: ControllerCapabilities | None = None
         self._stages: bool | None = None
 
-    async def controller(self, method: str, request: Any) -> Any:
+    async def call_controller(self, method: str, request: Any) -> Any:
         """A call of its Controller service."""
-        return await self._call(ControllerStub, method, request, RPC_SECONDS)
+        return await self._call(ControllerStub, method, request, RPC_TIMEOUT_SECONDS)
 
-    async def node(self, method: str, request: Any, seconds: float = RPC_SECONDS) -> Any:
+    async def call_node(
+        self, method: str, request: Any, timeout_seconds: float = RPC_TIMEOUT_SECONDS
+    ) -> Any:
         """A call of its Node service."""
-        return await self._call(NodeStub, method, request, seconds)
+        return await self._call(NodeStub, method, request, timeout_seconds)
 
-    async def abilities(self) -> Abilities:
+    async def get_capabilities(self) -> ControllerCapabilities:
         """What its Controller does, asked once for each connection."""
         if self._abilities is None:
             await self._probe()
             self._abilities = await self._ask_abilities()
         return self._abilities
 
-    async def stages(self) -> bool:
+    async def supports_staging(self) -> bool:
         """Whether its Node service stages a volume before it publishes it."""
         if self._stages is None:
             await self._probe()
-            answer = await self.node("NodeGetCapabilities", csi.NodeGetCapabilitiesRequest())
+            answer = await self.call_node("NodeGetCapabilities", csi.NodeGetCapabilitiesRequest())
             self._stages = _STAGES in {one.rpc.type for one in answer.capabilities}
         return self._stages
 
@@ -84,21 +86,23 @@ class Driver:
             await channel.close(None)
 
     async def _probe(self) -> None:
-        answer = await self._call(IdentityStub, "Probe", csi.ProbeRequest(), RPC_SECONDS)
+        answer = await self._call(IdentityStub, "Probe", csi.ProbeRequest(), RPC_TIMEOUT_SECONDS)
         if answer.HasField("ready") and not answer.ready.value:
             raise UnavailableError(f"CSI plugin {self.name} is not ready yet")
 
-    async def _ask_abilities(self) -> Abilities:
+    async def _ask_abilities(self) -> ControllerCapabilities:
         request = csi.GetPluginCapabilitiesRequest()
-        answer = await self._call(IdentityStub, "GetPluginCapabilities", request, RPC_SECONDS)
+        answer = await self._call(
+            IdentityStub, "GetPluginCapabilities", request, RPC_TIMEOUT_SECONDS
+        )
         services = {one.service.type for one in answer.capabilities}
         calls: Iterable[int] = ()
         if _CONTROLLER in services:
-            answer = await self.controller(
+            answer = await self.call_controller(
                 "ControllerGetCapabilities", csi.ControllerGetCapabilitiesRequest()
             )
             calls = {one.rpc.type for one in answer.capabilities}
-        return Abilities(_CREATES in calls, _PUBLISHES in calls, _TOPOLOGY in services)
+        return ControllerCapabilities(_CREATES in calls, _PUBLISHES in calls, _TOPOLOGY in services)
 
     async def _call(self, stub: Any, method: str, request: Any, seconds: float) -> Any:
         if self._channel is None:

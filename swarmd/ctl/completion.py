@@ -8,15 +8,15 @@ import click
 from click.shell_completion import CompletionItem
 
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import list_all, name_of
+from swarmd.ctl.client.resolve import display_name, list_all
 from swarmd.ctl.settings import Settings
 from swarmd.errors import SwarmError
 
 _SECONDS = 2.0
-Complete = Callable[[click.Context, click.Parameter, str], list[CompletionItem]]
+Completer = Callable[[click.Context, click.Parameter, str], list[CompletionItem]]
 
 
-def completion_of(kind: str, end: str = "") -> Complete:
+def complete_names(kind: str, end: str = "") -> Completer:
     """For `shell_complete` of an argument that names objects of that kind; `end` follows a name."""
 
     def complete(ctx: click.Context, _: click.Parameter, begun: str) -> list[CompletionItem]:
@@ -34,14 +34,16 @@ def completion_of(kind: str, end: str = "") -> Complete:
     return complete
 
 
-def files(_ctx: click.Context, _param: click.Parameter, begun: str) -> list[CompletionItem]:
+def complete_files(
+    _ctx: click.Context, _param: click.Parameter, begun: str
+) -> list[CompletionItem]:
     """For `shell_complete` of an option that names files and is no click.Path."""
     return [CompletionItem(begun, type="file")]
 
 
-def arguments(kind: str, end: str = "") -> dict[str, Any]:
+def name_arguments(kind: str, end: str = "") -> dict[str, Any]:
     """Of an argument that names one or more objects."""
-    return {"nargs": -1, "required": True, "shell_complete": completion_of(kind, end)}
+    return {"nargs": -1, "required": True, "shell_complete": complete_names(kind, end)}
 
 
 def _settings(ctx: click.Context) -> Settings:
@@ -55,4 +57,4 @@ async def _names(settings: Settings, kind: str) -> list[str]:
     from swarmd.rpc.control_socket import dial_control  # noqa: PLC0415
 
     async with time_limit(_SECONDS), await dial_control(settings.socket) as channel:
-        return [name_of(one) for one in await list_all(Control(channel, settings), kind)]
+        return [display_name(one) for one in await list_all(Control(channel, settings), kind)]

@@ -6,7 +6,7 @@ import click
 from click.shell_completion import get_completion_class
 
 from swarmd import __version__
-from swarmd.ctl.aliases import OF_PROCESS_MANAGERS, AliasedGroup, Late
+from swarmd.ctl.click_extensions import PROCESS_MANAGER_COMMANDS, AliasedGroup, LazyCommand
 from swarmd.ctl.settings import DEFAULT_SOCKET, Settings
 
 _SHELLS: Final = ("bash", "zsh", "fish")
@@ -17,43 +17,53 @@ _GIVE: Final = "What tasks use"
 _CARE: Final = "Look after the cluster"
 _THIS: Final = "This program"
 _COMMANDS: Final = {
-    "service": Late(
+    "service": LazyCommand(
         "swarmd.ctl.commands.service.group", "Services: create, scale, update, roll back", _RUN
     ),
-    "stack": Late("swarmd.ctl.commands.stack.commands", "Stacks: compose files, deployed", _RUN),
-    "ps": Late("swarmd.ctl.commands.task", "List the tasks that run, or those of services", _LOOK),
-    "logs": Late(
+    "stack": LazyCommand(
+        "swarmd.ctl.commands.stack.commands", "Stacks: compose files, deployed", _RUN
+    ),
+    "ps": LazyCommand(
+        "swarmd.ctl.commands.task", "List the tasks that run, or those of services", _LOOK
+    ),
+    "logs": LazyCommand(
         "swarmd.ctl.commands.service.logs", "Show what the tasks of services print", _LOOK
     ),
-    "explain": Late(
+    "explain": LazyCommand(
         "swarmd.ctl.commands.explain", "Explain why a task, service or node is so", _LOOK
     ),
-    "ui": Late("swarmd.ctl.commands.ui", "Open the live page of the cluster in a browser", _LOOK),
-    "task": Late("swarmd.ctl.commands.task", "Tasks: what runs where, and why not", _LOOK),
-    "secret": Late("swarmd.ctl.commands.secret", "Secrets: what only their tasks may read", _GIVE),
-    "config": Late("swarmd.ctl.commands.secret", "Configs: files for tasks", _GIVE),
-    "network": Late("swarmd.ctl.commands.network", "Networks", _GIVE),
-    "volume": Late("swarmd.ctl.commands.volume", "Cluster volumes", _GIVE),
-    "node": Late(
+    "ui": LazyCommand(
+        "swarmd.ctl.commands.ui", "Open the live page of the cluster in a browser", _LOOK
+    ),
+    "task": LazyCommand("swarmd.ctl.commands.task", "Tasks: what runs where, and why not", _LOOK),
+    "secret": LazyCommand(
+        "swarmd.ctl.commands.secret", "Secrets: what only their tasks may read", _GIVE
+    ),
+    "config": LazyCommand("swarmd.ctl.commands.secret", "Configs: files for tasks", _GIVE),
+    "network": LazyCommand("swarmd.ctl.commands.network", "Networks", _GIVE),
+    "volume": LazyCommand("swarmd.ctl.commands.volume", "Cluster volumes", _GIVE),
+    "node": LazyCommand(
         "swarmd.ctl.commands.node.commands", "Nodes: drain, label, promote, remove", _CARE
     ),
-    "cluster": Late(
+    "cluster": LazyCommand(
         "swarmd.ctl.commands.cluster", "The cluster: join tokens, settings, unlock key", _CARE
     ),
-    "ca": Late("swarmd.ctl.commands.ca", "The root CA, and its change", _CARE),
-    "backup": Late(
+    "ca": LazyCommand("swarmd.ctl.commands.ca", "The root CA, and its change", _CARE),
+    "backup": LazyCommand(
         "swarmd.ctl.commands.backup", "Write all of the cluster to one sealed file", _CARE
     ),
-    "context": Late("swarmd.ctl.commands.context", "Have docker's own command speak to it", _CARE),
-    "completion": Late("swarmd.ctl.main", "Print a shell's completion script", _THIS),
-    "help": Late("swarmd.ctl.main", "Show the help of a command", _THIS, "help_command"),
-    "version": Late("swarmd.ctl.main", "Print the version", _THIS),
+    "context": LazyCommand(
+        "swarmd.ctl.commands.context", "Have docker's own command speak to it", _CARE
+    ),
+    "completion": LazyCommand("swarmd.ctl.main", "Print a shell's completion script", _THIS),
+    "help": LazyCommand("swarmd.ctl.main", "Show the help of a command", _THIS, "help_command"),
+    "version": LazyCommand("swarmd.ctl.main", "Print the version", _THIS),
 }
 
 _OF_SERVICES: Final = ("create", "inspect", "restart", "rm", "rollback", "scale", "update")
 _ELSEWHERE: Final = {
     **{word: f"swarmctl service {word}" for word in _OF_SERVICES},
-    **OF_PROCESS_MANAGERS,
+    **PROCESS_MANAGER_COMMANDS,
     "deploy": "swarmctl stack deploy",
     "info": "swarmctl cluster inspect",
     "init": "swarmd start",

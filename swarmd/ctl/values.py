@@ -64,12 +64,12 @@ class PairStrings(Strings):
         return found
 
 
-def flat(lists: Iterable[Iterable[str]]) -> list[str]:
+def flatten(lists: Iterable[Iterable[str]]) -> list[str]:
     """The values of a repeated `Strings` flag, in order."""
     return [text for one in lists for text in one]
 
 
-def pairs(texts: Iterable[str], flag: str) -> dict[str, str]:
+def parse_pairs(texts: Iterable[str], flag: str) -> dict[str, str]:
     """key=value each; a later key wins."""
     found = {}
     for text in texts:
@@ -80,7 +80,7 @@ def pairs(texts: Iterable[str], flag: str) -> dict[str, str]:
     return found
 
 
-def options(texts: Iterable[str]) -> dict[str, str]:
+def parse_options(texts: Iterable[str]) -> dict[str, str]:
     """key=value each, or a key alone; raises BadParameter for one without a key."""
     found = {}
     for text in texts:
@@ -91,15 +91,15 @@ def options(texts: Iterable[str]) -> dict[str, str]:
     return found
 
 
-def is_long(text: str) -> bool:
+def is_long_syntax(text: str) -> bool:
     """Docker's long form of a value: key=value,key=value."""
     return _PAIR.match(text) is not None
 
 
-def long_form(text: str, flag: str, fields: Collection[str]) -> list[tuple[str, str]]:
+def parse_long_syntax(text: str, flag: str, fields: Collection[str]) -> list[tuple[str, str]]:
     """Its keys and values, in order; raises BadParameter for a key that is not in `fields`."""
     found = []
-    for piece in flat([Strings().convert(text, None, None)]):
+    for piece in flatten([Strings().convert(text, None, None)]):
         key, separator, value = (part.strip() for part in piece.partition("="))
         if key.lower() not in fields or not separator:
             known = ", ".join(fields)
@@ -110,7 +110,7 @@ def long_form(text: str, flag: str, fields: Collection[str]) -> list[tuple[str, 
     return found
 
 
-def duration(text: str, flag: str) -> Duration:
+def parse_duration(text: str, flag: str) -> Duration:
     """A duration as Go writes it: 300ms, 5s, 1h30m."""
     try:
         return times.read_duration(text)
@@ -118,7 +118,7 @@ def duration(text: str, flag: str) -> Duration:
         raise click.BadParameter(f"{text!r} is {error}", param_hint=flag) from error
 
 
-def memory_bytes(text: str, flag: str) -> int:
+def parse_bytes(text: str, flag: str) -> int:
     """A size in bytes, as people write it."""
     try:
         return sizes.read_size(text)
@@ -126,7 +126,7 @@ def memory_bytes(text: str, flag: str) -> int:
         raise click.BadParameter(f"{text!r} is {error}", param_hint=flag) from error
 
 
-def nano_cpus(text: str, flag: str) -> int:
+def parse_nano_cpus(text: str, flag: str) -> int:
     """A number of cores, of at most nine decimal places, in billionths."""
     try:
         nano = Decimal(text) * _NANO

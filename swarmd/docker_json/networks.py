@@ -5,26 +5,26 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import addresses, networks
-from swarmd.docker_json.kinds import (
-    FLAG,
-    PAIRS,
-    TEXT,
-    TEXTS,
+from swarmd.docker_json.field_codecs import (
+    BOOL,
+    STRING,
+    STRING_MAP,
+    STRINGS,
+    Computed,
+    GoTime,
     Object,
     Objects,
-    Told,
-    When,
-    when,
+    format_time,
 )
-from swarmd.docker_json.pieces import ANNOTATIONS, DRIVER, META
-from swarmd.docker_json.tables import Field, Place, Shape, Table, fill, lowered
+from swarmd.docker_json.shared_types import ANNOTATIONS, DRIVER, META
+from swarmd.docker_json.tables import Field, JsonObject, Location, Table, from_json, lowercase_keys
 from swarmd.errors import InvalidArgumentError
 
 _IPV4_SINCE: Final = 48
 _IPAM_CONFIG: Final[Table] = (
-    Field("Subnet", "subnet", TEXT),
-    Field("Range", "range", TEXT),
-    Field("Gateway", "gateway", TEXT),
+    Field("Subnet", "subnet", STRING),
+    Field("Range", "range", STRING),
+    Field("Gateway", "gateway", STRING),
 )
 _IPAM: Final[Table] = (
     Field("Driver", "driver", Object(DRIVER), kept=True),
@@ -32,20 +32,20 @@ _IPAM: Final[Table] = (
 )
 
 
-def _config_from(spec: Any) -> Shape | None:
+def _config_from(spec: Any) -> JsonObject | None:
     return {"Network": spec.network} if spec.network else None
 
 
 _SPEC: Final[Table] = (
     *ANNOTATIONS,
     Field("DriverConfiguration", "driver_config", Object(DRIVER)),
-    Field("IPv6Enabled", "ipv6_enabled", FLAG),
-    Field("Internal", "internal", FLAG),
-    Field("Attachable", "attachable", FLAG),
-    Field("Ingress", "ingress", FLAG),
+    Field("IPv6Enabled", "ipv6_enabled", BOOL),
+    Field("Internal", "internal", BOOL),
+    Field("Attachable", "attachable", BOOL),
+    Field("Ingress", "ingress", BOOL),
     Field("IPAMOptions", "ipam", Object(_IPAM)),
-    Field("ConfigFrom", "", Told(_config_from)),
-    Field("Scope", "", Told(lambda _: "swarm")),
+    Field("ConfigFrom", "", Computed(_config_from)),
+    Field("Scope", "", Computed(lambda _: "swarm")),
 )
 _ATTACHED_NETWORK: Final[Table] = (
     *META,
@@ -53,20 +53,20 @@ _ATTACHED_NETWORK: Final[Table] = (
     Field("DriverState", "driver_state", Object(DRIVER), kept=True),
     Field("IPAMOptions", "ipam", Object(_IPAM)),
 )
-ATTACHED: Final[Table] = (
+NETWORK_ATTACHMENT: Final[Table] = (
     Field("Network", "network", Object(_ATTACHED_NETWORK), kept=True),
-    Field("Addresses", "addresses", TEXTS),
+    Field("Addresses", "addresses", STRINGS),
 )
 
 
-def whole_network(one: api.Network) -> Shape:
+def network_to_full_json(one: api.Network) -> JsonObject:
     """All that swarmctl shows; where nothing is allocated yet, what was asked for."""
     configs = one.ipam.configs or one.spec.ipam.configs
     return {
         "Name": one.spec.annotations.name,
         "Id": one.id,
         "ID": one.id,
-        "Created": When(one.meta.created_at.ToJsonString()),
+        "Created": GoTime(one.meta.created_at.ToJsonString()),
         "Scope": "swarm",
         "Driver": networks.shown_driver(one),
         "IPAM": {
@@ -84,16 +84,16 @@ def whole_network(one: api.Network) -> Shape:
     }
 
 
-def network(one: api.Network, minor: int, *, inspected: bool = False) -> Shape:
+def network_to_json(one: api.Network, minor: int, *, inspected: bool = False) -> JsonObject:
     """A network for a client of API 1.`minor`."""
-    made = whole_network(one)
+    made = network_to_full_json(one)
     del made["ID"]
     pools = [{name: text for name, text in each.items() if text} for each in made["IPAM"]["Config"]]
     for pool, config in zip(pools, one.ipam.configs or one.spec.ipam.configs, strict=True):
         if config.reserved:
             pool["AuxiliaryAddresses"] = dict(config.reserved)
     made |= {
-        "Created": when(one.meta.created_at),
+        "Created": format_time(one.meta.created_at),
         "EnableIPv6": one.spec.ipv6_enabled,
         "IPAM": {
             "Driver": made["IPAM"]["Driver"] or "default",
@@ -113,25 +113,25 @@ def network(one: api.Network, minor: int, *, inspected: bool = False) -> Shape:
 
 
 _NEW_POOL: Final[Table] = (
-    Field("Subnet", "subnet", TEXT),
-    Field("IPRange", "range", TEXT),
-    Field("Gateway", "gateway", TEXT),
-    Field("AuxiliaryAddresses", "reserved", PAIRS),
+    Field("Subnet", "subnet", STRING),
+    Field("IPRange", "range", STRING),
+    Field("Gateway", "gateway", STRING),
+    Field("AuxiliaryAddresses", "reserved", STRING_MAP),
 )
 _NEW_IPAM: Final[Table] = (
-    Field("Driver", "driver.name", TEXT),
-    Field("Options", "driver.options", PAIRS),
+    Field("Driver", "driver.name", STRING),
+    Field("Options", "driver.options", STRING_MAP),
     Field("Config", "configs", Objects(_NEW_POOL)),
 )
 _NEW: Final[Table] = (
-    Field("Name", "annotations.name", TEXT),
-    Field("Labels", "annotations.labels", PAIRS),
-    Field("Driver", "driver_config.name", TEXT),
-    Field("Options", "driver_config.options", PAIRS),
-    Field("EnableIPv6", "ipv6_enabled", FLAG),
-    Field("Internal", "internal", FLAG),
-    Field("Attachable", "attachable", FLAG),
-    Field("Ingress", "ingress", FLAG),
+    Field("Name", "annotations.name", STRING),
+    Field("Labels", "annotations.labels", STRING_MAP),
+    Field("Driver", "driver_config.name", STRING),
+    Field("Options", "driver_config.options", STRING_MAP),
+    Field("EnableIPv6", "ipv6_enabled", BOOL),
+    Field("Internal", "internal", BOOL),
+    Field("Attachable", "attachable", BOOL),
+    Field("Ingress", "ingress", BOOL),
     Field("IPAM", "ipam", Object(_NEW_IPAM)),
 )
 
@@ -139,12 +139,12 @@ _NEW: Final[Table] = (
 def read_network(given: Any, warnings: list[str]) -> api.NetworkSpec:
     """What POST /networks/create asks for; raises InvalidArgumentError."""
     spec = api.NetworkSpec()
-    place = Place(warnings, "NetworkCreate")
+    place = Location(warnings, "NetworkCreate")
     # Duplicate names are always rejected, so CheckDuplicate needs no handling.
-    fill(_NEW, spec, given, place, ("CheckDuplicate", "ConfigFrom", "EnableIPv4", "Scope"))
-    _check_supported(lowered(given), spec)
+    from_json(_NEW, spec, given, place, ("CheckDuplicate", "ConfigFrom", "EnableIPv4", "Scope"))
+    _check_supported(lowercase_keys(given), spec)
     spec.driver_config.SetInParent()
-    if name := lowered(lowered(given).get("configfrom")).get("network"):
+    if name := lowercase_keys(lowercase_keys(given).get("configfrom")).get("network"):
         spec.network = str(name)
     if spec.HasField("ipam") and not spec.ipam.driver.name:
         spec.ipam.driver.name = "default"

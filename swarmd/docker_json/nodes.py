@@ -3,49 +3,49 @@
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.docker_json.kinds import (
-    DATA,
-    FLAG,
-    NUMBER,
-    PAIRS,
-    TEXT,
-    TEXT_DATA,
+from swarmd.docker_json.enums import AVAILABILITIES, NODE_STATES, REACHABILITIES, ROLES
+from swarmd.docker_json.field_codecs import (
+    BASE64,
+    BOOL,
+    INTEGER,
+    STRING,
+    STRING_MAP,
+    UTF8,
+    EnumName,
     Object,
     Objects,
-    Word,
 )
-from swarmd.docker_json.pieces import ANNOTATIONS, META, RESOURCES, TOPOLOGY
-from swarmd.docker_json.tables import Field, Place, Table, fill
+from swarmd.docker_json.shared_types import ANNOTATIONS, META, RESOURCES, TOPOLOGY
+from swarmd.docker_json.tables import Field, Location, Table, from_json
 from swarmd.docker_json.tasks import PLATFORM
-from swarmd.docker_json.words import AVAILABILITIES, NODE_STATES, REACHABILITIES, ROLES
 
 _SPEC: Final[Table] = (
     *ANNOTATIONS,
-    Field("Role", "desired_role", Word(ROLES)),
-    Field("Availability", "availability", Word(AVAILABILITIES)),
+    Field("Role", "desired_role", EnumName(ROLES)),
+    Field("Availability", "availability", EnumName(AVAILABILITIES)),
 )
 _PLUGIN: Final[Table] = (
-    Field("Type", "type", TEXT, kept=True),
-    Field("Name", "name", TEXT, kept=True),
+    Field("Type", "type", STRING, kept=True),
+    Field("Name", "name", STRING, kept=True),
 )
 _ENGINE: Final[Table] = (
-    Field("EngineVersion", "engine_version", TEXT),
-    Field("Labels", "labels", PAIRS),
+    Field("EngineVersion", "engine_version", STRING),
+    Field("Labels", "labels", STRING_MAP),
     Field("Plugins", "plugins", Objects(_PLUGIN)),
 )
 TLS_INFO: Final[Table] = (
-    Field("TrustRoot", "trust_root", TEXT_DATA),
-    Field("CertIssuerSubject", "cert_issuer_subject", DATA),
-    Field("CertIssuerPublicKey", "cert_issuer_public_key", DATA),
+    Field("TrustRoot", "trust_root", UTF8),
+    Field("CertIssuerSubject", "cert_issuer_subject", BASE64),
+    Field("CertIssuerPublicKey", "cert_issuer_public_key", BASE64),
 )
 _CSI_INFO: Final[Table] = (
-    Field("PluginName", "plugin_name", TEXT),
-    Field("NodeID", "node_id", TEXT),
-    Field("MaxVolumesPerNode", "max_volumes_per_node", NUMBER),
+    Field("PluginName", "plugin_name", STRING),
+    Field("NodeID", "node_id", STRING),
+    Field("MaxVolumesPerNode", "max_volumes_per_node", INTEGER),
     Field("AccessibleTopology", "accessible_topology", Object(TOPOLOGY)),
 )
 _DESCRIPTION: Final[Table] = (
-    Field("Hostname", "hostname", TEXT),
+    Field("Hostname", "hostname", STRING),
     Field("Platform", "platform", Object(PLATFORM, filled=True), kept=True),
     Field("Resources", "resources", Object(RESOURCES, filled=True), kept=True),
     Field("Engine", "engine", Object(_ENGINE, filled=True), kept=True),
@@ -53,14 +53,14 @@ _DESCRIPTION: Final[Table] = (
     Field("CSIInfo", "csi_info", Objects(_CSI_INFO), hidden=True),
 )
 _STATUS: Final[Table] = (
-    Field("State", "state", Word(NODE_STATES)),
-    Field("Message", "message", TEXT),
-    Field("Addr", "addr", TEXT),
+    Field("State", "state", EnumName(NODE_STATES)),
+    Field("Message", "message", STRING),
+    Field("Addr", "addr", STRING),
 )
 _MANAGER_STATUS: Final[Table] = (
-    Field("Leader", "leader", FLAG),
-    Field("Reachability", "reachability", Word(REACHABILITIES)),
-    Field("Addr", "addr", TEXT),
+    Field("Leader", "leader", BOOL),
+    Field("Reachability", "reachability", EnumName(REACHABILITIES)),
+    Field("Addr", "addr", STRING),
 )
 NODE: Final[Table] = (
     *META,
@@ -74,5 +74,7 @@ NODE: Final[Table] = (
 def read_node(given: Any, warnings: list[str]) -> api.NodeSpec:
     """What a node is to be; its role and availability must be said. Raises InvalidArgumentError."""
     spec = api.NodeSpec()
-    fill(_SPEC, spec, {"Role": "", "Availability": ""} | dict(given), Place(warnings, "NodeSpec"))
+    from_json(
+        _SPEC, spec, {"Role": "", "Availability": ""} | dict(given), Location(warnings, "NodeSpec")
+    )
     return spec

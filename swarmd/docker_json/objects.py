@@ -3,12 +3,12 @@
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.docker_json.networks import whole_network
+from swarmd.docker_json.networks import network_to_full_json
 from swarmd.docker_json.nodes import NODE
 from swarmd.docker_json.payloads import CONFIG, SECRET
 from swarmd.docker_json.services import SERVICE
 from swarmd.docker_json.swarm import CLUSTER
-from swarmd.docker_json.tables import Shape, Table, shown
+from swarmd.docker_json.tables import JsonObject, Table, to_json
 from swarmd.docker_json.tasks import TASK
 from swarmd.docker_json.volumes import VOLUME
 
@@ -23,8 +23,8 @@ _TABLES: Final[dict[type, Table]] = {
 }
 
 
-def whole_object(one: Any) -> Shape:
+def to_full_json(one: Any) -> JsonObject:
     """With every field, as templates see it: {{.Spec.Mode.Replicated.Replicas}}; None is unset."""
     if isinstance(one, api.Network):
-        return whole_network(one)
-    return shown(_TABLES[type(one)], one, whole=True)
+        return network_to_full_json(one)
+    return to_json(_TABLES[type(one)], one, whole=True)

@@ -3,21 +3,21 @@
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.docker_json.kinds import DATA, Object, Told, Unseen
-from swarmd.docker_json.pieces import ANNOTATIONS, DRIVER, META
-from swarmd.docker_json.tables import Field, Place, Table, fill
+from swarmd.docker_json.field_codecs import BASE64, Computed, Object, WriteOnly
+from swarmd.docker_json.shared_types import ANNOTATIONS, DRIVER, META
+from swarmd.docker_json.tables import Field, Location, Table, from_json
 
 _TEMPLATING: Final = Field("Templating", "templating", Object(DRIVER))
 _SECRET_SPEC: Final[Table] = (
     *ANNOTATIONS,
-    Field("Data", "data", Unseen(DATA)),
+    Field("Data", "data", WriteOnly(BASE64)),
     Field("Driver", "driver", Object(DRIVER)),
     _TEMPLATING,
 )
 _CONFIG_SPEC: Final[Table] = (
     *ANNOTATIONS,
-    Field("Data", "data", DATA),
-    Field("Driver", "", Told(lambda _: None)),  # secrets have one; templates are for both
+    Field("Data", "data", BASE64),
+    Field("Driver", "", Computed(lambda _: None)),  # secrets have one; templates are for both
     _TEMPLATING,
 )
 SECRET: Final[Table] = (*META, Field("Spec", "spec", Object(_SECRET_SPEC, filled=True), kept=True))
@@ -27,12 +27,12 @@ CONFIG: Final[Table] = (*META, Field("Spec", "spec", Object(_CONFIG_SPEC, filled
 def read_secret(given: Any, warnings: list[str]) -> api.SecretSpec:
     """What a secret is to be; raises InvalidArgumentError."""
     spec = api.SecretSpec()
-    fill(_SECRET_SPEC, spec, given, Place(warnings, "SecretSpec"))
+    from_json(_SECRET_SPEC, spec, given, Location(warnings, "SecretSpec"))
     return spec
 
 
 def read_config(given: Any, warnings: list[str]) -> api.ConfigSpec:
     """What a config is to be; raises InvalidArgumentError."""
     spec = api.ConfigSpec()
-    fill(_CONFIG_SPEC, spec, given, Place(warnings, "ConfigSpec"))
+    from_json(_CONFIG_SPEC, spec, given, Location(warnings, "ConfigSpec"))
     return spec

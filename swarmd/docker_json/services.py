@@ -3,17 +3,18 @@
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.docker_json.kinds import (
+from swarmd.docker_json.enums import FAILURE_ACTIONS, ORDERS, UPDATE_STATES
+from swarmd.docker_json.field_codecs import (
     DURATION,
-    NUMBER,
+    INTEGER,
     RATIO,
-    TEXT,
+    STRING,
     TIME,
+    EnumName,
     Object,
     Objects,
-    Word,
 )
-from swarmd.docker_json.pieces import (
+from swarmd.docker_json.shared_types import (
     ANNOTATIONS,
     ATTACHMENT,
     ENDPOINT_SPEC,
@@ -21,15 +22,14 @@ from swarmd.docker_json.pieces import (
     PORT,
     VERSION,
 )
-from swarmd.docker_json.tables import Field, Place, Table, fill, lowered, shown
+from swarmd.docker_json.tables import Field, Location, Table, from_json, lowercase_keys, to_json
 from swarmd.docker_json.tasks import SERVICE_TEMPLATE, check_runtime
-from swarmd.docker_json.words import FAILURE_ACTIONS, ORDERS, UPDATE_STATES
 from swarmd.errors import InvalidArgumentError
 
-_REPLICATED: Final[Table] = (Field("Replicas", "replicas", NUMBER, kept=True),)
+_REPLICATED: Final[Table] = (Field("Replicas", "replicas", INTEGER, kept=True),)
 _JOB: Final[Table] = (
-    Field("MaxConcurrent", "max_concurrent", NUMBER, kept=True),
-    Field("TotalCompletions", "total_completions", NUMBER, kept=True),
+    Field("MaxConcurrent", "max_concurrent", INTEGER, kept=True),
+    Field("TotalCompletions", "total_completions", INTEGER, kept=True),
 )
 _MODES: Final[Table] = (
     Field("Replicated", "replicated", Object(_REPLICATED)),
@@ -43,36 +43,36 @@ class _Mode:
     """One of the modes; a replicated service has a replica where nothing else is said."""
 
     def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:  # noqa: ARG002
-        return shown(_MODES, holder, whole=whole)
+        return to_json(_MODES, holder, whole=whole)
 
-    def read(self, holder: Any, name: str, given: Any, place: Place) -> None:  # noqa: ARG002
-        fill(_MODES, holder, given, place)
-        values = lowered(given)
+    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:  # noqa: ARG002
+        from_json(_MODES, holder, given, place)
+        values = lowercase_keys(given)
         if sum(values.get(field.name.lower()) is not None for field in _MODES) > 1:
             raise InvalidArgumentError("must specify only one service mode")
         if holder.HasField("replicated_job"):
-            job, counts = holder.replicated_job, lowered(values["replicatedjob"])
+            job, counts = holder.replicated_job, lowercase_keys(values["replicatedjob"])
             if counts.get("maxconcurrent") is None:
                 job.max_concurrent = 1
             if counts.get("totalcompletions") is None:
                 job.total_completions = job.max_concurrent
-        elif lowered(values.get("replicated")).get("replicas") is None:
-            set_usual_mode(holder)
+        elif lowercase_keys(values.get("replicated")).get("replicas") is None:
+            set_default_mode(holder)
 
 
-def set_usual_mode(spec: api.ServiceSpec) -> None:
+def set_default_mode(spec: api.ServiceSpec) -> None:
     """One replica, unless it has another mode."""
     if spec.WhichOneof("mode") in (None, "replicated"):
         spec.replicated.replicas = 1
 
 
 _UPDATE_CONFIG: Final[Table] = (
-    Field("Parallelism", "parallelism", NUMBER, kept=True),
+    Field("Parallelism", "parallelism", INTEGER, kept=True),
     Field("Delay", "delay", DURATION),
-    Field("FailureAction", "failure_action", Word(FAILURE_ACTIONS)),
+    Field("FailureAction", "failure_action", EnumName(FAILURE_ACTIONS)),
     Field("Monitor", "monitor", DURATION),
     Field("MaxFailureRatio", "max_failure_ratio", RATIO, kept=True),
-    Field("Order", "order", Word(ORDERS)),
+    Field("Order", "order", EnumName(ORDERS)),
 )
 _SPEC: Final[Table] = (
     *ANNOTATIONS,
@@ -84,8 +84,8 @@ _SPEC: Final[Table] = (
     Field("EndpointSpec", "endpoint", Object(ENDPOINT_SPEC, filled=True)),
 )
 _VIRTUAL_IP: Final[Table] = (
-    Field("NetworkID", "network_id", TEXT),
-    Field("Addr", "addr", TEXT),
+    Field("NetworkID", "network_id", STRING),
+    Field("Addr", "addr", STRING),
 )
 _ENDPOINT: Final[Table] = (
     Field("Spec", "spec", Object(ENDPOINT_SPEC, filled=True), kept=True),
@@ -93,10 +93,10 @@ _ENDPOINT: Final[Table] = (
     Field("VirtualIPs", "virtual_ips", Objects(_VIRTUAL_IP)),
 )
 _UPDATE_STATUS: Final[Table] = (
-    Field("State", "state", Word(UPDATE_STATES)),
+    Field("State", "state", EnumName(UPDATE_STATES)),
     Field("StartedAt", "started_at", TIME),
     Field("CompletedAt", "completed_at", TIME),
-    Field("Message", "message", TEXT),
+    Field("Message", "message", STRING),
 )
 _JOB_STATUS: Final[Table] = (
     Field("JobIteration", "job_iteration", Object(VERSION, filled=True), kept=True),
@@ -111,9 +111,9 @@ SERVICE: Final[Table] = (
     Field("JobStatus", "job_status", Object(_JOB_STATUS)),
 )
 STATUS: Final[Table] = (
-    Field("RunningTasks", "running_tasks", NUMBER, kept=True),
-    Field("DesiredTasks", "desired_tasks", NUMBER, kept=True),
-    Field("CompletedTasks", "completed_tasks", NUMBER, kept=True),
+    Field("RunningTasks", "running_tasks", INTEGER, kept=True),
+    Field("DesiredTasks", "desired_tasks", INTEGER, kept=True),
+    Field("CompletedTasks", "completed_tasks", INTEGER, kept=True),
 )
 """Of a service's counts, which a list has with `status=true`."""
 
@@ -121,10 +121,10 @@ STATUS: Final[Table] = (
 def read_service(given: Any, warnings: list[str]) -> api.ServiceSpec:
     """Parse a service spec. Raises InvalidArgumentError."""
     spec = api.ServiceSpec()
-    check_runtime(lowered(given).get("tasktemplate"))
-    fill(_SPEC, spec, given, Place(warnings, "ServiceSpec"))
+    check_runtime(lowercase_keys(given).get("tasktemplate"))
+    from_json(_SPEC, spec, given, Location(warnings, "ServiceSpec"))
     if spec.WhichOneof("mode") is None:
-        set_usual_mode(spec)
+        set_default_mode(spec)
     if spec.task.networks:
         if spec.networks and spec.networks != spec.task.networks:
             warnings.append("ServiceSpec.Networks is ignored because TaskTemplate.Networks is set")

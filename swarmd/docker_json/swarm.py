@@ -4,52 +4,52 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults
-from swarmd.docker_json.kinds import (
+from swarmd.docker_json.enums import CA_PROTOCOLS
+from swarmd.docker_json.field_codecs import (
+    BOOL,
     DURATION,
-    FLAG,
-    NUMBER,
-    PAIRS,
-    TEXT,
-    TEXT_DATA,
-    TEXTS,
+    INTEGER,
+    STRING,
+    STRING_MAP,
+    STRINGS,
+    UTF8,
+    Computed,
+    EnumName,
     Object,
     Objects,
-    Told,
-    Unseen,
-    Word,
+    WriteOnly,
 )
 from swarmd.docker_json.nodes import TLS_INFO
-from swarmd.docker_json.pieces import ANNOTATIONS, DRIVER, META
-from swarmd.docker_json.tables import Field, Place, Shape, Table, fill, shown
-from swarmd.docker_json.words import CA_PROTOCOLS
+from swarmd.docker_json.shared_types import ANNOTATIONS, DRIVER, META
+from swarmd.docker_json.tables import Field, JsonObject, Location, Table, from_json, to_json
 from swarmd.errors import InvalidArgumentError
 
 _ORCHESTRATION: Final[Table] = (
-    Field("TaskHistoryRetentionLimit", "task_history_retention_limit", NUMBER, kept=True),
+    Field("TaskHistoryRetentionLimit", "task_history_retention_limit", INTEGER, kept=True),
 )
 _RAFT: Final[Table] = (
-    Field("SnapshotInterval", "snapshot_interval", NUMBER),
-    Field("KeepOldSnapshots", "keep_old_snapshots", NUMBER, kept=True),
-    Field("LogEntriesForSlowFollowers", "log_entries_for_slow_followers", NUMBER),
-    Field("ElectionTick", "election_tick", NUMBER, kept=True),
-    Field("HeartbeatTick", "heartbeat_tick", NUMBER, kept=True),
+    Field("SnapshotInterval", "snapshot_interval", INTEGER),
+    Field("KeepOldSnapshots", "keep_old_snapshots", INTEGER, kept=True),
+    Field("LogEntriesForSlowFollowers", "log_entries_for_slow_followers", INTEGER),
+    Field("ElectionTick", "election_tick", INTEGER, kept=True),
+    Field("HeartbeatTick", "heartbeat_tick", INTEGER, kept=True),
 )
 _DISPATCHER: Final[Table] = (Field("HeartbeatPeriod", "heartbeat_period", DURATION),)
 _EXTERNAL_CA: Final[Table] = (
-    Field("Protocol", "protocol", Word(CA_PROTOCOLS)),
-    Field("URL", "url", TEXT, kept=True),
-    Field("Options", "options", PAIRS),
-    Field("CACert", "ca_cert", TEXT_DATA, kept=True),
+    Field("Protocol", "protocol", EnumName(CA_PROTOCOLS)),
+    Field("URL", "url", STRING, kept=True),
+    Field("Options", "options", STRING_MAP),
+    Field("CACert", "ca_cert", UTF8, kept=True),
 )
 _CA: Final[Table] = (
     Field("NodeCertExpiry", "node_cert_expiry", DURATION),
     Field("ExternalCAs", "external_cas", Objects(_EXTERNAL_CA), hidden=True),
-    Field("ForceRotate", "force_rotate", NUMBER, hidden=True),
-    Field("SigningCACert", "signing_ca_cert", Unseen(TEXT_DATA), hidden=True),
-    Field("SigningCAKey", "signing_ca_key", Unseen(TEXT_DATA), hidden=True),
+    Field("ForceRotate", "force_rotate", INTEGER, hidden=True),
+    Field("SigningCACert", "signing_ca_cert", WriteOnly(UTF8), hidden=True),
+    Field("SigningCAKey", "signing_ca_key", WriteOnly(UTF8), hidden=True),
 )
 _TASK_DEFAULTS: Final[Table] = (Field("LogDriver", "log_driver", Object(DRIVER)),)
-_ENCRYPTION: Final[Table] = (Field("AutoLockManagers", "auto_lock_managers", FLAG, kept=True),)
+_ENCRYPTION: Final[Table] = (Field("AutoLockManagers", "auto_lock_managers", BOOL, kept=True),)
 _SPEC: Final[Table] = (
     *ANNOTATIONS,
     Field("Orchestration", "orchestration", Object(_ORCHESTRATION, filled=True), kept=True),
@@ -60,8 +60,8 @@ _SPEC: Final[Table] = (
     Field("EncryptionConfig", "encryption_config", Object(_ENCRYPTION, filled=True), kept=True),
 )
 _TOKENS: Final[Table] = (
-    Field("Worker", "worker", TEXT, kept=True),
-    Field("Manager", "manager", TEXT, kept=True),
+    Field("Worker", "worker", STRING, kept=True),
+    Field("Manager", "manager", STRING, kept=True),
 )
 CLUSTER: Final[Table] = (
     *META,
@@ -69,25 +69,25 @@ CLUSTER: Final[Table] = (
     Field(
         "RootRotationInProgress",
         "",
-        Told(lambda one: one.root_ca.HasField("root_rotation")),
+        Computed(lambda one: one.root_ca.HasField("root_rotation")),
         kept=True,
     ),
-    Field("DefaultAddrPool", "defaultAddressPool", TEXTS, kept=True, hidden=True),
-    Field("SubnetSize", "subnetSize", NUMBER, kept=True, hidden=True),
-    Field("DataPathPort", "VXLANUDPPort", NUMBER, kept=True, hidden=True),
+    Field("DefaultAddrPool", "defaultAddressPool", STRINGS, kept=True, hidden=True),
+    Field("SubnetSize", "subnetSize", INTEGER, kept=True, hidden=True),
+    Field("DataPathPort", "VXLANUDPPort", INTEGER, kept=True, hidden=True),
     Field("JoinTokens", "root_ca.join_tokens", Object(_TOKENS, filled=True), kept=True),
 )
 
 
-def swarm(one: api.Cluster, root: api.NodeTLSInfo) -> Shape:
+def swarm_to_json(one: api.Cluster, root: api.NodeTLSInfo) -> JsonObject:
     """The cluster, with its root certificate as nodes describe the one that they trust."""
-    return {**shown(CLUSTER, one), "TLSInfo": shown(TLS_INFO, root)}
+    return {**to_json(CLUSTER, one), "TLSInfo": to_json(TLS_INFO, root)}
 
 
 def read_swarm(given: Any, warnings: list[str]) -> api.ClusterSpec:
     """What the cluster is to be, as a whole; raises InvalidArgumentError."""
     spec = api.ClusterSpec()
-    fill(_SPEC, spec, given, Place(warnings, "Spec"))
+    from_json(_SPEC, spec, given, Location(warnings, "Spec"))
     name = spec.annotations.name or defaults.CLUSTER_NAME
     if name != defaults.CLUSTER_NAME:
         raise InvalidArgumentError(f'swarm spec must be named "{defaults.CLUSTER_NAME}"')

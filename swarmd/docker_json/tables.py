@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol
 
 from swarmd.errors import InvalidArgumentError
 
-Shape = dict[str, Any]
+JsonObject = dict[str, Any]
 
 
 class _Null:
@@ -19,13 +19,13 @@ class _Null:
 NULL: Final = _Null()
 
 
-class Kind(Protocol):
+class Codec(Protocol):
     """One kind of value, both ways."""
 
     def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:
         """The value of that field in JSON; None where a reply has none."""
 
-    def read(self, holder: Any, name: str, given: Any, place: "Place") -> None:
+    def read(self, holder: Any, name: str, given: Any, place: "Location") -> None:
         """Put what JSON has, which is not null, into the field. Raises InvalidArgumentError."""
 
 
@@ -42,7 +42,7 @@ class Field:
         self,
         name: str,
         path: str,
-        kind: Kind,
+        kind: Codec,
         *,
         kept: bool = False,
         hidden: bool = False,
@@ -57,7 +57,7 @@ class Field:
 Table = tuple[Field, ...]
 
 
-class Place:
+class Location:
     """The path of a value in a request body, and the list that collects the request's warnings."""
 
     __slots__ = ("path", "warnings")
@@ -66,8 +66,8 @@ class Place:
         self.warnings = warnings
         self.path = path
 
-    def within(self, name: str) -> "Place":
-        return Place(self.warnings, f"{self.path}.{name}")
+    def child(self, name: str) -> "Location":
+        return Location(self.warnings, f"{self.path}.{name}")
 
     def warn_unknown(self, given: Mapping[str, Any], known: Collection[str]) -> None:
         """Warn about other fields, unless they are empty: Go clients send every zero value."""
@@ -76,7 +76,7 @@ class Place:
             if value and name.lower() not in names:
                 self.warnings.append(f"unsupported field {self.path}.{name} is ignored")
 
-    def refuse(self, given: Any, wanted: str) -> InvalidArgumentError:
+    def type_error(self, given: Any, wanted: str) -> InvalidArgumentError:
         """What to raise for a value of another type than the one that is `wanted`."""
         kind = _JSON_TYPES.get(type(given), "null")
         return InvalidArgumentError(
@@ -95,12 +95,12 @@ _JSON_TYPES: Final = {
 }
 
 
-def shown(table: Table, message: Any, *, whole: bool = False) -> Shape:
+def to_json(table: Table, message: Any, *, whole: bool = False) -> JsonObject:
     """The message in that shape: as Docker's replies have it, or `whole`.
 
     The whole has every field that swarmctl shows, for its templates; None is what is not set.
     """
-    made: Shape = {}
+    made: JsonObject = {}
     for field in table:
         if whole and field.hidden:
             continue
@@ -115,15 +115,15 @@ def shown(table: Table, message: Any, *, whole: bool = False) -> Shape:
     return made
 
 
-def lowered(given: Any) -> Mapping[str, Any]:
+def lowercase_keys(given: Any) -> Mapping[str, Any]:
     """An object's values by their names in small letters: in Go, the case does not matter."""
     if not isinstance(given, Mapping):
         return {}
     return {str(name).lower(): value for name, value in given.items()}
 
 
-def fill(
-    table: Table, message: Any, given: Any, place: Place, handled: Collection[str] = ()
+def from_json(
+    table: Table, message: Any, given: Any, place: Location, handled: Collection[str] = ()
 ) -> None:
     """Copy JSON values into the message, whatever API version the client uses.
 
@@ -131,9 +131,9 @@ def fill(
     Raises InvalidArgumentError.
     """
     if not isinstance(given, Mapping):
-        raise place.refuse(given, place.path.rpartition(".")[2])
+        raise place.type_error(given, place.path.rpartition(".")[2])
     place.warn_unknown(given, [*handled, *(field.name for field in table)])
-    values = lowered(given)
+    values = lowercase_keys(given)
     for field in table:
         value = values.get(field.name.lower())
         if value is None:
@@ -141,4 +141,4 @@ def fill(
         holder = message
         for parent in field.parents:
             holder = getattr(holder, parent)
-        field.kind.read(holder, field.target, value, place.within(field.name))
+        field.kind.read(holder, field.target, value, place.child(field.name))

@@ -4,20 +4,21 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.docker_json.containers import CONTAINER
-from swarmd.docker_json.kinds import (
+from swarmd.docker_json.enums import CONDITIONS, TASK_STATES
+from swarmd.docker_json.field_codecs import (
     DURATION,
-    MAYBE_NUMBER,
-    NUMBER,
-    PAIRS,
-    TEXT,
-    TEXTS,
+    INTEGER,
+    OPTIONAL_INTEGER,
+    STRING,
+    STRING_MAP,
+    STRINGS,
     TIME,
+    EnumName,
     Object,
     Objects,
-    Word,
 )
-from swarmd.docker_json.networks import ATTACHED
-from swarmd.docker_json.pieces import (
+from swarmd.docker_json.networks import NETWORK_ATTACHMENT
+from swarmd.docker_json.shared_types import (
     ATTACHMENT,
     DRIVER,
     GENERIC_RESOURCES,
@@ -26,20 +27,27 @@ from swarmd.docker_json.pieces import (
     RESOURCES,
     VERSION,
 )
-from swarmd.docker_json.tables import Field, Place, Shape, Table, fill, lowered, shown
-from swarmd.docker_json.words import CONDITIONS, TASK_STATES
+from swarmd.docker_json.tables import (
+    Field,
+    JsonObject,
+    Location,
+    Table,
+    from_json,
+    lowercase_keys,
+    to_json,
+)
 from swarmd.errors import InvalidArgumentError
 
 _VOLUMES_SINCE: Final = 42
 _LIMITS: Final[Table] = (
-    Field("NanoCPUs", "nano_cpus", NUMBER),
-    Field("MemoryBytes", "memory_bytes", NUMBER),
+    Field("NanoCPUs", "nano_cpus", INTEGER),
+    Field("MemoryBytes", "memory_bytes", INTEGER),
 )
 _REQUIREMENTS: Final[Table] = (
     Field("Limits", "limits", Object(_LIMITS, filled=True)),
     Field("Reservations", "reservations", Object(RESOURCES, filled=True)),
-    Field("SwapBytes", "swap_bytes", MAYBE_NUMBER),
-    Field("MemorySwappiness", "memory_swappiness", MAYBE_NUMBER),
+    Field("SwapBytes", "swap_bytes", OPTIONAL_INTEGER),
+    Field("MemorySwappiness", "memory_swappiness", OPTIONAL_INTEGER),
 )
 
 
@@ -54,32 +62,32 @@ class _Requirements(Object):
             made.setdefault("Limits", {})["Pids"] = most
         return made
 
-    def read(self, holder: Any, name: str, given: Any, place: Place) -> None:
-        limits = lowered(given).get("limits")
+    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
+        limits = lowercase_keys(given).get("limits")
         if isinstance(limits, dict):
-            fill(_PIDS, holder.container, limits, place.within("Limits"), handled=limits)
+            from_json(_PIDS, holder.container, limits, place.child("Limits"), handled=limits)
             others = {key: value for key, value in limits.items() if key.lower() != "pids"}
             given = {key: others if value is limits else value for key, value in given.items()}
         super().read(holder, name, given, place)
 
 
-_PIDS: Final[Table] = (Field("Pids", "pidsLimit", NUMBER),)
+_PIDS: Final[Table] = (Field("Pids", "pidsLimit", INTEGER),)
 _RESTART: Final[Table] = (
-    Field("Condition", "condition", Word(CONDITIONS)),
+    Field("Condition", "condition", EnumName(CONDITIONS)),
     Field("Delay", "delay", DURATION, kept=True),
-    Field("MaxAttempts", "max_attempts", NUMBER, kept=True),
+    Field("MaxAttempts", "max_attempts", INTEGER, kept=True),
     Field("Window", "window", DURATION, kept=True),
 )
-_SPREAD: Final[Table] = (Field("SpreadDescriptor", "spread_descriptor", TEXT, kept=True),)
+_SPREAD: Final[Table] = (Field("SpreadDescriptor", "spread_descriptor", STRING, kept=True),)
 _PREFERENCE: Final[Table] = (Field("Spread", "spread", Object(_SPREAD, filled=True)),)
 PLATFORM: Final[Table] = (
-    Field("Architecture", "architecture", TEXT),
-    Field("OS", "os", TEXT),
+    Field("Architecture", "architecture", STRING),
+    Field("OS", "os", STRING),
 )
 _PLACEMENT: Final[Table] = (
-    Field("Constraints", "constraints", TEXTS),
+    Field("Constraints", "constraints", STRINGS),
     Field("Preferences", "preferences", Objects(_PREFERENCE)),
-    Field("MaxReplicas", "max_replicas", NUMBER),
+    Field("MaxReplicas", "max_replicas", INTEGER),
     Field("Platforms", "platforms", Objects(PLATFORM)),
 )
 TEMPLATE: Final[Table] = (
@@ -89,20 +97,20 @@ TEMPLATE: Final[Table] = (
     Field("Placement", "placement", Object(_PLACEMENT, filled=True)),
     Field("Networks", "networks", Objects(ATTACHMENT)),
     Field("LogDriver", "log_driver", Object(DRIVER)),
-    Field("ForceUpdate", "force_update", NUMBER, kept=True),
+    Field("ForceUpdate", "force_update", INTEGER, kept=True),
 )
-_ATTACHED_CONTAINER: Final[Table] = (Field("ContainerID", "container_id", TEXT, kept=True),)
+_ATTACHED_CONTAINER: Final[Table] = (Field("ContainerID", "container_id", STRING, kept=True),)
 _CONTAINER_STATUS: Final[Table] = (
-    Field("ContainerID", "container_id", TEXT, kept=True),
-    Field("PID", "pid", NUMBER, kept=True),
-    Field("ExitCode", "exit_code", NUMBER, kept=True),
+    Field("ContainerID", "container_id", STRING, kept=True),
+    Field("PID", "pid", INTEGER, kept=True),
+    Field("ExitCode", "exit_code", INTEGER, kept=True),
 )
 _PORT_STATUS: Final[Table] = (Field("Ports", "ports", Objects(PORT)),)
 _STATUS: Final[Table] = (
     Field("Timestamp", "timestamp", TIME, kept=True),
-    Field("State", "state", Word(TASK_STATES)),
-    Field("Message", "message", TEXT),
-    Field("Err", "err", TEXT),
+    Field("State", "state", EnumName(TASK_STATES)),
+    Field("Message", "message", STRING),
+    Field("Err", "err", STRING),
     Field("ContainerStatus", "container", Object(_CONTAINER_STATUS, filled=True)),
     Field("PortStatus", "port_status", Object(_PORT_STATUS, filled=True), kept=True),
 )
@@ -122,15 +130,15 @@ class _Runtime:
             return runtime if runtime == "attachment" else None
         return holder.generic.kind if runtime == "generic" else runtime
 
-    def read(self, holder: Any, name: str, given: Any, place: Place) -> None:
+    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
         """`runtime_of` has looked at it."""
 
 
 SERVICE_TEMPLATE: Final[Table] = (*TEMPLATE, Field("Runtime", "", _Runtime(of_task=False)))
 TASK: Final[Table] = (
     *META,
-    Field("Name", "annotations.name", TEXT, hidden=True),
-    Field("Labels", "annotations.labels", PAIRS, kept=True),
+    Field("Name", "annotations.name", STRING, hidden=True),
+    Field("Labels", "annotations.labels", STRING_MAP, kept=True),
     Field(
         "Spec",
         "spec",
@@ -149,20 +157,20 @@ TASK: Final[Table] = (
         ),
         kept=True,
     ),
-    Field("ServiceID", "service_id", TEXT),
-    Field("Slot", "slot", NUMBER),
-    Field("NodeID", "node_id", TEXT),
+    Field("ServiceID", "service_id", STRING),
+    Field("Slot", "slot", INTEGER),
+    Field("NodeID", "node_id", STRING),
     Field("Status", "status", Object(_STATUS, filled=True), kept=True),
-    Field("DesiredState", "desired_state", Word(TASK_STATES)),
-    Field("NetworksAttachments", "networks", Objects(ATTACHED), hidden=True),
+    Field("DesiredState", "desired_state", EnumName(TASK_STATES)),
+    Field("NetworksAttachments", "networks", Objects(NETWORK_ATTACHMENT), hidden=True),
     Field("GenericResources", "assigned_generic_resources", GENERIC_RESOURCES, hidden=True),
     Field("JobIteration", "job_iteration", Object(VERSION)),
 )
 
 
-def task(one: api.Task, minor: int) -> Shape:
+def task_to_json(one: api.Task, minor: int) -> JsonObject:
     """A task for a client of API 1.`minor`."""
-    made = shown(TASK, one)
+    made = to_json(TASK, one)
     if minor >= _VOLUMES_SINCE:
         made["Volumes"] = None  # Docker has not filled it in yet
     return made
@@ -170,7 +178,7 @@ def task(one: api.Task, minor: int) -> Shape:
 
 def check_runtime(template: Any) -> None:
     """Whether a service's template says what runs; raises InvalidArgumentError."""
-    values = lowered(template)
+    values = lowercase_keys(template)
     runtime = values.get("runtime") or "container"
     if runtime not in ("container", "plugin"):
         raise InvalidArgumentError("unsupported runtime")

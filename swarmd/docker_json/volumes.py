@@ -3,41 +3,51 @@
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.docker_json.kinds import NUMBER, PAIRS, TEXT, TEXTS, TIME, Object, Objects, Told, Word
-from swarmd.docker_json.pieces import META, TOPOLOGY
-from swarmd.docker_json.tables import Field, Place, Table, fill, lowered, shown
-from swarmd.docker_json.words import (
+from swarmd.docker_json.enums import (
     PUBLISH_STATES,
     VOLUME_AVAILABILITIES,
     VOLUME_SCOPES,
     VOLUME_SHARINGS,
 )
+from swarmd.docker_json.field_codecs import (
+    INTEGER,
+    STRING,
+    STRING_MAP,
+    STRINGS,
+    TIME,
+    Computed,
+    EnumName,
+    Object,
+    Objects,
+)
+from swarmd.docker_json.shared_types import META, TOPOLOGY
+from swarmd.docker_json.tables import Field, Location, Table, from_json, lowercase_keys, to_json
 from swarmd.errors import InvalidArgumentError
 
 _MOUNT: Final[Table] = (
-    Field("FsType", "fs_type", TEXT),
-    Field("MountFlags", "mount_flags", TEXTS),
+    Field("FsType", "fs_type", STRING),
+    Field("MountFlags", "mount_flags", STRINGS),
 )
 _ACCESS_MODE: Final[Table] = (
-    Field("Scope", "scope", Word(VOLUME_SCOPES)),
-    Field("Sharing", "sharing", Word(VOLUME_SHARINGS)),
+    Field("Scope", "scope", EnumName(VOLUME_SCOPES)),
+    Field("Sharing", "sharing", EnumName(VOLUME_SHARINGS)),
     Field("MountVolume", "mount", Object(_MOUNT)),
     Field("BlockVolume", "block", Object(())),
 )
 _SECRET: Final[Table] = (
-    Field("Key", "key", TEXT, kept=True),
-    Field("Secret", "secret", TEXT, kept=True),
+    Field("Key", "key", STRING, kept=True),
+    Field("Secret", "secret", STRING, kept=True),
 )
 _ACCESSIBILITY: Final[Table] = (
     Field("Requisite", "requisite", Objects(TOPOLOGY)),
     Field("Preferred", "preferred", Objects(TOPOLOGY)),
 )
 _CAPACITY: Final[Table] = (
-    Field("RequiredBytes", "required_bytes", NUMBER, kept=True),
-    Field("LimitBytes", "limit_bytes", NUMBER, kept=True),
+    Field("RequiredBytes", "required_bytes", INTEGER, kept=True),
+    Field("LimitBytes", "limit_bytes", INTEGER, kept=True),
 )
 _SPEC: Final[Table] = (
-    Field("Group", "group", TEXT),
+    Field("Group", "group", STRING),
     Field("AccessMode", "access_mode", Object(_ACCESS_MODE, filled=True)),
     Field("Secrets", "secrets", Objects(_SECRET)),
     Field(
@@ -46,17 +56,17 @@ _SPEC: Final[Table] = (
         Object(_ACCESSIBILITY, filled=True),
     ),
     Field("CapacityRange", "capacity_range", Object(_CAPACITY, filled=True)),
-    Field("Availability", "availability", Word(VOLUME_AVAILABILITIES)),
+    Field("Availability", "availability", EnumName(VOLUME_AVAILABILITIES)),
 )
 _PUBLISH_STATUS: Final[Table] = (
-    Field("NodeID", "node_id", TEXT),
-    Field("State", "state", Word(PUBLISH_STATES)),
-    Field("PublishContext", "publish_context", PAIRS),
+    Field("NodeID", "node_id", STRING),
+    Field("State", "state", EnumName(PUBLISH_STATES)),
+    Field("PublishContext", "publish_context", STRING_MAP),
 )
 _INFO: Final[Table] = (
-    Field("CapacityBytes", "capacity_bytes", NUMBER),
-    Field("VolumeContext", "volume_context", PAIRS),
-    Field("VolumeID", "volume_id", TEXT),
+    Field("CapacityBytes", "capacity_bytes", INTEGER),
+    Field("VolumeContext", "volume_context", STRING_MAP),
+    Field("VolumeID", "volume_id", STRING),
     Field("AccessibleTopology", "accessible_topology", Objects(TOPOLOGY)),
 )
 _CLUSTER_VOLUME: Final[Table] = (
@@ -66,10 +76,10 @@ _CLUSTER_VOLUME: Final[Table] = (
     Field("Info", "volume_info", Object(_INFO)),
 )
 _ASKED: Final[Table] = (
-    Field("Name", "annotations.name", TEXT, kept=True),
-    Field("Driver", "driver.name", TEXT, kept=True),
-    Field("Labels", "annotations.labels", PAIRS, kept=True),
-    Field("DriverOpts", "driver.options", PAIRS, kept=True),
+    Field("Name", "annotations.name", STRING, kept=True),
+    Field("Driver", "driver.name", STRING, kept=True),
+    Field("Labels", "annotations.labels", STRING_MAP, kept=True),
+    Field("DriverOpts", "driver.options", STRING_MAP, kept=True),
 )
 
 
@@ -77,20 +87,20 @@ class _Itself:
     """The volume once more, as the cluster has it: Docker tells of it below another one."""
 
     def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:  # noqa: ARG002
-        return shown(_CLUSTER_VOLUME, holder, whole=whole)
+        return to_json(_CLUSTER_VOLUME, holder, whole=whole)
 
-    def read(self, holder: Any, name: str, given: Any, place: Place) -> None:
+    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
         raise NotImplementedError("requests have a ClusterVolumeSpec")
 
 
 VOLUME: Final[Table] = (
-    Field("Name", "spec.annotations.name", TEXT, kept=True),
-    Field("Driver", "spec.driver.name", TEXT, kept=True),
-    Field("Mountpoint", "", Told(lambda _: ""), kept=True),
+    Field("Name", "spec.annotations.name", STRING, kept=True),
+    Field("Driver", "spec.driver.name", STRING, kept=True),
+    Field("Mountpoint", "", Computed(lambda _: ""), kept=True),
     Field("CreatedAt", "meta.created_at", TIME, kept=True),
-    Field("Labels", "spec.annotations.labels", PAIRS, kept=True),
-    Field("Scope", "", Told(lambda _: "global")),
-    Field("Options", "spec.driver.options", PAIRS, kept=True),
+    Field("Labels", "spec.annotations.labels", STRING_MAP, kept=True),
+    Field("Scope", "", Computed(lambda _: "global")),
+    Field("Options", "spec.driver.options", STRING_MAP, kept=True),
     Field("ClusterVolume", "", _Itself()),
 )
 
@@ -98,26 +108,26 @@ VOLUME: Final[Table] = (
 def read_volume(given: Any, warnings: list[str]) -> api.VolumeSpec:
     """What POST /volumes/create asks for; raises InvalidArgumentError."""
     spec = api.VolumeSpec()
-    place = Place(warnings, "VolumeCreate")
-    fill(_ASKED, spec, given, place, handled=("ClusterVolumeSpec",))
-    fill(
+    place = Location(warnings, "VolumeCreate")
+    from_json(_ASKED, spec, given, place, handled=("ClusterVolumeSpec",))
+    from_json(
         _SPEC,
         spec,
-        lowered(given).get("clustervolumespec") or {},
-        place.within("ClusterVolumeSpec"),
+        lowercase_keys(given).get("clustervolumespec") or {},
+        place.child("ClusterVolumeSpec"),
     )
     return spec
 
 
 def update_volume(spec: api.VolumeSpec, given: Any, warnings: list[str]) -> None:
     """Apply the body of PUT /volumes/{name}. Raises InvalidArgumentError."""
-    place, values = Place(warnings, "VolumeUpdate"), lowered(given).get("spec") or {}
+    place, values = Location(warnings, "VolumeUpdate"), lowercase_keys(given).get("spec") or {}
     place.warn_unknown(given, ("Spec",))
     requested = api.VolumeSpec()
-    fill(_SPEC, requested, values, place.within("Spec"))
-    old, new = shown(_SPEC, spec, whole=True), shown(_SPEC, requested, whole=True)
+    from_json(_SPEC, requested, values, place.child("Spec"))
+    old, new = to_json(_SPEC, spec, whole=True), to_json(_SPEC, requested, whole=True)
     for name in new:
-        if lowered(values).get(name.lower()) and new[name] != old[name]:
+        if lowercase_keys(values).get(name.lower()) and new[name] != old[name]:
             if name != "Availability":
                 raise InvalidArgumentError(
                     f"cannot change {name}: only Availability can be updated"

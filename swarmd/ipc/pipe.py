@@ -13,8 +13,8 @@ from swarmd import logs
 
 log = logs.get_logger(__name__)
 _CHUNK: Final = 65536
-LONGEST_LINE: Final = 1 << 20
-MOST_PENDING: Final = 4 << 20
+MAX_LINE_BYTES: Final = 1 << 20
+MAX_PENDING_BYTES: Final = 4 << 20
 
 
 class LineReader:
@@ -67,12 +67,12 @@ class LineReader:
     def _split(self, chunk: bytes) -> None:
         *lines, self._rest = (self._rest + chunk).split(b"\n")
         for line in lines:
-            if self._skipping or len(line) > LONGEST_LINE:
+            if self._skipping or len(line) > MAX_LINE_BYTES:
                 self._skipping = False
                 log.error("ignored a message that is too long", extra=_limit())
             elif self._open:
                 self._on_line(line)
-        if len(self._rest) > LONGEST_LINE:
+        if len(self._rest) > MAX_LINE_BYTES:
             self._rest = b""
             self._skipping = True
 
@@ -93,7 +93,7 @@ class LineWriter:
         self._loop = asyncio.get_running_loop()
 
     @property
-    def is_behind(self) -> bool:
+    def has_pending(self) -> bool:
         """Whether the other side has not taken everything yet."""
         return bool(self._pending)
 
@@ -101,17 +101,17 @@ class LineWriter:
         """Send this line, its newline included, after the lines before it."""
         if not self._open:
             return
-        if len(self._pending) + len(line) > MOST_PENDING:
+        if len(self._pending) + len(line) > MAX_PENDING_BYTES:
             if not self._drops:
                 log.error("dropped a message: it is too long, or the reader is not keeping up")
             self._drops = True
             return
         self._drops = False
-        was_behind = self.is_behind
+        was_behind = self.has_pending
         self._pending += line
         if not was_behind:
             self._flush()
-        if self.is_behind:
+        if self.has_pending:
             self._loop.add_writer(self._descriptor, self._flush)
 
     def close(self) -> None:
@@ -129,12 +129,12 @@ class LineWriter:
                     del self._pending[: os.write(self._descriptor, self._pending)]
         except OSError:
             self.close()
-        if self._open and not self.is_behind:
+        if self._open and not self.has_pending:
             self._loop.remove_writer(self._descriptor)
 
 
 def _limit() -> dict[str, dict[str, int]]:
-    return logs.fields(most_bytes=LONGEST_LINE)
+    return logs.fields(most_bytes=MAX_LINE_BYTES)
 
 
 def _own(descriptor: int) -> None:

@@ -15,21 +15,21 @@ from swarmd import api
 from swarmd.api import defaults, networks, times
 from swarmd.errors import CorruptStateError
 from swarmd.migration import duplicates
-from swarmd.migration.found import Remark
+from swarmd.migration.source_cluster import ImportNote
 
 _ORPHANED: Final = "the manager that it ran on was replaced: its swarm was imported"
 _INGRESS: Final = api.PortConfig.PublishMode.INGRESS
 
 
-class Adapted(NamedTuple):
+class AdaptedCluster(NamedTuple):
     """The store as it is to be."""
 
     store: api.StoreSnapshot
     cluster: api.Cluster
-    remarks: list[Remark]
+    notes: list[ImportNote]
 
 
-def adapt(found: api.StoreSnapshot, own_id: str, place: str, now: float) -> Adapted:
+def adapt(found: api.StoreSnapshot, own_id: str, place: str, now: float) -> AdaptedCluster:
     """For the manager with that node id; raises CorruptStateError, naming the `place`."""
     store = api.StoreSnapshot()
     store.CopyFrom(found)
@@ -48,11 +48,11 @@ def adapt(found: api.StoreSnapshot, own_id: str, place: str, now: float) -> Adap
     for node in store.nodes:
         if node.id != own_id and node.spec.desired_role == api.NodeRole.MANAGER:
             node.spec.desired_role = api.NodeRole.WORKER
-            remarks.append(Remark(_node(node), "was to become a manager: stays a worker"))
-    remarks += [*_of_cluster(cluster), *duplicates.settle(store)]
+            remarks.append(ImportNote(_node(node), "was to become a manager: stays a worker"))
+    remarks += [*_of_cluster(cluster), *duplicates.resolve(store)]
     remarks += [*_of_networks(store), *_of_services(store)]
     remarks += _of_volumes(store)
-    return Adapted(store, cluster, remarks)
+    return AdaptedCluster(store, cluster, remarks)
 
 
 def _cluster(store: api.StoreSnapshot, place: str) -> api.Cluster:
@@ -80,18 +80,18 @@ def _orphan(store: api.StoreSnapshot, node_ids: set[str], now: float) -> dict[st
     return counts
 
 
-def _of_own(tasks: int) -> Iterator[Remark]:
+def _of_own(tasks: int) -> Iterator[ImportNote]:
     if tasks:
-        yield Remark(
+        yield ImportNote(
             "this host",
             f"{_tasks(tasks)} ended with its Docker engine: replaced, here or elsewhere",
         )
 
 
-def _of_managers(nodes: Iterable[api.Node], counts: dict[str, int]) -> Iterator[Remark]:
+def _of_managers(nodes: Iterable[api.Node], counts: dict[str, int]) -> Iterator[ImportNote]:
     for node in nodes:
         labels = ", ".join(f"{k}={v}" for k, v in sorted(node.spec.annotations.labels.items()))
-        yield Remark(
+        yield ImportNote(
             _node(node),
             f"was a manager too, and is removed ({_tasks(counts.get(node.id, 0))} replaced"
             + (f"; labels {labels}" if labels else "")
@@ -99,20 +99,22 @@ def _of_managers(nodes: Iterable[api.Node], counts: dict[str, int]) -> Iterator[
         )
 
 
-def _of_cluster(cluster: api.Cluster) -> Iterator[Remark]:
+def _of_cluster(cluster: api.Cluster) -> Iterator[ImportNote]:
     if not cluster.root_ca.ca_key and not cluster.spec.ca_config.external_cas:
-        yield Remark("root CA", "its key is not there: no node can join or renew its certificate")
+        yield ImportNote(
+            "root CA", "its key is not there: no node can join or renew its certificate"
+        )
     if cluster.spec.ca_config.external_cas:
-        yield Remark("root CA", "an external CA signs: this host has to reach it")
+        yield ImportNote("root CA", "an external CA signs: this host has to reach it")
     if cluster.fips:
-        yield Remark("FIPS mode", "is not demanded here")
+        yield ImportNote("FIPS mode", "is not demanded here")
     if cluster.spec.encryption_config.auto_lock_managers:
-        yield Remark(
+        yield ImportNote(
             "autolock", "stays on, with the same unlock key: `swarmd unlock` after a start"
         )
 
 
-def _of_networks(store: api.StoreSnapshot) -> Iterator[Remark]:
+def _of_networks(store: api.StoreSnapshot) -> Iterator[ImportNote]:
     for network in store.networks:
         if (
             networks.is_ingress(network)
@@ -121,13 +123,13 @@ def _of_networks(store: api.StoreSnapshot) -> Iterator[Remark]:
         ):
             continue
         driver = network.spec.driver_config.name or network.driver_state.name or "overlay"
-        yield Remark(
+        yield ImportNote(
             f"network {network.spec.annotations.name} ({driver})",
             "is kept for the tasks that are on it; no new task gets a place on it",
         )
 
 
-def _of_services(store: api.StoreSnapshot) -> Iterator[Remark]:
+def _of_services(store: api.StoreSnapshot) -> Iterator[ImportNote]:
     names = {one.id: one.spec.annotations.name for one in store.networks}
     served = {
         one.id for one in store.networks if networks.is_predefined(one) or networks.spans_nodes(one)
@@ -138,23 +140,25 @@ def _of_services(store: api.StoreSnapshot) -> Iterator[Remark]:
         asked = service.spec.task.networks or service.spec.networks
         if attached := [one for one in asked if one.target not in served]:
             on = ", ".join(names.get(one.target, one.target) for one in attached)
-            yield Remark(
+            yield ImportNote(
                 about,
                 f"runs as it does; a new task waits, as there is no driver here for {on}",
             )
         mesh = [p.published_port for p in service.endpoint.ports if p.publish_mode == _INGRESS]
         if mesh and not has_mesh:
             ports = ", ".join(map(str, sorted(mesh)))
-            yield Remark(about, f"no routing mesh for new tasks: publish {ports} with mode=host")
+            yield ImportNote(
+                about, f"no routing mesh for new tasks: publish {ports} with mode=host"
+            )
         if service.spec.task.WhichOneof("runtime") == "generic":
             kind = service.spec.task.generic.kind or "generic"
-            yield Remark(about, f"is of the runtime {kind}, which Docker's workers alone run")
+            yield ImportNote(about, f"is of the runtime {kind}, which Docker's workers alone run")
 
 
-def _of_volumes(store: api.StoreSnapshot) -> Iterator[Remark]:
+def _of_volumes(store: api.StoreSnapshot) -> Iterator[ImportNote]:
     for volume in store.volumes:
         name, driver = volume.spec.annotations.name, volume.spec.driver.name
-        yield Remark(f"volume {name}", f"needs its plugin: --csi-plugin {driver}=SOCKET")
+        yield ImportNote(f"volume {name}", f"needs its plugin: --csi-plugin {driver}=SOCKET")
 
 
 def _node(node: api.Node) -> str:

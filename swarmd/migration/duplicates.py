@@ -16,12 +16,12 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import network_addresses, networks, times
-from swarmd.migration.found import Remark
+from swarmd.migration.source_cluster import ImportNote
 
 _VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"
 
 
-def settle(store: api.StoreSnapshot) -> Iterator[Remark]:
+def resolve(store: api.StoreSnapshot) -> Iterator[ImportNote]:
     """Change the store so that nothing new collides, and say what was done, or is to be done."""
     yield from _names(store)
     yield from _subnets(store)
@@ -32,7 +32,7 @@ def _by_age(found: Iterable[Any]) -> list[Any]:
     return sorted(found, key=lambda one: (times.seconds(one.meta.created_at), one.id))
 
 
-def _names(store: api.StoreSnapshot) -> Iterator[Remark]:
+def _names(store: api.StoreSnapshot) -> Iterator[ImportNote]:
     taken = {one.spec.annotations.name.lower() for one in store.networks}
     seen: set[str] = set()
     for network in _by_age(store.networks):
@@ -43,7 +43,7 @@ def _names(store: api.StoreSnapshot) -> Iterator[Remark]:
                 one for one in numbered if one.lower() not in taken
             )
             taken.add(network.spec.annotations.name.lower())
-            yield Remark(
+            yield ImportNote(
                 f"network {name}",
                 f"there are two: the younger, {network.id}, is"
                 f" {network.spec.annotations.name} from now on",
@@ -51,19 +51,19 @@ def _names(store: api.StoreSnapshot) -> Iterator[Remark]:
         seen.add(name.lower())
 
 
-def _subnets(store: api.StoreSnapshot) -> Iterator[Remark]:
+def _subnets(store: api.StoreSnapshot) -> Iterator[ImportNote]:
     spanning = _by_age(filter(networks.spans_nodes, store.networks))
     for older, younger in combinations(spanning, 2):
         about, other = (f"network {one.spec.annotations.name}" for one in (younger, older))
         if both := _vxlan_ids(older) & _vxlan_ids(younger):
-            yield Remark(
+            yield ImportNote(
                 about,
                 f"has the VXLAN id {min(both)} of {other} too, so that their packets mix: move its"
                 " services to a new network",
             )
         for subnet in _blocks(younger):
             if any(subnet.overlaps(one) for one in _blocks(older)):
-                yield Remark(
+                yield ImportNote(
                     about,
                     f"its subnet {subnet} overlaps with that of {other}: both stay, but a service"
                     " on both reaches one of them only",
@@ -79,7 +79,7 @@ def _vxlan_ids(network: api.Network) -> set[int]:
     return {int(one) for one in text.split(",") if one.isdecimal()}
 
 
-def _addresses(store: api.StoreSnapshot) -> Iterator[Remark]:
+def _addresses(store: api.StoreSnapshot) -> Iterator[ImportNote]:
     names = {one.id: one.spec.annotations.name for one in store.networks}
     holders: dict[str, list[str]] = defaultdict(list)
     yield from _of_tasks(store, names, holders)
@@ -97,7 +97,7 @@ def _keys(attached: api.NetworkAttachment) -> list[str]:
 
 def _of_tasks(
     store: api.StoreSnapshot, names: dict[str, str], holders: dict[str, list[str]]
-) -> Iterator[Remark]:
+) -> Iterator[ImportNote]:
     for task in _by_age(store.tasks):
         service = f"service {task.service_annotations.name or task.id}"
         for key in filter(network_addresses.is_own, network_addresses.of_task(task)):
@@ -108,7 +108,7 @@ def _of_tasks(
 
 def _of_services(
     store: api.StoreSnapshot, names: dict[str, str], holders: dict[str, list[str]]
-) -> Iterator[Remark]:
+) -> Iterator[ImportNote]:
     for service in _by_age(store.services):
         about = f"service {service.spec.annotations.name}"
         for virtual in [one for one in service.endpoint.virtual_ips if one.addr]:
@@ -119,9 +119,9 @@ def _of_services(
             holders[key].append(about)
 
 
-def _keeps(key: str, names: dict[str, str], about: str, other: str) -> Remark:
+def _keeps(key: str, names: dict[str, str], about: str, other: str) -> ImportNote:
     network_id, address = network_addresses.parts(key)
-    return Remark(
+    return ImportNote(
         about,
         f"has {address} on network {names.get(network_id, network_id)}, as {other} has: it runs as"
         f" it does, until `swarmctl {about.replace(' ', ' restart ', 1)}` gives it another",

@@ -18,13 +18,13 @@ from swarmd.api.nodes import manager_node
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.errors import CorruptStateError
 from swarmd.ids import new_id
-from swarmd.migration.found import Found, Remark
+from swarmd.migration.source_cluster import ImportNote, SourceCluster
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.errors import from_rpc_error
-from swarmd.rpc.limits import ANY_SIZE
+from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.security import join_tokens
 from swarmd.security.identity import MANAGER, Identity
-from swarmd.security.root_ca import RootCA, certify
+from swarmd.security.root_ca import RootCA, issue_node_certificates
 
 _CALL_SECONDS: Final = 60.0
 _ASKED: Final = ("clusters", "nodes", "services", "networks", "secrets", "configs")
@@ -32,7 +32,9 @@ _LATER: Final = ("resources", "volumes", "extensions")  # an older manager may n
 _JOBS: Final = ("replicated_job", "global_job")
 
 
-async def read_live(socket: Path, secrets: Path | None, now: float, random: Random) -> Found:
+async def read_live_manager(
+    socket: Path, secrets: Path | None, now: float, random: Random
+) -> SourceCluster:
     """A new cluster with what that one has; `secrets` is a directory with a file a secret.
 
     Raises SwarmError, with a sentence for people, or OSError.
@@ -54,11 +56,11 @@ async def read_live(socket: Path, secrets: Path | None, now: float, random: Rand
         volume.ClearField("publish_status")
     identity = Identity(node.id, MANAGER, cluster.id)
     expiry = times.seconds(cluster.spec.ca_config.node_cert_expiry)
-    return Found(
-        place=f"the manager at {socket}",
+    return SourceCluster(
+        location=f"the manager at {socket}",
         store=store,
-        certificates=certify(cluster.root_ca, identity, expiry, now),
-        remarks=remarks,
+        certificates=issue_node_certificates(cluster.root_ca, identity, expiry, now),
+        notes=remarks,
     )
 
 
@@ -81,7 +83,7 @@ async def _listed(stub: Any, table: str) -> list[Any]:
     request = getattr(api, f"List{name}Request")()
     call = getattr(stub, f"List{name}")
     try:
-        answer = await call(request, timeout=_CALL_SECONDS, metadata=(ANY_SIZE,))
+        answer = await call(request, timeout=_CALL_SECONDS, metadata=(NO_RECEIVE_LIMIT,))
     except aio.AioRpcError as error:
         if table in _LATER and error.code().name == "UNIMPLEMENTED":
             return []
@@ -89,19 +91,21 @@ async def _listed(stub: Any, table: str) -> list[Any]:
     return list(getattr(answer, table))
 
 
-def _forget_nodes(store: api.StoreSnapshot) -> Iterator[Remark]:
-    yield Remark("root CA", "its key cannot be read there: there is a new one, and new join tokens")
+def _forget_nodes(store: api.StoreSnapshot) -> Iterator[ImportNote]:
+    yield ImportNote(
+        "root CA", "its key cannot be read there: there is a new one, and new join tokens"
+    )
     for node in store.nodes:
         labels = " ".join(
             f"--label-add {k}={v}" for k, v in sorted(node.spec.annotations.labels.items())
         )
         then = f", then `swarmctl node update {labels}`" if labels else ""
         what = f"has to leave its swarm and join this one{then}"
-        yield Remark(f"node {node.id} ({node.description.hostname or 'no name'})", what)
+        yield ImportNote(f"node {node.id} ({node.description.hostname or 'no name'})", what)
     del store.nodes[:]
 
 
-def _fill_secrets(store: api.StoreSnapshot, directory: Path | None) -> Iterator[Remark]:
+def _fill_secrets(store: api.StoreSnapshot, directory: Path | None) -> Iterator[ImportNote]:
     """What has no data is left out: an empty secret would be worse than none."""
     there = []
     missing = {}
@@ -113,7 +117,9 @@ def _fill_secrets(store: api.StoreSnapshot, directory: Path | None) -> Iterator[
             there.append(secret)
         elif not secret.spec.HasField("driver"):
             missing[secret.id] = name
-            yield Remark(f"secret {name}", "its data cannot be read there: give it with --secrets")
+            yield ImportNote(
+                f"secret {name}", "its data cannot be read there: give it with --secrets"
+            )
         else:
             there.append(secret)  # its plugin has the data
     kept = api.StoreSnapshot(secrets=there)
@@ -123,26 +129,27 @@ def _fill_secrets(store: api.StoreSnapshot, directory: Path | None) -> Iterator[
         used = {missing.get(one.secret_id) for one in service.spec.task.container.secrets} - {None}
         for name in sorted(filter(None, used)):
             about = f"service {service.spec.annotations.name}"
-            yield Remark(about, f"its tasks are rejected while there is no secret {name}")
+            yield ImportNote(about, f"its tasks are rejected while there is no secret {name}")
 
 
-def _drop_jobs(store: api.StoreSnapshot) -> Iterator[Remark]:
+def _drop_jobs(store: api.StoreSnapshot) -> Iterator[ImportNote]:
     kept = api.StoreSnapshot()
     for service in store.services:
         if service.spec.WhichOneof("mode") in _JOBS:
             about = f"service {service.spec.annotations.name}"
-            yield Remark(about, "is a job, and left out: it would run again")
+            yield ImportNote(about, "is a job, and left out: it would run again")
         else:
             kept.services.append(service)
     store.ClearField("services")
     store.MergeFrom(kept)
 
 
-def _new_root(cluster: api.Cluster, now: float, random: Random) -> Iterator[Remark]:
+def _new_root(cluster: api.Cluster, now: float, random: Random) -> Iterator[ImportNote]:
     root = RootCA.create(now)
     cluster.id = new_id(random)
     tokens = api.JoinTokens(
-        worker=join_tokens.mint(root.digest, random), manager=join_tokens.mint(root.digest, random)
+        worker=join_tokens.generate(root.digest, random),
+        manager=join_tokens.generate(root.digest, random),
     )
     made = api.RootCA(
         ca_key=root.key_pem,
@@ -155,7 +162,7 @@ def _new_root(cluster: api.Cluster, now: float, random: Random) -> Iterator[Rema
     if cluster.spec.encryption_config.auto_lock_managers:
         cluster.spec.encryption_config.auto_lock_managers = False
         what = "is off, as its key cannot be read there: `swarmctl cluster update --autolock`"
-        yield Remark("autolock", what)
+        yield ImportNote("autolock", what)
     if cluster.spec.ca_config.external_cas:
         cluster.spec.ca_config.ClearField("external_cas")
-        yield Remark("root CA", "its external CAs are left out: they sign for the former one")
+        yield ImportNote("root CA", "its external CAs are left out: they sign for the former one")

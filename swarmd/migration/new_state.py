@@ -9,15 +9,15 @@ import shutil
 
 from swarmd import api
 from swarmd.errors import CannotBootError, FailedPreconditionError
-from swarmd.migration.found import Found
+from swarmd.migration.source_cluster import SourceCluster
 from swarmd.security import data_key, key_file
 from swarmd.state.state_dir import PRIVATE_DIR, StateDir
 from swarmd.store import SqliteBackend
-from swarmd.store.restoring import put_in_place
-from swarmd.store.snapshot import put_in
+from swarmd.store.recovery import install_staged
+from swarmd.store.snapshot import import_snapshot
 
 
-def refuse_occupied(place: StateDir) -> None:
+def require_empty(place: StateDir) -> None:
     """Raises FailedPreconditionError where a node lives there, or something else does."""
     if place.root.exists() and any(place.root.iterdir()):
         raise FailedPreconditionError(
@@ -26,7 +26,7 @@ def refuse_occupied(place: StateDir) -> None:
         )
 
 
-async def make_state(place: StateDir, found: Found, store: api.StoreSnapshot) -> None:
+async def create_state_dir(place: StateDir, found: SourceCluster, store: api.StoreSnapshot) -> None:
     """Make it whole; raises CannotBootError where it cannot be written."""
     made = StateDir(place.root / "importing")
     is_new = not place.root.exists()
@@ -35,10 +35,10 @@ async def make_state(place: StateDir, found: Found, store: api.StoreSnapshot) ->
             path.mkdir(mode=PRIVATE_DIR, parents=True)
         place.root.chmod(PRIVATE_DIR)
         await asyncio.to_thread(_make_certificates, made, found)
-        keys = await asyncio.to_thread(data_key.open_data_keys, made.node_key)
-        backend = SqliteBackend(made.store, keys.sealer(made.node_key))
-        await put_in(backend, store)
-        await asyncio.to_thread(put_in_place, made, place)
+        keys = await asyncio.to_thread(data_key.ensure_data_keys, made.node_key)
+        backend = SqliteBackend(made.store, keys.make_cipher(made.node_key))
+        await import_snapshot(backend, store)
+        await asyncio.to_thread(install_staged, made, place)
     except BaseException as error:
         shutil.rmtree(place.root if is_new else made.root, ignore_errors=True)
         if isinstance(error, OSError):
@@ -46,7 +46,7 @@ async def make_state(place: StateDir, found: Found, store: api.StoreSnapshot) ->
         raise
 
 
-def _make_certificates(made: StateDir, found: Found) -> None:
+def _make_certificates(made: StateDir, found: SourceCluster) -> None:
     """The manager's own, with its key sealed as it was."""
     headers = {key_file.KEK_VERSION: found.kek_version}
     key_file.write(made.node_key, found.certificates.key_pem, headers, found.unlock_key)

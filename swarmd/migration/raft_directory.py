@@ -22,10 +22,10 @@ from swarmd import api
 from swarmd.api.protos import raftpb_pb2 as raftpb
 from swarmd.api.protos.raftlog_pb2 import SnapshotFile
 from swarmd.errors import CorruptStateError, FailedPreconditionError
-from swarmd.migration.found import Remark
-from swarmd.migration.raft_log import Position, damaged, read_log
-from swarmd.migration.sealed_records import RecordOpener
-from swarmd.security.encryption import NotOpenedError
+from swarmd.migration.encrypted_records import RecordDecryptor
+from swarmd.migration.raft_log import Position, corrupt_source_error, read_log
+from swarmd.migration.source_cluster import ImportNote
+from swarmd.security.encryption import DecryptionError
 from swarmd.store.etcd import crc32c
 from swarmd.store.tables import KINDS
 
@@ -46,13 +46,13 @@ class RaftStore:
     tables: dict[str, dict[str, Any]] = field(default_factory=lambda: {k.table: {} for k in KINDS})
     addresses: dict[str, str] = field(default_factory=dict)
     """Where each manager was reached, by node id."""
-    remarks: list[Remark] = field(default_factory=list)
+    notes: list[ImportNote] = field(default_factory=list)
 
     def snapshot(self) -> api.StoreSnapshot:
         return api.StoreSnapshot(**{name: list(one.values()) for name, one in self.tables.items()})
 
 
-def read_raft_directory(raft: Path, opener: RecordOpener, key_home: Path) -> RaftStore:
+def read_raft_directory(raft: Path, opener: RecordDecryptor, key_home: Path) -> RaftStore:
     """What is in there; `key_home` is the file that has the keys.
 
     Raises CorruptStateError, FailedPreconditionError for a directory that is in use or of a form
@@ -60,7 +60,7 @@ def read_raft_directory(raft: Path, opener: RecordOpener, key_home: Path) -> Raf
     """
     if not (raft / _LOG).is_dir():
         raise FailedPreconditionError(f"{raft / _LOG} is not there: this is not a manager's store")
-    refuse_in_use(raft / _LOG)
+    check_not_in_use(raft / _LOG)
     found = RaftStore()
     start = _load_snapshot(raft / _SNAPSHOTS, found, opener, key_home)
     log = read_log(raft / _LOG, start)
@@ -73,13 +73,13 @@ def read_raft_directory(raft: Path, opener: RecordOpener, key_home: Path) -> Raf
         else:
             _meet(found, _parsed(raftpb.ConfChange, data, place).context, place)
         found.index = entry.Index
-    if log.torn:
+    if log.torn_write:
         why = "was not whole, as after a crash: it was never acknowledged, and counts for nothing"
-        found.remarks.append(Remark(log.torn, f"the last record {why}"))
+        found.notes.append(ImportNote(log.torn_write, f"the last record {why}"))
     return found
 
 
-def refuse_in_use(log: Path) -> None:
+def check_not_in_use(log: Path) -> None:
     """Raises FailedPreconditionError where a manager has its log open; takes no lock itself."""
     for path in sorted(log.glob("*.wal")):
         with path.open("rb") as file:
@@ -93,19 +93,19 @@ def refuse_in_use(log: Path) -> None:
 
 
 def _load_snapshot(
-    directory: Path, found: RaftStore, opener: RecordOpener, key_home: Path
+    directory: Path, found: RaftStore, opener: RecordDecryptor, key_home: Path
 ) -> Position:
     """The newest complete snapshot, as etcd picks it; without any, the log has everything."""
     for path in sorted(directory.glob("*.snap"), reverse=True):
         try:
             snapshot = _snapshot_file(path)
         except CorruptStateError as error:
-            found.remarks.append(Remark(str(path), f"ignored, and an older one used: {error}"))
+            found.notes.append(ImportNote(str(path), f"ignored, and an older one used: {error}"))
             continue
         opened = _opened(snapshot.data, opener, str(path), key_home)
         store = _parsed(api.Snapshot, opened, str(path))
         if store.version != api.Snapshot.Version.V0:
-            raise damaged(str(path), f"its version {store.version} is not known")
+            raise corrupt_source_error(str(path), f"its version {store.version} is not known")
         for name, table in found.tables.items():
             table |= {one.id: one for one in getattr(store.store, name)}
         found.addresses |= {one.node_id: one.addr for one in store.membership.members}
@@ -118,18 +118,18 @@ def _snapshot_file(path: Path) -> raftpb.Snapshot:
     try:
         file = SnapshotFile.FromString(path.read_bytes())
         if not file.data or crc32c.update(0, file.data) != file.crc:
-            raise damaged(str(path), "its checksum is wrong")
+            raise corrupt_source_error(str(path), "its checksum is wrong")
         return raftpb.Snapshot.FromString(file.data)
     except DecodeError as error:
-        raise damaged(str(path), "it cannot be read") from error
+        raise corrupt_source_error(str(path), "it cannot be read") from error
 
 
-def _opened(sealed: bytes, opener: RecordOpener, place: str, key_home: Path) -> bytes:
+def _opened(sealed: bytes, opener: RecordDecryptor, place: str, key_home: Path) -> bytes:
     try:
-        return opener.open(sealed)
-    except NotOpenedError as error:
+        return opener.decrypt(sealed)
+    except DecryptionError as error:
         if not error.wrong_key:
-            raise damaged(place, str(error)) from error
+            raise corrupt_source_error(place, str(error)) from error
         raise CorruptStateError(
             f"{place} does not open with the data key in {key_home}: they come from different"
             " managers or times, or it was tampered with. Take both from the same copy"
@@ -140,7 +140,7 @@ def _parsed(kind: type[_M], data: bytes, place: str) -> _M:
     try:
         return kind.FromString(data)
     except DecodeError as error:
-        raise damaged(place, "what is sealed in it cannot be read") from error
+        raise corrupt_source_error(place, "what is sealed in it cannot be read") from error
 
 
 def _meet(found: RaftStore, data: bytes, place: str) -> None:
@@ -156,7 +156,7 @@ def _apply(found: RaftStore, data: bytes, place: str) -> None:
         kind = action.WhichOneof("target")
         if kind is None:
             what = "changes an object of a kind that is not known here: left out"
-            found.remarks.append(Remark(place, what))
+            found.notes.append(ImportNote(place, what))
             continue
         one, table = getattr(action, kind), found.tables[_TABLES[kind]]
         if action.action == _Action.STORE_ACTION_REMOVE:

@@ -25,7 +25,7 @@ class RaftLog:
     entries: list[Entry] = field(default_factory=list)
     committed: int = 0
     """The highest index that this member knew to be committed."""
-    torn: str = ""
+    torn_write: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,16 +40,16 @@ def read_log(directory: Path, start: Position) -> RaftLog:
     """All that is behind `start`; raises CorruptStateError, naming file and offset."""
     try:
         return _read(directory, start)
-    except wal.DamagedLogError as error:
-        raise damaged(error.place, error.why) from error
+    except wal.CorruptLogError as error:
+        raise corrupt_source_error(error.location, error.reason) from error
 
 
 def _read(directory: Path, start: Position) -> RaftLog:
-    log, end = RaftLog(), wal.End()
+    log, end = RaftLog(), wal.LogTail()
     snapshot_seen = False
-    for record in wal.records(wal.segments(directory, start.index), end):
+    for record in wal.read_records(wal.find_segments(directory, start.index), end):
         if record.type == wal.ENTRY:
-            _append(log, _parsed(Entry, record), start.index, record.place)
+            _append(log, _parsed(Entry, record), start.index, record.location)
         elif record.type == wal.STATE:
             log.committed = _parsed(LogHardState, record).commit
         elif record.type == wal.SNAPSHOT:
@@ -57,18 +57,24 @@ def _read(directory: Path, start: Position) -> RaftLog:
             if found.index == start.index:
                 snapshot_seen = True
                 if found.term != start.term:
-                    raise damaged(record.place, "it names another snapshot of that index")
+                    raise corrupt_source_error(
+                        record.location, "it names another snapshot of that index"
+                    )
         elif record.type == wal.METADATA:
             log.metadata = record.data
         else:
-            raise damaged(record.place, f"a record is of the unknown type {record.type}")
-    log.torn = end.torn
+            raise corrupt_source_error(
+                record.location, f"a record is of the unknown type {record.type}"
+            )
+    log.torn_write = end.torn_write
     if not snapshot_seen:
-        raise damaged(str(directory), f"the log does not know the snapshot of index {start.index}")
+        raise corrupt_source_error(
+            str(directory), f"the log does not know the snapshot of index {start.index}"
+        )
     return log
 
 
-def damaged(place: str, why: str) -> CorruptStateError:
+def corrupt_source_error(place: str, why: str) -> CorruptStateError:
     """The error for a source that cannot be trusted, with the ways out."""
     return CorruptStateError(
         f"{place} is damaged: {why}. Nothing was imported or changed: take the directory of another"
@@ -82,7 +88,7 @@ def _append(log: RaftLog, entry: Entry, start: int, place: str) -> None:
         return
     offset = entry.Index - start - 1
     if offset > len(log.entries):
-        raise damaged(place, f"entries are missing before index {entry.Index}")
+        raise corrupt_source_error(place, f"entries are missing before index {entry.Index}")
     del log.entries[offset:]
     log.entries.append(entry)
 
@@ -91,4 +97,4 @@ def _parsed(kind: type[_M], record: wal.Record) -> _M:
     try:
         return kind.FromString(record.data)
     except DecodeError as error:
-        raise damaged(record.place, "a record cannot be read") from error
+        raise corrupt_source_error(record.location, "a record cannot be read") from error

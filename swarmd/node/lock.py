@@ -18,7 +18,7 @@ from typing import Final
 from swarmd import logs
 from swarmd.clock import Clock
 from swarmd.errors import CannotBootError, SwarmError
-from swarmd.supervision.exits import is_gone
+from swarmd.supervision.exits import has_exited
 
 log = logs.get_logger(__name__)
 OWNER_SECONDS: Final = 3.0  # for a parent that is just leaving
@@ -118,7 +118,7 @@ def _try(descriptor: int) -> bool:
 
 def _refuse(waited: float, descriptor: int, path: Path) -> None:
     holder = os.pread(descriptor, 32, 0).strip().decode(errors="replace")
-    if waited >= OWNER_SECONDS and holder.isdecimal() and not is_gone(int(holder)):
+    if waited >= OWNER_SECONDS and holder.isdecimal() and not has_exited(int(holder)):
         msg = f"{path.parent} is in use by another swarmd, pid {holder}"
         raise StateDirInUseError(msg)
     if waited >= ORPHAN_SECONDS:

@@ -36,9 +36,8 @@ from swarmd.ipc.messages import (
     Up,
     encode,
 )
-from swarmd.ipc.pipe import LONGEST_LINE
+from swarmd.ipc.pipe import MAX_LINE_BYTES
 from swarmd.node import plan
-from swarmd.node.crew import Crew
 from swarmd.node.errors import (
     NodeBrokenError,
     NodeKilledError,
@@ -50,8 +49,9 @@ from swarmd.node.foreign import refuse_raft_log
 from swarmd.node.listeners import Listeners
 from swarmd.node.lock import StateDirLostError, hold_lock, wait_lost
 from swarmd.node.option_warnings import option_warnings
-from swarmd.node.phases import NodeEvent, NodePhase, after
+from swarmd.node.phases import NodeEvent, NodePhase, next_phase
 from swarmd.node.report import describe, keep_report
+from swarmd.node.worker_group import WorkerGroup
 from swarmd.state.quorum_file import is_shared
 from swarmd.state.state_dir import StateDir
 from swarmd.supervision.child import Spawn, spawner
@@ -66,7 +66,7 @@ _STOP_TASKS_ATTEMPTS: Final = 3
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Means:
+class Dependencies:
     """What a node needs of the world; tests bring their own."""
 
     clock: Clock = field(default_factory=SystemClock)
@@ -80,20 +80,20 @@ class Means:
 class Node:
     """The node of one state directory. Make it, start it once, stop it as often as you like."""
 
-    def __init__(self, config: NodeConfig, means: Means | None = None) -> None:
+    def __init__(self, config: NodeConfig, means: Dependencies | None = None) -> None:
         self.started = asyncio.Event()
         self.ready = asyncio.Event()
         self.stopped = asyncio.Event()
         self.closed = asyncio.Event()
         self._config = config
-        self._means = means or Means()
+        self._means = means or Dependencies()
         self._state_dir = StateDir(config.state_dir)
         self._facts = plan.NodeFacts(joins=bool(config.join_addr))
         self._level = config.log_level
         self._phase = NodePhase.NEW
         self._error: SwarmError | None = None
         self._workers: dict[str, WorkerState] = {}
-        self._crew: Crew | None = None
+        self._crew: WorkerGroup | None = None
         self._changed = asyncio.Event()
         self._report_change: Callable[[], None] = lambda: None
         self._begun_at = 0.0
@@ -215,7 +215,7 @@ class Node:
     async def _live(self, lock: int, listeners: Listeners) -> None:
         """Have the workers that the plan wants until a stop is asked for or one is given up."""
         configure = Configure(self._config.to_json(), swarmd.__version__)
-        if len(encode(configure)) > LONGEST_LINE:
+        if len(encode(configure)) > MAX_LINE_BYTES:
             longest = plan.longest_option(self._config)
             msg = f"the options are too long for a worker, {longest} most of all"
             raise CannotBootError(msg)
@@ -224,11 +224,11 @@ class Node:
         def supervisor(name: str) -> Supervisor:
             return self._supervisor(name, lock, listeners if name == plan.WEB_WORKER else None)
 
-        async with Crew(supervisor, self._changed.set) as crew:
+        async with WorkerGroup(supervisor, self._changed.set) as crew:
             self._crew = crew
             while not (self.stopped.is_set() or self._error or crew.error):
                 self._changed.clear()
-                crew.apply(plan.briefs(self._facts, configure, LogLevel(self._level)))
+                crew.apply(plan.config_messages(self._facts, configure, LogLevel(self._level)))
                 self._update_warnings()
                 self._look_whether_ready()
                 await self._changed.wait()
@@ -239,7 +239,7 @@ class Node:
         self._error = self._error or crew.error
         self._finish()
 
-    async def _stop_tasks(self, crew: Crew) -> None:
+    async def _stop_tasks(self, crew: WorkerGroup) -> None:
         """Wait for the agent to stop the tasks, if requested, while the manager and DNS still run.
 
         Grace periods are unbounded, so there is no timeout. If the agent cannot stop the tasks,
@@ -280,13 +280,17 @@ class Node:
         return Supervisor(
             name,
             means.spawner(command, means.limits, lock, os.environ, means.template),
-            Observers(changed=self._on_worker, said=self._on_message),
+            Observers(on_change=self._on_worker, on_message=self._on_message),
             limits=means.limits,
             grace_seconds=command.grace_seconds,
             clock=means.clock,
-            random=means.random,
+            rng=means.random,
             may_wait=self.ready.is_set,  # before that, the node's start has to fail with it
-            called=listeners.wait_client if listeners else _now if name in plan.OPTIONAL else None,
+            activation=listeners.wait_client
+            if listeners
+            else _now
+            if name in plan.OPTIONAL
+            else None,
             prepare=partial(means.template.prepare, command.module),
         )
 
@@ -297,7 +301,7 @@ class Node:
 
     def _on_message(self, worker: str, message: Up) -> None:
         if isinstance(message, NodeChanged):
-            self._facts = plan.with_news(self._facts, worker, message)
+            self._facts = plan.with_identity(self._facts, worker, message)
             self._changed.set()
             self._report_change()
         elif isinstance(message, Locked | UnlockKey):
@@ -314,7 +318,7 @@ class Node:
             self._facts = replace(self._facts, networked=message.carries)
             self._changed.set()
         elif isinstance(message, CertificateRenewed) and self._crew is not None:
-            self._crew.tell_others(worker, message)
+            self._crew.broadcast(worker, message)
 
     def _look_whether_ready(self) -> None:
         running = {name for name, state in self._workers.items() if state.phase is Phase.RUNNING}
@@ -354,7 +358,7 @@ class Node:
             self._move(NodeEvent.END)
 
     def _move(self, event: NodeEvent) -> None:
-        self._phase = after(self._phase, event)
+        self._phase = next_phase(self._phase, event)
         self._report_change()
 
 

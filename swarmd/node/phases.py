@@ -12,7 +12,7 @@ import enum
 from collections.abc import Mapping
 from typing import Final
 
-from swarmd.supervision.phases import InvalidMoveError
+from swarmd.supervision.phases import InvalidTransitionError
 
 
 class NodePhase(enum.StrEnum):
@@ -31,7 +31,7 @@ class NodeEvent(enum.Enum):
     END = enum.auto()  # nothing is left
 
 
-MOVES: Final[Mapping[NodePhase, Mapping[NodeEvent, NodePhase]]] = {
+TRANSITIONS: Final[Mapping[NodePhase, Mapping[NodeEvent, NodePhase]]] = {
     NodePhase.NEW: {NodeEvent.START: NodePhase.STARTING},
     NodePhase.STARTING: {
         NodeEvent.READY: NodePhase.READY,
@@ -51,8 +51,8 @@ MOVES: Final[Mapping[NodePhase, Mapping[NodeEvent, NodePhase]]] = {
 }
 
 
-def after(phase: NodePhase, event: NodeEvent) -> NodePhase:
+def next_phase(phase: NodePhase, event: NodeEvent) -> NodePhase:
     """The phase that the event leads to; raises InvalidMoveError where it cannot come."""
-    if event not in MOVES[phase]:
-        raise InvalidMoveError(phase, event)
-    return MOVES[phase][event]
+    if event not in TRANSITIONS[phase]:
+        raise InvalidTransitionError(phase, event)
+    return TRANSITIONS[phase][event]

@@ -89,7 +89,7 @@ def missing(facts: NodeFacts, running: Collection[str]) -> str:
     return f"waits for {' and '.join(absent)}" if absent else ""
 
 
-def with_news(facts: NodeFacts, worker: str, news: NodeChanged) -> NodeFacts:
+def with_identity(facts: NodeFacts, worker: str, news: NodeChanged) -> NodeFacts:
     """The facts after a worker said this.
 
     The agent's word on the role always counts. The manager's only on a first node: one that is
@@ -134,7 +134,9 @@ def longest_option(config: NodeConfig) -> str:
     return "--" + max(names, key=lambda name: len(str(getattr(config, name)))).replace("_", "-")
 
 
-def briefs(facts: NodeFacts, configure: Configure, level: LogLevel) -> dict[str, tuple[Down, ...]]:
+def config_messages(
+    facts: NodeFacts, configure: Configure, level: LogLevel
+) -> dict[str, tuple[Down, ...]]:
     """The messages for each wanted worker; none yet for a worker that has to wait."""
     messages: dict[str, tuple[Down, ...]] = {}
     # The key comes first: a configured worker at once reads the files that it opens.

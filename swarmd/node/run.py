@@ -10,28 +10,28 @@ from swarmd.clock import time_limit
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, ExitStatus, SwarmError
 from swarmd.node.errors import NodeBrokenError
-from swarmd.node.node import Means, Node
+from swarmd.node.node import Dependencies, Node
 from swarmd.node.notify import EXTEND_INTERVAL_SECONDS, extend_timeout, notify
-from swarmd.node.signals import Wish, Wishes, listen_for_signals, watch_supervisord
-from swarmd.system.process import settle_in
+from swarmd.node.signals import Request, RequestQueue, listen_for_signals, watch_supervisord
+from swarmd.system.process import configure_process
 
 log = logs.get_logger(__name__)
-PATIENCE_SECONDS: Final = 60.0  # below the TimeoutStartSec of deploy/swarmd.service
+READY_TIMEOUT_SECONDS: Final = 60.0  # below the TimeoutStartSec of deploy/swarmd.service
 
 
 async def run_node(
     config: NodeConfig,
     reload: Callable[[], NodeConfig] | None = None,
-    means: Means | None = None,
+    means: Dependencies | None = None,
 ) -> int:
     """Run a node until it is stopped or fails; the exit status for the process.
 
     Logs `node is ready` when it is, and as the last line why it ended, after an error. `reload`
     rereads the options on SIGHUP; the log level is the one that can change while it runs.
     """
-    settle_in()
+    configure_process()
     logs.set_up("swarmd", config.log_level, config.log_format)
-    node, wishes = Node(config, means), Wishes()
+    node, wishes = Node(config, means), RequestQueue()
     with listen_for_signals(wishes):
         await node.start()
         try:
@@ -53,20 +53,20 @@ async def run_node(
     return _exit_status(error)
 
 
-async def _fulfil(wishes: Wishes, node: Node, reload: Callable[[], NodeConfig]) -> None:
+async def _fulfil(wishes: RequestQueue, node: Node, reload: Callable[[], NodeConfig]) -> None:
     while True:
         match await wishes.next():
-            case Wish.STOP:
+            case Request.STOP:
                 log.info("stopping the node")
                 node.ask_to_stop()
-            case Wish.SHUT_DOWN:
+            case Request.SHUT_DOWN:
                 log.info("stopping the tasks and then the node")
                 node.shut_down()
-            case Wish.KILL:
+            case Request.KILL:
                 node.kill()
                 # A process can be out of reach even of SIGKILL, in a call to a dead disk, say.
                 asyncio.get_running_loop().call_later(1.0, os._exit, ExitStatus.FAILED)
-            case Wish.RELOAD:
+            case Request.RELOAD:
                 _reload(node, reload)
 
 
@@ -93,7 +93,7 @@ async def _notify_ready(node: Node) -> None:
     It may wait for its unlock key, or for a manager that is down.
     """
     try:
-        async with time_limit(PATIENCE_SECONDS):
+        async with time_limit(READY_TIMEOUT_SECONDS):
             await node.ready.wait()
     except TimeoutError:
         notify(READY="1", STATUS="not ready yet: `swarmd status` says why")

@@ -23,14 +23,14 @@ from google.protobuf.descriptor import MethodDescriptor
 from swarmd.api.protos import plugin_pb2
 from swarmd.errors import NotFoundError, PermissionDeniedError, SwarmError, UnavailableError
 from swarmd.rpc.calls import Call
-from swarmd.rpc.forward import Metadata, forwarded_peer
+from swarmd.rpc.forward import Metadata, decode_caller
 from swarmd.security.identity import MANAGER, WORKER, Caller, Identity, Peer
 
 
-class Standing(Enum):
+class NodeStatus(Enum):
     """What a node is now."""
 
-    AS_CERTIFIED = auto()  # by the certificate alone, where there is no store to ask
+    UNCHECKED = auto()  # by the certificate alone, where there is no store to ask
     MANAGER = auto()
     WORKER = auto()
     REMOVED = auto()
@@ -49,7 +49,7 @@ class Rule:
     former_too: bool = False
 
 
-def rule_of(method: MethodDescriptor) -> Rule:
+def get_rule(method: MethodDescriptor) -> Rule:
     """What the protos say; a method without the option is open to nobody but a local caller."""
     option = method.GetOptions().Extensions[plugin_pb2.authorization]
     return Rule(frozenset(option.roles), option.insecure, option.former_too)
@@ -58,14 +58,14 @@ def rule_of(method: MethodDescriptor) -> Rule:
 class CallContext:
     """What a servicer knows of a call: its caller, and three methods by grpcio's names."""
 
-    __slots__ = ("_authorizer", "_call", "_rule", "answered_here", "caller")
+    __slots__ = ("_authorizer", "_call", "_rule", "caller", "handled_locally")
 
     def __init__(self, call: Call, caller: Caller, rule: Rule, authorizer: "Authorizer") -> None:
         self._call = call
         self._rule = rule
         self._authorizer = authorizer
         self.caller = caller
-        self.answered_here = False
+        self.handled_locally = False
         """Not passed on to the leader, which judges the call by fresher data."""
 
     def invocation_metadata(self) -> Metadata:
@@ -79,20 +79,20 @@ class CallContext:
 
     def check(self) -> None:
         """Raises once its caller may not go on; to be asked again for as long as it lasts."""
-        if self.answered_here:
-            self._authorizer.check_standing(self._rule, self.caller)
+        if self.handled_locally:
+            self._authorizer.check_node_status(self._rule, self.caller)
         else:
-            self._authorizer.check_still_there(self.caller)
+            self._authorizer.check_not_removed(self.caller)
 
 
-def caller(context: Any) -> Caller:
+def get_caller(context: Any) -> Caller:
     """The sender of the call that this context belongs to."""
     found: Caller = context.caller
     return found
 
 
-def _as_certified(_: str) -> Standing:
-    return Standing.AS_CERTIFIED
+def _as_certified(_: str) -> NodeStatus:
+    return NodeStatus.UNCHECKED
 
 
 class Authorizer:
@@ -104,12 +104,12 @@ class Authorizer:
     def __init__(
         self,
         node: Identity,
-        standing: Callable[[str], Standing] = _as_certified,
-        is_sure: Callable[[], bool] = lambda: True,
+        get_status: Callable[[str], NodeStatus] = _as_certified,
+        is_authoritative: Callable[[], bool] = lambda: True,
     ) -> None:
         self._node = node
-        self._standing = standing
-        self._is_sure = is_sure
+        self._standing = get_status
+        self._is_sure = is_authoritative
 
     def authorize(self, rule: Rule, peer: Peer, metadata: Metadata = ()) -> Caller:
         """The caller; raises PermissionDeniedError when it may not call under this rule.
@@ -119,7 +119,7 @@ class Authorizer:
         """
         sender, passed_on_by = peer.identity, ""
         if sender is not None and sender.role == MANAGER and metadata:
-            behind = forwarded_peer(metadata)
+            behind = decode_caller(metadata)
             if behind is not None and not self._objection(sender):
                 peer, passed_on_by = behind, sender.node_id
         if peer.local:
@@ -127,7 +127,7 @@ class Authorizer:
         objection = self._objection(peer.identity)
         if peer.identity is None or objection:
             if rule.insecure:
-                return Caller("", "", "", peer.remote_addr, local=False, passed_on_by=passed_on_by)
+                return Caller("", "", "", peer.remote_addr, local=False, forwarded_by=passed_on_by)
             raise PermissionDeniedError(f"permission denied: {objection}")
         shown = peer.identity
         if not rule.insecure and shown.role not in rule.roles:
@@ -138,37 +138,37 @@ class Authorizer:
             shown.cluster_id,
             peer.remote_addr,
             local=False,
-            reached_host=peer.reached_host,
-            passed_on_by=passed_on_by,
+            server_host=peer.server_host,
+            forwarded_by=passed_on_by,
         )
 
     def current_role(self, identity: Identity) -> str | None:
         """Return the lesser of the certified and the stored role; None for a non-member."""
         standing = self._standing(identity.node_id)
-        if identity.cluster_id != self._node.cluster_id or standing is Standing.REMOVED:
+        if identity.cluster_id != self._node.cluster_id or standing is NodeStatus.REMOVED:
             return None
-        is_manager = standing in (Standing.MANAGER, Standing.AS_CERTIFIED)
+        is_manager = standing in (NodeStatus.MANAGER, NodeStatus.UNCHECKED)
         return MANAGER if is_manager and identity.role == MANAGER else WORKER
 
-    def check_still_there(self, caller: Caller) -> None:
+    def check_not_removed(self, caller: Caller) -> None:
         """Raises PermissionDeniedError for a node that was removed since its call began."""
-        if not caller.local and self._standing(caller.node_id) is Standing.REMOVED:
+        if not caller.local and self._standing(caller.node_id) is NodeStatus.REMOVED:
             raise PermissionDeniedError(f"permission denied: {_removed(caller.node_id)}")
 
-    def check_standing(self, rule: Rule, caller: Caller) -> None:
+    def check_node_status(self, rule: Rule, caller: Caller) -> None:
         """Raises for a node that is not, or is no longer, what its certificate says.
 
         PermissionDeniedError, or NotFoundError; UnavailableError where another try may help.
         """
         if caller.local:
             return
-        if caller.passed_on_by and not self._is_manager(caller.passed_on_by):
-            sender = f"node {caller.passed_on_by}, which passed this call on,"
+        if caller.forwarded_by and not self._is_manager(caller.forwarded_by):
+            sender = f"node {caller.forwarded_by}, which passed this call on,"
             raise UnavailableError(f"{sender} is no manager any more: try another manager")
         if rule.insecure:
             return
         now = self._standing(caller.node_id)
-        if now is Standing.REMOVED:
+        if now is NodeStatus.REMOVED:
             raise PermissionDeniedError(f"permission denied: {_removed(caller.node_id)}")
         refusal = None if rule.former_too else _refusal(rule, caller.node_id, now)
         if refusal is not None and not self._is_sure():
@@ -177,24 +177,24 @@ class Authorizer:
             raise refusal
 
     def _is_manager(self, node_id: str) -> bool:
-        return self._standing(node_id) in {Standing.MANAGER, Standing.AS_CERTIFIED}
+        return self._standing(node_id) in {NodeStatus.MANAGER, NodeStatus.UNCHECKED}
 
     def _objection(self, shown: Identity | None) -> str:
         if shown is None:
             return "no client certificate was shown"
         if shown.cluster_id != self._node.cluster_id:
             return f"the client certificate is not of cluster {self._node.cluster_id}"
-        if self._standing(shown.node_id) is Standing.REMOVED:
+        if self._standing(shown.node_id) is NodeStatus.REMOVED:
             return _removed(shown.node_id)
         return ""
 
 
-def _refusal(rule: Rule, node_id: str, now: Standing) -> SwarmError | None:
-    if now is Standing.UNKNOWN:
+def _refusal(rule: Rule, node_id: str, now: NodeStatus) -> SwarmError | None:
+    if now is NodeStatus.UNKNOWN:
         if WORKER in rule.roles:  # in the dispatcher's words, which agents know
             return NotFoundError("node", node_id)
         return _needs(rule, f"this cluster has no node {node_id}")
-    if now is Standing.WORKER and WORKER not in rule.roles:
+    if now is NodeStatus.WORKER and WORKER not in rule.roles:
         return _needs(rule, f"node {node_id} is {WORKER} now")
     return None
 

@@ -14,8 +14,7 @@ from typing import Final, NamedTuple
 from swarmd.errors import ResourceExhaustedError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.http2.connection import Limits
-from swarmd.rpc.ration import Ration
-from swarmd.rpc.token_bucket import TokenBucket
+from swarmd.rpc.throttling import TokenBucket, WorkQueue
 from swarmd.security.identity import MANAGER, WORKER, Caller, Identity, Peer
 
 log = get_logger(__name__)
@@ -97,7 +96,7 @@ class _Pool:
     def __init__(self, role: str) -> None:
         self.role = role
         self.connections = self.calls = self.buffered_bytes = 0
-        self.ration = Ration()
+        self.work_queue = WorkQueue()
         self.warned_at = -math.inf
 
 

@@ -16,7 +16,7 @@ from swarmd.errors import (
 )
 from swarmd.rpc import headers
 from swarmd.rpc.budgets import CLIENT_STREAMING, SMALL_CALL_BYTES, Account
-from swarmd.rpc.errors import MANAGER_ENDED, to_status
+from swarmd.rpc.errors import MANAGER_STOPPED, to_status
 from swarmd.rpc.http2.frames import header_block
 from swarmd.rpc.http2.stream import Headers, Stream
 from swarmd.security.identity import Peer
@@ -267,7 +267,7 @@ class Calls:
         try:
             await self._answer(call)
         except asyncio.CancelledError:
-            call.fail(Status.UNAVAILABLE, MANAGER_ENDED)  # for a client that is still there
+            call.fail(Status.UNAVAILABLE, MANAGER_STOPPED)  # for a client that is still there
             raise
         except Exception as error:  # noqa: BLE001 - the caller is told, and our mistakes are logged
             call.fail(*to_status(call.method, error))

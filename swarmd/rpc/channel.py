@@ -15,42 +15,47 @@ from swarmd import api
 from swarmd.api.protos.ca_pb2_grpc import CAStub
 from swarmd.errors import SwarmError, UnauthenticatedError, UnavailableError
 from swarmd.rpc.channel_options import OPTIONS
-from swarmd.rpc.control_socket import HELLO_SECONDS, dial_control, leaf_shown, node_behind
+from swarmd.rpc.control_socket import (
+    CONNECT_TIMEOUT_SECONDS,
+    dial_control,
+    fetch_node_id,
+    fetch_server_certificate,
+)
 from swarmd.rpc.errors import from_rpc_error
-from swarmd.security.certificates import NodeCertificates, identity_of, parse_chain
+from swarmd.security.certificates import NodeCertificates, parse_chain, parse_identity
 from swarmd.security.identity import Identity
 from swarmd.security.root_ca import digest
 from swarmd.security.tls import channel_credentials
 
 __all__ = [
-    "LIVELY",
+    "FAST_KEEPALIVE",
     "OPTIONS",
-    "DialToJoin",
+    "JoinDialer",
     "dial_control",
     "dial_manager",
     "dial_to_join",
+    "fetch_node_id",
     "fetch_root",
-    "leaf_shown",
-    "node_behind",
+    "fetch_server_certificate",
 ]
 
-DialToJoin = Callable[[str, bytes], AbstractAsyncContextManager[aio.Channel]]
+JoinDialer = Callable[[str, bytes], AbstractAsyncContextManager[aio.Channel]]
 # A manager whose host is gone or cut off sends nothing: keepalives find that out soon.
-LIVELY: Final[Mapping[str, Any]] = {
+FAST_KEEPALIVE: Final[Mapping[str, Any]] = {
     "grpc.keepalive_time_ms": 2_000,
     "grpc.keepalive_timeout_ms": 2_000,
 }
 
 
 def dial_manager(
-    address: str, certificates: NodeCertificates, further: Mapping[str, Any] | None = None
+    address: str, certificates: NodeCertificates, extra_options: Mapping[str, Any] | None = None
 ) -> aio.Channel:
     """A channel to a manager's remote port, under mutual TLS; `further` options go before ours."""
-    options = [*{**dict(OPTIONS), **(further or {})}.items()]
+    options = [*{**dict(OPTIONS), **(extra_options or {})}.items()]
     return aio.secure_channel(address, channel_credentials(certificates), options=options)
 
 
-async def fetch_root(address: str, root_digest: str, dial: DialToJoin | None = None) -> bytes:
+async def fetch_root(address: str, root_digest: str, dial: JoinDialer | None = None) -> bytes:
     """The root CA (PEM) of the manager at HOST:PORT, if it is the one that a join token names.
 
     `dial` is dial_to_join, or does as it does. Raises UnauthenticatedError when it is another root,
@@ -60,7 +65,7 @@ async def fetch_root(address: str, root_digest: str, dial: DialToJoin | None = N
     async with (dial or dial_to_join)(address, shown) as channel:
         try:
             answer = await CAStub(channel).GetRootCACertificate(
-                api.GetRootCACertificateRequest(), timeout=HELLO_SECONDS
+                api.GetRootCACertificateRequest(), timeout=CONNECT_TIMEOUT_SECONDS
             )
         except aio.AioRpcError as error:
             raise from_rpc_error(error) from error
@@ -88,10 +93,10 @@ async def check_clock(address: str) -> bytes:
     return shown
 
 
-def node_at(address: str) -> Identity | None:
+def fetch_identity(address: str) -> Identity | None:
     """The unverified identity of the manager at HOST:PORT; None where nobody answers. Blocks."""
     try:
-        return identity_of(parse_chain(_leaf_of_manager(address))[0])
+        return parse_identity(parse_chain(_leaf_of_manager(address))[0])
     except SwarmError:
         return None
 
@@ -117,7 +122,9 @@ def _check_time(shown_pem: bytes, address: str, now: float) -> None:
 def _leaf_of_manager(address: str) -> bytes:
     host, _, port = address.rpartition(":")
     try:
-        with socket.create_connection((host.strip("[]"), int(port)), HELLO_SECONDS) as plain:
-            return leaf_shown(plain)
+        with socket.create_connection(
+            (host.strip("[]"), int(port)), CONNECT_TIMEOUT_SECONDS
+        ) as plain:
+            return fetch_server_certificate(plain)
     except (OSError, ValueError) as error:
         raise UnavailableError(f"no manager answers at {address}: {error}") from error

@@ -20,7 +20,7 @@ from swarmd.errors import PermissionDeniedError, UnavailableError
 from swarmd.rpc.channel_options import OPTIONS
 from swarmd.system.escaping import grpc_target
 
-HELLO_SECONDS: Final = 5.0
+CONNECT_TIMEOUT_SECONDS: Final = 5.0
 
 
 async def dial_control(path: Path | str) -> AbstractAsyncContextManager[aio.Channel]:
@@ -50,28 +50,28 @@ async def _connects(channel: aio.Channel) -> bool:
     return state is states.READY
 
 
-def node_behind(path: Path | str) -> str:
+def fetch_node_id(path: Path | str) -> str:
     """The id of the node whose control socket that is; blocks; raises as `dial_control`."""
     # Half of a command's start would be for this import, and few need it.
-    from swarmd.security.certificates import identity_of, parse_chain  # noqa: PLC0415
+    from swarmd.security.certificates import parse_chain, parse_identity  # noqa: PLC0415
 
-    return identity_of(parse_chain(_control(str(path))[0])[0]).node_id
+    return parse_identity(parse_chain(_control(str(path))[0])[0]).node_id
 
 
 def _control(path: str) -> tuple[bytes, bool]:
     """What `_hello` tells of that socket."""
     try:
         with socket.socket(socket.AF_UNIX) as plain:
-            plain.settimeout(HELLO_SECONDS)
+            plain.settimeout(CONNECT_TIMEOUT_SECONDS)
             plain.connect(path)
             return _hello(plain)
     except PermissionError as error:
-        raise PermissionDeniedError(no_entry(path)) from error
+        raise PermissionDeniedError(describe_permission_error(path)) from error
     except OSError as error:
         raise UnavailableError(_no_answer(path, error)) from error
 
 
-def no_entry(path: str) -> str:
+def describe_permission_error(path: str) -> str:
     """Whose socket it is, and how to get in; only its group may be joined."""
     try:
         about = Path(path).stat()
@@ -115,7 +115,7 @@ def _manager_of_worker(path: str) -> str:
     return ""
 
 
-def leaf_shown(plain: socket.socket) -> bytes:
+def fetch_server_certificate(plain: socket.socket) -> bytes:
     """The certificate (PEM) that a server shows in a TLS handshake, unverified; raises OSError."""
     return _hello(plain)[0]
 

@@ -24,7 +24,7 @@ from swarmd.logs import fields, get_logger
 
 log = get_logger(__name__)
 
-MANAGER_ENDED: Final = "the manager ended meanwhile: look whether it happened, and try again"
+MANAGER_STOPPED: Final = "the manager ended meanwhile: look whether it happened, and try again"
 _CLASSES: Final[dict[Status, type[SwarmError]]] = {
     Status.INVALID_ARGUMENT: InvalidArgumentError,
     Status.NOT_FOUND: NotFoundError,
@@ -66,7 +66,7 @@ def from_rpc_error(error: aio.AioRpcError) -> SwarmError:
     if status is Status.UNAVAILABLE and sentence == _NOT_LEADER:
         return NotLeaderError()
     if status is Status.UNAVAILABLE and any(words in sentence for words in _CUT_SHORT):
-        return UnavailableError(MANAGER_ENDED)
+        return UnavailableError(MANAGER_STOPPED)
     if status is Status.UNKNOWN and sentence.endswith(_OUT_OF_SEQUENCE):
         return OutOfSequenceError()
     kind = _CLASSES.get(status, SwarmError)

@@ -15,7 +15,7 @@ from grpc import aio
 
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.rpc.errors import from_rpc_error
-from swarmd.rpc.limits import ANY_SIZE, RECEIVES
+from swarmd.rpc.limits import NO_RECEIVE_LIMIT, RECEIVE_LIMIT_KEY
 from swarmd.security.identity import Caller, Identity, Peer
 
 _FORWARDED: Final = "forwarded_cert"
@@ -36,7 +36,7 @@ _OURS: Final = "swarmd-"
 FORCE: Final = (f"{_OURS}force", "true")
 """Goes with a call that is to be done whatever is at stake, where without it that is refused."""
 _MEET: Final = "swarmd.v1.Quorum.Meet"
-PATIENCE_SECONDS: Final = 8.0  # of a call, while nobody leads: longer than a leader is chosen
+LEADER_TIMEOUT_SECONDS: Final = 8.0  # of a call, while nobody leads: longer than a leader is chosen
 Metadata = Sequence[tuple[str, Any]]
 
 
@@ -44,10 +44,10 @@ class Leader(Protocol):
     """Where to find the leader."""
 
     @property
-    def is_here(self) -> bool:
+    def is_local(self) -> bool:
         """This manager leads, or has no others."""
 
-    async def find(self, *, within: float, passed_on: bool) -> aio.Channel | None:
+    async def find(self, *, timeout_seconds: float, forwarded: bool) -> aio.Channel | None:
         """A channel to the leader, after at most `within` seconds; None once this manager leads.
 
         Raises UnavailableError, which says why there is nobody, and at once within no seconds at
@@ -61,24 +61,24 @@ class Leader(Protocol):
         """A moment, before it is asked again."""
 
 
-def goes_to_leader(method: MethodDescriptor) -> bool:
+def requires_leader(method: MethodDescriptor) -> bool:
     """Whether only the leader can answer it."""
     service = method.containing_service.full_name
     return service not in _ANSWERED_HERE and method.full_name != _MEET
 
 
-def is_read(method: MethodDescriptor) -> bool:
+def is_read_only(method: MethodDescriptor) -> bool:
     """Whether it may be asked twice: it changes nothing, and has one answer."""
     streams = method.client_streaming or method.server_streaming
     return not streams and method.name.startswith(("Get", "List"))
 
 
-def is_passed_on(metadata: Iterable[Any]) -> bool:
+def is_forwarded(metadata: Iterable[Any]) -> bool:
     """Whether a manager passed the call on; it does not go further then."""
     return any(key == _FORWARDED for key, _ in metadata)
 
 
-def metadata_of(caller: Caller) -> Metadata:
+def encode_caller(caller: Caller) -> Metadata:
     """The caller's identity as metadata; blank names stand for a caller without a certificate."""
     return (
         (_FORWARDED, "true"),
@@ -89,7 +89,7 @@ def metadata_of(caller: Caller) -> Metadata:
     )
 
 
-def forwarded_peer(metadata: Metadata) -> Peer | None:
+def decode_caller(metadata: Metadata) -> Peer | None:
     """The caller for whom a manager sent the call; None where the manager calls itself."""
     values = dict(metadata)
     if values.get(_FORWARDED) != "true":
@@ -100,7 +100,7 @@ def forwarded_peer(metadata: Metadata) -> Peer | None:
     return Peer(identity if identity.node_id else None, values.get(_REMOTE_ADDR, ""), local=False)
 
 
-async def pass_on(
+async def forward_call(
     method: MethodDescriptor, channel: aio.Channel, request: Any, context: Any
 ) -> AsyncGenerator[Any, None]:
     """The leader's answers to the caller here; raises SwarmError as the leader did.
@@ -109,7 +109,11 @@ async def pass_on(
     """
     takes, gives = method.client_streaming, method.server_streaming
     kind = f"{'stream' if takes else 'unary'}_{'stream' if gives else 'unary'}"
-    metadata = (*metadata_of(context.caller), *_further(context.invocation_metadata()), ANY_SIZE)
+    metadata = (
+        *encode_caller(context.caller),
+        *_further(context.invocation_metadata()),
+        NO_RECEIVE_LIMIT,
+    )
     request_errors: list[SwarmError] = []
 
     async def requests() -> AsyncGenerator[Any, None]:
@@ -127,7 +131,7 @@ async def pass_on(
         response_deserializer=GetMessageClass(method.output_type).FromString,
     )(requests() if takes else request, metadata=metadata, timeout=context.time_remaining())
     try:
-        with calling_leader():
+        with translate_leader_errors():
             if not gives:
                 yield await call
                 return
@@ -142,7 +146,7 @@ async def pass_on(
 
 
 @contextmanager
-def calling_leader() -> Iterator[None]:
+def translate_leader_errors() -> Iterator[None]:
     """Turn each failure of a call on the channel to the leader into a SwarmError.
 
     That channel is closed when the leader changes. grpcio then raises CancelledError in the tasks
@@ -164,11 +168,11 @@ def calling_leader() -> Iterator[None]:
 def _further(metadata: Iterable[Any] | None) -> Iterator[tuple[str, Any]]:
     """What of the call's own metadata means something to the leader."""
     for key, value in metadata or ():
-        if key.startswith(_OURS) and key != RECEIVES:
+        if key.startswith(_OURS) and key != RECEIVE_LIMIT_KEY:
             yield key, value
 
 
-async def only(answers: AsyncGenerator[Any, None]) -> Any:
+async def read_single_response(answers: AsyncGenerator[Any, None]) -> Any:
     """The one answer of a call that has one."""
     async with aclosing(answers) as stream:
         return await anext(stream)

@@ -13,19 +13,19 @@ from grpc import aio
 
 from swarmd.clock import Clock
 from swarmd.errors import NotLeaderError, SwarmError, UnavailableError, UnimplementedError
-from swarmd.rpc.authorize import Authorizer, CallContext, rule_of
+from swarmd.rpc.authorize import Authorizer, CallContext, get_rule
 from swarmd.rpc.budgets import CLIENT_STREAMING, SERVER_STREAMING, UNARY, Accounts
 from swarmd.rpc.calls import Call
 from swarmd.rpc.forward import (
-    PATIENCE_SECONDS,
+    LEADER_TIMEOUT_SECONDS,
     Leader,
-    goes_to_leader,
-    is_passed_on,
-    is_read,
-    only,
-    pass_on,
+    forward_call,
+    is_forwarded,
+    is_read_only,
+    read_single_response,
+    requires_leader,
 )
-from swarmd.rpc.limits import Crowd, check_size
+from swarmd.rpc.limits import ConcurrencyLimit, check_size
 from swarmd.rpc.open_calls import OpenCalls
 from swarmd.security.identity import WORKER
 
@@ -36,7 +36,7 @@ _SERVED: Final = (  # the proto files whose services a manager answers for
     "watch",
 )
 
-Behaviour = Callable[[Any, Any], Any]
+ServicerMethod = Callable[[Any, Any], Any]
 _Handler = Callable[[Call], Awaitable[None]]
 
 
@@ -56,24 +56,24 @@ class Handlers:
         clock: Clock,
         *,
         accounts: Accounts,
-        closed: Callable[[], SwarmError] | None = None,
+        unavailable_error: Callable[[], SwarmError] | None = None,
         leader: Leader | None = None,
     ) -> None:
-        self._closed = closed
+        self._closed = unavailable_error
         self._clock = clock
         self._leader = leader
         self._authorizer = authorizer
         self._open_calls = open_calls
         self._accounts = accounts
-        self._crowd = Crowd()
+        self._crowd = ConcurrencyLimit()
         owners = dict(_owners(servicers))
         self._handlers = {
-            path(method): self._handler(method, owners.get(service.full_name))
-            for service in services()
+            method_path(method): self._handler(method, owners.get(service.full_name))
+            for service in iter_services()
             for method in service.methods
         }
 
-    async def answer(self, call: Call) -> None:
+    async def dispatch(self, call: Call) -> None:
         """Serve the call to its end, or raise what its caller is to be told."""
         handler = self._handlers.get(call.method)
         if handler is None:
@@ -82,9 +82,9 @@ class Handlers:
         await handler(call)
 
     def _handler(self, method: MethodDescriptor, servicer: object | None) -> _Handler:
-        behaviour = _written(method, servicer) or _not_there(path(method), self._closed)
+        behaviour = _written(method, servicer) or _not_there(method_path(method), self._closed)
         rule, kind, takes_many = (
-            rule_of(method),
+            get_rule(method),
             GetMessageClass(method.input_type),
             method.client_streaming,
         )
@@ -92,15 +92,15 @@ class Handlers:
         is_of_nodes = rule.insecure or WORKER in rule.roles
         place = contextlib.nullcontext() if is_of_nodes else self._crowd
         call_kind = CLIENT_STREAMING if takes_many else SERVER_STREAMING if gives_many else UNARY
-        read_only = is_read(method)
+        read_only = is_read_only(method)
 
         async def handle(call: Call) -> None:
             caller = self._authorizer.authorize(rule, call.peer, call.metadata)
-            if caller.passed_on_by:
+            if caller.forwarded_by:
                 call.account = self._accounts.for_forwarded_call(call.peer, caller)
             call.admit(call_kind)
             context = CallContext(call, caller, rule, self._authorizer)
-            with self._open_calls.holding(context):
+            with self._open_calls.track(context):
                 request = call.requests(kind) if takes_many else await call.request(kind)
                 if gives_many:
                     await self._stream(method, behaviour, request, context, call)
@@ -119,13 +119,13 @@ class Handlers:
     async def _stream(
         self,
         method: MethodDescriptor,
-        behaviour: Behaviour,
+        behaviour: ServicerMethod,
         request: Any,
         context: CallContext,
         call: Call,
     ) -> None:
         way = await self._way(method, context)
-        answer = behaviour if way is None else partial(pass_on, method, way)
+        answer = behaviour if way is None else partial(forward_call, method, way)
         async with contextlib.aclosing(answer(request, context)) as replies:
             async for reply in replies:
                 context.check()
@@ -133,59 +133,63 @@ class Handlers:
         await call.finish()
 
     async def _way(
-        self, method: MethodDescriptor, context: CallContext, within: float = PATIENCE_SECONDS
+        self, method: MethodDescriptor, context: CallContext, within: float = LEADER_TIMEOUT_SECONDS
     ) -> aio.Channel | None:
         """The leader's channel, within these seconds; None where this manager is to answer.
 
         Raises as `context.check` where its caller is not one to be answered here.
         """
         way = None
-        if self._leader is not None and not self._leader.is_here and goes_to_leader(method):
-            passed_on = is_passed_on(context.invocation_metadata())
-            way = await self._leader.find(within=within, passed_on=passed_on)
-        context.answered_here = way is None
+        if self._leader is not None and not self._leader.is_local and requires_leader(method):
+            passed_on = is_forwarded(context.invocation_metadata())
+            way = await self._leader.find(timeout_seconds=within, forwarded=passed_on)
+        context.handled_locally = way is None
         context.check()
         return way
 
     async def _reply(
-        self, method: MethodDescriptor, behaviour: Behaviour, request: Any, context: CallContext
+        self,
+        method: MethodDescriptor,
+        behaviour: ServicerMethod,
+        request: Any,
+        context: CallContext,
     ) -> Any:
         """This manager's answer or the leader's; asked once more where that can do no harm."""
-        until = self._clock.monotonic() + PATIENCE_SECONDS
+        until = self._clock.monotonic() + LEADER_TIMEOUT_SECONDS
         while True:
             way = await self._way(method, context, until - self._clock.monotonic())
             try:
                 if way is None:
                     return await behaviour(request, context)
-                return await only(pass_on(method, way, request, context))
+                return await read_single_response(forward_call(method, way, request, context))
             except UnavailableError as error:
-                nothing_happened = isinstance(error, NotLeaderError) or is_read(method)
+                nothing_happened = isinstance(error, NotLeaderError) or is_read_only(method)
                 if self._leader is None or method.client_streaming or not nothing_happened:
                     raise
-                if is_passed_on(context.invocation_metadata()):
+                if is_forwarded(context.invocation_metadata()):
                     raise  # the manager that passed it on asks again
                 if self._clock.monotonic() >= until:
                     if isinstance(error, NotLeaderError):  # whose sentence names nobody
-                        await self._leader.find(within=0.0, passed_on=False)
+                        await self._leader.find(timeout_seconds=0.0, forwarded=False)
                     raise
             await self._leader.pause()
 
 
-def services() -> Iterator[ServiceDescriptor]:
+def iter_services() -> Iterator[ServiceDescriptor]:
     """Every service of the protos."""
     for name in _SERVED:
         file = importlib.import_module(f"{_GENERATED}{name}_pb2")
         yield from file.DESCRIPTOR.services_by_name.values()
 
 
-def path(method: MethodDescriptor) -> str:
+def method_path(method: MethodDescriptor) -> str:
     """A method's name on the wire: /package.Service/Method."""
     return f"/{method.containing_service.full_name}/{method.name}"
 
 
 def _owners(servicers: Iterable[object]) -> Iterator[tuple[str, object]]:
     """The full name of each service that each servicer serves."""
-    known = {service.name: service.full_name for service in services()}
+    known = {service.name: service.full_name for service in iter_services()}
     for servicer in servicers:
         for base in type(servicer).__mro__:
             name = base.__name__.removesuffix("Servicer")
@@ -193,16 +197,16 @@ def _owners(servicers: Iterable[object]) -> Iterator[tuple[str, object]]:
                 yield known[name], servicer
 
 
-def _written(method: MethodDescriptor, servicer: object | None) -> Behaviour | None:
+def _written(method: MethodDescriptor, servicer: object | None) -> ServicerMethod | None:
     """The servicer's own method; None where it only has the generated stand-in."""
     function = getattr(type(servicer), method.name, None)
     if function is None or function.__module__.startswith(_GENERATED):
         return None
-    behaviour: Behaviour = getattr(servicer, method.name)
+    behaviour: ServicerMethod = getattr(servicer, method.name)
     return behaviour
 
 
-def _not_there(name: str, closed: Callable[[], SwarmError] | None) -> Behaviour:
+def _not_there(name: str, closed: Callable[[], SwarmError] | None) -> ServicerMethod:
     async def refuse(request: Any, context: Any) -> Any:  # noqa: ARG001
         if closed:
             raise closed()

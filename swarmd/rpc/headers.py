@@ -11,7 +11,7 @@ from swarmd.rpc.http2.stream import Headers
 
 # Well below a connection's own limit: a follower adds to the metadata of a call that it passes on,
 # and one caller must not be able to end the connection that all of them share.
-MOST_METADATA_BYTES: Final = 16 << 10
+MAX_METADATA_BYTES: Final = 16 << 10
 _BYTES_A_HEADER: Final = 32  # as HPACK counts
 _LONGEST_MESSAGE: Final = 7_000  # grpcio's clients may drop trailers of more than 8 KiB
 _UNQUOTED: Final = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
@@ -103,8 +103,8 @@ def _metadata(headers: Headers) -> tuple[list[tuple[str, str | bytes]], int]:
         is_binary = key.endswith(b"-bin")
         count = value.count(b",") + 1 if is_binary else 1  # proxies join values with commas
         size += count * (len(key) + _BYTES_A_HEADER) + len(value)
-        if size > MOST_METADATA_BYTES:
-            raise ResourceExhaustedError(f"the metadata is over {MOST_METADATA_BYTES:,} bytes")
+        if size > MAX_METADATA_BYTES:
+            raise ResourceExhaustedError(f"the metadata is over {MAX_METADATA_BYTES:,} bytes")
         if _KEY.fullmatch(key) and _TEXT.fullmatch(value):
             name = key.decode()
             if is_binary:

@@ -9,7 +9,7 @@ from google.protobuf.message import Message
 from swarmd import api
 
 _PATIENCE_SECONDS: Final = 4.0
-KEPT: Final = ("swarmd-all-kept", "1")
+REPLAY_HISTORY: Final = ("swarmd-all-kept", "1")
 """Metadata of a watch: it begins with the changes that the manager still has of before."""
 KINDS: Final[dict[str, tuple[Callable[..., Message], str]]] = {
     "cluster": (api.ListClustersRequest, "clusters"),
@@ -24,19 +24,19 @@ KINDS: Final[dict[str, tuple[Callable[..., Message], str]]] = {
 """By kind, what asks for a list, and the field of the answer that has it."""
 
 
-def code_of(error: Exception) -> str:
+def get_status_name(error: Exception) -> str:
     """The name of a failed call's status, without gRPC's import; empty for any other error."""
     code = getattr(error, "code", None)
     return str(code().name) if callable(code) else ""
 
 
-async def patiently(read: Callable[[Any], Any], request: Any) -> Any:
+async def call_with_retry(read: Callable[[Any], Any], request: Any) -> Any:
     """Ask again for a few seconds while the managers have no leader, or theirs just ended."""
     until = time.monotonic() + _PATIENCE_SECONDS  # a manager without a quorum is patient itself
     try:
         return await read(request)
     except Exception as error:
-        if code_of(error) != "UNAVAILABLE" or time.monotonic() > until:
+        if get_status_name(error) != "UNAVAILABLE" or time.monotonic() > until:
             raise
     import asyncio  # noqa: PLC0415  this is seldom, and so are the next two
     from random import Random  # noqa: PLC0415
@@ -49,7 +49,7 @@ async def patiently(read: Callable[[Any], Any], request: Any) -> Any:
         try:
             return await read(request)
         except Exception as error:
-            if code_of(error) != "UNAVAILABLE" or time.monotonic() > until:
+            if get_status_name(error) != "UNAVAILABLE" or time.monotonic() > until:
                 raise
 
 
@@ -64,5 +64,5 @@ async def read_list(pages: Any, kind: str, filters: dict[str, Any]) -> list[Any]
     async def read(request: Any) -> list[Any]:
         return [one async for page in call(request) for one in getattr(page, field)]
 
-    found: list[Any] = await patiently(read, make(filters=filters) if filters else make())
+    found: list[Any] = await call_with_retry(read, make(filters=filters) if filters else make())
     return found

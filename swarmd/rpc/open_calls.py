@@ -28,10 +28,10 @@ class OpenCalls:
             self.check(node_id)
 
     @contextlib.contextmanager
-    def holding(self, context: CallContext) -> Iterator[None]:
+    def track(self, context: CallContext) -> Iterator[None]:
         """For as long as the call lasts; raises what `context.check` does once it may not go on."""
         caller = context.caller
-        names = {caller.node_id, caller.passed_on_by} - {""}
+        names = {caller.node_id, caller.forwarded_by} - {""}
         if caller.local or not names:
             yield
             return

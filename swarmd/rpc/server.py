@@ -14,14 +14,14 @@ from random import Random
 
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
+from swarmd.rpc.acceptor import Acceptor
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.budgets import Accounts
 from swarmd.rpc.calls import Calls
 from swarmd.rpc.forward import Leader
 from swarmd.rpc.handlers import Handlers
 from swarmd.rpc.open_calls import OpenCalls
-from swarmd.rpc.ports import Ports
-from swarmd.rpc.sockets import bind_control, bind_remote, port_of, remove_control
+from swarmd.rpc.sockets import bind_control, bind_remote, get_port, remove_control
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.tls import local_context, remote_context
 
@@ -29,7 +29,7 @@ from swarmd.security.tls import local_context, remote_context
 class Server:
     """Made by `make_server`; `run` owns what it holds and gives it back."""
 
-    def __init__(self, ports: Ports, open_calls: OpenCalls) -> None:
+    def __init__(self, ports: Acceptor, open_calls: OpenCalls) -> None:
         self.open_calls = open_calls
         self._ports = ports
         self._listeners: list[tuple[socket.socket, Path | None]] = []
@@ -42,16 +42,16 @@ class Server:
         """Bind the remote port, and give its number; raises CannotBootError."""
         listener = bind_remote(address)
         self.accept_from(listener)
-        return port_of(listener)
+        return get_port(listener)
 
     def accept_from(self, listener: socket.socket) -> None:
         """Serve a remote port that `bind_remote` opened."""
         self._listeners.append((listener, None))
 
-    def use(self, certificates: NodeCertificates) -> None:
+    def set_certificates(self, certificates: NodeCertificates) -> None:
         """Show these to clients that come from now on, and trust their root."""
-        self._ports.remote = remote_context(certificates)
-        self._ports.local = local_context(certificates)
+        self._ports.remote_tls = remote_context(certificates)
+        self._ports.local_tls = local_context(certificates)
 
     async def run(self, grace_seconds: float = 0.5) -> None:
         """Serve until cancelled; then calls under way have their grace period to end."""
@@ -80,10 +80,10 @@ def make_server(
     *,
     certificates: NodeCertificates,
     clock: Clock,
-    random: Random,
-    closed: Callable[[], SwarmError] | None = None,
+    rng: Random,
+    unavailable_error: Callable[[], SwarmError] | None = None,
     leader: Leader | None = None,
-    door: Path | None = None,
+    handover_socket: Path | None = None,
 ) -> Server:
     """A server of these servicers.
 
@@ -93,15 +93,21 @@ def make_server(
     open_calls = OpenCalls()
     accounts = Accounts(authorizer.current_role)
     handlers = Handlers(
-        servicers, authorizer, open_calls, clock, accounts=accounts, closed=closed, leader=leader
+        servicers,
+        authorizer,
+        open_calls,
+        clock,
+        accounts=accounts,
+        unavailable_error=unavailable_error,
+        leader=leader,
     )
-    ports = Ports(
-        Calls(handlers.answer),
+    ports = Acceptor(
+        Calls(handlers.dispatch),
         accounts,
-        remote=remote_context(certificates),
-        local=local_context(certificates),
-        door=door,
+        remote_tls=remote_context(certificates),
+        local_tls=local_context(certificates),
+        handover_socket=handover_socket,
         clock=clock,
-        random=random,
+        rng=rng,
     )
     return Server(ports, open_calls)

@@ -40,7 +40,7 @@ def bind_remote(address: str) -> socket.socket:
     return _listen(listener, name, address)
 
 
-def port_of(listener: socket.socket) -> int:
+def get_port(listener: socket.socket) -> int:
     """The number of a remote port, also where the kernel chose it."""
     port: int = listener.getsockname()[1]
     return port
@@ -118,7 +118,7 @@ def split_host_port(address: str) -> tuple[str, str]:
     return host.strip("[]"), port
 
 
-def plain_host(host: str) -> str:
+def unmap_ipv4(host: str) -> str:
     """IPv4 as such: a port for both kinds shows it as ::ffff:10.0.0.1, which not all can dial."""
     return host.removeprefix("::ffff:") if "." in host else host
 
@@ -128,7 +128,7 @@ def default_route_host() -> str:
     return source_host("192.0.2.1:9") or source_host("[2001:db8::1]:9")
 
 
-def is_own_host(host: str) -> bool:
+def is_local_address(host: str) -> bool:
     """Whether that is an address, and this host has it now."""
     try:
         family = socket.AF_INET6 if ip_address(host).version == 6 else socket.AF_INET  # noqa: PLR2004
@@ -150,7 +150,7 @@ def source_host(address: str) -> str:
         family, kind, proto, _, name = found[0]
         with socket.socket(family, kind, proto) as probe:
             probe.connect(name)
-            source = ip_address(plain_host(probe.getsockname()[0]))
+            source = ip_address(unmap_ipv4(probe.getsockname()[0]))
     except (OSError, ValueError, OverflowError):
         return ""
     return "" if source.is_unspecified else str(source)  # so it is where there is no address yet

@@ -13,13 +13,13 @@ from typing import Final, Protocol
 
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.budgets import Account
-from swarmd.rpc.hand_over import PREFACE
+from swarmd.rpc.etcd_handover import PREFACE
 from swarmd.rpc.http2.connection import Connection, Limits
 from swarmd.rpc.http2.frames import ENHANCE_YOUR_CALM, ProtocolError
 from swarmd.rpc.http2.stream import Headers, Stream
-from swarmd.rpc.sockets import plain_host
+from swarmd.rpc.sockets import unmap_ipv4
 from swarmd.security.identity import Peer
-from swarmd.security.tls import end_shown, identity_shown
+from swarmd.security.tls import get_peer_expiry, get_peer_identity
 
 log = get_logger(__name__)
 
@@ -31,19 +31,19 @@ _HTTP2: Final = b"PRI * HTTP/2.0\r\n"  # begins it, where no TLS is around it
 _LINGER_SECONDS: Final = 5.0  # for a client that does not read what was written before the close
 
 
-class Owner(Protocol):
+class SessionOwner(Protocol):
     """What a session tells its port."""
 
-    def connected(self, session: "TlsSession") -> None:
+    def on_connected(self, session: "TlsSession") -> None:
         """The handshake may begin."""
 
-    def established(self, session: "TlsSession") -> None:
+    def on_established(self, session: "TlsSession") -> None:
         """The handshake is done: the session waits for `serve`."""
 
-    def prefaced(self, session: "TlsSession") -> None:
+    def on_etcd_preface(self, session: "TlsSession") -> None:
         """The client spoke hand_over's preface in the place of TLS."""
 
-    def closed(self, session: "TlsSession") -> None:
+    def on_closed(self, session: "TlsSession") -> None:
         """The connection is over, whatever came before."""
 
 
@@ -53,7 +53,7 @@ class TlsSession(asyncio.BufferedProtocol):
     transport: asyncio.Transport
     _account: Account
 
-    def __init__(self, context: ssl.SSLContext, owner: Owner, *, local: bool) -> None:
+    def __init__(self, context: ssl.SSLContext, owner: SessionOwner, *, local: bool) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls: ssl.SSLObject | _NoTls
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
@@ -63,7 +63,7 @@ class TlsSession(asyncio.BufferedProtocol):
         self._closed = False
         self._http2: Connection | None = None
         self._linger: asyncio.TimerHandle | None = None
-        self.silence = 0
+        self.idle_sweeps = 0
         """Counted up by the owner, and reset by anything that the client sends."""
         self.remote_addr = self._reached_host = ""
 
@@ -71,8 +71,10 @@ class TlsSession(asyncio.BufferedProtocol):
         """What the client proved; to be asked after the handshake only."""
         if isinstance(self._tls, _NoTls):
             return Peer(None, self.remote_addr, self._local)
-        shown = identity_shown(self._tls, now)
-        return Peer(shown, self.remote_addr, self._local, self._reached_host, end_shown(self._tls))
+        shown = get_peer_identity(self._tls, now)
+        return Peer(
+            shown, self.remote_addr, self._local, self._reached_host, get_peer_expiry(self._tls)
+        )
 
     def serve(self, accept: Callable[[Stream, Headers], None], account: Account) -> None:
         """Start HTTP/2. Input is processed once the owner's `established` returns."""
@@ -119,7 +121,7 @@ class TlsSession(asyncio.BufferedProtocol):
         log.debug(event, extra=fields(client=self.remote_addr, reason=reason))
         self.close()
 
-    def leave(self) -> None:
+    def detach(self) -> None:
         """Close our end without a word: somebody else has the connection now."""
         self.transport.abort()
         self._end()
@@ -131,21 +133,21 @@ class TlsSession(asyncio.BufferedProtocol):
         self.transport = transport
         address = transport.get_extra_info("peername")
         if isinstance(address, tuple):
-            self.remote_addr = f"{plain_host(address[0])}:{address[1]}"
+            self.remote_addr = f"{unmap_ipv4(address[0])}:{address[1]}"
         own = transport.get_extra_info("sockname")
-        self._reached_host = plain_host(own[0]) if isinstance(own, tuple) else ""
-        self._owner.connected(self)
+        self._reached_host = unmap_ipv4(own[0]) if isinstance(own, tuple) else ""
+        self._owner.on_connected(self)
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002
         return _BUFFER[:_RECORD] if self._http2 is None or self._is_throttled() else _BUFFER
 
     def buffer_updated(self, nbytes: int) -> None:
-        self.silence = 0
+        self.idle_sweeps = 0
         self._incoming.write(_BUFFER[:nbytes])
         if self._http2 is not None:
             self._arrived()
         elif not self._handshake_bytes and bytes(_BUFFER[:nbytes]) == PREFACE:
-            self._owner.prefaced(self)
+            self._owner.on_etcd_preface(self)
         else:
             if self._local and bytes(_BUFFER[:nbytes]).startswith(_HTTP2):
                 self._tls = _NoTls(self._incoming, self._outgoing)
@@ -169,7 +171,7 @@ class TlsSession(asyncio.BufferedProtocol):
         http2, self._http2 = self._http2, None
         if http2 is not None:
             http2.close()
-        self._owner.closed(self)
+        self._owner.on_closed(self)
 
     def _handshake(self, nbytes: int) -> None:
         self._handshake_bytes += nbytes
@@ -184,7 +186,7 @@ class TlsSession(asyncio.BufferedProtocol):
             self._flush()  # the alert says to the client what this says to the log
             self.drop(error.reason or str(error))
         else:
-            self._owner.established(self)
+            self._owner.on_established(self)
             self._arrived()
 
     def _is_throttled(self) -> bool:
@@ -196,7 +198,7 @@ class TlsSession(asyncio.BufferedProtocol):
         while not self._closed:
             if self._is_throttled():
                 self.transport.pause_reading()
-                self._account.pool.ration.add(self._receive_in_turn)
+                self._account.pool.work_queue.add(self._receive_in_turn)
                 return
             self._receive()
             if not self._incoming.pending:

@@ -7,8 +7,8 @@ from http.client import HTTPConnection
 class UnixConnection(HTTPConnection):
     """As http.client has it, but for the way there."""
 
-    def __init__(self, path: str, seconds: float = 30.0) -> None:
-        super().__init__("docker", timeout=seconds)
+    def __init__(self, path: str, timeout: float = 30.0) -> None:
+        super().__init__("docker", timeout=timeout)
         self._path = path
 
     def connect(self) -> None:

@@ -16,7 +16,7 @@ _POLLER: Final = "PollerCompletionQueue"
 _MOST_IN_A_TURN: Final = 256  # let the loop run other callbacks too
 
 
-def take_all(loop: asyncio.AbstractEventLoop) -> None:
+def batch_grpc_events(loop: asyncio.AbstractEventLoop) -> None:
     """Have this loop do so; to be called before grpcio meets the loop."""
     add_reader = loop.add_reader
 

@@ -60,7 +60,7 @@ def parse_chain(pem: bytes) -> list[x509.Certificate]:
         raise BadCertificateError(f"not a certificate in PEM form: {error}") from error
 
 
-def identity_of(certificate: x509.Certificate) -> Identity:
+def parse_identity(certificate: x509.Certificate) -> Identity:
     """The identity in a node certificate; raises BadCertificateError when it names no node."""
 
     def one(oid: ObjectIdentifier) -> str:
@@ -123,7 +123,7 @@ class NodeCertificates:
     not_after: datetime
 
     @classmethod
-    def of(cls, root_pem: bytes, certificate_pem: bytes, key: bytes) -> Self:
+    def from_pem(cls, root_pem: bytes, certificate_pem: bytes, key: bytes) -> Self:
         """The three put together; raises BadCertificateError when they do not fit."""
         chain = parse_chain(certificate_pem)
         check_chain(chain, parse_chain(root_pem))
@@ -138,7 +138,7 @@ class NodeCertificates:
             root_pem,
             certificate_pem,
             key,
-            identity_of(own),
+            parse_identity(own),
             own.not_valid_before_utc,
             own.not_valid_after_utc,
         )
@@ -157,7 +157,7 @@ class NodeCertificates:
             roots = parse_chain(root_pem)
         with _blame(state_dir.node_certificate):
             chain = parse_chain(certificate_pem)
-            identity_of(chain[0])
+            parse_identity(chain[0])
             check_chain(chain, roots)
         with _blame(state_dir.node_key):
             check_key(chain[0], key)
@@ -170,8 +170,8 @@ class NodeCertificates:
         key which of the two certificates is meant. Headers of the key file are kept, and its seal.
         """
         path, key = state_dir.node_certificate, state_dir.node_key
-        with key_file.exclusive(key):
-            headers, sealing = key_file.headers(key), key_file.sealing(key)
+        with key_file.exclusive_lock(key):
+            headers, sealing = key_file.read_headers(key), key_file.get_unlock_key(key)
             replace_file(state_dir.root_ca, self.root_pem, PUBLIC_FILE)
             replace_file(_waiting(path), self.certificate_pem, PUBLIC_FILE)
             key_file.write(key, self.key_pem, headers, sealing)
@@ -182,7 +182,7 @@ class NodeCertificates:
         chain = parse_chain(self.certificate_pem)
         issuers = [*chain[1:], *parse_chain(self.root_pem)]
         issuer = next(one for one in issuers if _signed(chain[0], one))
-        subject, public_key = issuer_of(issuer)
+        subject, public_key = encode_issuer(issuer)
         return api.NodeTLSInfo(
             trust_root=self.root_pem, cert_issuer_subject=subject, cert_issuer_public_key=public_key
         )
@@ -194,15 +194,15 @@ class NodeCertificates:
         some = certificate.exists() or _waiting(certificate).exists()
         return some and state_dir.node_key.exists()
 
-    def valid(self, now: float) -> bool:
+    def is_valid(self, now: float) -> bool:
         """Neither expired nor of a time to come, as after a clock was put back."""
         return self.not_before <= datetime.fromtimestamp(now, UTC) < self.not_after
 
-    def expired(self, now: float) -> bool:
+    def is_expired(self, now: float) -> bool:
         return datetime.fromtimestamp(now, UTC) >= self.not_after
 
 
-def issuer_of(authority: x509.Certificate) -> tuple[bytes, bytes]:
+def encode_issuer(authority: x509.Certificate) -> tuple[bytes, bytes]:
     """What certificates say of an authority that issued them: its subject and public key (DER)."""
     public_key = authority.public_key().public_bytes(
         serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
@@ -215,7 +215,7 @@ def _unchanged(key: Path) -> Iterator[None]:
     """Nobody replaces the files within the block; where they are not, the block will say so."""
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):
-            stack.enter_context(key_file.exclusive(key))
+            stack.enter_context(key_file.exclusive_lock(key))
         yield
 
 
@@ -238,13 +238,13 @@ def _blame(path: Path) -> Iterator[None]:
     try:
         yield
     except BadCertificateError as error:
-        raise key_file.corrupt(path, str(error)) from error
+        raise key_file.corrupt_file_error(path, str(error)) from error
 
 
 def _read(path: Path) -> bytes:
     try:
         return path.read_bytes()
     except FileNotFoundError as error:
-        raise key_file.corrupt(path, "it is missing") from error
+        raise key_file.corrupt_file_error(path, "it is missing") from error
     except OSError as error:
         raise CorruptStateError(f"{path} cannot be read: {error.strerror}") from error

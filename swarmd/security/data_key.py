@@ -24,7 +24,7 @@ from google.protobuf.message import DecodeError
 from swarmd import api
 from swarmd.security import key_file, unlock_key
 from swarmd.security.certificates import new_request
-from swarmd.security.encryption import KEY_BYTES, Sealer
+from swarmd.security.encryption import KEY_BYTES, RecordCipher
 from swarmd.security.key_file import KEK_VERSION
 
 _CURRENT: Final = "raft-dek"
@@ -44,17 +44,19 @@ class DataKeys:
         """The oldest first."""
         return (self.current, self.pending) if self.pending else (self.current,)
 
-    def sealer(self, home: Path) -> Sealer:
+    def make_cipher(self, home: Path) -> RecordCipher:
         """Seals under the newest of them, and opens what either sealed."""
-        return Sealer(self.pending or self.current, home, [self.current] if self.pending else [])
+        return RecordCipher(
+            self.pending or self.current, home, [self.current] if self.pending else []
+        )
 
 
-def open_data_keys(path: Path) -> DataKeys:
+def ensure_data_keys(path: Path) -> DataKeys:
     """The data keys in this key file; where it has none, or is not there, it has one afterwards.
 
     Raises LockedError, CorruptStateError or OSError.
     """
-    with key_file.exclusive(path):
+    with key_file.exclusive_lock(path):
         found = key_file.read(path) if path.exists() else key_file.KeyFile(new_request()[1], {})
         if _CURRENT in found.headers:
             return _keys(path, found.headers)
@@ -69,21 +71,21 @@ def read_data_keys(path: Path) -> DataKeys | None:
     return _keys(path, found.headers) if _CURRENT in found.headers else None
 
 
-def adopt(path: Path, keys: Sequence[bytes]) -> DataKeys:
+def replace_keys(path: Path, keys: Sequence[bytes]) -> DataKeys:
     """Have exactly these in the file, the oldest first; raises as `open_data_keys`.
 
     They are what the managers share.
     """
     assert [KEY_BYTES] * len(keys) == [len(key) for key in keys]
     adopted = DataKeys(*keys)
-    with key_file.exclusive(path):
+    with key_file.exclusive_lock(path):
         _write(path, key_file.read(path), adopted)
     return adopted
 
 
-def finish(path: Path) -> None:
+def finish_rotation(path: Path) -> None:
     """The store is under the pending key now: it becomes the current one."""
-    with key_file.exclusive(path):
+    with key_file.exclusive_lock(path):
         found = key_file.read(path)
         keys = _keys(path, found.headers)
         if keys.pending:
@@ -92,25 +94,25 @@ def finish(path: Path) -> None:
 
 def discard(path: Path) -> None:
     """Leave the file as a worker has it, with no data key, and not sealed; raises as `lock`."""
-    with key_file.exclusive(path):
+    with key_file.exclusive_lock(path):
         found = key_file.read(path)
         kept = {k: v for k, v in found.headers.items() if k not in {_CURRENT, _PENDING}}
-        key_file.write(path, found.pem, {**kept, **key_file.FIRST_HEADERS})
+        key_file.write(path, found.pem, {**kept, **key_file.DEFAULT_HEADERS})
 
 
-def lock(path: Path, key: bytes, version: int, *, replaceable: bool = True) -> DataKeys:
+def set_unlock_key(path: Path, key: bytes, version: int, *, rotate: bool = True) -> DataKeys:
     """Seal the file under this unlock key (with an empty one, unseal it), as of that version.
 
     What was in the clear until now gets a new, pending data key, where that can be replaced. Does
     nothing to a file that is so already, or of a later version. Raises LockedError,
     CorruptStateError or OSError.
     """
-    with key_file.exclusive(path):
+    with key_file.exclusive_lock(path):
         found = key_file.read(path)
-        keys, was = _keys(path, found.headers), key_file.sealing(path)
+        keys, was = _keys(path, found.headers), key_file.get_unlock_key(path)
         if key == was or kek_version(found) >= version:
             return keys
-        if replaceable and not was and not keys.pending:
+        if rotate and not was and not keys.pending:
             keys = replace(keys, pending=os.urandom(KEY_BYTES))
         headers = {**found.headers, KEK_VERSION: str(version)}
         _write(path, key_file.KeyFile(found.pem, headers), keys, key)
@@ -124,8 +126,12 @@ def kek_version(found: key_file.KeyFile) -> int:
 
 def _write(path: Path, found: key_file.KeyFile, keys: DataKeys, key: bytes | None = None) -> None:
     """Write these data keys, sealed under that unlock key, or under the present one."""
-    sealing = key_file.sealing(path) if key is None else key
-    headers = {**key_file.FIRST_HEADERS, **found.headers, _CURRENT: _record(keys.current, sealing)}
+    sealing = key_file.get_unlock_key(path) if key is None else key
+    headers = {
+        **key_file.DEFAULT_HEADERS,
+        **found.headers,
+        _CURRENT: _record(keys.current, sealing),
+    }
     headers.pop(_PENDING, None)
     if keys.pending:
         headers[_PENDING] = _record(keys.pending, sealing)
@@ -151,11 +157,11 @@ def _record(data_key: bytes, key: bytes) -> str:
 def _open(path: Path, name: str, text: str) -> bytes:
     try:
         record = api.MaybeEncryptedRecord.FromString(base64.b64decode(text, validate=True))
-        opened = _opened(record, unlock_key.remembered(path))
+        opened = _opened(record, unlock_key.get_cached(path))
     except (ValueError, DecodeError, InvalidToken) as error:
-        raise key_file.corrupt(path, f"its header {name} cannot be read") from error
+        raise key_file.corrupt_file_error(path, f"its header {name} cannot be read") from error
     if len(opened) != KEY_BYTES:
-        raise key_file.corrupt(path, f"its header {name} holds no data key")
+        raise key_file.corrupt_file_error(path, f"its header {name} holds no data key")
     return opened
 
 

@@ -23,7 +23,7 @@ _NONCE_BYTES: Final = 12
 _HEAD_BYTES: Final = len(_FORM) + _ID_BYTES + _NONCE_BYTES
 
 
-class NotOpenedError(Exception):
+class DecryptionError(Exception):
     """The record does not open; `wrong_key` says whether another key sealed it."""
 
     def __init__(self, reason: str, *, wrong_key: bool = False) -> None:
@@ -31,22 +31,22 @@ class NotOpenedError(Exception):
         self.wrong_key = wrong_key
 
 
-class Sealer:
+class RecordCipher:
     """Seals under one key; opens what that key, or one of the `older` ones, sealed.
 
     `home` is the file that keeps the key, for error messages.
     """
 
-    def __init__(self, key: bytes, home: Path, older: Sequence[bytes] = ()) -> None:
-        self.home = home
+    def __init__(self, key: bytes, key_path: Path, old_keys: Sequence[bytes] = ()) -> None:
+        self.key_path = key_path
         self._id = _key_id(key)
-        self._ciphers = {_key_id(one): AESGCM(one) for one in (*older, key)}
+        self._ciphers = {_key_id(one): AESGCM(one) for one in (*old_keys, key)}
         self._start = _FORM + self._id
 
-    def seal(self, data: bytes, bound: bytes) -> bytes:
-        return self.seal_all(((data, bound),))[0]
+    def encrypt(self, data: bytes, bound: bytes) -> bytes:
+        return self.encrypt_all(((data, bound),))[0]
 
-    def seal_all(self, records: Sequence[tuple[bytes, bytes]]) -> list[bytes]:
+    def encrypt_all(self, records: Sequence[tuple[bytes, bytes]]) -> list[bytes]:
         """Each piece of data with what it is bound to; many at once cost little more than one."""
         random = os.urandom(_NONCE_BYTES * len(records))
         start, encrypt = self._start, self._ciphers[self._id].encrypt
@@ -56,27 +56,27 @@ class Sealer:
             sealed.append(b"".join((start, nonce, encrypt(nonce, data, bound))))
         return sealed
 
-    def open(self, record: bytes, bound: bytes) -> bytes:
+    def decrypt(self, record: bytes, bound: bytes) -> bytes:
         """What was sealed, bound to the same; raises NotOpenedError."""
         if len(record) < _HEAD_BYTES or not record.startswith(_FORM):
-            raise NotOpenedError("it is not sealed as this version seals")
+            raise DecryptionError("it is not sealed as this version seals")
         cipher = self._ciphers.get(record[1 : 1 + _ID_BYTES])
         if cipher is None:
-            raise NotOpenedError("it was sealed with another data key", wrong_key=True)
+            raise DecryptionError("it was sealed with another data key", wrong_key=True)
         nonce = record[_HEAD_BYTES - _NONCE_BYTES : _HEAD_BYTES]
         try:
             return cipher.decrypt(nonce, record[_HEAD_BYTES:], bound)
         except InvalidTag as error:
-            raise NotOpenedError("it was tampered with, or moved from its place") from error
+            raise DecryptionError("it was tampered with, or moved from its place") from error
 
     def is_current(self, record: bytes) -> bool:
         """It is under the key that seals now, not an older one."""
         return record.startswith(self._start)
 
-    def seals_under(self, key_id: str) -> bool:
+    def is_active_key(self, key_id: str) -> bool:
         return self._id == bytes.fromhex(key_id)
 
-    def seal_under(self, key_id: str) -> None:
+    def activate_key(self, key_id: str) -> None:
         """Seal with this key from now on; raises KeyError for an unknown key."""
         chosen = bytes.fromhex(key_id)
         if chosen not in self._ciphers:

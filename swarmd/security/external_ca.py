@@ -24,7 +24,7 @@ from cryptography.x509.oid import NameOID
 from swarmd.errors import UnavailableError
 from swarmd.security.certificates import BadCertificateError, NodeCertificates, parse_chain
 from swarmd.security.identity import CA, MANAGER, Identity
-from swarmd.security.root_ca import RootCA, check_intermediate, normalized
+from swarmd.security.root_ca import RootCA, check_intermediate, normalize_pem
 from swarmd.security.tls import client_context
 
 TIMEOUT_SECONDS: Final = 5.0
@@ -54,7 +54,7 @@ class ExternalCA:
 
     urls: Sequence[str]
     roots_pem: bytes
-    own: NodeCertificates
+    client_certificates: NodeCertificates
     intermediates: bytes = b""
 
     def sign(self, request_pem: bytes, node: Identity) -> bytes:
@@ -69,7 +69,7 @@ class ExternalCA:
 
         Raises ExternalCAError where no CA answers, BadCertificateError for an invalid answer.
         """
-        made = normalized(self._ask(_cross_sign_request(following)))
+        made = normalize_pem(self._ask(_cross_sign_request(following)))
         check_intermediate(made, self.roots_pem, following.certificate_pem)
         return made
 
@@ -91,7 +91,7 @@ class ExternalCA:
             raise BadCertificateError(f"the external CA refused: {'; '.join(refusals)}")
         raise ExternalCAError(f"no external CA answers: {'; '.join([*failures, *refusals])}")
 
-    def answers(self, url: str) -> bool:
+    def is_reachable(self, url: str) -> bool:
         """Whether somebody there takes our certificate, and shows one of the right root; blocks."""
         try:
             parts = _split(url)
@@ -105,7 +105,7 @@ class ExternalCA:
             return False
 
     def _context(self) -> ssl.SSLContext:
-        return client_context(self.own, self.roots_pem)
+        return client_context(self.client_certificates, self.roots_pem)
 
 
 def _sign_request(request_pem: bytes, node: Identity) -> dict[str, Any]:

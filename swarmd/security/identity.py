@@ -32,9 +32,9 @@ class Caller:
     cluster_id: str
     remote_addr: str
     local: bool
-    reached_host: str = ""
+    server_host: str = ""
     """The address of this host by which the caller came; empty on the control socket."""
-    passed_on_by: str = ""
+    forwarded_by: str = ""
     """The manager that speaks in the caller's name; empty where it came by itself."""
 
 
@@ -45,10 +45,10 @@ class Peer:
     identity: Identity | None
     remote_addr: str
     local: bool
-    reached_host: str = ""
-    proved_until: float = math.inf
+    server_host: str = ""
+    certificate_expiry: float = math.inf
     """When the certificate ends that it showed, in seconds since the epoch."""
 
     @property
-    def is_stranger(self) -> bool:
+    def is_anonymous(self) -> bool:
         return self.identity is None and not self.local

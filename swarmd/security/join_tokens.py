@@ -30,7 +30,7 @@ class JoinToken:
     fips: bool
 
 
-def mint(root_digest: str, random: Random) -> str:
+def generate(root_digest: str, random: Random) -> str:
     """A token with a fresh secret for the cluster whose root has that digest (sha256:…)."""
     root = base36(bytes.fromhex(root_digest.removeprefix("sha256:")))
     secret = base36(random.randbytes(_SECRET_BYTES))
@@ -46,6 +46,6 @@ def parse(token: str) -> JoinToken:
     return JoinToken(f"sha256:{number:064x}", found[3], fips=found[1] == "1")
 
 
-def same(token: str, expected: str) -> bool:
+def matches(token: str, expected: str) -> bool:
     """Compared in constant time; an empty expectation is met by nothing."""
     return bool(expected) and hmac.compare_digest(token.encode(), expected.encode())

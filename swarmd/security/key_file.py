@@ -24,11 +24,11 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.errors import CannotBootError, CorruptStateError, FailedPreconditionError
-from swarmd.security import sealed_key, unlock_key
+from swarmd.security import pkcs8, unlock_key
 from swarmd.state.state_dir import PRIVATE_FILE, replace_file
 
 KEK_VERSION: Final = "kek-version"
-FIRST_HEADERS: Final = {KEK_VERSION: "0"}
+DEFAULT_HEADERS: Final = {KEK_VERSION: "0"}
 _BLOCK: Final = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----\n(.*?)-----END \1-----", re.DOTALL)
 _COLUMNS: Final = 64
 _PLAIN: Final = "PRIVATE KEY"
@@ -57,13 +57,13 @@ def read(path: Path) -> KeyFile:
     kind, headers, content = _parse(path)
     if kind != _SEALED:
         return KeyFile(_block(kind, content), headers)
-    key = unlock_key.remembered(path)
+    key = unlock_key.get_cached(path)
     if not key:
         raise LockedError(f"{path} is locked: unlock this node with `swarmd unlock`")
     return KeyFile(_block(_PLAIN, _unseal(path, content, key)), headers)
 
 
-def is_sealed(path: Path) -> bool:
+def is_encrypted(path: Path) -> bool:
     """Raises CorruptStateError for a file that holds no key."""
     return path.exists() and _parse(path)[0] == _SEALED
 
@@ -73,17 +73,17 @@ def unlock(path: Path, key: bytes) -> None:
     kind, _, content = _parse(path)
     if kind == _SEALED:
         _unseal(path, content, key)
-    unlock_key.remember(path, key)
+    unlock_key.cache(path, key)
 
 
-def headers(path: Path) -> Headers:
+def read_headers(path: Path) -> Headers:
     """The headers to keep when the key is replaced; without a file, those of a first key."""
-    return read(path).headers if path.exists() else FIRST_HEADERS
+    return read(path).headers if path.exists() else DEFAULT_HEADERS
 
 
-def sealing(path: Path) -> bytes:
+def get_unlock_key(path: Path) -> bytes:
     """The unlock key under which this file is sealed now; empty where it is not."""
-    return unlock_key.remembered(path) if is_sealed(path) else b""
+    return unlock_key.get_cached(path) if is_encrypted(path) else b""
 
 
 def write(path: Path, pem: bytes, with_headers: Headers, key: bytes = b"") -> None:
@@ -95,14 +95,14 @@ def write(path: Path, pem: bytes, with_headers: Headers, key: bytes = b"") -> No
     assert found is not None
     kind, (_, content) = found[1].decode(), _split(found[2].decode())
     if key:
-        kind, content = _SEALED, sealed_key.seal(content, key)
+        kind, content = _SEALED, pkcs8.encrypt(content, key)
     lines = "".join(f"{name}: {with_headers[name]}\n" for name in sorted(with_headers))
     replace_file(path, _block(kind, content, lines and lines + "\n"), PRIVATE_FILE)
-    unlock_key.remember(path, key)
+    unlock_key.cache(path, key)
 
 
 @contextlib.contextmanager
-def exclusive(path: Path) -> Iterator[None]:
+def exclusive_lock(path: Path) -> Iterator[None]:
     """Nobody else replaces the file within the block: two workers of a node do. Raises OSError."""
     directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -112,7 +112,7 @@ def exclusive(path: Path) -> Iterator[None]:
         os.close(directory)
 
 
-def corrupt(path: Path, why: str) -> CorruptStateError:
+def corrupt_file_error(path: Path, why: str) -> CorruptStateError:
     """The error for a certificate file that cannot be used, with the ways out."""
     return CorruptStateError(
         f"{path} cannot be used: {why}. Restore {path.parent} from a backup; or, to give this node"
@@ -125,12 +125,12 @@ def _parse(path: Path) -> tuple[str, dict[str, str], bytes]:
     try:
         text = path.read_bytes()
     except FileNotFoundError as error:
-        raise corrupt(path, "it is missing") from error
+        raise corrupt_file_error(path, "it is missing") from error
     except OSError as error:
         raise CorruptStateError(f"{path} cannot be read: {error.strerror}") from error
     found = _BLOCK.search(text.replace(b"\r\n", b"\n"))
     if found is None:
-        raise corrupt(path, "it holds no key in PEM form")
+        raise corrupt_file_error(path, "it holds no key in PEM form")
     headers, content = _split(found[2].decode("ascii", "replace"))
     if "DEK-Info" in headers:
         raise CannotBootError(f"{path} is sealed in the form of OpenSSL, which is not supported")
@@ -139,7 +139,7 @@ def _parse(path: Path) -> tuple[str, dict[str, str], bytes]:
 
 def _unseal(path: Path, content: bytes, key: bytes) -> bytes:
     try:
-        return sealed_key.unseal(content, key)
+        return pkcs8.decrypt(content, key)
     except ValueError as error:
         raise LockedError(f"wrong unlock key: it does not open {path}") from error
 

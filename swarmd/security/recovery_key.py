@@ -3,13 +3,13 @@
 import os
 from typing import Final
 
-from swarmd.security.printed_key import KEY_BYTES, PrintedKey
+from swarmd.security.key_format import KEY_BYTES, KeyFormat
 
-_PRINTED: Final = PrintedKey("SWMBKP-1-", "recovery key")
-show = _PRINTED.show
+_PRINTED: Final = KeyFormat("SWMBKP-1-", "recovery key")
+encode = _PRINTED.encode
 parse = _PRINTED.parse
 
 
-def mint() -> bytes:
+def generate() -> bytes:
     """A new key, from the system's randomness: to guess it would be to have the cluster."""
     return os.urandom(KEY_BYTES)

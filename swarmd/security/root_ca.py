@@ -25,9 +25,9 @@ from swarmd.security.identity import CA, MANAGER, Identity
 
 ROOT_YEARS: Final = 20
 DEFAULT_EXPIRY_SECONDS: Final = 2160 * 3600.0  # 90 days
-LEAST_EXPIRY_SECONDS: Final = 3600.0
+MIN_EXPIRY_SECONDS: Final = 3600.0
 BACKDATE_SECONDS: Final = 3600.0  # for nodes whose clock is behind
-LEAST_ROOT_SECONDS: Final = 365 * 24 * 3600.0
+MIN_ROOT_VALIDITY_SECONDS: Final = 365 * 24 * 3600.0
 _LEAST_RSA_BITS: Final = 2048
 
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
@@ -62,9 +62,9 @@ class RootCA:
         )
 
     @classmethod
-    def given(cls, certificate_pem: bytes, key_pem: bytes, now: float) -> Self:
+    def from_pem(cls, certificate_pem: bytes, key_pem: bytes, now: float) -> Self:
         """A root that somebody brings, with its key; raises BadCertificateError."""
-        root = cls(normalized(certificate_pem), key_pem)
+        root = cls(normalize_pem(certificate_pem), key_pem)
         check_root(root.certificate_pem, now)
         root.signer()
         return root
@@ -98,8 +98,8 @@ class Signer:
 
         Nothing but the key is taken from the request. An expiry below the least is the default.
         """
-        public_key = requested_key(request_pem)
-        if expiry_seconds < LEAST_EXPIRY_SECONDS:
+        public_key = parse_request_key(request_pem)
+        if expiry_seconds < MIN_EXPIRY_SECONDS:
             expiry_seconds = DEFAULT_EXPIRY_SECONDS
         builder = _builder(
             _subject(node),
@@ -153,7 +153,7 @@ class Signer:
         ]
 
 
-def signer_of(root: api.RootCA) -> Signer:
+def get_signer(root: api.RootCA) -> Signer:
     """The CA that signs node certificates now: the root, or its successor during a rotation.
 
     Raises BadCertificateError where key and certificate do not fit, or there is no key.
@@ -165,13 +165,13 @@ def signer_of(root: api.RootCA) -> Signer:
     return replace(signer, intermediates=following.cross_signed_ca_cert)
 
 
-def certify(
+def issue_node_certificates(
     root: api.RootCA, identity: Identity, expiry_seconds: float, now: float
 ) -> NodeCertificates:
     """A fresh key for that node, and its certificate; raises as `signer_of`."""
     request, key = new_request()
-    chain = signer_of(root).sign(request, identity, expiry_seconds, now)
-    return NodeCertificates.of(root.ca_cert, chain, key)
+    chain = get_signer(root).sign(request, identity, expiry_seconds, now)
+    return NodeCertificates.from_pem(root.ca_cert, chain, key)
 
 
 def check_root(pem: bytes, now: float) -> None:
@@ -185,7 +185,7 @@ def check_root(pem: bytes, now: float) -> None:
         raise BadCertificateError("the desired CA certificate is not that of a CA")
     if root.not_valid_before_utc > _time(now):
         raise BadCertificateError("CA certificate is not valid yet")
-    if root.not_valid_after_utc < _time(now + LEAST_ROOT_SECONDS):
+    if root.not_valid_after_utc < _time(now + MIN_ROOT_VALIDITY_SECONDS):
         raise BadCertificateError("CA certificate expires too soon")
     _usable(root.public_key())
 
@@ -208,7 +208,7 @@ def check_intermediate(pem: bytes, present_pem: bytes, following_pem: bytes) -> 
         )
 
 
-def normalized(pem: bytes) -> bytes:
+def normalize_pem(pem: bytes) -> bytes:
     """The certificates alone, in one form: digests and comparisons are of bytes."""
     return b"".join(one.public_bytes(serialization.Encoding.PEM) for one in parse_chain(pem))
 
@@ -232,7 +232,7 @@ def digest(root_pem: bytes) -> str:
     return f"sha256:{hashlib.sha256(root_pem).hexdigest()}"
 
 
-def requested_key(request_pem: bytes) -> PublicKey:
+def parse_request_key(request_pem: bytes) -> PublicKey:
     """The key that a request is for; raises BadCertificateError for a request not to be signed."""
     try:
         request = x509.load_pem_x509_csr(request_pem)

@@ -48,7 +48,7 @@ def manager_context(
     return context
 
 
-def at_any_time(context: ssl.SSLContext) -> ssl.SSLContext:
+def disable_time_checks(context: ssl.SSLContext) -> ssl.SSLContext:
     """That context, which from now on takes certificates that ran out, or have not begun, too."""
     context.verify_flags |= _NO_CHECK_TIME
     return context
@@ -61,7 +61,7 @@ def channel_credentials(certificates: NodeCertificates) -> grpc.ChannelCredentia
     )
 
 
-def identity_shown(tls: ssl.SSLObject, now: float = 0.0) -> Identity | None:
+def get_peer_identity(tls: ssl.SSLObject, now: float = 0.0) -> Identity | None:
     """The client's identity after the handshake; None when it showed no certificate.
 
     A session of TLS 1.2 that was resumed was verified before: only its time can be up since. Where
@@ -78,7 +78,7 @@ def identity_shown(tls: ssl.SSLObject, now: float = 0.0) -> Identity | None:
     return Identity(names.get("commonName", ""), role, names.get("organizationName", ""))
 
 
-def end_shown(tls: ssl.SSLObject) -> float:
+def get_peer_expiry(tls: ssl.SSLObject) -> float:
     """When the certificate ends that the client showed; never, where it showed none."""
     shown = tls.getpeercert()
     return ssl.cert_time_to_seconds(str(shown["notAfter"])) if shown else math.inf

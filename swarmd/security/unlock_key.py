@@ -8,23 +8,23 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from swarmd.security.printed_key import KEY_BYTES, PrintedKey
+from swarmd.security.key_format import KEY_BYTES, KeyFormat
 
-_PRINTED: Final = PrintedKey("SWMKEY-1-", "unlock key")
-show = _PRINTED.show
+_PRINTED: Final = KeyFormat("SWMKEY-1-", "unlock key")
+encode = _PRINTED.encode
 parse = _PRINTED.parse
 _known: dict[Path, bytes] = {}
 
 
-def mint(random: Random) -> bytes:
+def generate(random: Random) -> bytes:
     return random.randbytes(KEY_BYTES)
 
 
-def remember(file: Path, key: bytes) -> None:
+def cache(file: Path, key: bytes) -> None:
     """This key opens and seals that file; an empty one means that none is known."""
     _known[file] = key
 
 
-def remembered(file: Path) -> bytes:
+def get_cached(file: Path) -> bytes:
     """Empty where none is known."""
     return _known.get(file, b"")

@@ -26,28 +26,28 @@ _NOTE: Final = "asks.json"
 
 
 @dataclass(frozen=True, slots=True)
-class Asker:
+class DnsClient:
     """Its stack, or nothing, and the ids of its networks, in the order in which names go."""
 
     stack: str = ""
     networks: Sequence[str] = ()
 
 
-class Askers:
+class DnsClients:
     """The links in one directory; every call is short."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._lock = threading.Lock()
 
-    def note(self, task: Path, asker: Asker, addresses: Sequence[str]) -> None:
+    def register(self, task: Path, asker: DnsClient, addresses: Sequence[str]) -> None:
         """`task` is its directory. Whoever had an address before has it no more; raises OSError."""
         target = self._written(task, asker)
         with self._lock:
             for address in addresses:
                 self._link(address, target)
 
-    def note_process(self, task: Path, asker: Asker) -> str:
+    def register_process(self, task: Path, asker: DnsClient) -> str:
         """The address at which this host process asks, the same each time; raises OSError."""
         target = self._written(task, asker)
         first = zlib.crc32(task.name.encode())
@@ -61,16 +61,16 @@ class Askers:
                     return address
         raise OSError(f"{self._directory}: no address is free")
 
-    def find(self, address: str) -> Asker | None:
+    def find(self, address: str) -> DnsClient | None:
         """Who that is; None for a stranger."""
         try:
             with open(f"{self._directory}/{address}", "rb", buffering=0) as note:  # noqa: PTH123  asked for each name
                 known = json.loads(note.read())
-            return Asker(str(known["stack"]), [str(one) for one in known["networks"]])
+            return DnsClient(str(known["stack"]), [str(one) for one in known["networks"]])
         except (OSError, ValueError, KeyError, TypeError):
             return None
 
-    def _written(self, task: Path, asker: Asker) -> str:
+    def _written(self, task: Path, asker: DnsClient) -> str:
         for directory in (self._directory, task):
             directory.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
         note = task / _NOTE

@@ -13,18 +13,18 @@ from pathlib import Path
 
 from swarmd.state.state_dir import swap_file
 
-Chosen = Mapping[tuple[str, int], int]
+PortMappings = Mapping[tuple[str, int], int]
 """The port at which a task listens, by its address and the port of its service."""
 
 
-class ChosenPorts:
+class DynamicPorts:
     """The notes in one file; every call is short."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._lock = threading.Lock()
 
-    def note(self, task_id: str, chosen: Chosen) -> None:
+    def record(self, task_id: str, chosen: PortMappings) -> None:
         """Whoever had one of the addresses before has it no more; raises OSError."""
         with self._lock:
             others = {
@@ -33,7 +33,7 @@ class ChosenPorts:
             }
             self._write(others | {task_id: chosen})
 
-    def forget(self, task_id: str) -> None:
+    def remove(self, task_id: str) -> None:
         """Raises OSError."""
         with self._lock:
             known = self._read()
@@ -41,18 +41,18 @@ class ChosenPorts:
                 self._write(known)
 
     @property
-    def all(self) -> Chosen:
+    def all(self) -> PortMappings:
         """Of all tasks that are still on this host."""
         return {key: port for ports in self._read().values() for key, port in ports.items()}
 
-    def _read(self) -> dict[str, Chosen]:
+    def _read(self) -> dict[str, PortMappings]:
         """Nothing where the file cannot be read: what managers tell is enough for most."""
-        found: dict[str, Chosen] = {}
+        found: dict[str, PortMappings] = {}
         with contextlib.suppress(OSError, ValueError, TypeError, AttributeError):
             for task_id, ports in json.loads(self._path.read_bytes()).items():
                 found[task_id] = {(address, asked): port for address, asked, port in ports}
         return found
 
-    def _write(self, known: Mapping[str, Chosen]) -> None:
+    def _write(self, known: Mapping[str, PortMappings]) -> None:
         told = {one: [[*key, port] for key, port in ports.items()] for one, ports in known.items()}
         swap_file(self._path, json.dumps(told).encode())

@@ -38,7 +38,7 @@ class QuorumFile:
     forced: bool = False  # since the last start without --force-new-cluster
     reached: Mapping[str, str] = field(default_factory=dict)
 
-    def all_ways(self) -> Mapping[str, Sequence[str]]:
+    def candidate_addresses(self) -> Mapping[str, Sequence[str]]:
         """The addresses to try for each member: the announced one, then the one that worked."""
         return {
             name: [at for at in dict.fromkeys((announced, self.reached.get(name, ""))) if at]
@@ -68,7 +68,7 @@ class QuorumFile:
         """Replace the file; raises OSError."""
         replace_file(path, json.dumps({**asdict(self), "members": dict(self.members)}).encode())
 
-    def started(self) -> Self:
+    def as_started(self) -> Self:
         """A copy marked as fully started."""
         return replace(self, start=EXISTING)
 

@@ -12,7 +12,7 @@ PRIVATE_DIR: Final = 0o700
 _OTHERS_WRITE: Final = 0o022
 _READABLE_DIR: Final = 0o755
 PRIVATE_FILE: Final = 0o600
-LONGEST_SOCKET: Final = 107  # bytes of a unix socket's path; the kernel's
+MAX_SOCKET_PATH_BYTES: Final = 107  # bytes of a unix socket's path; the kernel's
 _TEMPORARY_SUFFIX: Final = 9
 
 
@@ -95,12 +95,12 @@ class StateDir:
         return self.root / "worker" / "discovery"
 
     @property
-    def askers(self) -> Path:
+    def dns_clients(self) -> Path:
         """Which tasks ask for names from which address (swarmd/state/dns_clients.py)."""
         return self.root / "worker" / "names"
 
     @property
-    def chosen_ports(self) -> Path:
+    def dynamic_ports(self) -> Path:
         """Where host processes listen whose ports this node chose (swarmd/state/dynamic_ports.py)."""
         return self.root / "worker" / "chosen-ports"
 
@@ -110,7 +110,7 @@ class StateDir:
         return self.root / "worker" / "stays-worker"
 
     @property
-    def containers_of(self) -> Path:
+    def container_owner(self) -> Path:
         """The name that marks this node's containers."""
         return self.root / "worker" / "containers-of"
 
@@ -144,7 +144,7 @@ class StateDir:
         """The socket of that supervisord."""
         return supervisord_socket(self.supervisor)
 
-    def kept(self) -> list[Path]:
+    def cluster_state_paths(self) -> list[Path]:
         """What a node keeps of its cluster and its tasks, without its logs and options."""
         places = (self.root_ca, self.store, self.quorum, self.tasks_db, self.tasks / "any")
         directories = [one.parent for one in places]
@@ -183,7 +183,7 @@ def supervisord_socket(directory: Path) -> Path:
     one is in a place where anybody may take any name: where that happened, ours has a longer name.
     """
     path = directory / "supervisord.sock"
-    if len(os.fsencode(path)) + _TEMPORARY_SUFFIX <= LONGEST_SOCKET:
+    if len(os.fsencode(path)) + _TEMPORARY_SUFFIX <= MAX_SOCKET_PATH_BYTES:
         return path
     import hashlib  # noqa: PLC0415  it brings OpenSSL along, which the parent is spared
 

@@ -50,13 +50,13 @@ As a whole:
 """
 
 from swarmd.store import queries as by
-from swarmd.store.backend import AlwaysHeld, Backend, Lease, Loaded, Row
+from swarmd.store.backend import AlwaysHeld, Backend, Lease, Row, Snapshot
 from swarmd.store.events import Committed, Created, Deleted, Event, Updated
 from swarmd.store.memory import MemoryBackend
 from swarmd.store.sqlite import SqliteBackend
 from swarmd.store.store import Store
 from swarmd.store.tables import task_name
-from swarmd.store.transaction import ReadTable, ReadTx, WriteTable, WriteTx, the_cluster
+from swarmd.store.transaction import ReadTable, ReadTx, WriteTable, WriteTx, get_cluster
 from swarmd.store.watch import Select, Watcher, WatchOverflowError
 
 __all__ = [
@@ -67,12 +67,12 @@ __all__ = [
     "Deleted",
     "Event",
     "Lease",
-    "Loaded",
     "MemoryBackend",
     "ReadTable",
     "ReadTx",
     "Row",
     "Select",
+    "Snapshot",
     "SqliteBackend",
     "Store",
     "Updated",
@@ -81,6 +81,6 @@ __all__ = [
     "WriteTable",
     "WriteTx",
     "by",
+    "get_cluster",
     "task_name",
-    "the_cluster",
 ]

@@ -21,12 +21,12 @@ class Row(NamedTuple):
     data: bytes | None  # None, on its way to the backend: the object is to be deleted
 
     @property
-    def bound(self) -> bytes:
+    def associated_data(self) -> bytes:
         """What it is tied to where it is sealed: it opens in no other's place, nor as an older."""
         return f"{self.kind}/{self.id}/{self.version}".encode()
 
 
-class Loaded(NamedTuple):
+class Snapshot(NamedTuple):
     """All that is kept, as of the last committed version."""
 
     version: int
@@ -40,7 +40,7 @@ class Change(NamedTuple):
     rows: Sequence[Row]
 
 
-class Behind(Exception):  # noqa: N818  a state of the follower, which nobody gets to see
+class CompactedError(Exception):  # noqa: N818  a state of the follower, which nobody gets to see
     """What comes next is no longer kept: load everything again."""
 
 
@@ -55,7 +55,7 @@ class Lease(Protocol):
     def lost(self) -> asyncio.Event:
         """Set when it is lost while held; a new one with each time it is held."""
 
-    def give_away(self) -> None:
+    def step_down(self) -> None:
         """Give it back soon, and let another have it first."""
 
     def hold(self) -> AbstractAsyncContextManager[None]:
@@ -76,7 +76,7 @@ class AlwaysHeld:
     def lost(self) -> asyncio.Event:
         return self._lost
 
-    def give_away(self) -> None:
+    def step_down(self) -> None:
         """There is no other."""
 
     @asynccontextmanager
@@ -88,14 +88,14 @@ class Backend(Protocol):
     """Called by one store, one call at a time."""
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         """Where this is, in a word for people: a file, or a cluster's name."""
 
     @property
     def lease(self) -> Lease:
         """The lease that the writer holds."""
 
-    async def load(self) -> Loaded:
+    async def load(self) -> Snapshot:
         """Open, and read everything, or raise CorruptStateError or CannotBootError."""
 
     async def commit(self, version: int, rows: Sequence[Row]) -> None:
@@ -105,7 +105,7 @@ class Backend(Protocol):
         may have done either.
         """
 
-    async def newest(self) -> int:
+    async def latest_version(self) -> int:
         """The version of the last transaction that any manager committed."""
 
     def follow(self) -> AsyncIterator[Change]:
@@ -115,10 +115,10 @@ class Backend(Protocol):
         """Give back what `load` opened; does nothing when it did not."""
 
 
-class Sole:
+class SingleWriterMixin:
     """The part of a backend that no other manager writes to."""
 
-    async def newest(self) -> int:
+    async def latest_version(self) -> int:
         return 0  # nothing was committed that its store has not seen
 
     async def follow(self) -> AsyncIterator[Change]:
@@ -126,7 +126,7 @@ class Sole:
         yield Change(0, ())  # pragma: no cover  never reached; it makes this an iterator
 
 
-def corrupt(place: str, reason: str) -> CorruptStateError:
+def corrupt_store_error(place: str, reason: str) -> CorruptStateError:
     """The error for a store that cannot be trusted: what it is, and the two ways out."""
     message = (
         f"{place} is corrupt ({reason}); nothing in it was changed: put back a copy of it, "

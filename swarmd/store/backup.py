@@ -14,34 +14,34 @@ import swarmd
 from swarmd.api import times
 from swarmd.api.protos.backup_pb2 import BackupInfo, BackupObject, BackupPart
 from swarmd.errors import FailedPreconditionError
-from swarmd.security.sealed_parts import damaged
+from swarmd.security.backup_format import corrupt_backup_error
 from swarmd.store.backend import Row
 from swarmd.store.store import Store
 from swarmd.store.tables import ALL_KINDS
-from swarmd.store.transaction import the_cluster
+from swarmd.store.transaction import get_cluster
 
 _PART_BYTES: Final = 256 << 10
 _PART_OBJECTS: Final = 500  # their messages are written within a millisecond or two
 
 
-class Taken(NamedTuple):
+class BackupSnapshot(NamedTuple):
     """One view of a store; what it refers to never changes, so it can be written down later."""
 
     info: BackupInfo
     objects: dict[str, list[Any]]
     """By kind."""
-    newer: Sequence[Row] = ()
+    unknown_rows: Sequence[Row] = ()
     """Of kinds that only a newer swarmd knows, as they are kept."""
 
 
-def take(store: Store, now: float) -> Taken:
+def take_snapshot(store: Store, now: float) -> BackupSnapshot:
     """Everything, as of now; raises FailedPreconditionError for a store without a cluster."""
     tx = store.view()
-    cluster = the_cluster(tx)
+    cluster = get_cluster(tx)
     if cluster is None:
         raise FailedPreconditionError("there is no cluster here yet: nothing to back up")
     objects = {kind.name: getattr(tx, kind.table).find() for kind in ALL_KINDS}
-    newer = store.newer
+    newer = store.unknown_rows
     counts = {kind: len(some) for kind, some in objects.items()}
     counts |= Counter(row.kind for row in newer)
     info = BackupInfo(
@@ -51,10 +51,10 @@ def take(store: Store, now: float) -> Taken:
         swarmd_version=swarmd.__version__,
         counts=counts,
     )
-    return Taken(info, objects, newer)
+    return BackupSnapshot(info, objects, newer)
 
 
-def parts(taken: Taken) -> Iterator[BackupPart]:
+def iter_parts(taken: BackupSnapshot) -> Iterator[BackupPart]:
     """All of it, a few hundred objects at a time; each takes a moment to make."""
     part = BackupPart(info=taken.info)
     size = 0
@@ -67,23 +67,23 @@ def parts(taken: Taken) -> Iterator[BackupPart]:
     yield part
 
 
-def _objects(taken: Taken) -> Iterator[BackupObject]:
+def _objects(taken: BackupSnapshot) -> Iterator[BackupObject]:
     for kind, some in taken.objects.items():
         for one in some:
             version, data = one.meta.version.index, one.SerializeToString()
             yield BackupObject(kind=kind, id=one.id, version=version, data=data)
-    for row in taken.newer:
+    for row in taken.unknown_rows:
         yield BackupObject(kind=row.kind, id=row.id, version=row.version, data=row.data or b"")
 
 
-class Unpacked(NamedTuple):
+class BackupContents(NamedTuple):
     """What a backup holds."""
 
     info: BackupInfo
     rows: list[Row]
 
 
-def unpack(texts: Iterable[bytes], place: str) -> Unpacked:
+def unpack(texts: Iterable[bytes], place: str) -> BackupContents:
     """What these parts hold; `place` is their file's name.
 
     Raises CorruptStateError where they are no whole backup. Kinds of object that only a newer
@@ -91,19 +91,19 @@ def unpack(texts: Iterable[bytes], place: str) -> Unpacked:
     """
     found = [_part(text, place) for text in texts]
     if not found or not found[0].HasField("info"):
-        raise damaged(place, "its header is missing")
+        raise corrupt_backup_error(place, "its header is missing")
     info, counts = found[0].info, dict.fromkeys(found[0].info.counts, 0)
     rows = []
     for one in (one for part in found for one in part.objects):
         counts[one.kind] = counts.get(one.kind, 0) + 1
         rows.append(Row(one.kind, one.id, one.version, one.data))
     if counts != dict(info.counts):
-        raise damaged(place, "it has fewer or more objects than its header says")
-    return Unpacked(info, rows)
+        raise corrupt_backup_error(place, "it has fewer or more objects than its header says")
+    return BackupContents(info, rows)
 
 
 def _part(text: bytes, place: str) -> BackupPart:
     try:
         return BackupPart.FromString(text)
     except DecodeError as error:
-        raise damaged(place, "a part of it cannot be decoded") from error
+        raise corrupt_backup_error(place, "a part of it cannot be decoded") from error

@@ -20,7 +20,7 @@ class Updated(Generic[M]):
 
     object: M
     old: M
-    why: str = ""
+    reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)

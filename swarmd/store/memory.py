@@ -3,21 +3,21 @@
 import asyncio
 from collections.abc import Sequence
 
-from swarmd.store.backend import AlwaysHeld, Lease, Loaded, Row, Sole
+from swarmd.store.backend import AlwaysHeld, Lease, Row, SingleWriterMixin, Snapshot
 
 
-class MemoryBackend(Sole):
+class MemoryBackend(SingleWriterMixin):
     """Keeps rows in a dict; a store that opens it later finds what the last one committed."""
 
-    place = "memory"
+    location = "memory"
 
     def __init__(self) -> None:
         self.lease: Lease = AlwaysHeld()
         self.version = 0
         self.rows: dict[tuple[str, str], Row] = {}
 
-    async def load(self) -> Loaded:
-        return Loaded(self.version, list(self.rows.values()))
+    async def load(self) -> Snapshot:
+        return Snapshot(self.version, list(self.rows.values()))
 
     async def commit(self, version: int, rows: Sequence[Row]) -> None:
         await asyncio.sleep(0)  # as any real one: others run between the change and its effect

@@ -14,7 +14,7 @@ from swarmd.store.tables import Key, Kind, M, StoreObject, Table
 
 
 @dataclass(frozen=True, slots=True)
-class Exactly:
+class Equals:
     """Matches objects that have this key in the index."""
 
     index: str
@@ -22,7 +22,7 @@ class Exactly:
 
 
 @dataclass(frozen=True, slots=True)
-class Prefixed:
+class HasPrefix:
     """Matches objects with a key of that prefix in the index; the index `id` holds the IDs."""
 
     index: str
@@ -39,102 +39,102 @@ class AllOf:
     queries: "tuple[Query, ...]"
 
 
-Query = Exactly | Prefixed | AnyOf | AllOf
+Query = Equals | HasPrefix | AnyOf | AllOf
 
 
 def name(value: str) -> Query:
     """Compared without case; a node's name is its hostname."""
-    return Exactly("name", value.lower())
+    return Equals("name", value.lower())
 
 
 def name_prefix(value: str) -> Query:
     """Compared without case."""
-    return Prefixed("name", value.lower())
+    return HasPrefix("name", value.lower())
 
 
 def id_prefix(value: str) -> Query:
-    return Prefixed("id", value)
+    return HasPrefix("id", value)
 
 
-def service(service_id: str) -> Exactly:
-    return Exactly("service", service_id)
+def service(service_id: str) -> Equals:
+    return Equals("service", service_id)
 
 
 def node(node_id: str) -> Query:
-    return Exactly("node", node_id)
+    return Equals("node", node_id)
 
 
 def slot(service_id: str, number: int) -> Query:
-    return Exactly("slot", (service_id, number))
+    return Equals("slot", (service_id, number))
 
 
 def desired_state(state: int) -> Query:
-    return Exactly("desired_state", state)
+    return Equals("desired_state", state)
 
 
-def task_state(state: int) -> Exactly:
-    return Exactly("task_state", state)
+def task_state(state: int) -> Equals:
+    return Equals("task_state", state)
 
 
 def role(value: int) -> Query:
-    return Exactly("role", value)
+    return Equals("role", value)
 
 
 def membership(value: int) -> Query:
-    return Exactly("membership", value)
+    return Equals("membership", value)
 
 
 def runtime(value: str) -> Query:
     """container, attachment, or the kind of a generic one in lower case."""
-    return Exactly("runtime", value)
+    return Equals("runtime", value)
 
 
 def kind(value: str) -> Query:
     """Resources of that extension."""
-    return Exactly("kind", value)
+    return Equals("kind", value)
 
 
 def referenced_secret(secret_id: str) -> Query:
-    return Exactly("secret", secret_id)
+    return Equals("secret", secret_id)
 
 
 def referenced_config(config_id: str) -> Query:
-    return Exactly("config", config_id)
+    return Equals("config", config_id)
 
 
-def referenced_network(network_id: str) -> Exactly:
+def referenced_network(network_id: str) -> Equals:
     """Services and tasks that ask for it, nodes that are on it."""
-    return Exactly("network", network_id)
+    return Equals("network", network_id)
 
 
 def owner(object_id: str) -> Query:
     """Pages of the journal that this service, or node, owns."""
-    return Exactly("owner", object_id)
+    return Equals("owner", object_id)
 
 
 def attached_volume(volume_id: str) -> Query:
     """Tasks that were given the volume."""
-    return Exactly("volume", volume_id)
+    return Equals("volume", volume_id)
 
 
-def address(network_id: str, value: str) -> Exactly:
+def address(network_id: str, value: str) -> Equals:
     """Holds this address of that network; services, tasks and nodes do."""
-    return Exactly("address", network_addresses.key(network_id, value))
+    return Equals("address", network_addresses.key(network_id, value))
 
 
-def told_address(network_id: str, value: str) -> Exactly:
+def referenced_vip(network_id: str, value: str) -> Equals:
     """Tasks that go by this virtual address, whoever has it now."""
-    return Exactly("address", network_addresses.told_key(network_id, value))
+    return Equals("address", network_addresses.reference_key(network_id, value))
 
 
 def group(value: str) -> Query:
     """Volumes of that group."""
-    return Exactly("group", value)
+    return Equals("group", value)
 
 
 def driver(value: str) -> Query:
     """Volumes of that driver."""
-    return Exactly("driver", value)
+    return Equals("driver", value)
 
 
 def any_of(*queries: Query) -> Query:
@@ -150,11 +150,11 @@ def all_of(*queries: Query) -> Query:
 def find_ids(table: Table[M], query: Query) -> Iterable[str]:
     """The ids that match, each once."""
     match query:
-        case Exactly(index, key):
+        case Equals(index, key):
             return table.index(index).ids(key)
-        case Prefixed("id", prefix):
+        case HasPrefix("id", prefix):
             return table.ids_with_prefix(prefix)
-        case Prefixed(index, prefix):
+        case HasPrefix(index, prefix):
             return table.index(index).ids_with_prefix(prefix)
         case AnyOf(queries):
             return dict.fromkeys(one for part in queries for one in find_ids(table, part))
@@ -166,7 +166,7 @@ def _intersection(table: Table[M], queries: tuple[Query, ...]) -> Iterable[str]:
     if not queries:
         return table.objects
     # Prefixes last: their ids are many, and asking an object is cheap.
-    first, *rest = sorted(queries, key=lambda query: not isinstance(query, Exactly))
+    first, *rest = sorted(queries, key=lambda query: not isinstance(query, Equals))
     objects, kind_of = table.objects, table.kind
     return [
         object_id
@@ -178,9 +178,9 @@ def _intersection(table: Table[M], queries: tuple[Query, ...]) -> Iterable[str]:
 def matches(kind_of: Kind[M], query: Query, one: M) -> bool:
     """Whether `find` would give this object."""
     match query:
-        case Exactly(index, key):
+        case Equals(index, key):
             return key in _keys(kind_of, index, one)
-        case Prefixed(index, prefix):
+        case HasPrefix(index, prefix):
             return any(str(key).startswith(prefix) for key in _keys(kind_of, index, one))
         case AnyOf(queries):
             return any(matches(kind_of, part, one) for part in queries)

@@ -7,7 +7,7 @@ from swarmd import api
 REDACTED: Final = "REDACTED"
 
 
-def redacted(one: Any) -> Any:
+def redact(one: Any) -> Any:
     """The object without them; another object, unless there was nothing to keep back."""
     keep_back = _KINDS.get(type(one))
     if keep_back is None:

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from google.protobuf.message import DecodeError
 
-from swarmd.clock import in_turns
-from swarmd.store.backend import Change, Loaded, Row, corrupt
+from swarmd.clock import iter_cooperatively
+from swarmd.store.backend import Change, Row, Snapshot, corrupt_store_error
 from swarmd.store.events import AnyChange, Created, Deleted, Updated
 from swarmd.store.tables import ALL_KINDS, KIND_BY_NAME, Table
 
@@ -22,14 +22,14 @@ def is_known(row: Row) -> bool:
     return row.kind in KIND_BY_NAME
 
 
-def object_of(row: Row, place: str) -> Any:
+def decode_row(row: Row, place: str) -> Any:
     """The object that a known row keeps; raises CorruptStateError, naming the place."""
     try:
         one = KIND_BY_NAME[row.kind].message.FromString(row.data)
     except DecodeError as error:
-        raise corrupt(place, f"{row.kind} {row.id} cannot be read") from error
+        raise corrupt_store_error(place, f"{row.kind} {row.id} cannot be read") from error
     if one.id != row.id:
-        raise corrupt(place, f"{row.kind} {row.id} does not belong there")
+        raise corrupt_store_error(place, f"{row.kind} {row.id} does not belong there")
     return one
 
 
@@ -41,27 +41,27 @@ class Contents:
         self._newer: dict[tuple[str, str], Row] = {}
 
     @property
-    def newer(self) -> Sequence[Row]:
+    def unknown_rows(self) -> Sequence[Row]:
         """The rows of kinds that are not known here."""
         return list(self._newer.values())
 
-    async def fill(self, loaded: Loaded, place: str) -> None:
+    async def fill(self, loaded: Snapshot, place: str) -> None:
         """Load these rows into the empty tables; raises CorruptStateError.
 
         A large store takes seconds: in between, the loop sends its heartbeats.
         """
         objects: dict[str, list[Any]] = {name: [] for name in self.tables}
-        async for row in in_turns(loaded.rows, _ROWS_A_TURN):
+        async for row in iter_cooperatively(loaded.rows, _ROWS_A_TURN):
             if row.version > loaded.version:
-                raise corrupt(place, f"{row.kind} {row.id} does not belong there")
+                raise corrupt_store_error(place, f"{row.kind} {row.id} does not belong there")
             if is_known(row):
-                objects[row.kind].append(object_of(row, place))
+                objects[row.kind].append(decode_row(row, place))
             else:
                 self._newer[row.kind, row.id] = row
         for name, table in self.tables.items():
             await table.fill(objects[name])
 
-    def take(self, row: Row, place: str) -> AnyChange | None:
+    def apply(self, row: Row, place: str) -> AnyChange | None:
         """Apply one row; returns the event for watchers, or None if nothing changed for them."""
         if not is_known(row):
             self._newer.pop((row.kind, row.id), None)
@@ -71,7 +71,7 @@ class Contents:
         table = self.tables[row.kind]
         old = table.objects.get(row.id)
         if row.data is not None:
-            one = object_of(row, place)
+            one = decode_row(row, place)
             table.put(one)
             return Created(one) if old is None else Updated(one, old)
         if old is None:
@@ -79,7 +79,7 @@ class Contents:
         table.remove(row.id)
         return Deleted(old)
 
-    def difference(self, loaded: Loaded) -> Change:
+    def diff(self, loaded: Snapshot) -> Change:
         """What it takes to have exactly what was loaded."""
         there = {(row.kind, row.id) for row in loaded.rows}
         had = dict(self._versions())
@@ -87,14 +87,14 @@ class Contents:
         news = [row for row in loaded.rows if had.get((row.kind, row.id)) != row.version]
         return Change(loaded.version, news + gone)
 
-    def everything(self, version: int) -> Loaded:
+    def snapshot(self, version: int) -> Snapshot:
         """All of it, as it would be loaded."""
         rows = [
             Row(kind, one.id, one.meta.version.index, one.SerializeToString())
             for kind, table in self.tables.items()
             for one in table.objects.values()
         ]
-        return Loaded(version, [*rows, *self._newer.values()])
+        return Snapshot(version, [*rows, *self._newer.values()])
 
     def _versions(self) -> Iterator[tuple[tuple[str, str], int]]:
         for kind, table in self.tables.items():

@@ -8,7 +8,7 @@ from swarmd.store.backend import Backend, Row
 from swarmd.store.tables import KINDS
 
 
-async def put_in(backend: Backend, objects: api.StoreSnapshot) -> None:
+async def import_snapshot(backend: Backend, objects: api.StoreSnapshot) -> None:
     """Make them what the backend holds, in one commit, and close it: no store has it open.
 
     Objects keep their versions. The store's own goes on from the highest there is, so that no

@@ -26,19 +26,26 @@ from swarmd.errors import (
     UnavailableError,
 )
 from swarmd.logs import fields, get_logger
-from swarmd.security.encryption import NotOpenedError, Sealer
-from swarmd.store.backend import AlwaysHeld, Lease, Loaded, Row, Sole, corrupt
+from swarmd.security.encryption import DecryptionError, RecordCipher
+from swarmd.store.backend import (
+    AlwaysHeld,
+    Lease,
+    Row,
+    SingleWriterMixin,
+    Snapshot,
+    corrupt_store_error,
+)
 from swarmd.store.sqlite_file import (
+    ENCRYPTED_SCHEMA,
     PLAIN_SCHEMA,
     PUT,
     PUT_VERSION,
-    SEALED_SCHEMA,
-    RowAtRest,
-    beside,
+    StoredRow,
+    append_suffix,
     checksum,
-    make_file,
     row_checksum,
     version_checksum,
+    write_database,
 )
 
 log = get_logger(__name__)
@@ -52,31 +59,31 @@ _NO_SPACE: Final = ("SQLITE_FULL", "SQLITE_IOERR_SHMSIZE")
 _DAMAGED: Final = ("SQLITE_CORRUPT", "SQLITE_NOTADB")
 
 
-class SqliteBackend(Sole):
+class SqliteBackend(SingleWriterMixin):
     """One file, with `-wal` and `-shm` beside it; the caller sees to it that no other opens it.
 
     With a `sealer`, all that is kept is sealed. A file in the clear, or under an older data key, is
     sealed again when it is loaded: whole, in another file that takes its place.
     """
 
-    def __init__(self, path: Path, sealer: Sealer | None = None) -> None:
+    def __init__(self, path: Path, cipher: RecordCipher | None = None) -> None:
         self.path = path
-        self._sealer = sealer
+        self._sealer = cipher
         self.lease: Lease = AlwaysHeld()
         self._thread: ThreadPoolExecutor | None = None
         self._connection: sqlite3.Connection | None = None
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         return str(self.path)
 
-    async def load(self) -> Loaded:
+    async def load(self) -> Snapshot:
         return await self._call(self._load)
 
-    async def look(self) -> Loaded:
+    async def read_snapshot(self) -> Snapshot:
         """Everything, as of one moment, of a file that another process may be writing to."""
 
-        def read() -> Loaded:
+        def read() -> Snapshot:
             with self._boot_errors():
                 return self._read()[0]
 
@@ -85,7 +92,7 @@ class SqliteBackend(Sole):
     async def commit(self, version: int, rows: Sequence[Row]) -> None:
         await self._call(lambda: self._commit(version, rows))
 
-    async def reseal(self, sealer: Sealer) -> None:
+    async def reencrypt(self, sealer: RecordCipher) -> None:
         """Encrypt everything with that sealer; when this returns, no older file is left."""
 
         def rewrite() -> None:
@@ -112,7 +119,7 @@ class SqliteBackend(Sole):
 
     # What follows runs in the thread.
 
-    def _load(self) -> Loaded:
+    def _load(self) -> Snapshot:
         with self._boot_errors():
             if not self.path.exists():
                 self._create()
@@ -131,28 +138,30 @@ class SqliteBackend(Sole):
 
     def _create(self) -> None:
         """An empty file where there is none; what is left of one that went is damage."""
-        for left in (beside(self.path, "-wal"), beside(self.path, "-journal")):
+        for left in (append_suffix(self.path, "-wal"), append_suffix(self.path, "-journal")):
             if left.exists() and left.stat().st_size:
-                raise corrupt(self.place, f"it is missing, while {left.name} is still there")
-        self._write_whole(Loaded(0, ()))
+                raise corrupt_store_error(
+                    self.location, f"it is missing, while {left.name} is still there"
+                )
+        self._write_whole(Snapshot(0, ()))
 
-    def _write_whole(self, loaded: Loaded) -> None:
+    def _write_whole(self, loaded: Snapshot) -> None:
         """Put a file with exactly this in the place of the one that is there, or of none."""
         if self.path.exists():
             with self._writable() as connection:
                 connection.execute("PRAGMA wal_checkpoint(TRUNCATE)")
             self._disconnect()
-            log_file = beside(self.path, "-wal")
+            log_file = append_suffix(self.path, "-wal")
             if log_file.exists() and log_file.stat().st_size:
                 raise CannotBootError(
-                    f"another program has {self.place} open: close it and try again"
+                    f"another program has {self.location} open: close it and try again"
                 )
-        make_file(self.path, self._schema, loaded.version, self._at_rest(loaded.rows))
+        write_database(self.path, self._schema, loaded.version, self._at_rest(loaded.rows))
 
-    def _read(self) -> tuple[Loaded, bool]:
+    def _read(self) -> tuple[Snapshot, bool]:
         """What is in the file, and whether all of it is sealed as it is to be."""
         if self.path.stat().st_size == 0:
-            raise corrupt(self.place, "it is empty")
+            raise corrupt_store_error(self.location, "it is empty")
         uri = f"file:{quote(str(self.path.absolute()))}?mode=ro"
         connection = sqlite3.connect(uri, uri=True, isolation_level=None)
         with contextlib.closing(connection):
@@ -160,33 +169,33 @@ class SqliteBackend(Sole):
             schema = self._check_schema(connection)
             (found,) = connection.execute("PRAGMA integrity_check(1)").fetchone()
             if found != "ok":
-                raise corrupt(self.place, found)
+                raise corrupt_store_error(self.location, found)
             version, is_current = self._read_version(connection), schema == self._schema
             rows = []
             for row in self._read_rows(connection):
                 is_current = is_current and self._is_current(row)
-                rows.append(self._opened(row) if schema == SEALED_SCHEMA else row)
-            return Loaded(version, rows), is_current
+                rows.append(self._opened(row) if schema == ENCRYPTED_SCHEMA else row)
+            return Snapshot(version, rows), is_current
 
     def _check_schema(self, connection: sqlite3.Connection) -> int:
         """Which of the two it is; raises CorruptStateError or CannotBootError for any other."""
         (schema,) = connection.execute("PRAGMA user_version").fetchone()
         if schema == 0:
-            raise corrupt(self.place, "it is not a swarmd store")
-        if schema > SEALED_SCHEMA:
+            raise corrupt_store_error(self.location, "it is not a swarmd store")
+        if schema > ENCRYPTED_SCHEMA:
             message = (
-                f"{self.place} was written by a newer swarmd (its schema is {schema}, this one "
-                f"knows {SEALED_SCHEMA}): run that one"
+                f"{self.location} was written by a newer swarmd (its schema is {schema}, this one "
+                f"knows {ENCRYPTED_SCHEMA}): run that one"
             )
             raise CannotBootError(message)
-        if schema == SEALED_SCHEMA and self._sealer is None:
-            raise corrupt(self.place, "it is sealed, and no data key was given")
+        if schema == ENCRYPTED_SCHEMA and self._sealer is None:
+            raise corrupt_store_error(self.location, "it is sealed, and no data key was given")
         return int(schema)
 
     def _read_version(self, connection: sqlite3.Connection) -> int:
         row = connection.execute("SELECT version, checksum FROM meta").fetchone()
         if row is None or row[1] != version_checksum(row[0]):
-            raise corrupt(self.place, "its version is missing or wrong")
+            raise corrupt_store_error(self.location, "its version is missing or wrong")
         return int(row[0])
 
     def _read_rows(self, connection: sqlite3.Connection) -> Iterator[Row]:
@@ -194,7 +203,9 @@ class SqliteBackend(Sole):
         for *columns, found in rows:
             row = Row(*columns)
             if found != row_checksum(row):
-                raise corrupt(self.place, f"the checksum of {row.kind} {row.id} is wrong")
+                raise corrupt_store_error(
+                    self.location, f"the checksum of {row.kind} {row.id} is wrong"
+                )
             yield row
 
     def _commit(self, version: int, rows: Sequence[Row]) -> None:
@@ -208,14 +219,14 @@ class SqliteBackend(Sole):
 
     @property
     def _schema(self) -> int:
-        return PLAIN_SCHEMA if self._sealer is None else SEALED_SCHEMA
+        return PLAIN_SCHEMA if self._sealer is None else ENCRYPTED_SCHEMA
 
-    def _at_rest(self, rows: Sequence[Row]) -> list[RowAtRest]:
+    def _at_rest(self, rows: Sequence[Row]) -> list[StoredRow]:
         """The rows as they lie in the file: sealed, with a checksum of that."""
         data = [row.data or b"" for row in rows]
         if self._sealer is not None:
-            bound = [row.bound for row in rows]
-            data = self._sealer.seal_all(list(zip(data, bound, strict=True)))
+            bound = [row.associated_data for row in rows]
+            data = self._sealer.encrypt_all(list(zip(data, bound, strict=True)))
         return [
             (kind, object_id, version, checksum(kind, object_id, version, kept), kept)
             for (kind, object_id, version, _), kept in zip(rows, data, strict=True)
@@ -227,15 +238,15 @@ class SqliteBackend(Sole):
     def _opened(self, row: Row) -> Row:
         assert self._sealer is not None
         try:
-            return row._replace(data=self._sealer.open(row.data or b"", row.bound))
-        except NotOpenedError as error:
+            return row._replace(data=self._sealer.decrypt(row.data or b"", row.associated_data))
+        except DecryptionError as error:
             if error.wrong_key:
-                raise self._wrong_key(self._sealer.home) from error
-            raise corrupt(self.place, f"{row.kind} {row.id}: {error}") from error
+                raise self._wrong_key(self._sealer.key_path) from error
+            raise corrupt_store_error(self.location, f"{row.kind} {row.id}: {error}") from error
 
     def _wrong_key(self, home: Path) -> CorruptStateError:
         return CorruptStateError(
-            f"{self.place} was sealed with another data key than the one in {home}: they come from"
+            f"{self.location} was sealed with another data key than the one in {home}: they come from"
             " different nodes or times; nothing was changed: put back both from the same copy"
         )
 
@@ -274,9 +285,9 @@ class SqliteBackend(Sole):
         except sqlite3.DatabaseError as error:
             raise self._boot_error(error) from error
         except UnicodeDecodeError as error:  # sqlite3, of a damaged name in an error's text
-            raise corrupt(self.place, "it holds text that cannot be read") from error
+            raise corrupt_store_error(self.location, "it holds text that cannot be read") from error
         except OSError as error:
-            message = f"cannot open the store {self.place}: {error.strerror}"
+            message = f"cannot open the store {self.location}: {error.strerror}"
             if error.errno == errno.ENOSPC:
                 message += ": free some space"
             raise CannotBootError(message) from error
@@ -284,8 +295,8 @@ class SqliteBackend(Sole):
     def _boot_error(self, error: sqlite3.DatabaseError) -> SwarmError:
         name = getattr(error, "sqlite_errorname", "")
         if name.startswith((*_DAMAGED, "SQLITE_ERROR")) or not name:  # also: a table is gone
-            return corrupt(self.place, str(error))
-        start = f"cannot open the store {self.place}"
+            return corrupt_store_error(self.location, str(error))
+        start = f"cannot open the store {self.location}"
         if name in _NO_SPACE:
             return CannotBootError(f"{start}: the disk is full: free some space")
         return CannotBootError(f"{start}: {error}: check that swarmd may write there")
@@ -299,7 +310,7 @@ class SqliteBackend(Sole):
 
     def _commit_error(self, error: sqlite3.Error) -> SwarmError:
         name = getattr(error, "sqlite_errorname", "")
-        start = f"cannot write to {self.place}, so nothing was changed"
+        start = f"cannot write to {self.location}, so nothing was changed"
         if name in _NO_SPACE:
             return ResourceExhaustedError(f"{start}: the disk is full: free some space")
         if name.startswith(_DAMAGED):

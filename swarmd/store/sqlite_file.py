@@ -15,7 +15,7 @@ from swarmd.state.state_dir import PRIVATE_FILE
 from swarmd.store.backend import Row
 
 PLAIN_SCHEMA: Final = 1
-SEALED_SCHEMA: Final = 2
+ENCRYPTED_SCHEMA: Final = 2
 _SCHEMA: Final = """
     PRAGMA synchronous = FULL;
     BEGIN;
@@ -36,19 +36,19 @@ PUT: Final = """
         version = excluded.version, checksum = excluded.checksum, data = excluded.data
 """
 
-RowAtRest = tuple[str, str, int, int, bytes]
+StoredRow = tuple[str, str, int, int, bytes]
 """Kind, id, version, checksum and data."""
 
 
-def make_file(path: Path, schema: int, version: int, rows: Iterable[RowAtRest]) -> None:
+def write_database(path: Path, schema: int, version: int, rows: Iterable[StoredRow]) -> None:
     """Put a whole file there, made under another name; a crash leaves what was there before.
 
     Nobody may have the file open that it replaces, and nothing may be left in that one's log.
     It gets its log (WAL) last: what a full disk keeps in a log, without a word, would stay behind
     under the other name.
     """
-    new = beside(path, ".new")
-    for stale in (new, *(beside(new, end) for end in ("-wal", "-shm", "-journal"))):
+    new = append_suffix(path, ".new")
+    for stale in (new, *(append_suffix(new, end) for end in ("-wal", "-shm", "-journal"))):
         stale.unlink(missing_ok=True)
     os.close(os.open(new, os.O_CREAT | os.O_EXCL | os.O_WRONLY, PRIVATE_FILE))
     with contextlib.closing(sqlite3.connect(new, isolation_level=None)) as connection:
@@ -63,7 +63,7 @@ def make_file(path: Path, schema: int, version: int, rows: Iterable[RowAtRest]) 
     _sync(path.parent)
 
 
-def beside(path: Path, end: str) -> Path:
+def append_suffix(path: Path, end: str) -> Path:
     """A file whose name begins with that of this one."""
     return path.with_name(path.name + end)
 

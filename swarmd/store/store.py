@@ -18,9 +18,9 @@ from typing import Any, NoReturn, Self, TypeVar
 from swarmd.clock import Clock
 from swarmd.errors import NotLeaderError, SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
-from swarmd.store.backend import Backend, Behind, Change, Lease, Loaded, Row
-from swarmd.store.group import Call, Group, Raised
-from swarmd.store.room import ENDLESS, Room
+from swarmd.store.backend import Backend, Change, CompactedError, Lease, Row, Snapshot
+from swarmd.store.group_commit import CommitGroup, Failure, WriteRequest
+from swarmd.store.quota import UNLIMITED, QuotaUsage
 from swarmd.store.rows import Contents
 from swarmd.store.transaction import ReadTx, WriteTx
 from swarmd.store.watch import History, Select, Transaction, Watcher, Watchers, WatchOverflowError
@@ -41,14 +41,14 @@ class Store:
         self._version = 0
         self._history = History()
         self._watchers = Watchers()
-        self._queue: deque[Call[Any]] = deque()
+        self._queue: deque[WriteRequest[Any]] = deque()
         self._queued = asyncio.Event()
         self._writer: asyncio.Task[None] | None = None
         self._writable = backend.lease.held  # the only manager writes from the start
         self._reached = asyncio.Event()  # set with each version that came from another manager
         self._writing = asyncio.Lock()  # a commit is under way, or none may be
         self._retired = False  # what is kept here is kept elsewhere now
-        self.room: Room = ENDLESS
+        self.quota_usage: QuotaUsage = UNLIMITED
         """The room that is left, as last measured; changes are checked against it."""
 
     @property
@@ -67,9 +67,9 @@ class Store:
         return self._retired
 
     @property
-    def newer(self) -> Sequence[Row]:
+    def unknown_rows(self) -> Sequence[Row]:
         """The rows of kinds that only a newer swarmd knows: no view shows them."""
-        return self._contents.newer
+        return self._contents.unknown_rows
 
     @property
     def lease(self) -> Lease:
@@ -79,7 +79,7 @@ class Store:
     async def __aenter__(self) -> Self:
         try:
             loaded = await self._backend.load()
-            await self._contents.fill(loaded, self._backend.place)
+            await self._contents.fill(loaded, self._backend.location)
         except BaseException:
             await self._backend.close()
             raise
@@ -136,7 +136,7 @@ class Store:
 
     async def _catch_up(self) -> None:
         """Wait for all that was committed before the lease was ours, or for the lease to go."""
-        newest = await self._backend.newest()
+        newest = await self._backend.latest_version()
         lost = asyncio.create_task(self.lease.lost.wait())
         while self._version < newest and not lost.done():
             self._reached.clear()
@@ -150,15 +150,15 @@ class Store:
             try:
                 async for change in self._backend.follow():
                     self._take(change)
-            except Behind:
+            except CompactedError:
                 message = "too far behind to follow: loading everything again"
                 log.warning(message, extra=fields(version=self._version))
-                self._take(self._contents.difference(await self._backend.load()))
+                self._take(self._contents.diff(await self._backend.load()))
 
     def _take(self, change: Change) -> None:
         """Another manager's transaction: durable already, so it is visible at once."""
-        place = self._backend.place
-        taken = [self._contents.take(row, place) for row in change.rows]
+        place = self._backend.location
+        taken = [self._contents.apply(row, place) for row in change.rows]
         events = [event for event in taken if event is not None]
         size = sum(len(row.data or b"") for row in change.rows)
         self._version = change.version
@@ -177,13 +177,13 @@ class Store:
             self._queue.popleft().fail(NotLeaderError())
 
     @asynccontextmanager
-    async def frozen(self) -> AsyncIterator[Loaded]:
+    async def freeze(self) -> AsyncIterator[Snapshot]:
         """Everything as it is; writes wait until the end of the block."""
-        async with self.still():
-            yield self._contents.everything(self._version)
+        async with self.pause_writes():
+            yield self._contents.snapshot(self._version)
 
     @asynccontextmanager
-    async def still(self) -> AsyncIterator[None]:
+    async def pause_writes(self) -> AsyncIterator[None]:
         """Hold back all writes until the end of the block; raises NotLeaderError once retired."""
         async with self._writing:
             if self._retired:
@@ -201,7 +201,7 @@ class Store:
         the caller is cancelled, it may still happen, whole.
         """
         (outcome,) = await self._submit([change])
-        if isinstance(outcome, Raised):
+        if isinstance(outcome, Failure):
             raise outcome.error
         return outcome
 
@@ -212,7 +212,7 @@ class Store:
         """
         results: list[T | SwarmError] = []
         for outcome in await self._submit(list(changes)) if changes else []:
-            if not isinstance(outcome, Raised):
+            if not isinstance(outcome, Failure):
                 results.append(outcome)
             elif isinstance(outcome.error, SwarmError):
                 results.append(outcome.error)
@@ -221,7 +221,7 @@ class Store:
         return results
 
     @property
-    def oldest_kept(self) -> int:
+    def oldest_resumable_version(self) -> int:
         """A watch can resume from this version at the earliest."""
         return self._history.start
 
@@ -253,20 +253,20 @@ class Store:
                     "a watcher fell behind: reading the store again", extra=fields(kinds=kinds)
                 )
 
-    async def _submit(self, changes: Sequence[Callable[[WriteTx], T]]) -> list[T | Raised]:
+    async def _submit(self, changes: Sequence[Callable[[WriteTx], T]]) -> list[T | Failure]:
         if self._writer is None or self._writer.done():
             message = "the store is closed"
             raise UnavailableError(message)
         if not self.is_writable:
             raise NotLeaderError
-        call = Call(changes, asyncio.get_running_loop().create_future())
+        call = WriteRequest(changes, asyncio.get_running_loop().create_future())
         self._queue.append(call)
         self._queued.set()
-        await call.done
+        await call.future
         return call.outcomes
 
     async def _write(self) -> None:
-        group: Group | None = None
+        group: CommitGroup | None = None
         try:
             while await self._wait_queued():
                 async with self._writing:
@@ -294,20 +294,20 @@ class Store:
     def _refuse_queued(self) -> None:
         """The lead is lost: to try all that waits, in vain, would keep the loop for seconds."""
         while self._queue:
-            self._queue.popleft().refuse(NotLeaderError())
+            self._queue.popleft().reject_remaining(NotLeaderError())
 
-    def _gather(self) -> Group:
-        group = Group(self._tables, self._version, self._clock.now(), self.room)
+    def _gather(self) -> CommitGroup:
+        group = CommitGroup(self._tables, self._version, self._clock.now(), self.quota_usage)
         while self._queue and not group.full:
             call = self._queue.popleft()
-            if call.done.cancelled():
+            if call.future.cancelled():
                 continue
-            group.take(call)
-            if call.taken < len(call.changes):
+            group.add(call)
+            if call.next_index < len(call.changes):
                 self._queue.append(call)  # a long batch lets others in between
         return group
 
-    async def _commit(self, group: Group) -> None:
+    async def _commit(self, group: CommitGroup) -> None:
         if group.transactions:
             try:
                 await self._backend.commit(group.version, list(group.tx.rows.values()))
@@ -321,15 +321,15 @@ class Store:
                 )
                 group.fail(error)
                 return
-            self.room = self.room.grown(group.tx.size)
+            self.quota_usage = self.quota_usage.with_added(group.tx.size)
             self._apply(group)
         # Callers wake before watchers, so that no answer waits for the components' work.
-        group.settle()
+        group.complete()
         for transaction in group.transactions:
             self._history.add(transaction)
             self._watchers.publish(transaction)
 
-    def _apply(self, group: Group) -> None:
+    def _apply(self, group: CommitGroup) -> None:
         for (kind, object_id), one in group.tx.objects.items():
             if one is not None:
                 self._tables[kind].put(one)

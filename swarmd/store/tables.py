@@ -19,7 +19,7 @@ from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.api.protos.journal_pb2 import JournalPage
 from swarmd.api.protos.pins_pb2 import Pin
-from swarmd.clock import in_turns
+from swarmd.clock import iter_cooperatively
 
 Key = str | int | tuple[str, int]
 Keys = tuple[Key, ...]
@@ -48,7 +48,9 @@ class Kind(Generic[M]):
     message: type[M]
     indexes: Mapping[str, Callable[[M], Keys]]
     unique: str | None = "name"  # the index in which two objects cannot have one key
-    of_spec: AbstractSet[str] = frozenset()  # indexes that nothing but the object's spec changes
+    spec_indexes: AbstractSet[str] = (
+        frozenset()
+    )  # indexes that nothing but the object's spec changes
 
 
 def task_name(task: api.Task) -> str:
@@ -169,13 +171,13 @@ KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("volume", "volumes", api.Volume, _VOLUME_INDEXES),
 )
 # Kinds of our own: SwarmKit's clients do not see them, in Watch or in a snapshot.
-OWN_KINDS: Final[tuple[Kind[Any], ...]] = (
+SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("breaker", "breakers", Breaker, {}, unique=None),
     Kind("journal", "journal", JournalPage, _JOURNAL_INDEXES, unique=None),
     Kind("backup", "backups", LastBackup, {}, unique=None),
     Kind("pin", "pins", Pin, {"service": lambda pin: (pin.service_id,)}, unique=None),
 )
-ALL_KINDS: Final = (*KINDS, *OWN_KINDS)
+ALL_KINDS: Final = (*KINDS, *SWARMD_KINDS)
 KIND_BY_NAME: Final[Mapping[str, Kind[Any]]] = {kind.name: kind for kind in ALL_KINDS}
 _KEYS_A_TURN: Final = 5_000
 
@@ -234,7 +236,7 @@ class Index:
     async def fill(self, pairs: Iterable[tuple[Key, str]]) -> None:
         """Add many at once to an empty index: sorting once is far cheaper."""
         ordered, self._sorted = self._sorted, None
-        async for key, object_id in in_turns(pairs, _KEYS_A_TURN):
+        async for key, object_id in iter_cooperatively(pairs, _KEYS_A_TURN):
             self.add(key, object_id)
         if ordered is not None:
             self._sorted = SortedList(self._buckets)
@@ -281,8 +283,8 @@ class Table(Generic[M]):
 
     def _settled(self, new: Any, old: Any) -> AbstractSet[str]:
         """The indexes that cannot change now: a task changes often, and its spec never."""
-        if old is not None and self.kind.of_spec and new.spec == old.spec:
-            return self.kind.of_spec
+        if old is not None and self.kind.spec_indexes and new.spec == old.spec:
+            return self.kind.spec_indexes
         return frozenset()
 
     def remove(self, object_id: str) -> None:

@@ -17,17 +17,19 @@ from swarmd import api
 from swarmd.api import defaults, times
 from swarmd.api.nodes import manager_node
 from swarmd.errors import CorruptStateError
-from swarmd.store.backend import Loaded, Row
-from swarmd.store.rows import is_known, object_of
+from swarmd.store.backend import Row, Snapshot
+from swarmd.store.rows import decode_row, is_known
 
-FURTHER: Final = 1_000_000_000
-ORPHANED: Final = "Task belonged to a manager that was lost; the cluster was restored from a backup"
+VERSION_GAP: Final = 1_000_000_000
+ORPHANED_MESSAGE: Final = (
+    "Task belonged to a manager that was lost; the cluster was restored from a backup"
+)
 
 
 class Takeover(NamedTuple):
     """The store as it is to be, its cluster, and what became of the managers."""
 
-    store: Loaded
+    store: Snapshot
     cluster: api.Cluster
     node: api.Node
     """This host's."""
@@ -36,14 +38,14 @@ class Takeover(NamedTuple):
     """They were to become managers."""
 
 
-def take_over(backed_up: Loaded, node_id: str, now: float, place: str) -> Takeover:
+def take_over(backed_up: Snapshot, node_id: str, now: float, place: str) -> Takeover:
     """The store for a manager with that node id; raises CorruptStateError, naming the `place`."""
     known = filter(is_known, backed_up.rows)
-    objects = {(row.kind, row.id): object_of(row, place) for row in known}
+    objects = {(row.kind, row.id): decode_row(row, place) for row in known}
     cluster = _cluster(objects, place)
     nodes = [one for one in objects.values() if isinstance(one, api.Node)]
     removed = [one for one in nodes if _was_manager(one)]
-    version = max([backed_up.version, *(row.version for row in backed_up.rows)]) + FURTHER
+    version = max([backed_up.version, *(row.version for row in backed_up.rows)]) + VERSION_GAP
     change = _Change(objects, version, now)
     own = change.put("node", _own_node(removed, node_id))
     demoted = [change.put("node", _as_worker(one)) for one in nodes if _was_to_become(one)]
@@ -51,7 +53,7 @@ def take_over(backed_up: Loaded, node_id: str, now: float, place: str) -> Takeov
     rows = [row for row in backed_up.rows if (row.kind, row.id) not in change.rows]
     rows += [row for row in change.rows.values() if row.data is not None]
     cluster = objects["cluster", cluster.id]
-    return Takeover(Loaded(version, rows), cluster, own, removed, demoted)
+    return Takeover(Snapshot(version, rows), cluster, own, removed, demoted)
 
 
 class _Change:
@@ -80,7 +82,9 @@ class _Change:
         own = api.Task()
         own.CopyFrom(task)
         state = api.TaskState.ORPHANED
-        own.status.CopyFrom(api.TaskStatus(timestamp=self._now, state=state, message=ORPHANED))
+        own.status.CopyFrom(
+            api.TaskStatus(timestamp=self._now, state=state, message=ORPHANED_MESSAGE)
+        )
         self.put("task", own)
 
 

@@ -26,8 +26,8 @@ from swarmd.errors import (
 from swarmd.store import queries
 from swarmd.store.backend import Row
 from swarmd.store.events import AnyChange, Created, Deleted, Updated
-from swarmd.store.queries import Exactly, Query
-from swarmd.store.room import ENDLESS, Room
+from swarmd.store.queries import Equals, Query
+from swarmd.store.quota import UNLIMITED, QuotaUsage
 from swarmd.store.tables import Key, Kind, M, Table
 
 MAX_BYTES: Final = 1_572_864  # 1.5 MiB, SwarmKit's limit of a transaction
@@ -53,17 +53,17 @@ class ReadTable(Generic[M]):
             return list(objects.values())
         return [objects[one] for one in queries.find_ids(self._table, query)]
 
-    def has(self, query: Exactly) -> bool:
+    def has(self, query: Equals) -> bool:
         """Whether any matches."""
         return any(True for _ in queries.find_ids(self._table, query))
 
-    def count(self, one: Exactly, other: Exactly) -> int:
+    def count(self, one: Equals, other: Equals) -> int:
         """How many match both, by what is committed: none of them is looked at."""
         found = (self._table.index(query.index).ids(query.key) for query in (one, other))
         fewer, more = sorted(found, key=len)
         return sum(map(more.__contains__, fewer))
 
-    def addresses(self, network_id: str) -> int:
+    def count_addresses(self, network_id: str) -> int:
         """How many of that network they have, by what is committed."""
         sizes = self._table.index("address").sizes
         return sizes[network_id] if sizes else 0
@@ -82,7 +82,7 @@ class _Written(Generic[M]):
         self._indexes: dict[str, tuple[int, dict[Key, dict[str, None]]]] = {}
         self.objects: list[M] = []
 
-    def ids(self, query: Exactly) -> Iterable[str]:
+    def ids(self, query: Equals) -> Iterable[str]:
         """The IDs of objects that match, or did at some time."""
         seen, found = self._indexes.get(query.index, (0, {}))
         keys_of = self._kind.indexes[query.index]
@@ -122,7 +122,7 @@ class WriteTable(ReadTable[M]):
             mine = [one for one in mine if queries.matches(self._kind, query, one)]
         return [one for one in below if one.id not in changed] + mine
 
-    def has(self, query: Exactly) -> bool:
+    def has(self, query: Equals) -> bool:
         """Whether any matches: asked as quickly at the end of a large group as at its start."""
         changed = self._changed
         if any(one not in changed for one in queries.find_ids(self._table, query)):
@@ -160,7 +160,7 @@ class WriteTable(ReadTable[M]):
         self._put(new.id, new, Created(new))
         return new
 
-    def update(self, new: M, why: str = "") -> M:
+    def update(self, new: M, reason: str = "") -> M:
         """Replace the one of that id, and tell watchers why; from here on `new` is shared.
 
         Raises NotFoundError, OutOfSequenceError where it was changed since `new` was copied from
@@ -172,7 +172,7 @@ class WriteTable(ReadTable[M]):
             raise OutOfSequenceError
         self._claim(new, old)
         self._tx.stamp(new.meta, created=False)
-        self._put(new.id, new, Updated(new, old, why))
+        self._put(new.id, new, Updated(new, old, reason))
         return new
 
     def delete(self, object_id: str) -> None:
@@ -190,8 +190,8 @@ class WriteTable(ReadTable[M]):
     def _put(self, object_id: str, new: M | None, event: AnyChange) -> None:
         if new is not None:
             self._written.objects.append(new)
-        self._tx.record(self._changed, object_id, new)
-        self._tx.note(self._kind.name, object_id, new, event)
+        self._tx.set_with_undo(self._changed, object_id, new)
+        self._tx.record_change(self._kind.name, object_id, new, event)
 
     def _claim(self, new: M, old: M | None) -> None:
         if self._kind.unique is None:
@@ -204,14 +204,14 @@ class WriteTable(ReadTable[M]):
             if self._owner(key) not in (None, new.id):
                 raise NameConflictError(self._kind.name, str(key).rpartition("\0")[2])
         for key in before:
-            self._tx.record(self._claimed, key, None)
+            self._tx.set_with_undo(self._claimed, key, None)
         for key in after:
-            self._tx.record(self._claimed, key, new.id)
+            self._tx.set_with_undo(self._claimed, key, new.id)
 
     def _release(self, old: M) -> None:
         if self._kind.unique is not None:
             for key in self._kind.indexes[self._kind.unique](old):
-                self._tx.record(self._claimed, key, None)
+                self._tx.set_with_undo(self._claimed, key, None)
 
     def _owner(self, key: Key) -> str | None:
         if key in self._claimed:
@@ -265,7 +265,7 @@ class WriteTx(ReadTx):
     pins: WriteTable[Pin]
 
     def __init__(
-        self, tables: Mapping[str, Table[Any]], now: api.Meta, room: Room = ENDLESS
+        self, tables: Mapping[str, Table[Any]], now: api.Meta, room: QuotaUsage = UNLIMITED
     ) -> None:
         super().__init__(tables)
         self._now = now  # its updated_at is the time of every change of this overlay
@@ -327,13 +327,13 @@ class WriteTx(ReadTx):
                 f"a {name} needs swarmd {kinds.SINCE[kind]} on every manager: upgrade {hosts}"
             )
 
-    def record(self, mapping: dict[Any, Any], key: Any, value: Any) -> None:
+    def set_with_undo(self, mapping: dict[Any, Any], key: Any, value: Any) -> None:
         """Set it, so that a roll-back can unset it."""
         assert self._running, "a transaction ends with its change"
         self._undo.append((mapping, key, mapping.get(key, _ABSENT)))
         mapping[key] = value
 
-    def note(self, kind: str, object_id: str, new: Any, event: AnyChange) -> None:
+    def record_change(self, kind: str, object_id: str, new: Any, event: AnyChange) -> None:
         self._touched[kind, object_id] = new
         self.events.append(event)
 
@@ -364,7 +364,7 @@ class WriteTx(ReadTx):
         del self.events[events:]
 
 
-def the_cluster(tx: ReadTx) -> api.Cluster | None:
+def get_cluster(tx: ReadTx) -> api.Cluster | None:
     """The cluster object; None until the first manager has made it."""
     # Asked at every call, and there is one: to look at it is quicker than a query.
     name = defaults.CLUSTER_NAME

@@ -16,10 +16,10 @@ from swarmd.errors import Status, SwarmError, UnavailableError
 from swarmd.store.events import CHANGES, AnyChange, Change, Committed, Event
 from swarmd.store.tables import M
 
-QUEUE_EVENTS: Final = 20_000
-QUEUE_BYTES: Final = 64 << 20
-HISTORY_CHANGES: Final = 10_000
-HISTORY_BYTES: Final = 32 << 20
+MAX_QUEUE_EVENTS: Final = 20_000
+MAX_QUEUE_BYTES: Final = 64 << 20
+MAX_HISTORY_CHANGES: Final = 10_000
+MAX_HISTORY_BYTES: Final = 32 << 20
 
 
 class WatchOverflowError(SwarmError):
@@ -65,7 +65,7 @@ class History:
     def add(self, transaction: Transaction) -> None:
         self._kept.append(transaction)
         self._count(transaction, 1)
-        while self._changes > HISTORY_CHANGES or self._bytes > HISTORY_BYTES:
+        while self._changes > MAX_HISTORY_CHANGES or self._bytes > MAX_HISTORY_BYTES:
             oldest = self._kept.popleft()
             self._count(oldest, -1)
             self.start = oldest.version
@@ -126,7 +126,7 @@ class Watcher:
         self._watchers.discard(self)
 
     @property
-    def has_news(self) -> bool:
+    def has_pending(self) -> bool:
         """Whether `next` would return, or raise, at once."""
         return bool(self._events) or self._error is not None
 
@@ -141,7 +141,7 @@ class Watcher:
 
         Raises WatchOverflowError when the queue was overrun; events are queued again from then on.
         """
-        while not self.has_news:
+        while not self.has_pending:
             self._waiting = asyncio.get_running_loop().create_future()
             await self._waiting
         if isinstance(self._error, WatchOverflowError):
@@ -171,7 +171,7 @@ class Watcher:
         if self._error is None and (self._reached or Committed in self._selects):
             self._events.append(Committed(transaction.version, transaction.time))
             self._bytes += transaction.size * self._reached // max(1, len(transaction.events))
-            if len(self._events) > QUEUE_EVENTS or self._bytes > QUEUE_BYTES:
+            if len(self._events) > MAX_QUEUE_EVENTS or self._bytes > MAX_QUEUE_BYTES:
                 self.fail(WatchOverflowError())
             self._wake()
         self._reached = 0

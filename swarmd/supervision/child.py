@@ -12,12 +12,12 @@ from swarmd.ipc import messages
 from swarmd.ipc.messages import BadMessageError, Down, Up
 from swarmd.ipc.pipe import LineReader, LineWriter
 from swarmd.supervision.command import Command, import_error, worker_environment
-from swarmd.supervision.exits import wait_gone
+from swarmd.supervision.exits import wait_for_exit
 from swarmd.supervision.restarts import Limits
-from swarmd.supervision.template import Copied, Template
+from swarmd.supervision.template import ForkedProcess, Template
 
-Hear = Callable[[Up], None]
-Started = Copied | subprocess.Popen[bytes]
+MessageHandler = Callable[[Up], None]
+ProcessHandle = ForkedProcess | subprocess.Popen[bytes]
 log = logs.get_logger(__name__)
 
 
@@ -38,14 +38,14 @@ class Child(Protocol):
     async def wait(self) -> int:
         """Its exit status, or minus its signal, once all its messages were read."""
 
-    async def why_silent(self) -> str:
+    async def diagnose_exit(self) -> str:
         """Why it ended without a report; empty where unknown."""
 
 
 class Spawn(Protocol):
     """Starts a child whose words go to `hear`; raises OSError."""
 
-    def __call__(self, hear: Hear) -> Child: ...
+    def __call__(self, on_message: MessageHandler) -> Child: ...
 
 
 def spawner(
@@ -57,8 +57,8 @@ def spawner(
 ) -> Spawn:
     """Starts real processes; each holds the lock's descriptor as long as it lives."""
 
-    def spawn(hear: Hear) -> Child:
-        return Process(command, limits, lock, environment, template=template, hear=hear)
+    def spawn(on_message: MessageHandler) -> Child:
+        return Process(command, limits, lock, environment, template=template, on_message=on_message)
 
     return spawn
 
@@ -74,9 +74,9 @@ class Process:
         environment: Mapping[str, str],
         *,
         template: Template,
-        hear: Hear,
+        on_message: MessageHandler,
     ) -> None:
-        self._hear = hear
+        self._hear = on_message
         self._command = command
         self._environment = environment
         stdin, down = os.pipe()
@@ -84,7 +84,7 @@ class Process:
         try:
             handed = (status, lock, *command.listeners)
             given = worker_environment(environment, limits, status, lock, command.listeners)
-            self._started: Started = template.copy(
+            self._started: ProcessHandle = template.fork(
                 command.module, given, {stdin: 0, **{one: one for one in handed}}
             ) or subprocess.Popen(  # noqa: S603  our own command line
                 command.argv, stdin=stdin, pass_fds=handed, env=given, start_new_session=True
@@ -113,11 +113,11 @@ class Process:
     async def wait(self) -> int:
         return await asyncio.shield(self._end)
 
-    async def why_silent(self) -> str:
+    async def diagnose_exit(self) -> str:
         return await asyncio.to_thread(import_error, self._command, self._environment)
 
     async def _wait_end(self) -> int:
-        await wait_gone(self.pid)
+        await wait_for_exit(self.pid)
         status = self._started.wait()
         self._up.drain()
         self._up.close()

@@ -13,7 +13,7 @@ from swarmd.ipc.environment import (
     ORPHAN_SECONDS,
     STATUS_FD,
 )
-from swarmd.supervision.environment import own_environment, with_import_path
+from swarmd.supervision.environment import child_environment, with_import_path
 from swarmd.supervision.exits import last_error
 from swarmd.supervision.restarts import Limits
 
@@ -89,7 +89,7 @@ def worker_environment(
 ) -> dict[str, str]:
     """A worker's own environment, and the ends of its pipes."""
     return {
-        **own_environment(inherited),
+        **child_environment(inherited),
         STATUS_FD: str(status),
         LOCK_FD: str(lock),
         ALIVE_SECONDS: str(limits.alive_period_seconds),

@@ -11,7 +11,7 @@ from swarmd.ipc.environment import PREFIX
 _KEPT_BACK: Final = ("NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC")
 
 
-def own_environment(inherited: Mapping[str, str]) -> dict[str, str]:
+def child_environment(inherited: Mapping[str, str]) -> dict[str, str]:
     """The parent's environment without its options, which may be secrets."""
     kept = {
         name: value

@@ -11,7 +11,7 @@ from swarmd.clock import wait_readable
 from swarmd.system import libc
 
 
-async def wait_gone(pid: int) -> None:
+async def wait_for_exit(pid: int) -> None:
     """Return when no process of this id runs, at once where none did.
 
     By a descriptor of the process, not by asking again and again. A child stays a zombie until it
@@ -27,7 +27,7 @@ async def wait_gone(pid: int) -> None:
         os.close(descriptor)
 
 
-def is_gone(pid: int) -> bool:
+def has_exited(pid: int) -> bool:
     """Whether no process of this id runs; a zombie, that nobody waited for yet, does not."""
     try:
         descriptor = libc.pidfd_open(pid)
@@ -54,7 +54,7 @@ def last_error(said: str) -> str:
     return f"{lines[-1]} ({places[-1][1]}, line {places[-1][2]})"
 
 
-def exit_text(status: int) -> str:
+def describe_exit(status: int) -> str:
     """The end of a process for people: a minus stands for a signal."""
     if status >= 0:
         return f"exit status {status}"

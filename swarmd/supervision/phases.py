@@ -32,14 +32,14 @@ class Event(enum.Enum):
     STOP = enum.auto()  # the node wants it gone
 
 
-class InvalidMoveError(AssertionError):
+class InvalidTransitionError(AssertionError):
     """Our own mistake: this event cannot come in this phase."""
 
     def __init__(self, phase: enum.Enum, event: enum.Enum) -> None:
         super().__init__(f"{event.name} cannot come in {phase.name}")
 
 
-MOVES: Final[Mapping[Phase, Mapping[Event, Phase]]] = {
+TRANSITIONS: Final[Mapping[Phase, Mapping[Event, Phase]]] = {
     Phase.STOPPED: {Event.SPAWNED: Phase.STARTING},
     Phase.STARTING: {
         Event.READY: Phase.RUNNING,
@@ -68,8 +68,8 @@ MOVES: Final[Mapping[Phase, Mapping[Event, Phase]]] = {
 }
 
 
-def after(phase: Phase, event: Event) -> Phase:
+def next_phase(phase: Phase, event: Event) -> Phase:
     """The phase that the event leads to; raises InvalidMoveError where it cannot come."""
-    if event not in MOVES[phase]:
-        raise InvalidMoveError(phase, event)
-    return MOVES[phase][event]
+    if event not in TRANSITIONS[phase]:
+        raise InvalidTransitionError(phase, event)
+    return TRANSITIONS[phase][event]

@@ -20,21 +20,19 @@ class Limits:
     alive_seconds: float = 5.0  # without an Alive, after the first
     alive_period_seconds: float = 0.5
     orphan_seconds: float = 4.0  # for a worker's stop path when the parent is gone
-    settled_seconds: float = 10.0
+    stable_seconds: float = 10.0
     failed_starts: int = 5
-    short_lives: int = 10
+    early_exits: int = 10
     first_backoff_seconds: float = 0.2
-    longest_backoff_seconds: float = 30.0
+    max_backoff_seconds: float = 30.0
 
 
-class Restarts:
+class RestartTracker:
     """Counts the ends of one worker."""
 
-    def __init__(self, limits: Limits, random: Random) -> None:
+    def __init__(self, limits: Limits, rng: Random) -> None:
         self._limits = limits
-        self._backoff = Backoff(
-            limits.first_backoff_seconds, limits.longest_backoff_seconds, random
-        )
+        self._backoff = Backoff(limits.first_backoff_seconds, limits.max_backoff_seconds, rng)
         self._failed_starts = 0
         self._short_lives = 0
 
@@ -45,23 +43,23 @@ class Restarts:
             return None
         return self._backoff.next()
 
-    def after_passing_refusal(self) -> float:
+    def after_transient_error(self) -> float:
         """The delay for a worker that waits for room on the disk; it never gives up."""
         return self._backoff.next()
 
-    def after_any_end(self, ready_seconds: float | None) -> float:
+    def after_optional_exit(self, ready_seconds: float | None) -> float:
         """The delay for a worker that nobody gives up, whatever it does."""
-        if ready_seconds is not None and ready_seconds >= self._limits.settled_seconds:
+        if ready_seconds is not None and ready_seconds >= self._limits.stable_seconds:
             self._backoff.reset()
         return self._backoff.next()
 
-    def after_life(self, ready_seconds: float) -> float | None:
+    def after_exit(self, ready_seconds: float) -> float | None:
         """The delay for a worker that had been ready for `seconds`."""
         self._failed_starts = 0
-        if ready_seconds >= self._limits.settled_seconds:
+        if ready_seconds >= self._limits.stable_seconds:
             self._short_lives = 0
             self._backoff.reset()
         self._short_lives += 1
-        if self._short_lives >= self._limits.short_lives:
+        if self._short_lives >= self._limits.early_exits:
             return None
         return 0.0 if self._short_lives == 1 else self._backoff.next()

@@ -11,9 +11,9 @@ from swarmd.clock import Clock, wait_event
 from swarmd.errors import CannotBootError, SwarmError
 from swarmd.ipc.messages import Alive, Down, Ready, Status, Up
 from swarmd.supervision.child import Spawn
-from swarmd.supervision.life import Ending, Life
-from swarmd.supervision.phases import MOVES, Event, Phase, after
-from swarmd.supervision.restarts import Limits, Restarts
+from swarmd.supervision.monitor import ExitInfo, ProcessMonitor
+from swarmd.supervision.phases import TRANSITIONS, Event, Phase, next_phase
+from swarmd.supervision.restarts import Limits, RestartTracker
 
 log = logs.get_logger(__name__)
 
@@ -45,11 +45,11 @@ class WorkerState:
 class Observers:
     """Callbacks for a worker's changes of state and its messages. Neither may raise."""
 
-    changed: Callable[[WorkerState], None]
-    said: Callable[[str, Up], None]
+    on_change: Callable[[WorkerState], None]
+    on_message: Callable[[str, Up], None]
 
 
-async def nothing() -> None:
+async def noop() -> None:
     """Prepares what needs no preparation."""
 
 
@@ -65,10 +65,10 @@ class Supervisor:
         limits: Limits,
         grace_seconds: float,
         clock: Clock,
-        random: Random,
+        rng: Random,
         may_wait: Callable[[], bool],
-        called: Callable[[], Awaitable[None]] | None = None,
-        prepare: Callable[[], Awaitable[None]] = nothing,
+        activation: Callable[[], Awaitable[None]] | None = None,
+        prepare: Callable[[], Awaitable[None]] = noop,
     ) -> None:
         """`may_wait`: whether a worker that a full disk keeps from its start waits for room.
 
@@ -82,12 +82,12 @@ class Supervisor:
         self._limits = limits
         self._grace_seconds = grace_seconds
         self._clock = clock
-        self._restarts = Restarts(limits, random)
+        self._restarts = RestartTracker(limits, rng)
         self._stop = asyncio.Event()
-        self._life: Life | None = None
+        self._life: ProcessMonitor | None = None
         self._brief: tuple[Down, ...] = ()
         self._may_wait = may_wait
-        self._called = called
+        self._called = activation
         self._prepare = prepare
         self._other_version = False
 
@@ -115,7 +115,7 @@ class Supervisor:
         """Take the stop path: TERM, the grace period, KILL. `run` returns when it is gone."""
         if not self.is_stopping:
             self._stop.set()
-            if Event.STOP in MOVES[self.state.phase]:
+            if Event.STOP in TRANSITIONS[self.state.phase]:
                 self._move(Event.STOP)
 
     def kill(self) -> None:
@@ -124,11 +124,11 @@ class Supervisor:
         if self._life is not None:
             self._life.kill()
 
-    def brief(self, messages: tuple[Down, ...]) -> None:
+    def configure(self, messages: tuple[Down, ...]) -> None:
         """Send these to every child, to a running one only what is new. Without any, it waits."""
         self._brief = messages
         if self._life is not None:
-            self._life.tell(messages)
+            self._life.configure(messages)
 
     def send(self, message: Down) -> None:
         """Tell the running child once; a later child has it in its configuration."""
@@ -148,13 +148,13 @@ class Supervisor:
                     one.cancel()
         return not self.is_stopping
 
-    async def _live(self) -> Ending:
+    async def _live(self) -> ExitInfo:
         self._move(Event.SPAWNED, version="", facts={})
         await self._prepare()
         if self.is_stopping:
-            return Ending("not started", "")
+            return ExitInfo("not started", "")
         try:
-            life = Life(
+            life = ProcessMonitor(
                 self.state.name,
                 self._spawn,
                 self._hear,
@@ -163,20 +163,20 @@ class Supervisor:
                 clock=self._clock,
             )
         except OSError as error:
-            return Ending("not started", str(error))
+            return ExitInfo("not started", str(error))
         self._life = life
         try:
             self._change(pid=life.pid)
-            life.tell(self._brief)
+            life.configure(self._brief)
             return await life.run(self._stop)
         finally:
             self._life = None
 
-    def _after(self, ending: Ending) -> float:
+    def _after(self, ending: ExitInfo) -> float:
         """Seconds to wait before the next life; raises where there should be none."""
         if self._called is not None:
             self._end(Event.EXITED, ending)
-            return 0.0 if ending.clean else self._restarts.after_any_end(ending.ready_seconds)
+            return 0.0 if ending.clean else self._restarts.after_optional_exit(ending.ready_seconds)
         name = self.state.name
         if ending.refused and not (ending.transient and self._may_wait()):
             self._end(Event.REFUSED, ending)
@@ -194,12 +194,12 @@ class Supervisor:
             raise WorkerFatalError(msg)
         return delay
 
-    def _delay(self, ending: Ending) -> float | None:
+    def _delay(self, ending: ExitInfo) -> float | None:
         if ending.refused:
-            return self._restarts.after_passing_refusal()
+            return self._restarts.after_transient_error()
         if ending.ready_seconds is None:
             return self._restarts.after_failed_start()
-        return self._restarts.after_life(ending.ready_seconds)
+        return self._restarts.after_exit(ending.ready_seconds)
 
     async def _pause(self, seconds: float) -> None:
         """Ends at once when a stop is asked for."""
@@ -217,22 +217,22 @@ class Supervisor:
             self._other_version = message.version != __version__
             if message.version != self.state.version:
                 self._change(version=message.version)
-        self._observers.said(self.state.name, message)
+        self._observers.on_message(self.state.name, message)
 
-    def _end(self, event: Event, ending: Ending) -> None:
+    def _end(self, event: Event, ending: ExitInfo) -> None:
         self._move(event, pid=None, last_exit=ending.text, reason=ending.reason)
 
     def _move(self, event: Event, **changes: Any) -> None:
-        phase = after(self.state.phase, event)
+        phase = next_phase(self.state.phase, event)
         if phase is not self.state.phase:
             changes |= {"phase": phase, "since": self._clock.now()}
         self._change(**changes)
 
     def _change(self, **changes: Any) -> None:
         self.state = replace(self.state, **changes)
-        self._observers.changed(self.state)
+        self._observers.on_change(self.state)
 
-    def _log_restart(self, ending: Ending, delay: float) -> None:
+    def _log_restart(self, ending: ExitInfo, delay: float) -> None:
         facts = {"worker": self.state.name, "exit": ending.text, "restart_seconds": round(delay, 3)}
         if ending.reason:
             facts["reason"] = ending.reason

@@ -19,20 +19,20 @@ from typing import Any, Final
 
 from swarmd import logs
 from swarmd.clock import time_limit
-from swarmd.supervision.template_process import Started, code_on_disk, start
+from swarmd.supervision.template_process import TemplateProcess, source_mtime, start
 
 log = logs.get_logger(__name__)
 _IMPORT_SECONDS: Final = 20.0
 _FORK_SECONDS: Final = 2.0
 _END_SECONDS: Final = 1.0
-KEPT_SECONDS: Final = 60.0
+IDLE_TIMEOUT_SECONDS: Final = 60.0
 """Without another worker to make. What starts badly fails before; later, its memory counts more."""
 _LONGEST_ANSWER: Final = 1000
 _SET_CHILD_SUBREAPER: Final = 36  # of prctl(2)
 _GET_CHILD_SUBREAPER: Final = 37
 
 
-class Copied:
+class ForkedProcess:
     """A child that this process did not execute; what subprocess.Popen is to the others."""
 
     def __init__(self, pid: int) -> None:
@@ -55,7 +55,7 @@ class Template:
     def __init__(self, environment: Mapping[str, str]) -> None:
         self._environment = environment
         self._turn = asyncio.Lock()
-        self._started: Started | None = None
+        self._started: TemplateProcess | None = None
         self._closed = False
         self._unused: asyncio.TimerHandle | None = None
 
@@ -69,7 +69,7 @@ class Template:
                 return
             if self._unused is not None:
                 self._unused.cancel()
-            self._unused = asyncio.get_running_loop().call_later(KEPT_SECONDS, self.close)
+            self._unused = asyncio.get_running_loop().call_later(IDLE_TIMEOUT_SECONDS, self.close)
             try:
                 link = self._open()
                 link.send(json.dumps({"module": module}).encode())
@@ -81,9 +81,9 @@ class Template:
                 self._end()  # its answer would be taken for that to the next question
                 raise
 
-    def copy(
+    def fork(
         self, module: str, environment: Mapping[str, str], descriptors: Mapping[int, int]
-    ) -> Copied | None:
+    ) -> ForkedProcess | None:
         """The worker that was prepared; it has our descriptors, each as the number beside it.
 
         None where there can be no copy: then it is to be executed.
@@ -108,7 +108,7 @@ class Template:
 
     def _open(self) -> socket.socket:
         """To the template; to a new one where the code on disk was replaced since it started."""
-        if self._started is not None and self._started.code != code_on_disk():
+        if self._started is not None and self._started.code_mtime != source_mtime():
             self._end()
         if self._started is None:
             self._started = start(self._environment)
@@ -134,18 +134,18 @@ def _fork(
     module: str,
     environment: Mapping[str, str],
     descriptors: Mapping[int, int],
-) -> Copied:
+) -> ForkedProcess:
     """Blocks, but no longer than to execute it would: the template is ready for this."""
     request = {
         "module": module,
         "environment": dict(environment),
         "descriptors": list(descriptors.values()),
     }
-    with taking_orphans():
+    with as_subreaper():
         socket.send_fds(link, [json.dumps(request).encode()], list(descriptors))
         if not select.select([link], [], [], _FORK_SECONDS)[0]:
             raise TimeoutError("it does not answer")
-        return Copied(_read(link.recv(_LONGEST_ANSWER))["pid"])
+        return ForkedProcess(_read(link.recv(_LONGEST_ANSWER))["pid"])
 
 
 def _read(line: bytes) -> dict[str, Any]:
@@ -156,7 +156,7 @@ def _read(line: bytes) -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def taking_orphans() -> Iterator[None]:
+def as_subreaper() -> Iterator[None]:
     """Be the parent of what loses its own below us meanwhile."""
     before, prctl = ctypes.c_int(), ctypes.CDLL(None).prctl
     prctl(_GET_CHILD_SUBREAPER, ctypes.byref(before), 0, 0, 0)

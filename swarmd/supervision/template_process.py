@@ -10,20 +10,20 @@ from typing import Final, NamedTuple
 
 import swarmd
 from swarmd.ipc.environment import TEMPLATE_FD
-from swarmd.supervision.environment import own_environment
+from swarmd.supervision.environment import child_environment
 
 _ARGV: Final = (sys.executable, "-P", "-m", "workers.template")
 
 
-class Started(NamedTuple):
+class TemplateProcess(NamedTuple):
     """A template, the way to it, and the age of its code."""
 
     process: subprocess.Popen[bytes]
     link: socket.socket
-    code: int
+    code_mtime: int
 
 
-_early: list[Started] = []
+_early: list[TemplateProcess] = []
 
 
 def start_early() -> None:
@@ -31,19 +31,19 @@ def start_early() -> None:
     _early.append(execute(os.environ))
 
 
-def start(environment: Mapping[str, str]) -> Started:
+def start(environment: Mapping[str, str]) -> TemplateProcess:
     """The one that started early, or another; raises OSError."""
     return _early.pop() if _early else execute(environment)
 
 
-def code_on_disk() -> int:
+def source_mtime() -> int:
     """Another number once it was replaced."""
     return Path(swarmd.__file__).stat().st_mtime_ns
 
 
-def execute(environment: Mapping[str, str]) -> Started:
+def execute(environment: Mapping[str, str]) -> TemplateProcess:
     """Raises OSError."""
-    code = code_on_disk()
+    code = source_mtime()
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     ours.setblocking(False)
     with theirs:
@@ -51,7 +51,7 @@ def execute(environment: Mapping[str, str]) -> Started:
             _ARGV,
             stdin=subprocess.DEVNULL,
             pass_fds=(theirs.fileno(),),
-            env={**own_environment(environment), TEMPLATE_FD: str(theirs.fileno())},
+            env={**child_environment(environment), TEMPLATE_FD: str(theirs.fileno())},
             start_new_session=True,
         )
-    return Started(process, ours, code)
+    return TemplateProcess(process, ours, code)

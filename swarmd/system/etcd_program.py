@@ -11,7 +11,7 @@ from typing import Final
 
 from swarmd.errors import CannotBootError
 
-OLDEST: Final = (3, 4)  # the first with learners, by which a manager joins without risk
+MIN_VERSION: Final = (3, 4)  # the first with learners, by which a manager joins without risk
 _VERSION: Final = re.compile(r"etcd Version: (\d+)\.(\d+)\.(\d+)")
 _ANSWER_SECONDS: Final = 10
 _asking = threading.Lock()
@@ -43,14 +43,14 @@ def find_etcd() -> EtcdProgram:
             version = _version_of(path, found.st_mtime_ns, found.st_size)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise CannotBootError(f"{path} does not report its version: {error}") from error
-    if not version or tuple(map(int, version.split(".")[:2])) < OLDEST:
-        oldest = ".".join(map(str, OLDEST))
+    if not version or tuple(map(int, version.split(".")[:2])) < MIN_VERSION:
+        oldest = ".".join(map(str, MIN_VERSION))
         shown = version or "of an unknown version"
         raise CannotBootError(f"{path} is etcd {shown}: {oldest} or newer is needed")
     return EtcdProgram(path, version)
 
 
-def shared_etcd(store: str) -> EtcdProgram:
+def require_etcd(store: str) -> EtcdProgram:
     """Like `find_etcd`, but refuses under `--store sqlite`; `store` is this node's --store.
 
     Raises CannotBootError also where that option forbids it.
@@ -63,10 +63,10 @@ def shared_etcd(store: str) -> EtcdProgram:
     return find_etcd()
 
 
-def why_no_manager(store: str) -> str:
+def etcd_unavailable_reason(store: str) -> str:
     """What `shared_etcd` raises, as a sentence; empty where it does not."""
     try:
-        shared_etcd(store)
+        require_etcd(store)
     except CannotBootError as error:
         return str(error)
     return ""

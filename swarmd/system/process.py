@@ -10,7 +10,7 @@ _OTHERS_WRITE: Final = 0o022
 _SET_DUMPABLE: Final = 4  # PR_SET_DUMPABLE of prctl(2)
 
 
-def settle_in() -> None:
+def configure_process() -> None:
     """Use the descriptors that the host allows, leave no memory on disk, let nobody else write.
 
     None of it can fail for long: what the host refuses stays as it was.

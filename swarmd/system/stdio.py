@@ -12,7 +12,7 @@ _FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 
 
 @contextmanager
-def own_output() -> Iterator[None]:
+def guard_stdio() -> Iterator[None]:
     """Have streams to read and print to; what takes no more ends it with 1 and a line."""
     for name, mode in _STREAMS:
         if getattr(sys, name) is None:  # as with `>&-`: the next file would get its number

@@ -15,13 +15,13 @@ from swarmd.security.identity import WORKER
 from swarmd.security.root_ca import RootCA
 from swarmd.state.state_dir import StateDir
 from tests.fakes.executor import FakeExecutor
-from tests.unit.security.builders import node_of
+from tests.unit.security.builders import make_certificates
 from workers.agent.__main__ import run_agent
 from workers.agent.executors.choose import Engines
 
 ROOT = RootCA.create(time.time())
-MANAGER_NODE = node_of(ROOT, time.time(), node_id="manager")
-WORKER_NODE = node_of(ROOT, time.time(), node_id="node", role=WORKER)
+MANAGER_NODE = make_certificates(ROOT, time.time(), node_id="manager")
+WORKER_NODE = make_certificates(ROOT, time.time(), node_id="node", role=WORKER)
 
 
 class Node:
@@ -34,13 +34,13 @@ class Node:
         WORKER_NODE.save(self.state_dir)
         self.addresses = addresses
         self.engine = FakeExecutor(SystemClock())
-        self.said: list[Up] = []
-        self.link = ParentLink(self.config, self.said.append)
+        self.messages: list[Up] = []
+        self.link = ParentLink(self.config, self.messages.append)
 
     @contextlib.asynccontextmanager
     async def agent(self) -> AsyncIterator[asyncio.Task[None]]:
         """Run an agent; when left it is stopped, and its tasks go on."""
-        self.link = ParentLink(self.config, self.said.append)
+        self.link = ParentLink(self.config, self.messages.append)
         if self.addresses:
             self.link.deliver(Managers(self.addresses))
         engines = Engines([self.engine])

@@ -30,25 +30,25 @@ class FakeCfssl:
         self.url = ""
         self.requests: list[dict] = []
 
-    def answer(self, request: dict) -> tuple[int, bytes]:
+    def respond(self, request: dict) -> tuple[int, bytes]:
         self.requests.append(request)
         if self.mode == "error":
             return 500, b"no"
         if self.mode == "garbage":
             return 200, b"<html>"
         if self.mode == "refuse":
-            return 400, refusal("policy")
+            return 400, error_body("policy")
         if self.mode == "trouble":
-            return 500, refusal("the database is away")
+            return 500, error_body("the database is away")
         if request.get("profile") == CROSS_SIGN_PROFILE:
-            return 200, reply(self.intermediate(request))
+            return 200, success_body(self.sign_intermediate(request))
         names = request["subject"]["names"][0]
         node_id = "somebody" if self.mode == "another" else request["subject"]["CN"]
         node = Identity(node_id, names["OU"], names["O"])
         request_pem = request["certificate_request"].encode()
-        return 200, reply(self.root.signer().sign(request_pem, node, 7200.0, self.now))
+        return 200, success_body(self.root.signer().sign(request_pem, node, 7200.0, self.now))
 
-    def intermediate(self, request: dict) -> bytes:
+    def sign_intermediate(self, request: dict) -> bytes:
         """What a CFSSL server does whose profile CA is for CAs; in another mood, it is not."""
         asked = x509.load_pem_x509_csr(request["certificate_request"].encode())
         signer = self.root.signer()
@@ -66,17 +66,17 @@ class FakeCfssl:
         return signed.public_bytes(serialization.Encoding.PEM)
 
 
-def refusal(message: str) -> bytes:
+def error_body(message: str) -> bytes:
     """As CFSSL's own HandleError writes it."""
     errors = [{"code": 9, "message": message}]
     return json.dumps({"success": False, "result": None, "errors": errors}).encode()
 
 
-def reply(pem: bytes) -> bytes:
+def success_body(pem: bytes) -> bytes:
     return json.dumps({"success": True, "result": {"certificate": pem.decode()}}).encode()
 
 
-def server_files(root: RootCA, directory: Path, now: float) -> tuple[Path, Path]:
+def write_server_files(root: RootCA, directory: Path, now: float) -> tuple[Path, Path]:
     """A certificate of this root for localhost, and its key."""
     request, key = new_request()
     node = Identity("localhost", "swarm-manager", "ca")
@@ -93,7 +93,7 @@ def serving(fake: FakeCfssl, directory: Path) -> Iterator[FakeCfssl]:
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = self.rfile.read(int(self.headers["Content-Length"]))
-            status, content = fake.answer(json.loads(body))
+            status, content = fake.respond(json.loads(body))
             self.send_response(status)
             self.send_header("Content-Length", str(len(content)))
             self.end_headers()
@@ -104,7 +104,7 @@ def serving(fake: FakeCfssl, directory: Path) -> Iterator[FakeCfssl]:
 
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(*server_files(fake.root, directory, fake.now))
+    context.load_cert_chain(*write_server_files(fake.root, directory, fake.now))
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(cadata=fake.root.certificate_pem.decode())
     server.socket = context.wrap_socket(server.socket, server_side=True)

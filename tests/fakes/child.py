@@ -14,10 +14,10 @@ class FakeChild:
 
     def __init__(self, hear: Callable[[Up], None], *, ignores_stop: bool = False) -> None:
         self.pid = next(_pids)
-        self.say = hear
+        self.emit = hear
         self.sent: list[Down] = []
         self.signals: list[str] = []
-        self.silence = ""
+        self.silence_reason = ""
         self._ignores_stop = ignores_stop
         self._end: asyncio.Future[int] = asyncio.get_running_loop().create_future()
 
@@ -40,8 +40,8 @@ class FakeChild:
     async def wait(self) -> int:
         return await asyncio.shield(self._end)
 
-    async def why_silent(self) -> str:
-        return self.silence
+    async def diagnose_exit(self) -> str:
+        return self.silence_reason
 
 
 class FakeSpawn:

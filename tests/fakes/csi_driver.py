@@ -46,14 +46,14 @@ class CsiDriver(
         *,
         zone: str = "",
         stages: bool = True,
-        most_volumes: int = 0,
+        max_volumes: int = 0,
     ) -> None:
         self.root = root
         self.socket = socket
         self._node_id = node_id
         self._zone = zone
         self._stages = stages
-        self._most_volumes = most_volumes
+        self._most_volumes = max_volumes
         self._server: aio.Server | None = None
 
     async def __aenter__(self) -> Self:
@@ -76,9 +76,9 @@ class CsiDriver(
 
     # What tests say and ask.
 
-    def turn(self, **knobs: dict[str, Any]) -> None:
+    def set_faults(self, **knobs: dict[str, Any]) -> None:
         """From the next call on: turn(CreateVolume={"fails": "INTERNAL"}); none, none."""
-        turn(self.root, knobs)
+        set_faults(self.root, knobs)
 
     @property
     def calls(self) -> list[str]:
@@ -254,7 +254,7 @@ class CsiDriver(
         new.replace(self._path(volume_id))
 
 
-def turn(root: Path, knobs: dict[str, Any]) -> None:
+def set_faults(root: Path, knobs: dict[str, Any]) -> None:
     """Turn the knobs of the driver of that root."""
     new = root / "knobs.new"
     new.write_text(json.dumps(knobs))

@@ -33,11 +33,11 @@ class FakeDispatcher(DispatcherServicer):
 
     def __init__(self) -> None:
         self.tasks: dict[str, api.Task] = {}
-        self.others: list[Any] = []
+        self.dependencies: list[Any] = []
         self.managers: list[api.WeightedPeer] = []
         self.node = api.Node(id="node")
         self.period = 0.05
-        self.refuse: SwarmError | None = None
+        self.session_error: SwarmError | None = None
         self.hangs = False
         self.requests: list[api.SessionRequest] = []
         self.statuses: dict[str, list[api.TaskStatus]] = {}
@@ -63,12 +63,12 @@ class FakeDispatcher(DispatcherServicer):
             self.tasks.pop(item.id, None)
         self._send([change(item, Action.REMOVE) for item in items])
 
-    def lose(self, item: Any) -> None:
+    def assign_silently(self, item: Any) -> None:
         """Assign this, and lose the message that says so."""
         self._keep(item)
         self._sequence += 1
 
-    def tell(self, **fields: Any) -> None:
+    def send_session_message(self, **fields: Any) -> None:
         """Send a message on the session's stream."""
         self._messages.put_nowait(api.SessionMessage(session_id=self.session_id, **fields))
 
@@ -89,13 +89,13 @@ class FakeDispatcher(DispatcherServicer):
 
     async def Session(self, request: Any, context: Any) -> AsyncIterator[api.SessionMessage]:  # noqa: N802
         self.requests.append(request)
-        if self.refuse is not None:
+        if self.session_error is not None:
             await self._notify()
-            raise self.refuse
+            raise self.session_error
         if not request.session_id or request.session_id != self.session_id:
             self.session_id = f"session-{next(self._sessions)}"
         self._messages = messages = asyncio.Queue()
-        self.tell(node=self.node, managers=self.managers)
+        self.send_session_message(node=self.node, managers=self.managers)
         await self._notify()
         while True:
             yield await messages.get()
@@ -111,7 +111,7 @@ class FakeDispatcher(DispatcherServicer):
     async def Assignments(self, request: Any, context: Any) -> AsyncIterator[Any]:  # noqa: N802
         self._check(request.session_id)
         self._assignments = assignments = asyncio.Queue()
-        everything = [*self.others, *self.tasks.values()]
+        everything = [*self.dependencies, *self.tasks.values()]
         self._send([change(item) for item in everything], Type.COMPLETE)
         while True:
             yield await assignments.get()
@@ -133,7 +133,7 @@ class FakeDispatcher(DispatcherServicer):
         if isinstance(item, api.Task):
             self.tasks[item.id] = item
         else:
-            self.others.append(item)
+            self.dependencies.append(item)
 
     def _send(self, changes: list[api.AssignmentChange], kind: int = Type.INCREMENTAL) -> None:
         before = self._sequence
@@ -166,7 +166,7 @@ async def serving(
         Authorizer(certificates.identity),
         certificates=certificates,
         clock=SystemClock(),
-        random=random.Random(0),
+        rng=random.Random(0),
     )
     port = server.listen_remote(f"127.0.0.1:{port}")
     running = asyncio.create_task(server.run(0))

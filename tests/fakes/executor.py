@@ -20,7 +20,7 @@ from workers.agent.executors.errors import AlreadyStartedError, ExitError, GoneE
 
 
 @dataclass(slots=True)
-class Knobs:
+class TaskBehaviour:
     """How a task behaves; a failure is raised each time, until it is taken away."""
 
     runs_for: float | None = None  # seconds; None: until it is stopped
@@ -56,15 +56,15 @@ class FakeExecutor:
         self.address = "supervisor:///fake"
         self.clock = clock
         self.image = image
-        self.knobs = Knobs()
-        self.of: dict[str, Knobs] = {}
+        self.behaviour = TaskBehaviour()
+        self.overrides: dict[str, TaskBehaviour] = {}
         self.processes: dict[str, FakeProcess] = {}
         self.calls: Counter[tuple[str, str]] = Counter()
         self.starts: Counter[str] = Counter()
         self.node = api.Node()
         self.describe_fails: Exception | None = None
-        self.beginning = 0
-        self.most_beginning = 0
+        self.starting = 0
+        self.max_starting = 0
 
     async def run(self) -> None:
         await asyncio.Event().wait()
@@ -100,8 +100,8 @@ class FakeController:
         self.dependencies = dependencies
 
     @property
-    def knobs(self) -> Knobs:
-        return self.executor.of.get(self.task.id, self.executor.knobs)
+    def behaviour(self) -> TaskBehaviour:
+        return self.executor.overrides.get(self.task.id, self.executor.behaviour)
 
     @property
     def process(self) -> FakeProcess:
@@ -119,8 +119,8 @@ class FakeController:
         async with self._beginning():
             self._called("prepare")
             await asyncio.sleep(0)
-            _fail(self.knobs.prepare_fails)
-            if self.knobs.prepare_hangs:
+            _fail(self.behaviour.prepare_fails)
+            if self.behaviour.prepare_hangs:
                 await asyncio.Event().wait()
             self.executor.processes.setdefault(self.task.id, FakeProcess())
 
@@ -128,29 +128,29 @@ class FakeController:
         async with self._beginning():
             self._called("start")
             await asyncio.sleep(0)
-            _fail(self.knobs.start_fails)
+            _fail(self.behaviour.start_fails)
             if self.process.started:
                 message = f"task {self.task.id} was started before"
                 raise AlreadyStartedError(message)
             self.process.started = True
             self.executor.starts[self.task.id] += 1
-            if self.knobs.start_hangs:
+            if self.behaviour.start_hangs:
                 await asyncio.Event().wait()
 
     async def wait(self) -> None:
         self._called("wait")
         process = self.process
-        if self.knobs.runs_for is not None and not process.ended.is_set():
-            await self.executor.clock.sleep(self.knobs.runs_for)
-            process.end(self.knobs.exits_with)
+        if self.behaviour.runs_for is not None and not process.ended.is_set():
+            await self.executor.clock.sleep(self.behaviour.runs_for)
+            process.end(self.behaviour.exits_with)
         await process.ended.wait()
         if process.exit_code:
             raise ExitError(process.exit_code)
 
     async def shutdown(self) -> None:
         self._called("shutdown")
-        _fail(self.knobs.shutdown_fails)
-        if self.knobs.ignores_stop:
+        _fail(self.behaviour.shutdown_fails)
+        if self.behaviour.ignores_stop:
             await self.process.ended.wait()
         self.process.end(143)
 
@@ -164,7 +164,7 @@ class FakeController:
 
     async def remove(self) -> None:
         self._called("remove")
-        _fail(self.knobs.remove_fails)
+        _fail(self.behaviour.remove_fails)
         gone = self.executor.processes.pop(self.task.id, None)
         if gone is not None:
             gone.end(137)
@@ -173,7 +173,7 @@ class FakeController:
         self._called("close")
 
     async def container_status(self) -> api.ContainerStatus:
-        _fail(self.knobs.status_fails)
+        _fail(self.behaviour.status_fails)
         process = self.executor.processes.get(self.task.id)
         if process is None:
             return api.ContainerStatus()
@@ -199,11 +199,11 @@ class _Beginning:
         self._executor = executor
 
     async def __aenter__(self) -> None:
-        self._executor.beginning += 1
-        self._executor.most_beginning = max(self._executor.most_beginning, self._executor.beginning)
+        self._executor.starting += 1
+        self._executor.max_starting = max(self._executor.max_starting, self._executor.starting)
 
     async def __aexit__(self, *_: object) -> None:
-        self._executor.beginning -= 1
+        self._executor.starting -= 1
 
 
 def _fail(failure: BaseException | None) -> None:

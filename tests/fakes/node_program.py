@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from swarmd.config import NodeConfig
-from swarmd.node.node import Means
+from swarmd.node.node import Dependencies
 from swarmd.node.run import run_node
 from swarmd.supervision.command import Command
 from swarmd.supervision.restarts import Limits
@@ -37,7 +37,7 @@ def main() -> None:
     def reload() -> NodeConfig:
         return replace(config, log_level=Path(options["log_level_file"]).read_text().strip())
 
-    means = Means(limits=Limits(**options.get("limits", {})), command=command)
+    means = Dependencies(limits=Limits(**options.get("limits", {})), command=command)
     sys.exit(asyncio.run(run_node(config, reload, means)))
 
 

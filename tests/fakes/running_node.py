@@ -12,8 +12,8 @@ from pathlib import Path
 
 PROGRAM = str(Path(__file__).with_name("node_program.py"))
 ROOT = str(Path(__file__).parent.parent.parent)
-PATIENT = {"alive_period_seconds": 0.1}  # production's patience: the machine may be busy
-WATCHFUL = {"alive_seconds": 1.0, "orphan_seconds": 1.0}
+DEFAULT_LIMITS = {"alive_period_seconds": 0.1}  # production's patience: the machine may be busy
+SHORT_TIMEOUTS = {"alive_seconds": 1.0, "orphan_seconds": 1.0}
 """Limits for tests in which a worker hangs."""
 
 
@@ -26,7 +26,7 @@ def eventually(condition: Callable[[], object], seconds: float = 30.0) -> float:
     return time.monotonic() - begun
 
 
-def lives(pid: int) -> bool:
+def is_alive(pid: int) -> bool:
     """Whether that process runs; a zombie does not."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
@@ -40,7 +40,7 @@ class RunningNode:
 
     def __init__(self, state_dir: Path, /, *, environment=None, **options):
         self.state_dir = state_dir
-        options["limits"] = {**PATIENT, **options.get("limits", {})}
+        options["limits"] = {**DEFAULT_LIMITS, **options.get("limits", {})}
         self.argv = [sys.executable, PROGRAM, json.dumps({"state_dir": str(state_dir), **options})]
         self.environment = {**os.environ, "PYTHONPATH": ROOT, **(environment or {})}
         self._pids: set[int] = set()
@@ -56,7 +56,7 @@ class RunningNode:
             self._process.kill()
             self._process.wait()
         for pid in self._pids:
-            if lives(pid):
+            if is_alive(pid):
                 os.kill(pid, signal.SIGKILL)
         if self._process is not None:
             self._stderr.close()

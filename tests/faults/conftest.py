@@ -6,13 +6,13 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster import RealNode
-from tests.support.disks import mounting
+from tests.support.disks import tmpfs_mounts
 
 
 @pytest.fixture
 def mount() -> Iterator[Callable[[str], Path]]:
     """`disks.mounting`, until the test is over."""
-    with mounting() as tmpfs:
+    with tmpfs_mounts() as tmpfs:
         yield tmpfs
 
 

@@ -10,7 +10,7 @@ import grpc
 import pytest
 
 from swarmd import api
-from tests.fakes.running_node import lives
+from tests.fakes.running_node import is_alive
 from tests.support import builders
 from tests.support.cluster import RealNode, wait
 
@@ -131,7 +131,7 @@ def test_a_task_that_ignores_its_stop_signal_is_killed_after_its_grace(node: Rea
     wait(ready.exists, "the trap")
     begun = time.monotonic()
     node.remove_service(service)
-    wait(lambda: not lives(pid), "its end")
+    wait(lambda: not is_alive(pid), "its end")
     assert time.monotonic() - begun > 1.4  # it had its grace
 
 
@@ -146,10 +146,10 @@ def test_a_daemon_that_a_task_forked_is_gone_with_its_service(node: RealNode, ma
     daemon = int(file.read_text())
     try:
         node.remove_service(service)
-        wait(lambda: not lives(main) and not lives(daemon), "their end")
+        wait(lambda: not is_alive(main) and not is_alive(daemon), "their end")
         assert main not in node.task_processes()
     finally:
-        if lives(daemon):
+        if is_alive(daemon):
             os.kill(daemon, signal.SIGKILL)  # nothing else would find it
 
 

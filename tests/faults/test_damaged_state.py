@@ -61,7 +61,7 @@ def refuse_and_restore(node: RealNode, path: Path, damage: Callable[[bytes], byt
     path.write_bytes(damage(sound))
     before = contents(path.parent)
     try:
-        status, line = node.refused()
+        status, line = node.run_until_exit()
         assert (ExitStatus.CANNOT_BOOT, True) == (status, str(path) in line), line
         assert before == contents(path.parent)
     finally:

@@ -10,11 +10,11 @@ import pytest
 from swarmd import api
 from swarmd.api.nodes import forms_quorum
 from tests.support.cluster import RealNode, wait
-from tests.support.quorum import manager_token, node_id, stopped, why_not
+from tests.support.quorum import manager_token, node_id, skip_reason, suspend
 
 pytestmark = [
     pytest.mark.faults,
-    pytest.mark.skipif(bool(why_not()), reason=why_not() or ""),
+    pytest.mark.skipif(bool(skip_reason()), reason=skip_reason() or ""),
     pytest.mark.timeout(300),
 ]
 _CANNOT_BOOT = 78
@@ -56,7 +56,7 @@ class HostWithout(RealNode):
     def refused_with(self, *options: str) -> str:
         """What it says as it ends by itself, unable to boot."""
         self.options = options
-        status, said = self.refused()
+        status, said = self.run_until_exit()
         assert _CANNOT_BOOT == status, said
         return said
 
@@ -159,7 +159,7 @@ def is_promoted_in_vain(first: HostWithout, other: HostWithout) -> None:
     other.install_etcd()
     os.kill(other.worker_pid("agent"), signal.SIGKILL)  # it says what it has as it starts
     wait(lambda: forms_quorum(listed(first, name)), "that it says so")
-    with stopped([other.worker_pid("agent")]):
+    with suspend([other.worker_pid("agent")]):
         other.remove_etcd()
         promote(first, name)
     wait(

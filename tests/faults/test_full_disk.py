@@ -14,7 +14,7 @@ import pytest
 from swarmd import api
 from swarmd.errors import CannotBootError, ExitStatus
 from swarmd.store import SqliteBackend
-from swarmd.store.sqlite_file import make_file
+from swarmd.store.sqlite_file import write_database
 from tests.support import builders
 from tests.support.cluster import RealNode, wait
 from tests.support.disks import fill
@@ -31,7 +31,7 @@ def test_a_start_on_a_full_disk_is_refused_and_works_with_room(
     disk = mount(_SIZE)
     node.state_dir = disk / "state"
     ballast = fill(disk)
-    status, line = node.refused()
+    status, line = node.run_until_exit()
     assert ExitStatus.CANNOT_BOOT == status
     assert str(node.state_dir) in line
     assert "No space left on device" in line
@@ -50,7 +50,7 @@ def test_a_restart_on_a_full_disk_is_refused_and_loses_nothing(
     process.send_signal(signal.SIGTERM)
     process.wait(30)
     ballast = fill(disk)
-    status, line = node.refused()
+    status, line = node.run_until_exit()
     assert (ExitStatus.CANNOT_BOOT, True) == (status, str(node.state_dir) in line), line
     assert "full" in line
     started = node.swarmd("start")
@@ -67,7 +67,7 @@ def test_a_first_start_with_little_room_is_refused_in_one_line(
     disk = mount("size=4m")
     node.state_dir = disk / "state"
     fill(disk, left << 10)
-    status, line = node.refused()
+    status, line = node.run_until_exit()
     assert (ExitStatus.CANNOT_BOOT, True) == (status, str(node.state_dir) in line), line
     assert any(words in line for words in ("full", "No space left")), line
     assert "Traceback" not in node.log
@@ -123,12 +123,12 @@ def test_a_store_sealed_anew_on_a_nearly_full_disk_is_whole(mount: Callable[[str
     disk = mount("size=2m")
     path = disk / "swarm.db"
     rows = [("task", str(number), 1, 0, bytes(4000)) for number in range(50)]
-    make_file(path, 1, 1, rows)
+    write_database(path, 1, 1, rows)
     taken = path.stat().st_size
     for left in range(0, taken + (200 << 10), 8192):
         ballast = fill(disk, left)
         with contextlib.suppress(sqlite3.Error, OSError):
-            make_file(path, 1, 2, rows)
+            write_database(path, 1, 2, rows)
         ballast.unlink()
         with contextlib.closing(sqlite3.connect(path)) as connection:
             assert ("ok",) == connection.execute("PRAGMA integrity_check").fetchone()

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.fakes.running_node import lives
+from tests.fakes.running_node import is_alive
 from tests.support.cluster import RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
@@ -22,7 +22,7 @@ def test_a_parent_killed_under_supervisord_is_back_and_adopts_its_tasks(node: Re
     pids = node.wait_running(service, 5)
     parent, workers = node.pid, [node.worker_pid(name) for name in WORKERS]
     os.kill(parent, signal.SIGKILL)
-    wait(lambda: not any(map(lives, workers)), "the workers' leaving")
+    wait(lambda: not any(map(is_alive, workers)), "the workers' leaving")
     node.wait_ready(without=parent)
     assert_adopted(node, service, pids)
     assert 0 == node.swarmd("status").returncode
@@ -60,7 +60,7 @@ def test_after_supervisord_was_killed_the_next_start_converges_without_orphans(
     if early:
         os.kill(agent, signal.SIGSTOP)
     os.kill(node.supervisord_pid(), signal.SIGKILL)
-    wait(lambda: not any(map(lives, before.values())), "the tasks' end")
+    wait(lambda: not any(map(is_alive, before.values())), "the tasks' end")
     wait(lambda: early or not node.is_locked(), "swarmd's leaving")
     with concurrent.futures.ThreadPoolExecutor(1) as pool:
         starting = pool.submit(node.start)
@@ -69,8 +69,8 @@ def test_after_supervisord_was_killed_the_next_start_converges_without_orphans(
             time.sleep(1)  # `swarmd start` looks meanwhile
             os.kill(agent, signal.SIGCONT)
         starting.result()
-    assert not lives(parent)
-    assert not any(map(lives, workers))
-    after = node.wait_running(service, 5, besides=before)  # a task runs once
+    assert not is_alive(parent)
+    assert not any(map(is_alive, workers))
+    after = node.wait_running(service, 5, exclude=before)  # a task runs once
     assert {pid: task for task, pid in after.items()} == node.task_processes()
     assert 2 == sum("supervisord -c" in line for line in node.processes().values())

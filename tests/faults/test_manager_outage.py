@@ -12,7 +12,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import restarts
-from tests.interop.peers import DockerHost, docker_host
+from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support import builders
 from tests.support.cluster import wait
 from tests.support.networks import Lan, NetNode, lan
@@ -90,7 +90,7 @@ class Cluster:
     @contextlib.contextmanager
     def manager_stopped(self) -> Iterator[None]:
         os.kill(self.manager.pid, signal.SIGTERM)
-        self.manager.wait_ended()
+        self.manager.wait_exit()
         try:
             yield
         finally:
@@ -111,7 +111,7 @@ def shared_cluster() -> Iterator[Cluster]:
         with NetNode(docker.host, *engines) as worker:
             del worker.environment["SWARMD_NETWORKS"]
             manager.run()
-            manager.beat_every(2)
+            manager.set_heartbeat_period(2)
             worker.join(manager.address, manager.worker_token)
             cluster = Cluster(network, manager, worker, docker)
             cluster.ctl("node", "update", "--availability=drain", manager.id)
@@ -124,7 +124,7 @@ def shared_cluster() -> Iterator[Cluster]:
 @pytest.fixture
 def cluster(shared_cluster: Cluster, tmp_path: Path) -> Iterator[Cluster]:
     shared_cluster.events = tmp_path
-    shared_cluster.worker.forget_log()
+    shared_cluster.worker.clear_log()
     yield shared_cluster
     print(shared_cluster.worker.log)  # noqa: T201  shown if the test fails
     for service_id in {task.service_id for task in shared_cluster.manager.tasks()}:
@@ -170,7 +170,7 @@ def test_crash_is_restarted_while_the_manager_hangs(cluster: Cluster):
 def test_pinned_task_survives_a_partition_and_movable_task_is_replaced(cluster: Cluster):
     pinned = [cluster.create(image, image, "--label=swarmd.pin=true") for image in IMAGES]
     movable = cluster.create("movable", "host")
-    with cluster.network.cut(cluster.worker.host):
+    with cluster.network.partition(cluster.worker.host):
         cluster.crash("movable")
         cluster.wait_runs("movable", 2)
         cluster.manager.wait_state(cluster.worker.id, NodeState.DOWN)

@@ -11,9 +11,9 @@ import pytest
 from swarmd.api import restarts
 from tests.support.cluster import RealNode, wait
 from tests.support.networks import NetNode, lan
-from tests.support.quorum import formed, why_not
-from tests.support.reference import ROOT
-from tests.support.releases import Upgradable, checked_out, installed
+from tests.support.paths import ROOT
+from tests.support.quorum import manager_cluster, skip_reason
+from tests.support.releases import UpgradableNode, check_out, install_release
 
 pytestmark = pytest.mark.timeout(240)
 
@@ -64,9 +64,9 @@ def crash_and_wait_restarted(node: RealNode) -> tuple[int, str]:
     return new_pid, task_id
 
 
-@pytest.mark.skipif(bool(why_not()), reason=why_not() or "")
+@pytest.mark.skipif(bool(skip_reason()), reason=skip_reason() or "")
 def test_manager_without_quorum_restarts_its_tasks_also_after_a_reboot():
-    with formed(2) as managers:
+    with manager_cluster(2) as managers:
         survivor, other = managers.nodes
         service = create(survivor, "--mode=global", "host", "sleep", "1000")
         survivor.wait_running(service, 2)
@@ -77,14 +77,14 @@ def test_manager_without_quorum_restarts_its_tasks_also_after_a_reboot():
         survivor.spawn()
         wait(lambda: list(survivor.task_processes().values()) == [task_id], "the task to resume")
 
-        managers.wait_whole()
+        managers.wait_healthy()
         wait(lambda: survivor.task_processes().keys() <= set(survivor.running().values()))
 
 
 def test_previous_release_accepts_local_restarts_and_shutdowns(tmp_path):
-    old = installed(checked_out(RELEASE_0_2_0, tmp_path / "source"), tmp_path / "old")
-    new = installed(ROOT, tmp_path / "new")
-    with Upgradable() as manager, Upgradable() as worker:
+    old = install_release(check_out(RELEASE_0_2_0, tmp_path / "source"), tmp_path / "old")
+    new = install_release(ROOT, tmp_path / "new")
+    with UpgradableNode() as manager, UpgradableNode() as worker:
         manager.use(old)
         manager.start()
         token = manager.ctl("cluster", "join-token", "-q", "worker").stdout.strip()
@@ -97,7 +97,7 @@ def test_previous_release_accepts_local_restarts_and_shutdowns(tmp_path):
 
         assert worker.swarmd("stop", "--tasks").returncode == 0
         worker.start()
-        manager.wait_running(service, 1, besides=first)
+        manager.wait_running(service, 1, exclude=first)
 
         assert manager.swarmd("stop").returncode == 0
         pid, task_id = crash_and_wait_restarted(worker)

@@ -14,7 +14,7 @@ NOBODY = 65534
 AS_NOBODY = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups"]
 UNPRIVILEGED = AS_NOBODY if os.getuid() == 0 else []
 
-pytestmark = pytest.mark.skipif(bool(quorum.why_not()), reason=quorum.why_not())
+pytestmark = pytest.mark.skipif(bool(quorum.skip_reason()), reason=quorum.skip_reason())
 
 
 class UnprivilegedNode(RealNode):
@@ -30,7 +30,7 @@ class UnprivilegedNode(RealNode):
 def test_managers_fail_over_and_repair_etcd_directories_of_older_releases():
     if subprocess.call([*UNPRIVILEGED, sys.executable, "-Ic", "import swarmd.cli"]):
         pytest.skip("the user nobody cannot read this checkout")
-    with quorum.formed(3, lambda _: UnprivilegedNode()) as managers:
+    with quorum.manager_cluster(3, lambda _: UnprivilegedNode()) as managers:
         leader = managers.leader
         follower = managers.others(leader)[0]
         service = follower.create_service("sleep", "1000", replicas=3, dir="/")
@@ -43,7 +43,7 @@ def test_managers_fail_over_and_repair_etcd_directories_of_older_releases():
         assert managers.leader is not leader
         for path in directories:
             path.chmod(0o600)
-        managers.wait_whole()
+        managers.wait_healthy()
 
         assert {path.stat().st_mode & 0o777 for path in directories} == {0o700}
         leader.wait_running(service, 3)

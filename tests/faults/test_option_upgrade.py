@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.test_upgrade import change_over
-from tests.support.reference import ROOT
-from tests.support.releases import Upgradable, checked_out, installed
+from tests.faults.test_upgrade import switch_release
+from tests.support.paths import ROOT
+from tests.support.releases import UpgradableNode, check_out, install_release
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
@@ -18,8 +18,8 @@ def umasks(tasks: dict[str, int]) -> list[str]:
 
 
 def test_stored_options_do_not_restart_tasks() -> None:
-    with Upgradable() as node:
-        old = installed(checked_out("1ac778c", node.root / "source"), node.root / "old")
+    with UpgradableNode() as node:
+        old = install_release(check_out("1ac778c", node.root / "source"), node.root / "old")
         node.use(old)
         node.start()
         service = node.create_service("sleep", "10000", replicas=1)
@@ -32,7 +32,7 @@ def test_stored_options_do_not_restart_tasks() -> None:
 
         # 0.2.0 accepts both labels, and applies neither to the running task.
         update("--label-add=swarmd.umask=027", "--label-add=swarmd.stopasgroup=maybe")
-        change_over(node, installed(ROOT, node.root / "new"))
+        switch_release(node, install_release(ROOT, node.root / "new"))
         assert 'Warning: invalid swarmd.stopasgroup "maybe"' in update("--replicas=2")
         scaled = node.wait_running(service, 2)
         assert original.items() <= scaled.items()
@@ -42,6 +42,6 @@ def test_stored_options_do_not_restart_tasks() -> None:
         replaced = node.wait_running(service, 2)
         assert ["0077", "0077"] == umasks(replaced)
 
-        change_over(node, old)
+        switch_release(node, old)
         update("--replicas=3")
         assert replaced.items() <= node.wait_running(service, 3).items()

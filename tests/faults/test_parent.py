@@ -8,7 +8,7 @@ import time
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.fakes.running_node import WATCHFUL, RunningNode, eventually, lives
+from tests.fakes.running_node import SHORT_TIMEOUTS, RunningNode, eventually, is_alive
 
 pytestmark = pytest.mark.faults
 BOTH = ("agent", "manager")
@@ -43,16 +43,16 @@ def test_a_killed_worker_is_back_and_the_other_does_not_notice(tmp_path, name):
 @pytest.mark.parametrize("number", [signal.SIGSTOP, signal.SIGUSR1], ids=["stopped", "hung"])
 @pytest.mark.parametrize("name", BOTH)
 def test_a_worker_that_hangs_is_replaced(tmp_path, name, number):
-    with RunningNode(tmp_path, limits=WATCHFUL) as node:
+    with RunningNode(tmp_path, limits=SHORT_TIMEOUTS) as node:
         node.wait_ready()
         pid = node.worker_pid(name)
         os.kill(pid, number)
         node.wait_restarted(name, pid)
-        assert not lives(pid)
+        assert not is_alive(pid)
 
 
 def test_a_parent_that_was_stopped_keeps_its_workers(tmp_path):
-    with RunningNode(tmp_path, limits=WATCHFUL) as node:
+    with RunningNode(tmp_path, limits=SHORT_TIMEOUTS) as node:
         node.wait_ready()
         before = [node.worker_pid(name) for name in BOTH]
         node.signal(signal.SIGSTOP)
@@ -67,7 +67,7 @@ def test_workers_of_a_killed_parent_leave_by_themselves(tmp_path):
         node.wait_ready()
         pids = [node.worker_pid(name) for name in BOTH]
         node.signal(signal.SIGKILL)
-        eventually(lambda: not any(map(lives, pids)))
+        eventually(lambda: not any(map(is_alive, pids)))
         eventually(lambda: is_free(tmp_path))
         assert {"agent stopped", "manager stopped"} <= set(node.journal)
 
@@ -78,7 +78,7 @@ def test_a_hung_worker_of_a_killed_parent_leaves_too(tmp_path):
         pid = node.worker_pid("agent")
         os.kill(pid, signal.SIGUSR1)
         node.signal(signal.SIGKILL)
-        eventually(lambda: not lives(pid))
+        eventually(lambda: not is_alive(pid))
 
 
 def test_a_next_parent_waits_for_the_workers_of_a_killed_one(tmp_path):

@@ -6,24 +6,24 @@ import signal
 import pytest
 
 from swarmd.api import labels
-from tests.faults.test_upgrade import change_over
+from tests.faults.test_upgrade import switch_release
 from tests.support.cluster import wait
-from tests.support.reference import ROOT
-from tests.support.releases import Upgradable, checked_out, installed
+from tests.support.paths import ROOT
+from tests.support.releases import UpgradableNode, check_out, install_release
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
 
 def test_service_from_0_2_0_restarts_at_once_and_keeps_its_pin():
-    with Upgradable("--hostname=one") as node:
+    with UpgradableNode("--hostname=one") as node:
 
         def ctl(command):
             result = node.ctl(*command.split())
             assert result.returncode == 0, result.stderr
             return result.stdout
 
-        old = installed(checked_out("1ac778c", node.root / "source"), node.root / "old")
-        new = installed(ROOT, node.root / "new")
+        old = install_release(check_out("1ac778c", node.root / "source"), node.root / "old")
+        new = install_release(ROOT, node.root / "new")
         node.use(old)
         node.start()
         db = ctl(
@@ -31,19 +31,19 @@ def test_service_from_0_2_0_restarts_at_once_and_keeps_its_pin():
         ).strip()
         before = node.wait_running(db, 1)
 
-        change_over(node, new)
+        switch_release(node, new)
         os.kill(*before.values(), signal.SIGKILL)
-        running = node.wait_running(db, 1, besides=before)
+        running = node.wait_running(db, 1, exclude=before)
         (task,) = (task for task in node.tasks(db) if task.id in running)
         assert float(task.annotations.labels[labels.RESTART_DELAY]) == 0
         ctl("service update -d --pin db")
 
-        change_over(node, old)
+        switch_release(node, old)
         assert node.running(db) == running
         ctl("service scale -d db=0")
         wait(lambda: not node.tasks(db), "the removal of all tasks")
 
-        change_over(node, new)
+        switch_release(node, new)
         ctl("node drain one")
         ctl("service scale -d db=1")
         wait(lambda: "pinned to one (drained)" in ctl("service ps db"), "the explanation")

@@ -5,11 +5,11 @@ import contextlib
 import pytest
 
 from tests.support.networks import Lan, NetNode, lan
-from tests.support.quorum import formed, node_id, why_not
+from tests.support.quorum import manager_cluster, node_id, skip_reason
 
 pytestmark = [
     pytest.mark.faults,
-    pytest.mark.skipif(bool(why_not()), reason=why_not() or ""),
+    pytest.mark.skipif(bool(skip_reason()), reason=skip_reason() or ""),
     pytest.mark.timeout(300),
 ]
 
@@ -22,9 +22,9 @@ _LOSS = 0.05
 
 
 def test_with_the_ticks_of_a_slow_network_one_leads_and_writes_go_on() -> None:
-    with lan() as net, formed(3, lambda _: far_away(net)) as managers:
+    with lan() as net, manager_cluster(3, lambda _: far_away(net)) as managers:
         leader = node_id(managers.leader)
-        with managers.load(patience=60) as load:
+        with managers.load(timeout=60) as load:
             with contextlib.ExitStack() as slowly:
                 for node in managers.nodes:
                     assert isinstance(node, NetNode)

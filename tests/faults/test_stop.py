@@ -55,7 +55,7 @@ def test_after_a_stop_with_tasks_the_next_start_has_its_services_again(node: Rea
     before = node.wait_running(service, 3)
     assert 0 == node.swarmd("stop", "--tasks").returncode
     node.start()
-    after = node.wait_running(service, 3, besides=before)  # a task runs once
+    after = node.wait_running(service, 3, exclude=before)  # a task runs once
     assert set(after.values()) == node.task_processes().keys()
 
 
@@ -64,7 +64,7 @@ def test_a_stop_waits_for_the_workers_of_a_killed_parent(node: RealNode) -> None
     agent = node.worker_pid("agent")
     os.kill(agent, signal.SIGSTOP)
     os.kill(node.pid, signal.SIGKILL)
-    assert -signal.SIGKILL == node.wait_ended()  # it takes a moment to die
+    assert -signal.SIGKILL == node.wait_exit()  # it takes a moment to die
     assert "its parent was killed" in node.swarmd("status").stdout
     with ThreadPoolExecutor(1) as pool:
         stopping = pool.submit(node.swarmd, "stop")

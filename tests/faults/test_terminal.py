@@ -9,7 +9,7 @@ import pexpect
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.fakes.running_node import lives
+from tests.fakes.running_node import is_alive
 from tests.support.cluster import ROOT, RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
@@ -34,8 +34,8 @@ class Terminal:
         """Its exit status, and what it said since."""
         self.screen.expect(pexpect.EOF)
         self.screen.wait()
-        assert "Traceback" not in self.screen.before
-        return self.screen.exitstatus, self.screen.before
+        assert "Traceback" not in self.screen.original
+        return self.screen.exitstatus, self.screen.original
 
     def workers(self) -> list[int]:
         return [self.node.worker_pid(name) for name in WORKERS]
@@ -94,7 +94,7 @@ def test_ctrl_c_when_ready_stops_clean_and_leaves_the_tasks(terminal: Terminal) 
     status, said = terminal.end()
     assert ExitStatus.CLEAN == status
     assert "node is stopped" in said.splitlines()[-1]
-    assert not any(map(lives, workers))
+    assert not any(map(is_alive, workers))
     assert set(pids.values()) == node.task_processes().keys()
 
 
@@ -111,7 +111,7 @@ def test_a_second_ctrl_c_during_a_stop_kills_and_leaves_the_tasks(terminal: Term
     status, said = terminal.end()
     assert ExitStatus.FAILED == status
     assert "a second signal" in said.splitlines()[-1]
-    assert not any(map(lives, workers))
+    assert not any(map(is_alive, workers))
     assert set(pids.values()) == node.task_processes().keys()
     node.run()
     wait(lambda: pids == node.running(service), "the manager's knowledge of its tasks")
@@ -123,5 +123,5 @@ def test_two_ctrl_c_at_once_leave_no_worker(terminal: Terminal) -> None:
     terminal.interrupt()
     terminal.interrupt()
     assert terminal.end()[0] in {ExitStatus.CLEAN, ExitStatus.FAILED}
-    assert not any(map(lives, workers))
+    assert not any(map(is_alive, workers))
     assert_starts_again(terminal.node)

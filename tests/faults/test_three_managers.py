@@ -20,26 +20,28 @@ from pathlib import Path
 import pytest
 
 from swarmd import api
-from swarmd.security.key_file import is_sealed
+from swarmd.security.key_file import is_encrypted
 from swarmd.state.state_dir import StateDir
-from tests.integration.test_autolock import WRONG
+from tests.integration.test_autolock import WRONG_KEY
 from tests.support.cluster import wait
-from tests.support.killing import Killing
+from tests.support.doc_page import DocPage, Operator
+from tests.support.fault_injector import FaultInjector
 from tests.support.networks import Lan, lan
-from tests.support.page import Operator, Page
 from tests.support.quorum import (
     FAILOVER_SECONDS,
     Managers,
+    get_node,
     host_pids,
-    listed,
     signal_all,
-    why_not,
-    without_quorum,
+    skip_reason,
+    wait_quorum_error,
 )
 from tests.support.registers import Services
 from tests.support.shop import SHOP
 
-PAGE = Page("operations/high-availability.md", "operations/upgrading.md", "operations/security.md")
+PAGE = DocPage(
+    "operations/high-availability.md", "operations/upgrading.md", "operations/security.md"
+)
 ELSEWHERE = {"swarmctl node inspect"}
 """Commands of which the page only says that they are there; other tests type them."""
 KILLING_SECONDS = float(os.environ.get("SWARMD_KILLING_SECONDS", "25"))
@@ -72,8 +74,8 @@ class Three(Managers):
 
 @pytest.fixture(scope="module")
 def formed() -> Iterator[Three]:
-    if why_not():
-        pytest.skip(why_not())
+    if skip_reason():
+        pytest.skip(skip_reason())
     with (
         lan() as net,
         Operator(net.host(), "one", PAGE) as one,
@@ -83,7 +85,7 @@ def formed() -> Iterator[Three]:
         managers = Three([one, two, three])
         managers.net = net
         form(one, two, three)
-        managers.wait_whole()
+        managers.wait_healthy()
         managers.service = one.create_service("sleep", "10000", replicas=_TASKS)
         one.wait_running(managers.service, _TASKS)
         yield managers
@@ -91,8 +93,8 @@ def formed() -> Iterator[Three]:
 
 def form(one: Operator, two: Operator, three: Operator) -> None:
     """The others both at once."""
-    one.types("swarmd start --advertise-remote-api 10.0.0.1:4242")
-    shown = one.types("swarmctl cluster inspect default").stdout
+    one.run_documented("swarmd start --advertise-remote-api 10.0.0.1:4242")
+    shown = one.run_documented("swarmctl cluster inspect default").stdout
     token = re.search(r"Manager *: (SWMTKN-1-\S+)", shown)
     assert token is not None, shown
     for node in (one, two, three):
@@ -102,17 +104,17 @@ def form(one: Operator, two: Operator, three: Operator) -> None:
         "--join-addr 10.0.0.1:4242 --join-token-file token"
     )
     with ThreadPoolExecutor() as pool:
-        second = pool.submit(two.types, words)
-        pool.submit(three.types, words, **{"10.0.0.2": "10.0.0.3"}).result()
+        second = pool.submit(two.run_documented, words)
+        pool.submit(three.run_documented, words, **{"10.0.0.2": "10.0.0.3"}).result()
         second.result()
 
 
 @pytest.fixture
 def managers(formed: Three) -> Iterator[Three]:
     """Whole before the test, and whole again after it, with as many tasks, and no other service."""
-    formed.wait_whole()
+    formed.wait_healthy()
     yield formed
-    formed.wait_whole()
+    formed.wait_healthy()
     formed.remove_other_services()
     formed.nodes[0].wait_running(formed.service, _TASKS)
 
@@ -120,10 +122,10 @@ def managers(formed: Three) -> Iterator[Three]:
 @pytest.fixture
 def patient(managers: Three) -> Iterator[Three]:
     """A node may be away for a minute, as on a busy machine, until its tasks are given up."""
-    managers.nodes[0].beat_every(20)
+    managers.nodes[0].set_heartbeat_period(20)
     yield managers
-    managers.wait_whole()
-    managers.nodes[0].beat_every(5)
+    managers.wait_healthy()
+    managers.nodes[0].set_heartbeat_period(5)
 
 
 def test_every_command_on_the_page_is_typed_here() -> None:
@@ -133,14 +135,16 @@ def test_every_command_on_the_page_is_typed_here() -> None:
 
 def test_three_managers_are_listed_and_one_of_them_leads(managers: Three) -> None:
     for node in managers.nodes:
-        found = [line.split() for line in node.types("swarmctl node ls").stdout.splitlines()[1:]]
+        found = [
+            line.split() for line in node.run_documented("swarmctl node ls").stdout.splitlines()[1:]
+        ]
         assert 3 == len(found)
         assert ["Leader", "Reachable", "Reachable"] == sorted(line[-2] for line in found)
 
 
 def test_each_says_how_it_is(managers: Three) -> None:
     for node in managers.nodes:
-        _, *facts = quorum_line(node.types("swarmd status").stdout)
+        _, *facts = quorum_line(node.run_documented("swarmd status").stdout)
         facts = [one for one in facts if not one.startswith("etcd alarms")]  # of a busy machine
         assert ["etcd disk", "etcd memory", "lag"] == sorted(
             re.sub(r" [\d.]+( [KM]iB)?$", "", one) for one in facts
@@ -162,7 +166,7 @@ def quorum_line(shown: str) -> list[str]:
 @pytest.mark.timeout(600 + 4 * KILLING_SECONDS)
 def test_any_one_machine_is_killed_every_few_seconds(managers: Three) -> None:
     seed = random.randrange(1_000_000)
-    killing = Killing(managers, managers.net, managers.service, random.Random(seed))
+    killing = FaultInjector(managers, managers.net, managers.service, random.Random(seed))
     left = KILLING_SECONDS
     try:
         while left > 0:
@@ -173,7 +177,7 @@ def test_any_one_machine_is_killed_every_few_seconds(managers: Three) -> None:
             check_services(managers, services.check())
             left -= _AT_ONCE_SECONDS
     except BaseException as error:
-        error.add_note("\n".join([f"seed {seed}", *killing.done]))
+        error.add_note("\n".join([f"seed {seed}", *killing.events]))
         raise
 
 
@@ -185,7 +189,7 @@ def test_a_shop_and_its_nightly_job_go_on_through_kills(managers: Three, tmp_pat
     deployed = first.ctl("stack", "deploy", "-c", str(file), "shop")
     assert 0 == deployed.returncode, deployed.stderr
     for seed in range(2):
-        Killing(managers, managers.net, managers.service, random.Random(seed)).run(8)
+        FaultInjector(managers, managers.net, managers.service, random.Random(seed)).run(8)
         seen = len(nights.read_text().split()) if nights.exists() else 0
         wait(lambda seen=seen: len(nights.read_text().split()) > seen + 1, "two nights more")
     times = [int(one) for one in nights.read_text().split()]
@@ -226,7 +230,7 @@ def test_they_are_upgraded_one_after_the_other_under_load(managers: Three) -> No
         for node in (*managers.followers, managers.leader):
             node.install(version)
             node.types("swarmd restart")
-            managers.wait_whole()
+            managers.wait_healthy()
             wait(lambda node=node: has_version(managers, node, version), "the new version")
             configs.wait_written(20)
             services.wait_written(2)
@@ -243,12 +247,12 @@ def has_version(managers: Three, node: Operator, version: str) -> bool:
 def test_a_host_is_taken_away(managers: Three) -> None:
     one, _, three = managers.nodes
     gone = three.id
-    three.types("swarmd leave")
+    three.run_documented("swarmd leave")
     join(three, one)
     wait(
         lambda: [gone, "three", "Down"] in [line.split()[:3] for line in managers.listed()], "Down"
     )
-    one.types("swarmctl node rm NODE", NODE=gone)
+    one.run_documented("swarmctl node rm NODE", NODE=gone)
     assert 3 == len(managers.listed())
 
 
@@ -256,8 +260,8 @@ def test_a_lost_manager_is_forgotten(managers: Three) -> None:
     one, _, three = managers.nodes
     three.kill_all()
     shutil.rmtree(three.state_dir)
-    one.types("swarmctl node demote NODE", NODE="three")
-    one.types("swarmctl node rm --force NODE", NODE="three")
+    one.run_documented("swarmctl node demote NODE", NODE="three")
+    one.run_documented("swarmctl node rm --force NODE", NODE="three")
     assert 2 == len(managers.listed())
     join(three, one)
 
@@ -265,15 +269,15 @@ def test_a_lost_manager_is_forgotten(managers: Three) -> None:
 def join(node: Operator, other: Operator) -> None:
     """On a host that is of no cluster."""
     words = "swarmd join --join-addr 10.0.0.1:4242 --join-token-file token"
-    node.types(words, **{"10.0.0.1:4242": other.address})
+    node.run_documented(words, **{"10.0.0.1:4242": other.address})
 
 
 def test_a_manager_comes_back_with_another_address(managers: Three) -> None:
     three = managers.nodes[2]
-    three.types("swarmd stop")
-    three.move(next(_numbers))
-    three.types("swarmd start")
-    managers.wait_whole()
+    three.run_documented("swarmd stop")
+    three.change_address(next(_numbers))
+    three.run_documented("swarmd start")
+    managers.wait_healthy()
     wait(lambda: all(three.address in addresses(node) for node in managers.nodes), "known to all")
 
 
@@ -285,41 +289,43 @@ def addresses(node: Operator) -> str:
 def test_all_addresses_change_at_once(managers: Three) -> None:
     before = managers.nodes[0].running(managers.service)
     for node in managers.nodes:
-        node.types("swarmd stop")
-        node.move(next(_numbers))
+        node.run_documented("swarmd stop")
+        node.change_address(next(_numbers))
     one, two, three = managers.nodes
     words = "swarmd start --join-addr 10.0.0.2:4242"
     ways = [(one, two.address), (two, three.address), (three, one.address)]
     with ThreadPoolExecutor() as pool:
-        starts = [pool.submit(node.types, words, **{"10.0.0.2:4242": at}) for node, at in ways]
+        starts = [
+            pool.submit(node.run_documented, words, **{"10.0.0.2:4242": at}) for node, at in ways
+        ]
         for start in starts:
             start.result()
-    managers.wait_whole()
+    managers.wait_healthy()
     assert before == one.running(managers.service)
 
 
 def test_damaged_data_of_etcd_is_named_with_the_way_out(managers: Three) -> None:
     one, _, three = managers.nodes
     old = three.id
-    three.types("swarmd stop")
+    three.run_documented("swarmd stop")
     (log,) = (three.state_dir / "etcd/data/member/wal").glob("0000*.wal")
     sound = log.read_bytes()
     written = sound.rstrip(b"\0")
     log.write_bytes(written[:100] + bytes(len(written) - 200) + written[-100:])
-    refused = three.types("swarmd start", status=1)
+    refused = three.run_documented("swarmd start", status=1)
     assert str(three.state_dir / "etcd/data") in refused.stderr
     assert "swarmd leave --force" in refused.stderr
     assert "must be demoted" in one.ctl("node", "rm", "--force", old).stderr
-    one.types("swarmctl node demote OLD", OLD=old)
-    wait(lambda: listed(one, old).role == api.NodeRole.WORKER, "demoted")
-    one.types("swarmctl node rm --force OLD", OLD=old)
+    one.run_documented("swarmctl node demote OLD", OLD=old)
+    wait(lambda: get_node(one, old).role == api.NodeRole.WORKER, "demoted")
+    one.run_documented("swarmctl node rm --force OLD", OLD=old)
     log.write_bytes(sound)  # who was removed stays out, sound or not
-    refused = three.types("swarmd start", status=1)
+    refused = three.run_documented("swarmd start", status=1)
     assert f"node {old}" in refused.stderr
     assert "swarmd leave --force" in refused.stderr
-    three.types("swarmd leave --force")
+    three.run_documented("swarmd leave --force")
     join(three, one)
-    managers.wait_whole()
+    managers.wait_healthy()
     assert 3 == len(managers.listed())
 
 
@@ -327,31 +333,31 @@ def test_damaged_data_of_etcd_is_named_with_the_way_out(managers: Three) -> None
 def test_each_locked_manager_is_unlocked_after_a_start(managers: Three) -> None:
     one = managers.nodes[0]
     before = one.running(managers.service)
-    shown = one.types("swarmctl cluster update --autolock").stdout
+    shown = one.run_documented("swarmctl cluster update --autolock").stdout
     key = re.search(r"SWMKEY-1-\S+", shown)
     assert key is not None, shown
     sealed = [StateDir(node.state_dir).node_key for node in managers.nodes]
-    wait(lambda: all(is_sealed(path) for path in sealed), "sealed everywhere")
+    wait(lambda: all(is_encrypted(path) for path in sealed), "sealed everywhere")
     for node in managers.nodes:
-        node.types("swarmd stop")
+        node.run_documented("swarmd stop")
     for node in managers.nodes:
-        assert "locked" in node.types("swarmd start").stdout
-        assert "locked" in node.types("swarmd status", status=4).stdout
+        assert "locked" in node.run_documented("swarmd start").stdout
+        assert "locked" in node.run_documented("swarmd status", status=4).stdout
     assert "locked: unlock it with `swarmd unlock`" in one.ctl("node", "ls").stderr
-    wrong = one.types("swarmd unlock", given=f"{WRONG}\n", status=1)
+    wrong = one.run_documented("swarmd unlock", stdin=f"{WRONG_KEY}\n", status=1)
     assert "wrong unlock key" in wrong.stderr
-    one.types("swarmd unlock", given=f"{key[0]}\n")
-    said = without_quorum(one)
+    one.run_documented("swarmd unlock", stdin=f"{key[0]}\n")
+    said = wait_quorum_error(one)
     assert "2 of the 3 managers cannot be reached" in said
     assert [True, True] == [f"at {node.address}" in said for node in managers.others(one)]
     assert "unlock those that are locked" in said
     for node in managers.others(one):
-        node.types("swarmd unlock", given=f"{key[0]}\n")
-    managers.wait_whole()
+        node.run_documented("swarmd unlock", stdin=f"{key[0]}\n")
+    managers.wait_healthy()
     assert [] == [node for node in managers.nodes if key[0] in node.log]
     assert before == one.running(managers.service)
-    one.types("swarmctl cluster update --no-autolock")
-    wait(lambda: not any(is_sealed(path) for path in sealed), "open everywhere")
+    one.run_documented("swarmctl cluster update --no-autolock")
+    wait(lambda: not any(is_encrypted(path) for path in sealed), "open everywhere")
 
 
 def test_one_goes_on_alone_with_all_that_it_acknowledged(managers: Three) -> None:
@@ -362,12 +368,12 @@ def test_one_goes_on_alone_with_all_that_it_acknowledged(managers: Three) -> Non
         load.wait_written(20)
         two.kill_all()
         wait(lambda: 4 == one.swarmd("status").returncode, "no quorum")
-        assert "no quorum" in one.types("swarmctl node ls", status=1).stderr
-        one.types("swarmd stop")
-        one.types("swarmd start --force-new-cluster")
+        assert "no quorum" in one.run_documented("swarmctl node ls", status=1).stderr
+        one.run_documented("swarmd stop")
+        one.run_documented("swarmd start --force-new-cluster")
         load.wait_written()
     load.check()
-    shown = one.types("swarmd status").stdout
+    shown = one.run_documented("swarmd status").stdout
     assert "forced to go on without" in shown
     assert lost in shown
     assert "others' nodes are workers" in one.log
@@ -375,9 +381,9 @@ def test_one_goes_on_alone_with_all_that_it_acknowledged(managers: Three) -> Non
 
     two.spawn()
     wait(lambda: two.is_ready() and two.report["role"] == "worker", "back as a worker")
-    one.types("swarmctl node promote NODE", NODE="two")
-    one.types("swarmctl node rm --force NODE", NODE="three")
-    three.types("swarmd leave --force")
+    one.run_documented("swarmctl node promote NODE", NODE="two")
+    one.run_documented("swarmctl node rm --force NODE", NODE="three")
+    three.run_documented("swarmd leave --force")
     join(three, one)
-    managers.wait_whole()
+    managers.wait_healthy()
     signal_all(host_pids(one), signal.SIGKILL)  # started with that option again: it does no more

@@ -71,16 +71,16 @@ def test_a_plugin_that_is_gone_holds_up_new_tasks_alone_and_is_found_when_it_is_
     plugin: CsiPlugin, node: RealNode, name: str, tmp_path: Path
 ) -> None:
     create(node, name), create(node, f"{name}-2")
-    wait(lambda: plugin.attached(f"{name}-2") is not None, "both volumes")
+    wait(lambda: plugin.attached_nodes(f"{name}-2") is not None, "both volumes")
     first = serve(node, name, tmp_path / "a")
     running = node.wait_running(first, 1)
-    plugin.turn(NodePublishVolume={"fails": "INTERNAL"})
+    plugin.configure(NodePublishVolume={"fails": "INTERNAL"})
     late = serve(node, f"{name}-2", tmp_path / "b")
     wait(lambda: "refused NodePublishVolume: told to fail" in err(node, late, PREPARING), "why")
     plugin.kill()
     wait(lambda: "does not answer at" in err(node, late, PREPARING), "that it is gone")
     assert running.items() <= node.running().items()
-    plugin.turn()
+    plugin.configure()
     plugin.start()
     node.wait_running(late, 1)
     assert running.items() <= node.running().items()
@@ -90,14 +90,14 @@ def test_a_plugin_that_is_gone_holds_up_new_tasks_alone_and_is_found_when_it_is_
 def test_a_manager_killed_in_the_middle_of_a_call_is_taken_over_from(
     plugin: CsiPlugin, node: RealNode, name: str, tmp_path: Path
 ) -> None:
-    plugin.turn(CreateVolume={"hangs": 3}, ControllerPublishVolume={"hangs": 3})
+    plugin.configure(CreateVolume={"hangs": 3}, ControllerPublishVolume={"hangs": 3})
     with manager_killed_in(node, plugin, "CreateVolume"):
         create(node, name)
     with manager_killed_in(node, plugin, "ControllerPublishVolume"):
         service = serve(node, name, tmp_path / "a")
-    plugin.turn()
+    plugin.configure()
     node.wait_running(service, 1)
-    assert ["here"] == plugin.attached(name)
+    assert ["here"] == plugin.attached_nodes(name)
     node.remove_service(service)
 
 
@@ -123,7 +123,7 @@ def test_an_agent_killed_with_a_volume_mounted_unmounts_it_in_its_next_life(
     node.wait_ready(without=agent)
     assert before == node.running(service)
     node.remove_service(service)
-    wait(lambda: [] == plugin.attached(name), "detached")
+    wait(lambda: [] == plugin.attached_nodes(name), "detached")
     wait(lambda: {} == publish_states(node, volume_id), "its status")
     assert not (node.state_dir / "csi/dirs/published" / volume_id).exists()
 
@@ -138,7 +138,7 @@ def test_a_volume_removed_by_force_is_unmounted_once_its_task_has_ended(
     node.call("RemoveVolume", force)
     published = node.state_dir / "csi/dirs/published" / volume_id
     create(node, f"{name}-2")
-    wait(lambda: plugin.attached(f"{name}-2") is not None, "something later")
+    wait(lambda: plugin.attached_nodes(f"{name}-2") is not None, "something later")
     assert published.exists()
     assert before == node.running(service)
     node.remove_service(service)
@@ -165,17 +165,17 @@ def test_a_lost_node_keeps_its_volume_until_it_is_removed(
         drain(node, own.id, api.NodeSpec.Availability.DRAIN)
         service = serve(node, name, tmp_path / "a")
         node.wait_running(service, 1)
-        assert ["there"] == plugin.attached(name)
+        assert ["there"] == plugin.attached_nodes(name)
         drain(node, own.id, api.NodeSpec.Availability.ACTIVE)
         (lost,) = publish_states(node, volume_id)
         worker.kill_all()
         wait(lambda: describe(node, lost).status.state == DOWN, "DOWN")
         in_use = f"volume {name} is in use by another task"
         wait(lambda: in_use in err(node, service, PENDING), "why it waits")
-        assert ["there"] == plugin.attached(name)
+        assert ["there"] == plugin.attached_nodes(name)
         node.call("RemoveNode", api.RemoveNodeRequest(node_id=lost, force=True))
         node.wait_running(service, 1)
-        assert ["here"] == plugin.attached(name)
+        assert ["here"] == plugin.attached_nodes(name)
         assert [own.id] == list(publish_states(node, volume_id))
 
 

@@ -8,14 +8,14 @@ import dns.name
 
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundTask
-from swarmd.state.dns_clients import Asker
-from tests.support.names import NODE, network, service
+from swarmd.state.dns_clients import DnsClient
+from tests.support.dns_server import NODE, network, service
 from workers.names import messages
-from workers.names.answers import answer
-from workers.names.exchange import is_answer
-from workers.names.picture import Picture
+from workers.names.answers import answer_query
+from workers.names.exchange import is_response_to
+from workers.names.snapshots import Snapshot
 
-CLUSTER = Picture(
+CLUSTER = Snapshot(
     FollowResponse(
         networks=[network("front")],
         nodes=[{"id": NODE, "addresses": {"front": "10.1.0.254"}}],
@@ -52,7 +52,7 @@ def check(data: bytes) -> None:
     # Clear the opcode, because dnspython applies other rules to UPDATE messages.
     response = dns.message.from_wire(wire[:2] + bytes([wire[2] & 0x87]) + wire[3:])
     if query:
-        assert is_answer(wire, data)
+        assert is_response_to(wire, data)
     if reference is None:
         return
     if query is None:
@@ -61,7 +61,7 @@ def check(data: bytes) -> None:
     (question,) = reference.question
     labels = [label.replace(b".", b"\\.") for label in question.name.canonicalize().labels[:-1]]
     assert (b".".join(labels), question.rdtype) == (query.name.encode("latin-1"), query.type)
-    assert max(512, reference.payload) == query.room
+    assert max(512, reference.payload) == query.udp_size
     assert reference.is_response(response)
     assert reference.edns == response.edns
     assert reference.ednsflags & dns.flags.DO == response.ednsflags
@@ -73,8 +73,8 @@ def _respond(data: bytes) -> tuple[messages.Query | None, bytes]:
     except messages.NotAQueryError:
         return None, b""
     except messages.BadQueryError as error:
-        return None, error.answer
-    result = answer(query, Asker("", ["front"]), CLUSTER, list.reverse)
+        return None, error.response
+    result = answer_query(query, DnsClient("", ["front"]), CLUSTER, list.reverse)
     return query, messages.write_answer(query, result or messages.Answer(), 512)
 
 

@@ -91,7 +91,7 @@ def parse_with_h2(data: bytes) -> dict | None:
 def _check_frames(output: memoryview) -> None:
     while output:
         frame, size = Frame.parse_frame_header(output[:9])
-        assert size <= frames.LONGEST
+        assert size <= frames.MAX_PAYLOAD_BYTES
         frame.parse_body(output[9 : 9 + size])
         output = output[9 + size :]
 

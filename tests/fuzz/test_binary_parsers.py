@@ -20,7 +20,7 @@ def test_seeds_are_valid():
         requests = http2.parse(seed, 1)
         assert requests
         assert http2.parse_with_h2(seed) == requests
-    assert {"10.0.0.1"} == messages.read(gossip.SEEDS[-1]).hosts
+    assert {"10.0.0.1"} == messages.parse_members(gossip.SEEDS[-1]).hosts
 
 
 def test_msgpack_negative_fixint():

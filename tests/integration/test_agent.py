@@ -21,10 +21,10 @@ from swarmd.security.root_ca import RootCA
 from swarmd.system.etcd_program import find_etcd
 from tests.fakes.agent_node import MANAGER_NODE, ROOT, Node
 from tests.fakes.dispatcher import FakeDispatcher, free_port, serving
-from tests.fakes.executor import Knobs
+from tests.fakes.executor import TaskBehaviour
 from tests.support import builders
-from tests.support.etcd import why_not
-from tests.unit.security.builders import node_of
+from tests.support.etcd import skip_reason
+from tests.unit.security.builders import make_certificates
 from workers.agent.__main__ import main, run_agent
 from workers.agent.executors.choose import Engines
 from workers.agent.session import session
@@ -74,7 +74,7 @@ async def test_a_node_registers_with_its_description_and_is_ready(dispatcher, no
         assert "host-1" == description.hostname
         assert "linux" == description.platform.os
         assert description.resources.nano_cpus >= 1_000_000_000
-        quorum = [] if why_not() else [("Quorum", f"etcd-{find_etcd().version}")]
+        quorum = [] if skip_reason() else [("Quorum", f"etcd-{find_etcd().version}")]
         assert [("Engine", "supervisor"), *quorum] == [
             (plugin.type, plugin.name)
             for plugin in description.engine.plugins
@@ -176,13 +176,13 @@ async def test_an_agent_removes_what_was_unassigned_while_it_was_away(dispatcher
 
 
 async def test_a_removal_that_was_cut_short_goes_on(dispatcher, node) -> None:
-    node.engine.knobs = Knobs(remove_fails=OSError("busy"))
+    node.engine.behaviour = TaskBehaviour(remove_fails=OSError("busy"))
     dispatcher.assign(task := assigned())
     async with node.agent():
         await dispatcher.wait_state(task, S.RUNNING)
         dispatcher.unassign(task)
         await until(lambda: node.engine.calls["remove", task.id] > 0)
-    node.engine.knobs = Knobs()
+    node.engine.behaviour = TaskBehaviour()
     async with node.agent():
         await wait_gone(node, task)
 
@@ -288,14 +288,14 @@ async def test_a_removed_node_says_so_and_keeps_trying(dispatcher, node, caplog)
 
 async def test_a_certificate_of_another_swarm_is_named_in_the_log(dispatcher, node, caplog) -> None:
     foreign = RootCA.create(time.time())
-    node_of(foreign, time.time(), node_id="node", role=WORKER).save(node.state_dir)
+    make_certificates(foreign, time.time(), node_id="node", role=WORKER).save(node.state_dir)
     async with node.agent():
         await until(lambda: "do not trust each other's certificates" in caplog.text)
 
 
 async def test_a_certificate_that_ran_out_is_named_in_the_log(dispatcher, node, caplog) -> None:
     long_ago = time.time() - 100 * 24 * 3600
-    node_of(ROOT, long_ago, node_id="node", role=WORKER).save(node.state_dir)
+    make_certificates(ROOT, long_ago, node_id="node", role=WORKER).save(node.state_dir)
     async with node.agent():
         await until(lambda: "does not accept this node's certificate" in caplog.text)
     reasons = [getattr(record, "swarmd_fields", {}).get("reason") for record in caplog.records]
@@ -343,7 +343,7 @@ async def test_the_parent_hears_how_many_tasks_there_are(dispatcher, node) -> No
 
 
 def facts(node: Node) -> dict[str, str]:
-    told = [message.facts for message in node.said if isinstance(message, Status)]
+    told = [message.facts for message in node.messages if isinstance(message, Status)]
     return told[-1] if told else {}
 
 

@@ -12,7 +12,7 @@ from swarmd.security import key_file, unlock_key
 from swarmd.state.state_dir import StateDir
 from tests.support.cluster import RealNode, wait
 
-WRONG = unlock_key.show(b"x" * 32)
+WRONG_KEY = unlock_key.encode(b"x" * 32)
 
 
 @pytest.fixture(scope="module")
@@ -37,7 +37,7 @@ def wait_sealed(node: RealNode, key: str) -> None:
     path = StateDir(node.state_dir).node_key
 
     def opens() -> bool:
-        if not key_file.is_sealed(path) or b"raft-dek-pending" in path.read_bytes():
+        if not key_file.is_encrypted(path) or b"raft-dek-pending" in path.read_bytes():
             return False
         try:
             key_file.unlock(path, unlock_key.parse(key))
@@ -49,12 +49,12 @@ def wait_sealed(node: RealNode, key: str) -> None:
 
 
 def unlock(node: RealNode, key: str) -> "subprocess.CompletedProcess[str]":
-    return node.swarmd("unlock", given=f"{key}\n")
+    return node.swarmd("unlock", stdin=f"{key}\n")
 
 
 def stop(node: RealNode) -> None:
     os.kill(node.pid, signal.SIGTERM)
-    assert 0 == node.wait_ended(), node.log
+    assert 0 == node.wait_exit(), node.log
 
 
 def locked(node: RealNode) -> None:
@@ -78,7 +78,7 @@ def test_a_locked_node_waits_for_its_key_and_says_so(node: RealNode) -> None:
     refused = node.ctl("node", "ls")
     assert "locked: unlock it with `swarmd unlock`" in refused.stderr
 
-    wrong = unlock(node, WRONG)
+    wrong = unlock(node, WRONG_KEY)
     assert (1, "Error: wrong unlock key\n") == (wrong.returncode, wrong.stderr)
     assert 1 == unlock(node, "no key at all").returncode
     assert "locked" == node.report["phase"]
@@ -107,7 +107,7 @@ def test_a_key_given_at_the_start_opens_and_a_wrong_one_waits_for_another(node: 
     node.options = (*options, f"--unlock-key={key}")
     node.run()
     stop(node)
-    node.options = (*options, f"--unlock-key={WRONG}")
+    node.options = (*options, f"--unlock-key={WRONG_KEY}")
     locked(node)
     assert "wrong unlock key" in node.report["reason"]
     assert 0 == unlock(node, key).returncode
@@ -145,7 +145,7 @@ def nothing_on_its_disk_opens_it(node: RealNode, key: str) -> None:
 def test_the_lock_comes_and_goes_while_the_node_runs(node: RealNode) -> None:
     options, node.options = node.options, ()
     assert 0 == node.ctl("cluster", "update", "--no-autolock").returncode
-    wait(lambda: not key_file.is_sealed(StateDir(node.state_dir).node_key), "open")
+    wait(lambda: not key_file.is_encrypted(StateDir(node.state_dir).node_key), "open")
     assert "not auto-locked" in node.ctl("cluster", "unlock-key").stdout
     stop(node)
     node.run()

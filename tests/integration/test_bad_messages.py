@@ -19,7 +19,7 @@ from swarmd.rpc.budgets import MAX_MESSAGE_BYTES
 from swarmd.rpc.channel import dial_control
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
-from tests.fakes.open_manager import OpenManager, open_manager
+from tests.fakes.in_process_manager import InProcessManager, in_process_manager
 from workers.agent.session.session import Session
 
 NOT_UTF8 = b"\xff\xfe"
@@ -27,24 +27,24 @@ SERVICE = "/docker.swarmkit.v1."
 
 
 @pytest.fixture
-async def manager() -> AsyncIterator[OpenManager]:
+async def manager() -> AsyncIterator[InProcessManager]:
     with tempfile.TemporaryDirectory(prefix="swd") as name:
-        async with open_manager(Path(name)) as manager:
+        async with in_process_manager(Path(name)) as manager:
             yield manager
 
 
 @pytest.fixture
-async def boss(manager: OpenManager) -> AsyncIterator[aio.Channel]:
+async def boss(manager: InProcessManager) -> AsyncIterator[aio.Channel]:
     """A channel that may call everything, as a node that can be demoted."""
     async with manager.dial(await promoted(manager)) as channel:
         yield channel
 
 
-async def promoted(manager: OpenManager) -> NodeCertificates:
+async def promoted(manager: InProcessManager) -> NodeCertificates:
     """The certificates of another manager."""
     node_id = (await manager.join()).identity.node_id
     await manager.set_role(node_id, api.NodeRole.MANAGER)
-    return manager.certify(node_id, MANAGER)
+    return manager.issue_certificates(node_id, MANAGER)
 
 
 def spoilt(message: Any, text: str) -> bytes:
@@ -53,7 +53,7 @@ def spoilt(message: Any, text: str) -> bytes:
     return message.SerializeToString().replace(text.encode(), NOT_UTF8)
 
 
-async def is_served(manager: OpenManager, channel: aio.Channel) -> None:
+async def is_served(manager: InProcessManager, channel: aio.Channel) -> None:
     """The same connection and the control socket go on."""
     request = api.SessionRequest(description=api.NodeDescription(hostname="h"))
     session = DispatcherStub(channel).Session(request)
@@ -116,7 +116,7 @@ async def test_a_message_over_the_limit_in_a_stream_ends_the_stream(manager, bos
     await is_served(manager, boss)
 
 
-async def flood(manager: OpenManager, mebibytes: int) -> None:
+async def flood(manager: InProcessManager, mebibytes: int) -> None:
     """Changes that everybody who watches configs is told of."""
     for number in range(mebibytes * 2):
         spec = api.ConfigSpec(annotations=api.Annotations(name=f"c{number}"), data=b"x" * 500_000)

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from tests.support.cluster import RealNode
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 from tests.swarmkit.compare import ANSWERS
 
 PROBES_SECONDS = 240

@@ -76,7 +76,7 @@ def test_missing_programs_are_reported_with_their_packages(tmp_path, monkeypatch
 
 
 def test_small_volatile_disk_is_reported():
-    with disks.mounting() as mount:
+    with disks.tmpfs_mounts() as mount:
         space, persistence = host.check_disk(NodeConfig(state_dir=mount("size=10m") / "state"))
     assert space.severity == "error"
     assert "10.0 MiB free" in space.message

@@ -22,10 +22,10 @@ from swarmd.security.external_ca import ExternalCA, ExternalCAError
 from swarmd.security.identity import WORKER, Identity
 from swarmd.security.root_ca import RootCA
 from swarmd.state.state_dir import StateDir
-from tests.fakes.cfssl import FakeCfssl, server_files, serving
+from tests.fakes.cfssl import FakeCfssl, serving, write_server_files
 from tests.support.cluster import RealNode, free_port, wait
 from tests.support.quorum import manager_token
-from tests.unit.security.builders import node_of
+from tests.unit.security.builders import make_certificates
 
 NODE = Identity("n1", WORKER, "c1")
 
@@ -42,7 +42,7 @@ def fake(root: RootCA, tmp_path: Path) -> Iterator[FakeCfssl]:
 
 
 def asks(root: RootCA, *urls: str, trusts: RootCA | None = None) -> ExternalCA:
-    return ExternalCA(urls, (trusts or root).certificate_pem, node_of(root, time.time()))
+    return ExternalCA(urls, (trusts or root).certificate_pem, make_certificates(root, time.time()))
 
 
 def test_it_is_asked_for_the_nodes_own_subject_and_names(fake, root):
@@ -83,20 +83,20 @@ def test_what_one_refuses_the_next_may_sign(fake, root, tmp_path):
 
 def test_one_of_another_root_is_not_trusted(fake, root):
     other = asks(root, fake.url, trusts=RootCA.create(time.time()))
-    assert not other.answers(fake.url)
+    assert not other.is_reachable(fake.url)
     with pytest.raises(ExternalCAError):
         other.sign(new_request()[0], NODE)
 
 
 @pytest.mark.parametrize("url", ["http://localhost:1/", "ftp://x", "https://", "nonsense"])
 def test_what_is_no_https_url_does_not_answer(root, url):
-    assert not asks(root, url).answers(url)
+    assert not asks(root, url).is_reachable(url)
 
 
 def test_it_signs_the_next_root_too(fake, root):
     following = RootCA.create(time.time())
     made = asks(root, fake.url).cross_sign(following)
-    chain = node_of(following, time.time()).certificate_pem + made
+    chain = make_certificates(following, time.time()).certificate_pem + made
     check_chain(parse_chain(chain), parse_chain(root.certificate_pem))
 
 
@@ -181,7 +181,7 @@ def cfssl_server(
     intermediate = {"expiry": "9000h", "usages": ["cert sign"], "ca_constraint": {"is_ca": True}}
     config = {"signing": {"default": leaf, "profiles": {"CA": intermediate}}}
     (directory / "config.json").write_text(json.dumps(config))
-    certificate, key = server_files(root, directory, time.time())
+    certificate, key = write_server_files(root, directory, time.time())
     port = free_port()
     argv = ["cfssl", "serve", "-address=127.0.0.1", f"-port={port}", f"-ca={directory}/ca.pem"]
     argv += [f"-ca-key={directory}/ca-key.pem", f"-config={directory}/config.json"]
@@ -194,7 +194,7 @@ def cfssl_server(
     with log, subprocess.Popen(argv, stdout=log, stderr=log, cwd=directory) as process:
         try:
             url = f"https://localhost:{port}/api/v1/cfssl/sign"
-            wait(lambda: asks(root, url).answers(url), "cfssl")
+            wait(lambda: asks(root, url).is_reachable(url), "cfssl")
             yield url
         finally:
             process.kill()
@@ -227,7 +227,7 @@ def test_who_is_refused_by_cfssl_hears_why_and_holds_up_nobody(root, tmp_path):
         assert 0 == done.returncode, done.stderr
         with worker_of(node) as worker, RealNode(f"--join-addr={node.remote}") as boss:
             boss.environment["SWARMD_JOIN_TOKEN"] = manager_token(node)
-            status, said = boss.refused()
+            status, said = boss.run_until_exit()
             assert (78, True) == (status, "the external CA refused: https://" in said), said
             assert "policy" in said.lower()
             worker.run()

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster import RealNode, free_port
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.timeout(300)
 TEXT = (ROOT / "docs/migration/from-supervisord.md").read_text()

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 WITHOUT_DOWNLOADS = """
 make_venv() { mkdir -p "$1/bin" && ln -s /bin/true "$1/bin/python" && echo "$1" >"$1/pyvenv.cfg"; }

@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 from tests.support.cluster import RealNode
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 
 def test_the_program_of_the_page_runs_a_node_until_ctrl_c():

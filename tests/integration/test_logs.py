@@ -14,7 +14,7 @@ import pexpect
 import pytest
 
 from tests.support.cluster import RealNode, wait
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 TALK = "echo out; echo err >&2; sleep 1000"
 

@@ -15,7 +15,7 @@ import psutil
 import pytest
 
 from swarmd.errors import ExitStatus
-from tests.fakes.running_node import ROOT, RunningNode, eventually, lives
+from tests.fakes.running_node import ROOT, RunningNode, eventually, is_alive
 
 MEBIBYTE = 1 << 20
 A_MOMENT = 0.3  # what comes sooner is the same wish
@@ -85,7 +85,7 @@ def test_a_second_signal_kills(tmp_path):
         assert time.monotonic() - begun < 5  # its grace period is longer
     assert ExitStatus.FAILED == status
     assert "a second signal" in lines[-1]
-    assert not any(map(lives, pids))
+    assert not any(map(is_alive, pids))
 
 
 def test_a_second_node_on_one_state_directory_is_refused(tmp_path):
@@ -223,7 +223,7 @@ def test_ctrl_c_during_start_stops_clean(tmp_path):
         eventually(lambda: "manager started" in terminal.node.journal)
         terminal.screen.sendintr()
         assert ExitStatus.CLEAN == terminal.end()
-    assert "node is ready" not in terminal.screen.before
+    assert "node is ready" not in terminal.screen.original
 
 
 def test_ctrl_c_before_anything_runs_leaves_nothing_behind(tmp_path):
@@ -240,7 +240,7 @@ def test_ctrl_c_when_ready_stops_in_order(tmp_path):
         terminal.screen.sendintr()
         assert ExitStatus.CLEAN == terminal.end()
     assert ["agent stopped", "manager stopped"] == terminal.node.journal[-2:]
-    assert "Traceback" not in terminal.screen.before
+    assert "Traceback" not in terminal.screen.original
 
 
 def test_ctrl_c_during_a_stop_kills(tmp_path):
@@ -252,8 +252,8 @@ def test_ctrl_c_during_a_stop_kills(tmp_path):
         time.sleep(A_MOMENT)
         terminal.screen.sendintr()
         assert ExitStatus.FAILED == terminal.end()
-    assert not any(map(lives, pids))
-    assert "a second signal" in terminal.screen.before.splitlines()[-1]
+    assert not any(map(is_alive, pids))
+    assert "a second signal" in terminal.screen.original.splitlines()[-1]
 
 
 def test_two_ctrl_c_at_once_are_one_clean_stop(tmp_path):
@@ -263,8 +263,8 @@ def test_two_ctrl_c_at_once_are_one_clean_stop(tmp_path):
         terminal.screen.sendintr()
         terminal.screen.sendintr()
         assert ExitStatus.CLEAN == terminal.end()
-    assert not any(map(lives, pids))
-    assert "Traceback" not in terminal.screen.before
+    assert not any(map(is_alive, pids))
+    assert "Traceback" not in terminal.screen.original
 
 
 def test_a_node_whose_supervisord_is_gone_stops(tmp_path):
@@ -281,7 +281,7 @@ def test_a_node_whose_supervisord_is_gone_stops(tmp_path):
     finally:
         supervisord.kill()
         supervisord.wait()
-    eventually(lambda: not lives(pid), seconds=2)
+    eventually(lambda: not is_alive(pid), seconds=2)
     assert "stopped" == json.loads(report.read_bytes())["phase"]
 
 
@@ -305,4 +305,4 @@ def test_a_node_ends_when_its_state_directory_is_removed(tmp_path):
         status, lines = node.wait()
     assert ExitStatus.CANNOT_BOOT == status
     assert "is no longer the directory that this node runs in" in lines[-1]
-    assert not any(map(lives, pids))
+    assert not any(map(is_alive, pids))

@@ -66,6 +66,6 @@ def test_a_client_that_says_nothing_keeps_neither_others_nor_the_manager_waiting
 
 def test_an_address_in_use_is_refused(addresses: list[str]) -> None:
     with RealNode("--listen-metrics", addresses[0]) as other:
-        status, line = other.refused()
+        status, line = other.run_until_exit()
     assert 78 == status
     assert f"--listen-metrics {addresses[0]}: cannot listen" in line

@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster import RealNode, free_port
-from tests.support.docker_registry import Registry, _digest, image
+from tests.support.docker_registry import Registry, _digest, build_image
 
 pytestmark = pytest.mark.timeout(120)
-OLD, NEW = image("old"), image("new")
+OLD, NEW = build_image("old"), build_image("new")
 LOGIN = f"Basic {base64.b64encode(b'me:secret').decode()}"
 
 

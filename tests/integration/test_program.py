@@ -14,7 +14,7 @@ from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus
 from swarmd.ipc import messages
 from swarmd.ipc.messages import Alive, Configure, Failed, LogLevel, Managers, Ready, Stopping
-from tests.fakes.running_node import ROOT, eventually, lives
+from tests.fakes.running_node import ROOT, eventually, is_alive
 
 WORKER = str(Path(ROOT) / "tests" / "fakes" / "worker.py")
 
@@ -193,7 +193,7 @@ def test_what_a_worker_starts_holds_none_of_its_ends(tmp_path):
             assert not any(link.startswith("pipe:") for link in links)
             worker.process.send_signal(signal.SIGTERM)
             assert ExitStatus.CLEAN == worker.end()
-            assert lives(child)
+            assert is_alive(child)
         finally:
             os.kill(child, signal.SIGKILL)
 

@@ -32,7 +32,7 @@ from workers.manager.ca.server import CAServer
 from workers.manager.ca.signer import Signer
 from workers.manager.quorum.addresses import AddressBook
 from workers.manager.quorum.server import QuorumServicer
-from workers.manager.startup.bootstrap import first_cluster
+from workers.manager.startup.bootstrap import new_cluster
 
 DAY = 86400.0
 CHANCE = random.Random(0)
@@ -61,7 +61,7 @@ class Swarm:
         request, key = new_request()
         identity = Identity(node_id, role, self.cluster.id)
         chain = self.root.signer().sign(request, identity, life, made)
-        return NodeCertificates.of(self.root.certificate_pem, chain, key)
+        return NodeCertificates.from_pem(self.root.certificate_pem, chain, key)
 
 
 class Skewed(SystemClock):
@@ -80,7 +80,7 @@ async def swarm_at(clock: SystemClock) -> AsyncIterator[Swarm]:
     root = RootCA.create(clock.now())
     with tempfile.TemporaryDirectory(prefix="swd") as name:
         async with Store(MemoryBackend(), clock) as store:
-            cluster = first_cluster(root, NodeConfig(hostname="h"), CHANCE)
+            cluster = new_cluster(root, NodeConfig(hostname="h"), CHANCE)
             await store.update(lambda tx: tx.clusters.create(cluster))
             swarm = Swarm(store, root, 0)
             own = swarm.certify("manager", MANAGER, made=clock.now(), life=DAY)
@@ -90,7 +90,7 @@ async def swarm_at(clock: SystemClock) -> AsyncIterator[Swarm]:
                 Authorizer(own.identity),
                 certificates=own,
                 clock=CLOCK,
-                random=CHANCE,
+                rng=CHANCE,
             )
             swarm.address = f"127.0.0.1:{server.listen_remote('127.0.0.1:0')}"
             running = [asyncio.create_task(each.run()) for each in (server, signer)]
@@ -139,12 +139,12 @@ class Worker:
         renewal = Renewal(
             dialer=self.dialer,
             remotes=Remotes(CHANCE, [Remote("manager", self.swarm.address)]),
-            current=lambda: None,
+            session_channel=lambda: None,
             rejoin=again if token else None,
-            renewed=lambda: self.news.put_nowait(None),
-            why_no_manager=lambda: why_not,
+            on_renewed=lambda: self.news.put_nowait(None),
+            manager_error=lambda: why_not,
             clock=CLOCK,
-            random=CHANCE,
+            rng=CHANCE,
         )
         running = asyncio.create_task(renewal.run())
         try:
@@ -287,7 +287,7 @@ async def test_a_node_that_was_off_too_long_gets_back_in_under_its_id(swarm, tmp
     )
     assert "worker" == found.identity.node_id
     assert found == NodeCertificates.load(worker.state_dir)
-    assert not found.expired(time.time())
+    assert not found.is_expired(time.time())
     assert 1 == len(swarm.store.view().nodes)
 
 
@@ -305,7 +305,7 @@ async def test_it_does_so_too_when_it_never_received_the_renewal_that_it_asked_f
     token = swarm.cluster.root_ca.join_tokens.worker
     found = await enroll(worker.config(token), worker.state_dir, CLOCK, CHANCE)
     assert "worker" == found.identity.node_id
-    assert not found.expired(time.time())
+    assert not found.is_expired(time.time())
     assert 1 == len(swarm.store.view().nodes)
 
 
@@ -342,7 +342,7 @@ async def test_a_node_whose_clock_is_an_hour_off_joins_and_is_served(tmp_path, a
     async with swarm_at(Skewed(ahead)) as swarm:
         config, state_dir = joining(swarm, tmp_path)
         made = await enroll(config, state_dir, CLOCK, CHANCE)
-        assert made.valid(time.time())
+        assert made.is_valid(time.time())
         async with Dialer(state_dir, CLOCK).dial(swarm.address) as channel:
             assert swarm.root.certificate_pem == await root_by(channel)
 

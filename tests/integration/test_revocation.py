@@ -18,23 +18,25 @@ from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherStub
 from swarmd.api.protos.logbroker_pb2_grpc import LogBrokerStub, LogsStub
 from swarmd.api.protos.watch_pb2_grpc import WatchStub
-from swarmd.security.certificates import identity_of, new_request, parse_chain
+from swarmd.security.certificates import new_request, parse_chain, parse_identity
 from swarmd.security.identity import MANAGER, WORKER
-from tests.fakes.open_manager import CHANCE, CLOCK, OpenManager, open_manager
+from tests.fakes.in_process_manager import CLOCK, RNG, InProcessManager, in_process_manager
 from workers.agent.certificates.enrollment import Request, issue, wait_issued
 
 
 @pytest.fixture
-async def manager() -> AsyncIterator[OpenManager]:
+async def manager() -> AsyncIterator[InProcessManager]:
     with tempfile.TemporaryDirectory(prefix="swd") as name:
-        async with open_manager(Path(name)) as manager:
+        async with in_process_manager(Path(name)) as manager:
             yield manager
 
 
 class Removable:
     """A worker that was promoted: it has a certificate from before, and a manager's."""
 
-    def __init__(self, manager: OpenManager, worker: aio.Channel, boss: aio.Channel, node_id: str):
+    def __init__(
+        self, manager: InProcessManager, worker: aio.Channel, boss: aio.Channel, node_id: str
+    ):
         self.manager, self.worker, self.boss, self.node_id = manager, worker, boss, node_id
 
     async def register(self) -> tuple[Any, str]:
@@ -178,8 +180,8 @@ async def test_a_demoted_nodes_tasks_do_not_notice(node):
     assert not session.done()
     csr, _ = new_request()
     assert node.node_id == await issue(node.boss, Request(csr, b""))
-    chain = await wait_issued(node.boss, node.node_id, csr, CLOCK, CHANCE)
-    assert WORKER == identity_of(parse_chain(chain)[0]).role
+    chain = await wait_issued(node.boss, node.node_id, csr, CLOCK, RNG)
+    assert WORKER == parse_identity(parse_chain(chain)[0]).role
 
 
 async def test_a_certificate_of_a_node_that_never_was_opens_nothing(manager):

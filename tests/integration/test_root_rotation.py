@@ -58,7 +58,7 @@ def test_every_node_moves_to_the_new_root_and_no_task_notices(node):
 
     stale = RealNode(f"--join-addr={node.remote}", f"--join-token={tokens.worker}")
     with stale:
-        status, line = stale.refused()
+        status, line = stale.run_until_exit()
         assert 0 != status, line
     fresh = after.root_ca.join_tokens.worker
     with RealNode(f"--join-addr={node.remote}", f"--join-token={fresh}") as late:
@@ -113,6 +113,6 @@ def test_a_root_whose_key_is_anothers_is_refused(tmp_path):
     (tmp_path / "ca.key").write_bytes(RootCA.create(time.time()).key_pem)
     options = (f"--root-ca-cert={tmp_path}/ca.crt", f"--root-ca-key={tmp_path}/ca.key")
     with RealNode(*options) as node:
-        status, line = node.refused()
+        status, line = node.run_until_exit()
         assert 78 == status
         assert "ca.crt" in line

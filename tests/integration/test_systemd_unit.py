@@ -15,18 +15,18 @@ from swarmd.errors import ExitStatus
 from swarmd.state.state_dir import StateDir
 from tests.fakes import systemctl
 from tests.support.cluster import RealNode, free_port, wait
-from tests.support.reference import ROOT
-from tests.support.releases import Upgradable, checked_out, installed
+from tests.support.paths import ROOT
+from tests.support.releases import UpgradableNode, check_out, install_release
 
 pytestmark = pytest.mark.timeout(300)
 
 
-class Host(Upgradable):
+class Host(UpgradableNode):
     """A node with the layout of deploy/install and a stand-in for systemctl."""
 
     def __init__(self):
         super().__init__()
-        self.latest = installed(ROOT, self.root / "latest")
+        self.latest = install_release(ROOT, self.root / "latest")
         self.use(self.latest)
         self.conf = self.root / "etc.conf"
         self.configure()
@@ -52,7 +52,9 @@ class Host(Upgradable):
         self.conf.write_text("\n".join([*lines, extra]))
 
     def go_back(self):
-        previous = installed(checked_out("1ac778c", self.root / "source"), self.root / "previous")
+        previous = install_release(
+            check_out("1ac778c", self.root / "source"), self.root / "previous"
+        )
         self.use(previous)
         self.configure(wrapper=f"{self.latest}/bin/swarmd unit exec ")
 

@@ -46,6 +46,6 @@ async def test_what_the_template_cannot_import_is_executed() -> None:
     template = Template(os.environ)
     try:
         await template.prepare("workers.nothing")
-        assert template.copy("workers.nothing", {}, {}) is None
+        assert template.fork("workers.nothing", {}, {}) is None
     finally:
         template.close()

@@ -29,7 +29,7 @@ def net() -> Iterator[Lan]:
 def manager(net: Lan) -> Iterator[NetNode]:
     with NetNode(net.host()) as node:
         node.run()
-        node.beat_every(BEAT_SECONDS)
+        node.set_heartbeat_period(BEAT_SECONDS)
         yield node
 
 
@@ -46,7 +46,7 @@ def service(manager: NetNode, worker: NetNode) -> Iterator[str]:
     manager.wait_state(worker.id, READY)
     made = manager.create_service("sleep", "1000", replicas=4)
     even = {manager.id: 2, worker.id: 2}
-    wait(lambda: even == manager.counts(made), "two on each")
+    wait(lambda: even == manager.task_counts(made), "two on each")
     yield made
     manager.remove_service(made)
     wait(lambda: not worker.task_processes() and not manager.task_processes(), "their end")
@@ -82,10 +82,10 @@ def test_a_drained_worker_gives_its_tasks_to_the_other(manager, worker, service)
 @pytest.fixture
 def patient(manager: NetNode) -> Iterator[None]:
     """A grace that a worker's start on a busy machine does not outlast."""
-    manager.beat_every(5.0)
+    manager.set_heartbeat_period(5.0)
     time.sleep(2 * BEAT_SECONDS)
     yield
-    manager.beat_every(BEAT_SECONDS)
+    manager.set_heartbeat_period(BEAT_SECONDS)
     time.sleep(5.5)
 
 

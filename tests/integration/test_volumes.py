@@ -87,7 +87,7 @@ def test_a_volume_from_its_creation_to_its_end(
     said(node.ctl("secret", "create", name, str(tmp_path / "password")))
     made = ("volume", "create", "--driver", "dirs", "--type", "mount", "--required-bytes", "10M")
     assert [name] == said(node.ctl(*made, "--secret", f"pass={name}", name))
-    wait(lambda: plugin.attached(name) is not None, "its creation")
+    wait(lambda: plugin.attached_nodes(name) is not None, "its creation")
     assert "  dirs : as here" in said(node.ctl("node", "inspect", "self"))
     page = "\n".join(said(node.ctl("volume", "inspect", name)))
     assert "10.0 MiB" in page
@@ -101,12 +101,12 @@ def test_a_volume_from_its_creation_to_its_end(
     assert [] == list(target.iterdir())  # the task alone sees it
     assert "volume is still in use" in node.ctl("volume", "rm", name).stderr
     said(node.ctl("service", "rm", "web"))
-    wait(lambda: [] == plugin.attached(name), "its return")
+    wait(lambda: [] == plugin.attached_nodes(name), "its return")
     assert [] == list((node.state_dir / "csi/dirs/published").iterdir())
     assert [] == list((node.state_dir / "csi/volumes").iterdir())
     wait(lambda: not find(node, name).publish_status, "its status")
     assert [name] == said(node.ctl("volume", "rm", name))
-    wait(lambda: plugin.attached(name) is None, "its deletion")
+    wait(lambda: plugin.attached_nodes(name) is None, "its deletion")
     wait(lambda: name not in said(node.ctl("volume", "ls", "-q")), "that the manager hears of it")
 
 
@@ -146,10 +146,10 @@ def test_a_drained_volume_is_left_and_a_paused_one_is_not(
     before = node.wait_running(service, 1)
     make(node, name, Availability.PAUSE)
     create(node, f"{name}-2")
-    wait(lambda: plugin.attached(f"{name}-2") is not None, "something later")
+    wait(lambda: plugin.attached_nodes(f"{name}-2") is not None, "something later")
     assert before == node.running(service)
     make(node, name, Availability.DRAIN)
-    wait(lambda: [] == plugin.attached(name), "its return")
+    wait(lambda: [] == plugin.attached_nodes(name), "its return")
     rejected = "attached to volume which is being drained"
     assert rejected in [task.status.err for task in node.tasks(service)]
     make(node, name, Availability.ACTIVE)

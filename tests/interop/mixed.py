@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator
 
 from swarmd import api
-from tests.interop.peers import DockerHost, docker_host
+from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support.cluster import wait
 from tests.support.networks import Lan, NetNode
 
@@ -38,15 +38,15 @@ class MixedCluster:
     def form(self) -> None:
         """Start, join, join."""
         self.manager.start()
-        self.manager.beat_every(2.0)
-        token, address = self.shown_token(), self.manager.address
+        self.manager.set_heartbeat_period(2.0)
+        token, address = self.read_worker_token(), self.manager.address
         joined = self.worker.swarmd("start", f"--join-addr={address}", f"--join-token={token}")
         assert 0 == joined.returncode, joined.stderr
         own = f"--advertise-addr={self.docker.host.address}"
         self.docker.docker("swarm", "join", own, "--token", token, address)
         self.wait_ready()
 
-    def shown_token(self) -> str:
+    def read_worker_token(self) -> str:
         """The workers', as people read it."""
         shown = re.search(r"Worker *: (SWMTKN-1-\S+)", self.ctl("cluster", "inspect"))
         assert shown is not None
@@ -60,7 +60,7 @@ class MixedCluster:
             self.create(name, image, "--replicas=4", "--secret=colour", "--config=tint")
         for name, image in (("watcher", "host"), ("probe", "busybox")):
             self.create(name, image, "--mode=global", script="exec sleep 1000")
-        self.wait_whole()
+        self.wait_converged()
 
     def create(self, name: str, image: str, *options: str, script: str = _SCRIPT) -> None:
         command = ("--command=sh", f"--args=-c,{script}")
@@ -98,7 +98,7 @@ class MixedCluster:
         found = {*self.manager.task_processes().values(), *self.worker.task_processes().values()}
         return found.union(*(engine.task_ids() for engine in self.engines))
 
-    def is_whole(self) -> bool:
+    def is_converged(self) -> bool:
         """All that is wanted runs, once, and nothing else does."""
         counts: dict[str, int] = {}
         running = self.running()
@@ -108,10 +108,10 @@ class MixedCluster:
                 counts[name] = counts.get(name, 0) + 1
         return counts == HOST_SERVICES | CONTAINER_SERVICES and running.keys() == self.processes()
 
-    def wait_whole(self) -> dict[str, str]:
+    def wait_converged(self) -> dict[str, str]:
         """`running`, once all is as it should be."""
         self.wait_ready()
-        wait(self.is_whole, "every task runs once", 180)
+        wait(self.is_converged, "every task runs once", 180)
         return self.running()
 
 

@@ -19,7 +19,7 @@ from swarmd.clock import SystemClock
 from swarmd.security import data_key
 from swarmd.state.state_dir import StateDir
 from swarmd.store import SqliteBackend, Store
-from tests.interop.peers import DockerHost, docker_host
+from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support.cluster import wait
 from tests.support.networks import Lan, NetNode, lan
 from workers.manager.key_manager import KeyManager
@@ -134,7 +134,7 @@ def test_a_published_port_does_an_engine_no_harm(manager, engines, front):
 def rotate_keys(manager: NetNode) -> None:
     """Its cluster's, while it is stopped, as it does by itself after twelve hours."""
     place = StateDir(manager.state_dir)
-    sealer = data_key.open_data_keys(place.node_key).sealer(place.node_key)
+    sealer = data_key.ensure_data_keys(place.node_key).make_cipher(place.node_key)
 
     async def rotate() -> None:
         clock = SystemClock()
@@ -235,7 +235,7 @@ def test_the_services_of_a_stack_reach_each_other_through_kills(manager, engines
     (db,) = containers(engines[0], "shop_db")
     assert "web" in page(engines[0], db, "shop.example")
     ask = ("curl", "-s", "--max-time", "5", f"http://{engines[1].host.address}:8088/")
-    assert "web" in engines[0].in_network(*ask)
+    assert "web" in engines[0].run_in_network(*ask)
     engines[0].docker("kill", db)
     os.kill(manager.pid, signal.SIGKILL)
     engines[1].kill()

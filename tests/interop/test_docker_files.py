@@ -13,7 +13,7 @@ from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
 from swarmd.security.key_file import LockedError
 from swarmd.state.state_dir import StateDir
-from tests.interop.peers import DockerHost, docker_host
+from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support.cluster import wait
 from tests.support.networks import lan
 from workers.agent.tasks import task_file
@@ -40,7 +40,7 @@ def test_a_managers_files_say_who_it_is(docker, tmp_path):
     state_dir = copied(docker, tmp_path)
     found = NodeCertificates.load(state_dir)
     assert (docker.node_id, MANAGER) == (found.identity.node_id, found.identity.role)
-    assert {"kek-version", "raft-dek"} == set(key_file.headers(state_dir.node_key))
+    assert {"kek-version", "raft-dek"} == set(key_file.read_headers(state_dir.node_key))
 
 
 def test_its_task_database_is_told_to_be_what_it_is(docker, tmp_path):
@@ -52,7 +52,7 @@ def test_its_task_database_is_told_to_be_what_it_is(docker, tmp_path):
 def test_a_locked_managers_key_opens_with_its_unlock_key(docker, tmp_path):
     docker.docker("swarm", "update", "--autolock")
     own = StateDir(docker.root / "data" / "swarm")  # it seals its key a moment after the answer
-    wait(lambda: key_file.is_sealed(own.node_key), "the sealed key")
+    wait(lambda: key_file.is_encrypted(own.node_key), "the sealed key")
     state_dir = copied(docker, tmp_path)
     with pytest.raises(LockedError, match="wrong unlock key"):
         key_file.unlock(state_dir.node_key, b"0" * unlock_key.KEY_BYTES)

@@ -9,11 +9,11 @@ from collections.abc import Iterator
 import pytest
 
 from swarmd import api
-from tests.interop.peers import DockerHost, docker_host
+from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support import builders
 from tests.support.cluster import wait
 from tests.support.networks import NetNode, lan
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.interop
 

@@ -19,8 +19,8 @@ from swarmd.security import data_key, key_file, unlock_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
 from swarmd.store import ReadTx, SqliteBackend, Store
-from tests.interop.peers import SWARM_PORT, DockerHost, docker_host
-from tests.support.cluster import RealNode, invoked, wait
+from tests.interop.docker_hosts import SWARM_PORT, DockerHost, docker_host
+from tests.support.cluster import RealNode, invoke_cli, wait
 from tests.support.networks import NetNode, lan
 
 pytestmark = pytest.mark.interop
@@ -53,7 +53,7 @@ class Swarm:
 
 
 def importing(*words: object, given: str = "") -> "subprocess.CompletedProcess[str]":
-    return invoked(swarmd, "swarmd", ["import", *map(str, words)], given, {})
+    return invoke_cli(swarmd, "swarmd", ["import", *map(str, words)], given, {})
 
 
 def containers_of(engine: DockerHost) -> set[str]:
@@ -65,8 +65,8 @@ def containers_of(engine: DockerHost) -> set[str]:
 
 def fill(manager: DockerHost, worker_id: str) -> None:
     manager.docker("swarm", "update", "--snapshot-interval=20")
-    manager.docker("secret", "create", "colour", "-", given="blue")
-    manager.docker("config", "create", "tint", "-", given="green")
+    manager.docker("secret", "create", "colour", "-", stdin="blue")
+    manager.docker("config", "create", "tint", "-", stdin="green")
     manager.docker("node", "update", "--label-add=zone=z1", worker_id)
     for name, block in (("front", "10.40.1.0/24"), ("back", "10.40.2.0/24")):
         # With ranges of their own, Docker's manager takes one subnet twice.
@@ -82,7 +82,7 @@ def fill(manager: DockerHost, worker_id: str) -> None:
         create = ("service", "create", *_QUICK, f"--name={name}", *options)
         manager.docker(*create, "busybox", "sleep", "1000")
     for number in range(_CONFIGS):
-        manager.docker("config", "create", f"c{number}", "-", given=f"v{number}")
+        manager.docker("config", "create", f"c{number}", "-", stdin=f"v{number}")
     counts = {"web": 3, "box": 2, "mesh": 1, "net": 1}
     wait(lambda: counts == {one: manager.running(one) for one in counts}, "all tasks", 120)
 
@@ -102,7 +102,7 @@ def swarm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Swarm]:
         manager.start()
         manager.docker("swarm", "update", "--autolock")
         key = manager.docker("swarm", "unlock-key", "-q").strip()
-        wait(lambda: key_file.is_sealed(StateDir(files).node_key), "a sealed key")
+        wait(lambda: key_file.is_encrypted(StateDir(files).node_key), "a sealed key")
         token, containers = manager.token(), containers_of(worker)
         manager.stop()
         certificate = (worker.root / "data/swarm/certificates/swarm-node.crt").read_bytes()
@@ -130,7 +130,7 @@ def while_it_runs(
 
 def stored(place: StateDir, read: Callable[[ReadTx], object]) -> object:
     """What a store at rest has, as its manager would open it."""
-    sealer = data_key.open_data_keys(place.node_key).sealer(place.node_key)
+    sealer = data_key.ensure_data_keys(place.node_key).make_cipher(place.node_key)
 
     async def look() -> object:
         async with Store(SqliteBackend(place.store, sealer), SystemClock()) as store:
@@ -189,7 +189,7 @@ def test_a_dry_run_says_the_same_and_writes_nothing(swarm: Swarm, tmp_path: Path
 
 
 def test_a_wrong_unlock_key_is_refused(swarm: Swarm, tmp_path: Path):
-    wrong = unlock_key.show(b"x" * unlock_key.KEY_BYTES)
+    wrong = unlock_key.encode(b"x" * unlock_key.KEY_BYTES)
     done = importing("--state-dir", swarm.files, "--into", tmp_path / "state", given=wrong)
     assert 1 == done.returncode
     assert "wrong unlock key" in done.stderr
@@ -219,7 +219,7 @@ def test_the_key_of_another_time_does_not_open_the_store(swarm: Swarm, tmp_path:
     found = key_file.read(path)
     headers = {name: text for name, text in found.headers.items() if name != "raft-dek"}
     key_file.write(path, found.pem, headers)
-    data_key.open_data_keys(path)
+    data_key.ensure_data_keys(path)
     done = importing("--state-dir", source, "--into", tmp_path / "state")
     assert 78 == done.returncode
     assert f"does not open with the data key in {path}" in done.stderr
@@ -291,7 +291,7 @@ def test_the_worker_comes_back_with_its_certificate_and_its_label(swarm: Swarm, 
 def test_no_container_of_it_is_restarted(swarm: Swarm, ours: NetNode):
     ours.wait_state(swarm.worker_id, READY, 60)
     web = stored_service(ours, "web")
-    wait(lambda: ours.counts(web) == {swarm.worker_id: 3}, "the manager's task moved", 60)
+    wait(lambda: ours.task_counts(web) == {swarm.worker_id: 3}, "the manager's task moved", 60)
     assert swarm.containers <= containers_of(swarm.worker)
 
 
@@ -299,7 +299,7 @@ def test_new_tasks_get_the_secret_and_the_config(swarm: Swarm, ours: NetNode):
     web = stored_service(ours, "web")
     scaled = ours.ctl("service", "scale", "web=5", "--detach")
     assert 0 == scaled.returncode, scaled.stderr
-    wait(lambda: ours.counts(web) == {swarm.worker_id: 5}, "five", 60)
+    wait(lambda: ours.task_counts(web) == {swarm.worker_id: 5}, "five", 60)
     for each in swarm.worker.docker("ps", "-q", "--filter", "name=^web\\.").split():
         read = ("exec", each, "cat", "/run/secrets/colour", "/tint")
         assert "bluegreen" == swarm.worker.docker(*read)

@@ -5,7 +5,7 @@ from unittest import mock
 
 import pytest
 
-from workers.simulation.many import Summary, run_many
+from workers.simulation.runner import Summary, run_many
 from workers.simulation.scenario import Plan
 
 SEEDS = 60

@@ -44,10 +44,10 @@ def spec(mode: str = "replicated", **update: Any) -> Spec:
     return made
 
 
-class Interrupted(Scenario):
+class InterruptedScenario(Scenario):
     """`begin` changes the service; at the commit `at` after that, `interrupt` is done to it."""
 
-    def __init__(self, given: Spec, begin: "Act", interrupt: "Act", at: int) -> None:
+    def __init__(self, given: Spec, begin: "Action", interrupt: "Action", at: int) -> None:
         super().__init__(at, Plan(nodes=2, faults=()))
         self.reached = False
         self.service: api.Service | None = None
@@ -58,7 +58,7 @@ class Interrupted(Scenario):
         self._at = at
 
     async def _story(self, faults: Faults, checker: Checker) -> Violation | None:
-        faults.mood.draw = draw  # type: ignore[method-assign]
+        faults.workload.choose_behaviour = draw  # type: ignore[method-assign]
         faults.manager.start()
         for host in faults.hosts.values():
             host.start()
@@ -74,7 +74,7 @@ class Interrupted(Scenario):
             await interruption.result()
             self.reached = True
             violation = violation or await wait()
-        self.service = checker.picture.services.get(made.service.id)
+        self.service = checker.cluster.services.get(made.service.id)
         return violation
 
     def _arm(
@@ -99,7 +99,7 @@ def draw(task: api.Task) -> Behaviour:
     return Behaviour(runs_for=0.5 if task.HasField("job_iteration") else None)
 
 
-Act = Callable[[Faults, str], Coroutine[Any, Any, None]]
+Action = Callable[[Faults, str], Coroutine[Any, Any, None]]
 
 
 async def control(faults: Faults) -> Any:
@@ -122,7 +122,7 @@ async def _update(
     await calls.UpdateService(request, None)
 
 
-def update_to(command: str) -> Act:
+def update_to(command: str) -> Action:
     def edit(own: Spec) -> None:
         own.task.container.command[:] = [command]
 
@@ -135,7 +135,7 @@ async def roll_back(faults: Faults, service_id: str) -> None:
         await _update(faults, service_id, lambda own: None, _PREVIOUS)
 
 
-def in_turn(seconds: float, *acts: Act) -> Act:
+def in_sequence(seconds: float, *acts: Action) -> Action:
     """One after the other, each so long after the one before; a later one may be refused."""
 
     async def begin(faults: Faults, service_id: str) -> None:
@@ -176,13 +176,13 @@ async def kill_manager_at_commit(faults: Faults, _: str, *, durable: bool) -> No
     faults.manager.start()
 
 
-FAULTS: Final[Mapping[str, Act]] = {
+FAULTS: Final[Mapping[str, Action]] = {
     "the manager dies": kill_manager,
     "it dies before a commit is durable": partial(kill_manager_at_commit, durable=False),
     "it dies after a commit is durable": partial(kill_manager_at_commit, durable=True),
     "a node is lost": lose_node,
 }
-CHANGES: Final[Mapping[str, Act]] = {
+CHANGES: Final[Mapping[str, Action]] = {
     "the service is removed": remove,
     "it is updated again": update_to(THIRD),
     "it is rolled back": roll_back,

@@ -15,8 +15,8 @@ from workers.manager.orchestrators import (
     restart_governor,
     restarts,
     run_plan,
+    start_order,
     update_plan,
-    waiting,
 )
 from workers.manager.placement import affinity
 from workers.manager.scheduler import filters
@@ -77,7 +77,7 @@ def test_a_disk_that_forgets_what_it_took(monkeypatch):
 
 @pytest.mark.timeout(120)
 def test_a_breaker_that_holds_nothing(monkeypatch):
-    monkeypatch.setattr(breakers, "holds", lambda breaker, service: False)
+    monkeypatch.setattr(breakers, "suspends", lambda breaker, service: False)
     assert "held" == first_violation(Plan(faults=("alike",)))
 
 
@@ -121,13 +121,13 @@ def test_an_updater_that_watches_no_first_batch(monkeypatch):
 
 @pytest.mark.timeout(120)
 def test_a_new_leader_that_looks_at_no_address(monkeypatch):
-    monkeypatch.setattr(address_pool, "is_taken", lambda tx, network_id, address: False)
+    monkeypatch.setattr(address_pool, "is_in_use", lambda tx, network_id, address: False)
     assert "addresses" == first_violation(Plan(faults=("manager-crash",)))
 
 
 @pytest.mark.timeout(120)
 def test_a_task_that_waits_for_nobody(monkeypatch):
-    monkeypatch.setattr(waiting, "unmet", lambda tx, service: {})
+    monkeypatch.setattr(start_order, "unmet_dependencies", lambda tx, service: {})
     assert "waits" == first_violation(Plan(faults=()), first=8)
 
 
@@ -161,5 +161,5 @@ def test_shutdown_that_leaves_tasks_running(monkeypatch):
 
 @pytest.mark.timeout(120)
 def test_scheduler_that_ignores_pins(monkeypatch):
-    monkeypatch.setattr(affinity, "of", lambda tx, task: affinity.NONE)
+    monkeypatch.setattr(affinity, "resolve", lambda tx, task: affinity.NONE)
     assert first_violation(Plan(faults=("drain",))) == "pinned"

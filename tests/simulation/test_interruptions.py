@@ -18,10 +18,10 @@ from tests.simulation.interrupted import (
     ROLLBACK,
     SECOND,
     START_FIRST,
-    Act,
-    Interrupted,
+    Action,
+    InterruptedScenario,
     Spec,
-    in_turn,
+    in_sequence,
     roll_back,
     spec,
     update_to,
@@ -38,7 +38,7 @@ class Change:
     """What is asked for, and how that ends where nothing comes in between."""
 
     given: Spec
-    begin: Act
+    begin: Action
     end: End
 
 
@@ -50,10 +50,10 @@ STORIES = {
     "one of a global service": Change(spec("global"), update_to(SECOND), (SECOND, COMPLETED)),
     "one that fails": Change(spec(failure_action=ROLLBACK), update_to(BAD), (FIRST, ROLLED_BACK)),
     "a rollback of an update": Change(
-        spec(), in_turn(SOON, update_to(SECOND), roll_back), (FIRST, ROLLED_BACK)
+        spec(), in_sequence(SOON, update_to(SECOND), roll_back), (FIRST, ROLLED_BACK)
     ),
     "a rollback of a rollback": Change(
-        spec(), in_turn(LATE, update_to(SECOND), roll_back, roll_back), (SECOND, ROLLED_BACK)
+        spec(), in_sequence(LATE, update_to(SECOND), roll_back, roll_back), (SECOND, ROLLED_BACK)
     ),
     "a new run of a job": Change(spec("job"), update_to(SECOND), (SECOND, "")),
 }
@@ -72,11 +72,11 @@ def end_of(service: api.Service | None) -> End:
     return command, state if service.HasField("update_status") else ""
 
 
-def ends(story: Change, interruption: Act, first: int, every: int) -> list[End]:
+def ends(story: Change, interruption: Action, first: int, every: int) -> list[End]:
     """How it ends with that at its `first` commit, at `every` commits after that, and so on."""
     found: list[End] = []
     for at in count(first, every):
-        run = Interrupted(story.given, story.begin, interruption, at)
+        run = InterruptedScenario(story.given, story.begin, interruption, at)
         assert run.run().violation is None, f"at commit {at}"
         if not run.reached:
             return found
@@ -113,6 +113,6 @@ def test_another_change_at_any_commit_is_carried_out(story: str, change: str) ->
 @pytest.mark.parametrize("story", STORIES)
 def test_each_change_ends_as_it_should_where_nothing_comes_in_between(story: str) -> None:
     change = STORIES[story]
-    run = Interrupted(change.given, change.begin, interrupted.remove, at=10_000)
+    run = InterruptedScenario(change.given, change.begin, interrupted.remove, at=10_000)
     assert run.run().violation is None
     assert change.end == end_of(run.service)

@@ -7,10 +7,10 @@ import sys
 import pytest
 from click.testing import CliRunner
 
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 from workers.simulation.__main__ import main
 from workers.simulation.faults import KINDS
-from workers.simulation.invariants import SENTENCES
+from workers.simulation.invariants import DESCRIPTIONS
 from workers.simulation.scenario import Plan, replay_command
 
 
@@ -49,7 +49,7 @@ def test_the_command_counts_and_its_exit_status_is_zero():
 
 def test_the_help_names_every_invariant_and_fault():
     shown = " ".join(CliRunner().invoke(main, ["--help"]).output.split())
-    assert [] == [name for name in (*SENTENCES, *KINDS) if name not in shown]
+    assert [] == [name for name in (*DESCRIPTIONS, *KINDS) if name not in shown]
 
 
 @pytest.mark.parametrize(
@@ -75,4 +75,4 @@ def test_a_replay_repeats_what_was_not_usual():
 
 def test_the_invariants_and_faults_are_documented():
     text = (ROOT / "docs/development/simulation.md").read_text()
-    assert [] == [name for name in (*SENTENCES, *KINDS) if f"`{name}`" not in text]
+    assert [] == [name for name in (*DESCRIPTIONS, *KINDS) if f"`{name}`" not in text]

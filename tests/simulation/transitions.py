@@ -10,7 +10,7 @@ from typing import Final
 from swarmd import api
 
 NONE: Final = "none"  # there is no such task
-Move = tuple[str, str, str]
+Transition = tuple[str, str, str]
 
 _ON_ITS_NODE: Final = ("assigned", "accepted", "preparing", "ready", "starting")
 
@@ -28,7 +28,7 @@ AGENT: Final = frozenset(
         *((state, "orphaned") for state in (*_ON_ITS_NODE, "running")),
     }
 )
-MODEL: Final[frozenset[Move]] = frozenset(
+MODEL: Final[frozenset[Transition]] = frozenset(
     {
         ("orchestrator", NONE, "new"),
         ("allocator", "new", "pending"),
@@ -49,7 +49,7 @@ _REMOVED: Final = "removing a node orphans its tasks at once; in the model a nod
 _NOTHING_TO_GIVE: Final = "a task without ports and networks needs no visit of the allocator"
 _FORGOTTEN: Final = "orchestrators forget the ended tasks of slots and nodes that are no more"
 
-BEYOND: Final[dict[Move, str]] = {
+EXTENSIONS: Final[dict[Transition, str]] = {
     ("orchestrator", "new", "pending"): _NOTHING_TO_GIVE,
     **{("agent", state, "shutdown"): _STOPPED for state in _ON_ITS_NODE},
     ("agent", "starting", "failed"): _ENDED,
@@ -69,7 +69,7 @@ BEYOND: Final[dict[Move, str]] = {
     ("orchestrator", "running", NONE): "a node that was removed takes its tasks with it",
 }
 
-NEVER_HERE: Final[dict[Move, str]] = {
+UNREACHABLE: Final[dict[Transition, str]] = {
     **{
         ("agent", state, "orphaned"): "a node is down for a day before its tasks are orphans"
         for state in (*_ON_ITS_NODE, "running")
@@ -93,12 +93,12 @@ _ACTORS: Final = {
 }
 
 
-def move(actor: str, before: int, after: int) -> Move:
+def name_transition(actor: str, before: int, after: int) -> Transition:
     """As the simulation counts it, in the words of the tables."""
     return _ACTORS.get(actor, actor), _name(before), _name(after)
 
 
-def chains(moves: frozenset[tuple[str, str]]) -> set[tuple[str, str]]:
+def transitive_closure(moves: frozenset[tuple[str, str]]) -> set[tuple[str, str]]:
     """Those, and whatever several of them come to."""
     found = set(moves)
     while True:

@@ -29,7 +29,7 @@ KEYS = {
 _NARROWEST = 500  # pixels; a window is no narrower, unless it is a phone's
 
 
-def why_not() -> str:
+def skip_reason() -> str:
     """What this host lacks; empty where nothing."""
     missing = [name for name in ("chromium", "chromedriver") if shutil.which(name) is None]
     return f"not installed: {', '.join(missing)}" if missing else ""
@@ -74,7 +74,7 @@ class Browser:
     def text(self, selector: str = "body") -> str:
         return str(self.run(f"document.querySelector({selector!r}).innerText"))
 
-    def shoot(self, path: Path) -> None:
+    def save_screenshot(self, path: Path) -> None:
         """A screenshot."""
         path.write_bytes(base64.b64decode(self._ask("/screenshot")))
 

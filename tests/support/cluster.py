@@ -38,11 +38,11 @@ from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.cli.main import main as swarmd
 from swarmd.ctl.main import main as swarmctl
-from swarmd.rpc.channel import leaf_shown
+from swarmd.rpc.channel import fetch_server_certificate
 from swarmd.state.state_dir import supervisord_socket
-from tests.fakes.running_node import lives
-from tests.support import builders, copies
-from tests.support.reference import ROOT
+from tests.fakes.running_node import is_alive
+from tests.support import builders, fork_client
+from tests.support.paths import ROOT
 
 READY_SECONDS = 60.0  # a start takes one; a loaded machine may take its time
 _CALL_SECONDS = 20.0
@@ -58,7 +58,9 @@ _TASK_ID = re.compile(rb"(?:^|\0)SWARMD_TASK_ID=([^\0]*)")
 _NOT_INHERITED = ("SWARM", "SUPERVISOR_", "NOTIFY_SOCKET", "GRPC_")
 
 
-def wait(condition: Callable[[], Any], what: str = "it", seconds: float = READY_SECONDS) -> float:
+def wait(
+    condition: Callable[[], Any], description: str = "it", seconds: float = READY_SECONDS
+) -> float:
     """Wait until it holds; the seconds that took. Fails, naming it, when it never does.
 
     To look is work, for which what is waited for has to wait: it gets three quarters of the time.
@@ -68,7 +70,7 @@ def wait(condition: Callable[[], Any], what: str = "it", seconds: float = READY_
     while not condition():
         now = time.monotonic()
         spent = now - begun
-        assert spent < seconds, f"{what} did not happen within {seconds} s"
+        assert spent < seconds, f"{description} did not happen within {seconds} s"
         time.sleep(max(min(0.02 + spent / 20, 0.1), 3 * (now - looked)))
         looked = time.monotonic()
     return time.monotonic() - begun
@@ -79,7 +81,7 @@ def free_port() -> int:
         return int(listener.getsockname()[1])
 
 
-def invoked(
+def invoke_cli(
     main: Command, name: str, words: Sequence[str], given: str, environment: Mapping[str, str]
 ) -> "subprocess.CompletedProcess[str]":
     """What a command does and says, in this process, as one of its own would."""
@@ -133,7 +135,7 @@ class RealNode:
     def spawn(self) -> "subprocess.Popen[bytes]":
         """`swarmd run`, which may not become ready; its output goes to `log`."""
         with self.log_path.open("ab") as log:
-            process = copies.started(self.argv(), self.environment, log)
+            process = fork_client.spawn(self.argv(), self.environment, log)
         self._foreground.append(process)
         return process
 
@@ -144,22 +146,22 @@ class RealNode:
         assert process.poll() is None, self.log
         return process
 
-    def refused(self, seconds: float = READY_SECONDS) -> tuple[int, str]:
+    def run_until_exit(self, seconds: float = READY_SECONDS) -> tuple[int, str]:
         """The exit status and the last line of a `swarmd run` that has to end by itself."""
         status = self.spawn().wait(seconds)
         return status, self.log.splitlines()[-1]
 
-    def wait_ended(self) -> int:
+    def wait_exit(self) -> int:
         """The exit status of the last that was run or spawned."""
         return self._foreground[-1].wait(30)
 
     def swarmd(
-        self, command: str, *options: str, given: str = ""
+        self, command: str, *options: str, stdin: str = ""
     ) -> "subprocess.CompletedProcess[str]":
         """Its commands that start nothing run in this process, as swarmctl does."""
         if command in {"leave", "status", "stop", "store check", "unlock"}:
             words = (*command.split(), *options, f"--state-dir={self.state_dir}")
-            return invoked(swarmd, "swarmd", words, given, self.environment)
+            return invoke_cli(swarmd, "swarmd", words, stdin, self.environment)
         return self._command(self.argv(command, *options))
 
     def start(self) -> None:
@@ -169,7 +171,7 @@ class RealNode:
 
     def ctl(self, *words: str) -> "subprocess.CompletedProcess[str]":
         """swarmctl, in this process: hundreds of starts would take minutes of a run."""
-        return invoked(swarmctl, "swarmctl", words, "", self.environment)
+        return invoke_cli(swarmctl, "swarmctl", words, "", self.environment)
 
     def ctl_process(self, *words: str) -> "subprocess.CompletedProcess[str]":
         """swarmctl as its users start it."""
@@ -195,7 +197,7 @@ class RealNode:
             return ""
         return self.log_path.read_bytes()[self._forgotten :].decode(errors="replace")
 
-    def forget_log(self) -> None:
+    def clear_log(self) -> None:
         """`log` is what is written from here on."""
         self._forgotten = self.log_path.stat().st_size
 
@@ -205,7 +207,7 @@ class RealNode:
             facts: dict[str, Any] = json.loads((self.state_dir / "run/node.json").read_bytes())
         except (FileNotFoundError, NotADirectoryError):
             return {}
-        return facts if lives(facts["pid"]) else {}
+        return facts if is_alive(facts["pid"]) else {}
 
     @property
     def pid(self) -> int:
@@ -248,7 +250,7 @@ class RealNode:
         with socket.socket(socket.AF_UNIX) as plain:
             plain.settimeout(_CALL_SECONDS)
             plain.connect(str(self.socket))
-            shown = leaf_shown(plain)
+            shown = fetch_server_certificate(plain)
         options = [("grpc.ssl_target_name_override", "swarm-manager")]
         credentials = grpc.ssl_channel_credentials(shown)
         with grpc.secure_channel(f"unix:{self.socket}", credentials, options) as channel:
@@ -306,13 +308,13 @@ class RealNode:
         }
 
     def wait_running(
-        self, service_id: str, count: int, besides: Collection[str] = ()
+        self, service_id: str, count: int, exclude: Collection[str] = ()
     ) -> dict[str, int]:
         """`running`, as soon as it has that many tasks; those `besides` do not count."""
 
         def found() -> dict[str, int]:
             running = self.running(service_id)
-            return {task: pid for task, pid in running.items() if task not in besides}
+            return {task: pid for task, pid in running.items() if task not in exclude}
 
         wait(lambda: len(found()) == count, f"{count} running tasks")
         return found()
@@ -338,7 +340,7 @@ class RealNode:
             command = _read(f"/proc/{pid}/cmdline")
             if mark in environment or any(place in command for place in places):
                 found[pid] = command.replace(b"\0", b" ").decode(errors="replace").strip()
-        return {pid: command for pid, command in found.items() if lives(pid)}
+        return {pid: command for pid, command in found.items() if is_alive(pid)}
 
     def supervisord_pid(self) -> int:
         """Of the supervisord that runs swarmd."""

@@ -12,7 +12,7 @@ from typing import Any, Self
 
 from tests.fakes import csi_driver
 from tests.support.cluster import wait
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 
 class CsiPlugin:
@@ -50,14 +50,14 @@ class CsiPlugin:
             self._process.wait(10)
         self._process = None
 
-    def turn(self, **knobs: dict[str, Any]) -> None:
-        csi_driver.turn(self.root, knobs)
+    def configure(self, **knobs: dict[str, Any]) -> None:
+        csi_driver.set_faults(self.root, knobs)
 
     @property
     def calls(self) -> list[str]:
         return csi_driver.calls(self.root)
 
-    def attached(self, name: str) -> list[str] | None:
+    def attached_nodes(self, name: str) -> list[str] | None:
         """To which nodes; None where there is no such volume."""
         found = csi_driver.volumes(self.root).get(f"vol-{name}")
         return None if found is None else list(found["nodes"])

@@ -17,7 +17,7 @@ import pytest
 
 
 @contextlib.contextmanager
-def mounting() -> Iterator[Callable[[str], Path]]:
+def tmpfs_mounts() -> Iterator[Callable[[str], Path]]:
     """A function that mounts one with these options until the block ends, or skips the test."""
     with contextlib.ExitStack() as mounted:
 
@@ -36,11 +36,11 @@ def mounting() -> Iterator[Callable[[str], Path]]:
         yield tmpfs
 
 
-def fill(disk: Path, left: int = 0) -> Path:
+def fill(disk: Path, keep_free: int = 0) -> Path:
     """Take all room, or all but some, with one file; others may take some meanwhile."""
     ballast = disk / "ballast"
     with ballast.open("wb") as file:
-        while (free := os.statvfs(disk).f_bavail * os.statvfs(disk).f_frsize - left) > 0:
+        while (free := os.statvfs(disk).f_bavail * os.statvfs(disk).f_frsize - keep_free) > 0:
             try:
                 os.posix_fallocate(file.fileno(), 0, free)
             except OSError as error:

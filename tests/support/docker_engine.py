@@ -35,14 +35,14 @@ from workers.agent.executors import Dependencies
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.docker.executor import DockerExecutor
 from workers.agent.executors.docker.files import TaskFiles
-from workers.agent.executors.docker.ownership import known_owner
+from workers.agent.executors.docker.ownership import read_owner
 
 IMAGE = "127.0.0.1:1/busybox"  # of a registry that is nowhere: no test pulls from the world
 BUSYBOX = Path("/bin/busybox")
 _TOOLS = ("dockerd", "containerd", "unshare", "nsenter")
 
 
-def why_not() -> str:
+def skip_reason() -> str:
     """What this host lacks to run one; empty where nothing."""
     if os.getuid() != 0:
         return "a Docker engine needs root"
@@ -77,7 +77,7 @@ class Dockerd:
     def start(self) -> None:
         """Start it, and wait until it answers."""
         if self._containerd is None:
-            self.in_network("ip", "link", "set", "lo", "up")
+            self.run_in_network("ip", "link", "set", "lo", "up")
             self._start_containerd()
         self._process = self._spawn("dockerd", *self._flags())
         if not _comes_true(self._answers, seconds=40):
@@ -91,7 +91,7 @@ class Dockerd:
         """In good order."""
         self._signal(signal.SIGTERM)
 
-    def end(self) -> None:
+    def close(self) -> None:
         """Remove every container, and end all that was started."""
         try:
             if self._process is not None:
@@ -111,7 +111,7 @@ class Dockerd:
     def client(self) -> APIClient:
         return APIClient(base_url=self.address, version="auto", timeout=30)
 
-    def in_network(self, *command: str, seconds: float = 10) -> str:
+    def run_in_network(self, *command: str, seconds: float = 10) -> str:
         """What a command prints that runs in the engine's own network."""
         done = subprocess.run(
             self._entered(*command), capture_output=True, text=True, timeout=seconds, check=True
@@ -194,7 +194,7 @@ def _remove(client: APIClient, container: str) -> None:
 @contextlib.contextmanager
 def docker_daemon(*options: str, live_restore: bool = True) -> Iterator[Dockerd]:
     """A running one that has the image busybox; skips the test where none can run."""
-    if reason := why_not():
+    if reason := skip_reason():
         pytest.skip(reason)
     root = Path(tempfile.mkdtemp(prefix="swdk"))
     daemon = Dockerd(root, *options, live_restore=live_restore)
@@ -205,7 +205,7 @@ def docker_daemon(*options: str, live_restore: bool = True) -> Iterator[Dockerd]
             client.tag("busybox:latest", IMAGE, "latest")
         yield daemon
     finally:
-        daemon.end()
+        daemon.close()
         shutil.rmtree(root, ignore_errors=True)
 
 
@@ -251,22 +251,22 @@ class DockerEngine:
         directory = self.state_dir.tasks / task.id
         return self.executor.controller(task, dependencies or Dependencies(), directory)
 
-    async def prepared(self, *command: str, **fields: Any) -> DockerController:
+    async def prepare_task(self, *command: str, **fields: Any) -> DockerController:
         dependencies = fields.pop("dependencies", None)
         controller = self.controller(container_task(*command, **fields), dependencies)
         await controller.prepare()
         return controller
 
-    async def started(self, *command: str, **fields: Any) -> DockerController:
-        controller = await self.prepared(*command, **fields)
+    async def start_task(self, *command: str, **fields: Any) -> DockerController:
+        controller = await self.prepare_task(*command, **fields)
         await controller.start()
         return controller
 
-    async def output_of(self, *command: str, **fields: Any) -> str:
+    async def run_task(self, *command: str, **fields: Any) -> str:
         """What a command that ends well prints."""
-        controller = await self.started(*command, **fields)
+        controller = await self.start_task(*command, **fields)
         await controller.wait()
-        return await output(controller)
+        return await read_output(controller)
 
     async def inspect(self, controller: DockerController) -> dict[str, Any]:
         """All that the engine knows of its container."""
@@ -278,7 +278,7 @@ class DockerEngine:
         return await asyncio.to_thread(ask)
 
 
-async def output(
+async def read_output(
     controller: DockerController, options: api.LogSubscriptionOptions | None = None
 ) -> str:
     lines = [m.data async for m in controller.logs(options or api.LogSubscriptionOptions())]
@@ -314,7 +314,9 @@ def config_file(config: api.Config, name: str = "", **target: Any) -> api.Config
     return api.ConfigReference(config_id=config.id, config_name=title, file=file)
 
 
-def having(secrets: Sequence[api.Secret] = (), configs: Sequence[api.Config] = ()) -> Dependencies:
+def make_dependencies(
+    secrets: Sequence[api.Secret] = (), configs: Sequence[api.Config] = ()
+) -> Dependencies:
     return Dependencies({each.id: each for each in secrets}, {each.id: each for each in configs})
 
 
@@ -326,14 +328,14 @@ def state_directory() -> Iterator[StateDir]:
     try:
         yield state_dir
     finally:
-        forget_files(state_dir)
+        remove_task_files(state_dir)
         shutil.rmtree(root, ignore_errors=True)
 
 
-def forget_files(state_dir: StateDir) -> None:
+def remove_task_files(state_dir: StateDir) -> None:
     """Those in memory, of tasks that still are there."""
-    files = TaskFiles(known_owner(state_dir))
-    for task_id in files.found():
+    files = TaskFiles(read_owner(state_dir))
+    for task_id in files.task_ids():
         files.remove(task_id)
 
 
@@ -342,14 +344,14 @@ async def docker_engine(
     daemon: Dockerd,
     state_dir: StateDir,
     *,
-    adopting: Sequence[str] | None = None,
+    adopt: Sequence[str] | None = None,
     address: str = "",
 ) -> AsyncIterator[DockerEngine]:
     """The engine, connected; its containers stay when it goes, as when an agent goes."""
     executor = DockerExecutor(address or daemon.address, state_dir, SystemClock(), random.Random())
     running = asyncio.create_task(executor.run())
-    if adopting is not None:
-        executor.adopt(adopting)
+    if adopt is not None:
+        executor.adopt(adopt)
     try:
         await executor.describe(api.NodeDescription())
         yield DockerEngine(daemon, state_dir, executor)
@@ -359,7 +361,7 @@ async def docker_engine(
 
 
 @contextlib.asynccontextmanager
-async def forwarded(daemon: Dockerd) -> AsyncIterator[int]:
+async def tcp_proxy(daemon: Dockerd) -> AsyncIterator[int]:
     """A port on loopback that leads to the daemon."""
 
     async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -39,14 +39,14 @@ def _described(data: bytes, media_type: str) -> dict[str, object]:
     return {"mediaType": media_type, "size": len(data), "digest": _digest(data)}
 
 
-def image(says: str = "from the registry") -> tuple[bytes, dict[str, bytes]]:
+def build_image(message: str = "from the registry") -> tuple[bytes, dict[str, bytes]]:
     """Its manifest, and its blobs by digest."""
     layer = _layer()
     config = json.dumps(
         {
             "architecture": "amd64",
             "os": "linux",
-            "config": {"Cmd": ["echo", says]},
+            "config": {"Cmd": ["echo", message]},
             "rootfs": {"type": "layers", "diff_ids": [_digest(layer)]},
         }
     ).encode()
@@ -64,8 +64,8 @@ class Registry(http.server.BaseHTTPRequestHandler):
     """As much of the protocol as a pull needs."""
 
     protocol_version = "HTTP/1.1"
-    manifest, blobs = image()
-    wanted = ""
+    manifest, blobs = build_image()
+    authorization = ""
     challenge = 'Basic realm="registry"'
     login = ""
     """Who gets a token, where the challenge asks for one."""
@@ -79,7 +79,7 @@ class Registry(http.server.BaseHTTPRequestHandler):
             time.sleep(3600)
         if self.path.startswith("/token?"):
             self._answer_with_token()
-        elif self.wanted and self.headers.get("Authorization") != self.wanted:
+        elif self.authorization and self.headers.get("Authorization") != self.authorization:
             self._answer(401, b"", ("WWW-Authenticate", self.challenge))
         elif self.path == "/v2/":
             self._answer(200, b"{}")
@@ -112,7 +112,7 @@ def main() -> None:
     port, *words = sys.argv[1:]
     Registry.hangs = words == ["hangs"]
     if words and not Registry.hangs:
-        Registry.wanted = f"Basic {base64.b64encode(words[0].encode()).decode()}"
+        Registry.authorization = f"Basic {base64.b64encode(words[0].encode()).decode()}"
     server = http.server.ThreadingHTTPServer(("127.0.0.1", int(port)), Registry)
     sys.stdout.write("listening\n")
     sys.stdout.flush()

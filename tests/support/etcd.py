@@ -16,7 +16,7 @@ from swarmd.errors import UnavailableError
 from swarmd.store.etcd import EtcdClient
 
 
-def why_not() -> str:
+def skip_reason() -> str:
     """What this host lacks to run one; empty where nothing."""
     return "" if shutil.which("etcd") else "not installed: etcd-server"
 
@@ -36,7 +36,7 @@ class Member:
                 (self.directory / f"{one}:0").symlink_to(root / one / f"{one}:0")
 
     @property
-    def log(self) -> Path:
+    def wal_dir(self) -> Path:
         """The directory of its write-ahead log."""
         return self.directory / "data/member/wal"
 
@@ -83,7 +83,7 @@ class Quorum:
         for member in self.members:
             member.start()
 
-    async def ready(self) -> None:
+    async def wait_ready(self) -> None:
         for member in self.members:
             client = EtcdClient(member.socket)
             await client.status(30)

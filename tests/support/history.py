@@ -33,9 +33,9 @@ class Call:
     value: str = ""
     id: str = ""
     expected: int = 0
-    begun: float = 0.0
-    ended: float = FOREVER
-    found: str = "unknown"
+    start_time: float = 0.0
+    end_time: float = FOREVER
+    outcome: str = "unknown"
     version: int = 0
 
 
@@ -47,7 +47,7 @@ class State:
     version: int
     id: str
 
-    def has(self, call: Call) -> bool:
+    def matches(self, call: Call) -> bool:
         """Whether it is, or may be, the one that the call is about."""
         return self.id in {"", call.id}
 
@@ -60,7 +60,7 @@ class History:
         self._lock = threading.Lock()
 
     def begin(self, name: str, kind: str, **asked: Any) -> Call:
-        call = Call(name, kind, **asked, begun=time.monotonic())
+        call = Call(name, kind, **asked, start_time=time.monotonic())
         with self._lock:
             self.calls.append(call)
         return call
@@ -68,30 +68,32 @@ class History:
     def end(self, call: Call, found: str, **told: Any) -> None:
         for name, one in told.items():
             setattr(call, name, one)
-        call.found, call.ended = found, time.monotonic()
+        call.outcome, call.end_time = found, time.monotonic()
 
     def acknowledged(self, since: float = 0.0) -> list[Call]:
         """Writes that somebody was told of, which began after that."""
         return [
             one
             for one in list(self.calls)
-            if one.kind != "read" and one.found == "ok" and one.begun >= since
+            if one.kind != "read" and one.outcome == "ok" and one.start_time >= since
         ]
 
 
-def violations(calls: Iterable[Call]) -> list[str]:
+def find_violations(calls: Iterable[Call]) -> list[str]:
     """What no order of these calls explains, in a sentence each; empty for a sound history."""
     known = list(calls)
     registers: dict[str, list[Call]] = defaultdict(list)
     for call in known:
         registers[call.name].append(call)
-    found = [f"{name}: no order explains it" for name, of in registers.items() if not linear(of)]
+    found = [
+        f"{name}: no order explains it" for name, of in registers.items() if not is_linearizable(of)
+    ]
     return found + list(_out_of_turn(known))
 
 
-def linear(calls: Iterable[Call]) -> bool:
+def is_linearizable(calls: Iterable[Call]) -> bool:
     """Whether the calls on one register, absent at first, have an order that explains them."""
-    search = _Search(sorted(calls, key=lambda one: one.begun))
+    search = _Search(sorted(calls, key=lambda one: one.start_time))
     return search.run()
 
 
@@ -100,11 +102,11 @@ def _out_of_turn(calls: Iterable[Call]) -> Iterator[str]:
 
     Versions are of the store as a whole, one for each transaction.
     """
-    writes = [one for one in calls if one.kind in {"create", "update"} and one.found == "ok"]
-    by_end = sorted(writes, key=lambda one: one.ended)
+    writes = [one for one in calls if one.kind in {"create", "update"} and one.outcome == "ok"]
+    by_end = sorted(writes, key=lambda one: one.end_time)
     newest, done = 0, 0
-    for write in sorted(writes, key=lambda one: one.begun):
-        while done < len(by_end) and by_end[done].ended < write.begun:
+    for write in sorted(writes, key=lambda one: one.start_time):
+        while done < len(by_end) and by_end[done].end_time < write.start_time:
             newest = max(newest, by_end[done].version)
             done += 1
         if write.version <= newest:
@@ -122,7 +124,7 @@ class _Search:
 
     def run(self) -> bool:
         """Depth first, without recursion; a place where it was before is not tried again."""
-        told = sum(1 << at for at, one in enumerate(self.calls) if one.found != "unknown")
+        told = sum(1 << at for at, one in enumerate(self.calls) if one.outcome != "unknown")
         steps = [self._steps(0, None)]
         while steps:
             step = next(steps[-1], None)
@@ -140,33 +142,33 @@ class _Search:
     def _steps(self, done: int, state: State | None) -> Iterator[tuple[int, State | None]]:
         """Each call that may come next, by time and by what it found; those with an end first."""
         left = [at for at in range(len(self.calls)) if not done >> at & 1]
-        first_end = min((self.calls[at].ended for at in left), default=FOREVER)
-        ready = [at for at in left if self.calls[at].begun <= first_end]
-        for at in sorted(ready, key=lambda one: self.calls[one].ended):
-            for after in outcomes(self.calls[at], state):
+        first_end = min((self.calls[at].end_time for at in left), default=FOREVER)
+        ready = [at for at in left if self.calls[at].start_time <= first_end]
+        for at in sorted(ready, key=lambda one: self.calls[one].end_time):
+            for after in next_states(self.calls[at], state):
                 yield done | 1 << at, after
 
 
-def outcomes(call: Call, state: State | None) -> Iterator[State | None]:
+def next_states(call: Call, state: State | None) -> Iterator[State | None]:
     """The register after that call, if it can have happened to it as it is: none, or one."""
-    if call.found == "unknown":
+    if call.outcome == "unknown":
         yield from _untold(call, state)
-    elif call.found == "ok":
+    elif call.outcome == "ok":
         yield from _done(call, state)
-    elif call.found == "exists":
+    elif call.outcome == "exists":
         yield from [state] if state is not None else ()
     elif call.kind == "read":
         yield from [None] if state is None else ()
-    elif call.found == "absent":
+    elif call.outcome == "absent":
         yield from [state] if state is None or state.id != call.id else ()
-    elif state is not None and state.has(call):  # stale
+    elif state is not None and state.matches(call):  # stale
         yield from [state] if not call.expected or state.version != call.expected else ()
 
 
 def _done(call: Call, state: State | None) -> Iterator[State | None]:
     if call.kind == "create":
         yield from [State(call.value, call.version, call.id)] if state is None else ()
-    elif state is None or not state.has(call):
+    elif state is None or not state.matches(call):
         return
     elif call.kind == "remove":
         yield None
@@ -180,7 +182,7 @@ def _done(call: Call, state: State | None) -> Iterator[State | None]:
 def _untold(call: Call, state: State | None) -> Iterator[State | None]:
     if call.kind == "create":
         yield from [State(call.value, 0, "")] if state is None else ()
-    elif call.kind != "read" and state is not None and state.has(call):
+    elif call.kind != "read" and state is not None and state.matches(call):
         if call.kind == "remove":
             yield None
         elif _agree(state.version, call.expected):
@@ -194,7 +196,7 @@ def _agree(version: int, other: int) -> bool:
 def describe(calls: Iterable[Call]) -> Any:
     """For the message of a test that failed."""
     return "\n".join(
-        f"{one.begun:.4f} to {one.ended:.4f} {one.kind} {one.name} {one.value} "
-        f"{one.expected or ''} gives {one.found} {one.version or ''}"
-        for one in sorted(calls, key=lambda one: one.begun)
+        f"{one.start_time:.4f} to {one.end_time:.4f} {one.kind} {one.name} {one.value} "
+        f"{one.expected or ''} gives {one.outcome} {one.version or ''}"
+        for one in sorted(calls, key=lambda one: one.start_time)
     )

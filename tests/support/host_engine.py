@@ -37,19 +37,19 @@ class HostEngine:
     def controller(self, task: api.Task) -> SupervisorController:
         return self.executor.controller(task, Dependencies(), self.state_dir.tasks / task.id)
 
-    async def prepared(self, *command: str, **fields: Any) -> SupervisorController:
+    async def prepare_task(self, *command: str, **fields: Any) -> SupervisorController:
         controller = self.controller(host_task(*command, **fields))
         await controller.prepare()
         return controller
 
-    async def started(self, *command: str, **fields: Any) -> SupervisorController:
-        controller = await self.prepared(*command, **fields)
+    async def start_task(self, *command: str, **fields: Any) -> SupervisorController:
+        controller = await self.prepare_task(*command, **fields)
         await controller.start()
         return controller
 
-    async def output_of(self, *command: str, **fields: Any) -> str:
+    async def run_task(self, *command: str, **fields: Any) -> str:
         """What a command that ends well prints on stdout."""
-        controller = await self.started(*command, **fields)
+        controller = await self.start_task(*command, **fields)
         await controller.wait()
         options = api.LogSubscriptionOptions(streams=[api.LogStream.LOG_STREAM_STDOUT])
         lines = [message.data async for message in controller.logs(options)]
@@ -80,14 +80,14 @@ def host_task(*command: str, service: str = "web", spec: Any = None, **fields: A
     return builders.task(service=of, slot=1, node_id="n1")
 
 
-async def exit_of(controller: SupervisorController) -> ExitError:
+async def wait_exit_error(controller: SupervisorController) -> ExitError:
     """How a task that ends badly is told."""
     with pytest.raises(ExitError) as caught:
         await controller.wait()
     return caught.value
 
 
-async def pid_of(controller: SupervisorController) -> int:
+async def task_pid(controller: SupervisorController) -> int:
     return (await controller.container_status()).pid
 
 
@@ -108,7 +108,7 @@ def state_directory() -> Iterator[StateDir]:
     try:
         yield state_dir
     finally:
-        end_supervisord(state_dir.supervisor)
+        stop_supervisord(state_dir.supervisor)
         shutil.rmtree(root, ignore_errors=True)
 
 
@@ -127,7 +127,7 @@ async def host_engine(
         await asyncio.wait([running])
 
 
-def end_supervisord(directory: Path) -> None:
+def stop_supervisord(directory: Path) -> None:
     """Stop the one with that directory, and wait until it is gone."""
     try:
         pid = int((directory / "supervisord.pid").read_text())
@@ -135,7 +135,7 @@ def end_supervisord(directory: Path) -> None:
         return
     with contextlib.suppress(ProcessLookupError):
         os.kill(pid, signal.SIGTERM)
-    if not comes_true(lambda: not alive(pid), seconds=10):
+    if not poll_until(lambda: not is_alive(pid), seconds=10):
         os.kill(pid, signal.SIGKILL)
 
 
@@ -148,7 +148,7 @@ def supervisorctl(directory: Path, *words: str) -> str:
     return done.stdout
 
 
-def alive(pid: int) -> bool:
+def is_alive(pid: int) -> bool:
     """Whether it is there, and no zombie."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
@@ -156,7 +156,7 @@ def alive(pid: int) -> bool:
         return False
 
 
-def comes_true(condition: Callable[[], bool], seconds: float = 5.0) -> bool:
+def poll_until(condition: Callable[[], bool], seconds: float = 5.0) -> bool:
     """For what no event tells of."""
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
@@ -166,6 +166,6 @@ def comes_true(condition: Callable[[], bool], seconds: float = 5.0) -> bool:
     return condition()
 
 
-async def soon(condition: Callable[[], bool], seconds: float = 5.0) -> bool:
+async def eventually(condition: Callable[[], bool], seconds: float = 5.0) -> bool:
     """The same, while the loop runs on."""
-    return await asyncio.to_thread(comes_true, condition, seconds)
+    return await asyncio.to_thread(poll_until, condition, seconds)

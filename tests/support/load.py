@@ -19,7 +19,7 @@ import grpc
 
 from swarmd import api
 from tests.support.cluster import RealNode, wait
-from tests.support.history import Call, History, describe, violations
+from tests.support.history import Call, History, describe, find_violations
 from tests.support.registers import Configs, Registers
 
 _AWAY_SECONDS: Final = 0.1  # where no manager answers, more handshakes only keep it from that
@@ -37,12 +37,12 @@ class Load:
         self,
         nodes: Sequence[RealNode],
         clients: int,
-        patience: float,
+        timeout: float,
         registers: Registers | None = None,
     ) -> None:
         self.history = History()
         self._nodes = nodes
-        self._patience = patience
+        self._patience = timeout
         self._registers = registers or Configs()
         self._prefix = f"r{random.randrange(1 << 40):x}"  # a run before may have left its own
         self._serial = itertools.count()
@@ -77,7 +77,7 @@ class Load:
 
     def longest_gap(self) -> float:
         """The longest time in which no write was acknowledged."""
-        ends = sorted(one.ended for one in self.history.acknowledged())
+        ends = sorted(one.end_time for one in self.history.acknowledged())
         return max((b - a for a, b in itertools.pairwise(ends)), default=0.0)
 
     def check(self) -> dict[str, Any]:
@@ -89,7 +89,7 @@ class Load:
         for name in self._names():
             wait(lambda name=name: reading.read(name) is not None, f"a last read of {name}")
         reading.close()
-        found = violations(self.history.calls)
+        found = find_violations(self.history.calls)
         assert [] == found, f"{found}\n{describe(self.history.calls)}"
         return reading.known
 
@@ -155,7 +155,7 @@ class _Client:
         else:
             value = one.spec.annotations.labels["v"]
             self._history.end(call, "ok", value=value, id=one.id, version=self._version(one))
-        return call.found
+        return call.outcome
 
     def create(self, name: str, value: str, chance: random.Random) -> None:
         spec = self._registers.new(name, value, chance)

@@ -90,13 +90,13 @@ class Connection:
     def __init__(self, process: "subprocess.Popen[str]") -> None:
         self._process = process
 
-    def hear(self) -> str:
+    def read_line(self) -> str:
         return _stream(self._process.stdout).readline().strip()
 
     def echo(self, text: str) -> str:
         _stream(self._process.stdin).write(f"{text}\n")
         _stream(self._process.stdin).flush()
-        return self.hear()
+        return self.read_line()
 
 
 @dataclass
@@ -115,7 +115,7 @@ class MeshNode:
     def address(self) -> str:
         return self.host.address
 
-    def say(self, word: str, name: str) -> float:
+    def send_command(self, word: str, name: str) -> float:
         """Have its mesh do that; how long it took."""
         _stream(self.program.stdin).write(f"{word} {name}\n")
         _stream(self.program.stdin).flush()
@@ -124,7 +124,7 @@ class MeshNode:
     def enter(self, *command: str) -> list[str]:
         return self.host.enter(*command)
 
-    def set(self, name: str, value: str) -> None:
+    def sysctl(self, name: str, value: str) -> None:
         """A setting of the kernel for its network."""
         _run(*self.enter("sh", "-c", f"echo {value} > /proc/sys/net/{name}"))
 
@@ -134,7 +134,7 @@ class Server:
     """A task, as managers tell of it, and its process."""
 
     node: MeshNode
-    found: FoundTask
+    task: FoundTask
     process: "subprocess.Popen[str]"
     network: list[str]
 
@@ -143,7 +143,7 @@ class Server:
 
     @property
     def address(self) -> str:
-        return self.found.addresses["ingress"]
+        return self.task.addresses["ingress"]
 
 
 class MeshLan:
@@ -191,9 +191,9 @@ class MeshLan:
         self._services[name] = _service(name, port)
         self._tasks = {key: one for key, one in self._tasks.items() if one.service_id != name}
         for server in servers:
-            server.found.service_id = name
-            self._tasks[server.found.id] = server.found
-        self.tell(*(self.nodes if to is None else to))
+            server.task.service_id = name
+            self._tasks[server.task.id] = server.task
+        self.send_state(*(self.nodes if to is None else to))
 
     def publish_many(self, count: int, server: Server) -> None:
         """So many services more, each with one task there."""
@@ -201,12 +201,12 @@ class MeshLan:
             name = f"crowd{number}"
             self._services[name] = _service(name, 10000 + number)
             task = FoundTask()
-            task.CopyFrom(server.found)
+            task.CopyFrom(server.task)
             task.id, task.service_id = f"task-{name}", name
             self._tasks[task.id] = task
-        self.tell(*self.nodes)
+        self.send_state(*self.nodes)
 
-    def tell(self, *nodes: MeshNode) -> float:
+    def send_state(self, *nodes: MeshNode) -> float:
         """These nodes hear all that managers know; how long the slowest took to act on it."""
         path = self._directory / "told"
         told = FollowResponse(
@@ -220,9 +220,9 @@ class MeshLan:
             tasks=self._tasks.values(),
         )
         path.write_bytes(told.SerializeToString())
-        return max((node.say("learn", str(path)) for node in nodes), default=0)
+        return max((node.send_command("learn", str(path)) for node in nodes), default=0)
 
-    def ask(
+    def probe(
         self,
         who: Host | MeshNode | Server,
         whom: MeshNode | str,
@@ -230,17 +230,17 @@ class MeshLan:
         *,
         count: int = 4,
         kind: str = "tcp",
-        own: int = 0,
+        source_port: int = 0,
         seconds: float = 2,
     ) -> list[tuple[str, str]]:
         """The address of who answered, and the one that it saw; or the name of an error."""
         address = whom if isinstance(whom, str) else whom.address
-        options = (address, str(port), str(count), kind, str(own), str(seconds))
+        options = (address, str(port), str(count), kind, str(source_port), str(seconds))
         lines = _run(*who.enter(), sys.executable, "-c", _CLIENT, *options).splitlines()
         return [(line.split()[0], line.split()[1]) for line in lines]
 
     @contextlib.contextmanager
-    def running(self, node: MeshNode, *words: str) -> Iterator[int]:
+    def run_python(self, node: MeshNode, *words: str) -> Iterator[int]:
         """A program of the host that is no task: Python with these words; its process id."""
         process = subprocess.Popen(node.enter(sys.executable, *words), stderr=subprocess.DEVNULL)
         try:
@@ -260,9 +260,11 @@ class MeshLan:
 
     @contextlib.contextmanager
     def connect(
-        self, who: Host, whom: MeshNode, port: int = 8080, *, own: int = 0
+        self, who: Host, whom: MeshNode, port: int = 8080, *, source_port: int = 0
     ) -> Iterator[Connection]:
-        command = who.enter(sys.executable, "-c", _HOLDER, whom.address, str(port), str(own))
+        command = who.enter(
+            sys.executable, "-c", _HOLDER, whom.address, str(port), str(source_port)
+        )
         pipe = subprocess.PIPE
         with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
             try:
@@ -281,7 +283,7 @@ class MeshLan:
     def start(self, node: MeshNode) -> None:
         """Its mesh again, after it was killed. It knows what the one before knew."""
         node.program = self._program(node.host, node.log)
-        self.say_running(node)
+        self.send_tasks(node)
 
     def _node(self, host: Host, me: Peer) -> MeshNode:
         def run(*command: str) -> None:
@@ -304,7 +306,7 @@ class MeshLan:
         run("nft", masquerade)
         log = self._directory / f"{host.name}.log"
         node = MeshNode(host, me, self._program(host, log), log)
-        node.set("ipv4/ip_forward", "1")
+        node.sysctl("ipv4/ip_forward", "1")
         return node
 
     def _program(self, host: Host, log: Path) -> "subprocess.Popen[str]":
@@ -344,14 +346,14 @@ class MeshLan:
         task.status.state = api.TaskState.RUNNING
         task.status.container.pid = process.pid
         node.running.append(task)
-        self.say_running(node)
+        self.send_tasks(node)
         self.servers[address] = Server(node, found, process, enter)
         return self.servers[address]
 
-    def say_running(self, node: MeshNode) -> None:
+    def send_tasks(self, node: MeshNode) -> None:
         path = self._directory / f"{node.id}.tasks"
         path.write_bytes(api.StoreSnapshot(tasks=node.running).SerializeToString())
-        node.say("tasks", str(path))
+        node.send_command("tasks", str(path))
 
 
 @contextlib.contextmanager

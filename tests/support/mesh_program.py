@@ -16,13 +16,13 @@ from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.clock import SystemClock
 from swarmd.logs import set_up
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.ingress.mesh import Mesh
+from workers.agent.networks.ingress.mesh import RoutingMesh
 
 
 async def main(node_id: str, directory: str) -> None:
     clock = SystemClock()
     discovery = Discovery(Path(directory) / "discovery", clock, Random(1))
-    mesh = Mesh(node_id, discovery, clock)
+    mesh = RoutingMesh(node_id, discovery, clock)
     running: list[api.Task] = []
     reader = asyncio.StreamReader()
     loop = asyncio.get_running_loop()
@@ -34,15 +34,15 @@ async def main(node_id: str, directory: str) -> None:
         match word:
             case "learn":
                 await discovery.apply([FollowResponse.FromString(Path(name).read_bytes())])
-                mesh.look()
+                mesh.refresh()
                 await mesh._wait_done(mesh._wanted)
             case "tasks":
                 whole = api.StoreSnapshot.FromString(Path(name).read_bytes())
                 running[:] = whole.tasks
-                mesh.look()
+                mesh.refresh()
                 await mesh._wait_done(mesh._wanted)
             case "close":
-                await mesh.close(next((one for one in running if one.id == name), api.Task()))
+                await mesh.drain(next((one for one in running if one.id == name), api.Task()))
         sys.stdout.write(f"{clock.monotonic() - started}\n")
         sys.stdout.flush()
     keeping.cancel()

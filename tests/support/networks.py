@@ -17,8 +17,8 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from tests.support.cable import laid
 from tests.support.cluster import RealNode, wait
+from tests.support.slow_link import lossy_link
 
 _PORT = 4242
 _TOOLS = ("ip", "bridge", "nsenter")
@@ -69,15 +69,15 @@ class Lan:
         return host
 
     @contextlib.contextmanager
-    def cut(self, host: Host) -> Iterator[None]:
+    def partition(self, host: Host) -> Iterator[None]:
         """Nothing goes to it or comes from it; neither side is told."""
         self._set(host, _DISABLED)
         try:
             yield
         finally:
-            self.mend(host)
+            self.heal(host)
 
-    def mend(self, host: Host) -> None:
+    def heal(self, host: Host) -> None:
         """The end of a cut, before its block ends."""
         self._set(host, _FORWARDING)
 
@@ -87,7 +87,7 @@ class Lan:
         near, far, between = (f"{host.port}{end}" for end in ("n", "f", "b"))
         _run(*self._in_switch("ip", "link", "add", "name", between, "type", "bridge"))
         _run(*self._in_switch("ip", "link", "set", between, "up"))
-        with laid(self._switch, near, far, seconds, loss):
+        with lossy_link(self._switch, near, far, seconds, loss):
             for port, bridge in ((near, between), (far, "lan"), (host.port, between)):
                 self._plug(port, bridge)
             try:
@@ -145,7 +145,7 @@ class NetNode(RealNode):
     def worker_token(self) -> str:
         return str(self.cluster.root_ca.join_tokens.worker)
 
-    def beat_every(self, seconds: float) -> None:
+    def set_heartbeat_period(self, seconds: float) -> None:
         """Have nodes say so often that they live; one is down after three times that long."""
         found = self.cluster
         found.spec.dispatcher.heartbeat_period.CopyFrom(times.duration(seconds))
@@ -162,7 +162,7 @@ class NetNode(RealNode):
         name = api.NodeStatus.State.Name(state)
         return wait(lambda: self.node(node_id).status.state == state, name, seconds)
 
-    def placed(self, service_id: str) -> dict[str, list[str]]:
+    def tasks_by_node(self, service_id: str) -> dict[str, list[str]]:
         """Node id to ids of the tasks that run there, and are meant to."""
         found: dict[str, list[str]] = {}
         running = api.TaskState.RUNNING
@@ -171,8 +171,8 @@ class NetNode(RealNode):
                 found.setdefault(task.node_id, []).append(task.id)
         return found
 
-    def counts(self, service_id: str) -> dict[str, int]:
-        return {node_id: len(tasks) for node_id, tasks in self.placed(service_id).items()}
+    def task_counts(self, service_id: str) -> dict[str, int]:
+        return {node_id: len(tasks) for node_id, tasks in self.tasks_by_node(service_id).items()}
 
 
 @contextlib.contextmanager

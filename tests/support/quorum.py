@@ -20,13 +20,13 @@ from swarmd import api
 from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.api.protos import etcd_pb2_grpc
 from swarmd.store.etcd.keys import LEADER
-from tests.fakes.running_node import lives
+from tests.fakes.running_node import is_alive
 from tests.support.cluster import RealNode, wait
-from tests.support.etcd import why_not
+from tests.support.etcd import skip_reason
 from tests.support.load import Load
 from tests.support.registers import Registers
 
-__all__ = ["FAILOVER_SECONDS", "Load", "Managers", "formed", "why_not"]
+__all__ = ["FAILOVER_SECONDS", "Load", "Managers", "manager_cluster", "skip_reason"]
 FAILOVER_SECONDS: Final = 12.0
 """Without a write at most; bench/failover.py has a fifth of it where nobody else works beside."""
 _CALL_SECONDS: Final = 15.0
@@ -49,8 +49,8 @@ class Managers:
         first.environment["SWARMD_STORE"] = "etcd"
         first.run()
         for node in others:
-            node.environment |= joining(first)
-        self.wait_whole()
+            node.environment |= join_environment(first)
+        self.wait_healthy()
 
     @property
     def leader_id(self) -> str:
@@ -61,7 +61,7 @@ class Managers:
         """As the first of these knows it that answers."""
         for node in nodes:
             with contextlib.suppress(grpc.RpcError):
-                return leader_known_to(node)
+                return read_leader_id(node)
         return ""
 
     def others(self, one: RealNode) -> list[RealNode]:
@@ -84,7 +84,7 @@ class Managers:
     def followers(self) -> list[RealNode]:
         return self.others(self.leader)
 
-    def wait_whole(self) -> None:
+    def wait_healthy(self) -> None:
         """Every node is ready, every manager a voter that is reached, and one of them leads."""
         for node in self.nodes:
             if not node.report:
@@ -122,15 +122,15 @@ class Managers:
     def load(
         self,
         clients: int = 3,
-        at: Sequence[RealNode] = (),
-        patience: float = _CALL_SECONDS,
+        nodes: Sequence[RealNode] = (),
+        timeout: float = _CALL_SECONDS,
         registers: Registers | None = None,
     ) -> Iterator[Load]:
         """Clients that create, read, update and remove, each at a manager that answers.
 
         A call without an answer after that many seconds fails the test: none may hang.
         """
-        load = Load(at or self.nodes, clients, patience, registers)
+        load = Load(nodes or self.nodes, clients, timeout, registers)
         load.start()
         try:
             load.wait_written()
@@ -144,16 +144,16 @@ def manager_token(node: RealNode) -> str:
     return str(found.root_ca.join_tokens.manager)
 
 
-def joining(manager: RealNode) -> dict[str, str]:
+def join_environment(manager: RealNode) -> dict[str, str]:
     """The environment of a node that joins that one, as a manager."""
-    return {"SWARMD_JOIN_ADDR": address_of(manager), "SWARMD_JOIN_TOKEN": manager_token(manager)}
+    return {"SWARMD_JOIN_ADDR": node_address(manager), "SWARMD_JOIN_TOKEN": manager_token(manager)}
 
 
-def is_reached(at: RealNode, node: str) -> bool:
+def is_reachable(at: RealNode, node: str) -> bool:
     """Whether the one manager has the other node for a manager that is there."""
     up = api.RaftMemberStatus.Reachability.REACHABLE
     with contextlib.suppress(grpc.RpcError, OSError):  # there is no quorum at the moment
-        return listed(at, node).manager_status.reachability == up
+        return get_node(at, node).manager_status.reachability == up
     return False
 
 
@@ -166,13 +166,13 @@ def is_plain_worker(node: RealNode) -> bool:
     )
 
 
-def without_quorum(node: RealNode) -> str:
+def wait_quorum_error(node: RealNode) -> str:
     """What a call is told, once there is none."""
     told: list[str] = []
 
     def is_told() -> bool:
         try:
-            listed(node, node_id(node))
+            get_node(node, node_id(node))
         except grpc.RpcError as refusal:
             told.append(str(refusal.details()))  # type: ignore[attr-defined]
         return bool(told) and "there is no quorum" in told[-1]
@@ -181,12 +181,12 @@ def without_quorum(node: RealNode) -> str:
     return told[-1]
 
 
-def listed(at: RealNode, node: str) -> api.Node:
+def get_node(at: RealNode, node: str) -> api.Node:
     """That node, as the manager knows it."""
     return at.call("GetNode", api.GetNodeRequest(node_id=node)).node
 
 
-def address_of(node: RealNode) -> str:
+def node_address(node: RealNode) -> str:
     return str(getattr(node, "address", node.remote))
 
 
@@ -200,7 +200,7 @@ def _etcd(node: RealNode) -> Iterator[Any]:
         yield channel
 
 
-def leader_known_to(node: RealNode) -> str:
+def read_leader_id(node: RealNode) -> str:
     """As a quorum has it, by that node's etcd; raises grpc.RpcError."""
     with _etcd(node) as channel:
         request = etcd.RangeRequest(key=LEADER)
@@ -217,7 +217,7 @@ def etcd_pid(node: RealNode) -> int:
     return 0
 
 
-def leads_raft(node: RealNode) -> bool:
+def is_raft_leader(node: RealNode) -> bool:
     with _etcd(node) as channel:
         status = etcd_pb2_grpc.MaintenanceStub(channel).Status(etcd.StatusRequest(), timeout=5)
         return bool(status.leader == status.header.member_id)
@@ -226,7 +226,7 @@ def leads_raft(node: RealNode) -> bool:
 def host_pids(node: RealNode) -> list[int]:
     """Of swarmd's own processes on that host: the parent first; its tasks are not among them."""
     workers = [node.worker_pid(name) for name in ("manager", "agent", "etcd")]
-    return [pid for pid in (node.pid, *workers, etcd_pid(node)) if pid and lives(pid)]
+    return [pid for pid in (node.pid, *workers, etcd_pid(node)) if pid and is_alive(pid)]
 
 
 def signal_all(pids: Sequence[int], number: signal.Signals) -> None:
@@ -235,11 +235,11 @@ def signal_all(pids: Sequence[int], number: signal.Signals) -> None:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, number)
     if number == signal.SIGKILL:
-        wait(lambda: not any(map(lives, pids)), "the end of what was killed")
+        wait(lambda: not any(map(is_alive, pids)), "the end of what was killed")
 
 
 @contextlib.contextmanager
-def stopped(pids: Sequence[int]) -> Iterator[None]:
+def suspend(pids: Sequence[int]) -> Iterator[None]:
     """SIGSTOP until the block ends."""
     signal_all(pids, signal.SIGSTOP)
     try:
@@ -249,7 +249,9 @@ def stopped(pids: Sequence[int]) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def formed(size: int, make: Callable[[int], RealNode] = lambda _: RealNode()) -> Iterator[Managers]:
+def manager_cluster(
+    size: int, make: Callable[[int], RealNode] = lambda _: RealNode()
+) -> Iterator[Managers]:
     """A quorum of that size; nothing of it is left at the end of the block."""
     with contextlib.ExitStack() as stack:
         managers = Managers([stack.enter_context(make(number)) for number in range(size)])

@@ -9,13 +9,13 @@ from typing import Final
 import pytest
 
 from tests.support.cluster import RealNode
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 RELEASED: Final = "c9c789f"
 """The commit that counts as the last release."""
 
 
-def checked_out(commit: str, place: Path) -> Path:
+def check_out(commit: str, place: Path) -> Path:
     """The source as of that commit; the test is skipped in a clone that does not have it."""
     parts = ["swarmd", "workers", "supervisord.conf"]
     archive = subprocess.run(
@@ -28,7 +28,7 @@ def checked_out(commit: str, place: Path) -> Path:
     return place
 
 
-def installed(source: Path, place: Path) -> Path:
+def install_release(source: Path, place: Path) -> Path:
     """An environment that runs that source, with what is installed beside the tests."""
     venv.create(place, symlinks=True)
     (packages,) = place.glob("lib/python*/site-packages")
@@ -42,7 +42,7 @@ def installed(source: Path, place: Path) -> Path:
     return place
 
 
-class Upgradable(RealNode):
+class UpgradableNode(RealNode):
     """A node whose commands are a link's, which leads to one release or another."""
 
     def use(self, release: Path) -> None:

@@ -17,8 +17,8 @@ from pathlib import Path
 import grpc
 
 from tests.swarmkit.probes import service_changes, service_specs, watching  # noqa: F401 - they register
-from tests.swarmkit.probes.answers import PROBES, LateError, clean, failed
 from tests.swarmkit.probes.cluster import Cluster
+from tests.swarmkit.probes.responses import PROBES, WaitTimeoutError, error_result, normalize
 
 ANSWERS = Path(__file__).with_name("answers.json")
 SENTENCES = {"details", "message", "err"}
@@ -29,15 +29,15 @@ LOOSE = 0.72  # two sentences this alike say the same
 def ask(cluster, function):
     """What one probe found, as JSON has it."""
     try:
-        result = clean(function(cluster))
-    except LateError as late:
+        result = normalize(function(cluster))
+    except WaitTimeoutError as late:
         result = {"never came": str(late)}
     except grpc.RpcError as error:
-        result = {"call failed": clean(failed(error))}
+        result = {"call failed": normalize(error_result(error))}
     except Exception as error:  # noqa: BLE001 - a broken answer is a difference, not the end
         frame = traceback.extract_tb(error.__traceback__)[-1]
         place = f"{Path(frame.filename).name}:{frame.lineno}"
-        result = {"broke": clean(f"{type(error).__name__}: {error} at {place}")}
+        result = {"broke": normalize(f"{type(error).__name__}: {error} at {place}")}
     return json.loads(json.dumps(result, sort_keys=True))
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from docs import generate
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 INDEX = ROOT / "docs/README.md"
 PAGES = sorted(ROOT.glob("docs/*/*.md"))

@@ -9,7 +9,7 @@ import pytest
 
 from swarmd.cli.main import main as swarmd
 from swarmd.ctl.main import main as swarmctl
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 
 @pytest.fixture(scope="module")

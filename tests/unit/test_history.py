@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.support.history import FOREVER, Call, History, linear, violations
+from tests.support.history import FOREVER, Call, History, find_violations, is_linearizable
 
 SEEDS = range(200)
 
@@ -19,20 +19,20 @@ class Register:
 
     def do(self, call: Call) -> None:
         if call.kind == "read":
-            call.found = "ok" if self.id else "absent"
+            call.outcome = "ok" if self.id else "absent"
             call.value, call.id, call.version = self.value, self.id, self.at
         elif call.kind == "create":
-            call.found = "exists" if self.id else "ok"
+            call.outcome = "exists" if self.id else "ok"
             if not self.id:
                 self._write(call, f"id{self.version}")
         elif call.id != self.id:
-            call.found = "absent"
+            call.outcome = "absent"
         elif call.kind == "remove":
-            call.found, self.value, self.id, self.at = "ok", "", "", 0
+            call.outcome, self.value, self.id, self.at = "ok", "", "", 0
         elif call.expected != self.at:
-            call.found = "stale"
+            call.outcome = "stale"
         else:
-            call.found = "ok"
+            call.outcome = "ok"
             self._write(call, self.id)
 
     def _write(self, call: Call, identity: str) -> None:
@@ -48,7 +48,10 @@ def sound_history(seed: int, count: int = 60, untold: float = 0.1) -> list[Call]
     for number in range(count):
         happens = number + chance.random()
         call = _ask(chance, register, number)
-        call.begun, call.ended = happens - 3 * chance.random(), happens + 3 * chance.random()
+        call.start_time, call.end_time = (
+            happens - 3 * chance.random(),
+            happens + 3 * chance.random(),
+        )
         before = (register.version, register.value, register.id, register.at)
         register.do(call)
         if chance.random() < untold:
@@ -67,22 +70,24 @@ def _ask(chance: random.Random, register: Register, number: int) -> Call:
 
 
 def _forget(call: Call) -> None:
-    call.found, call.ended, call.version = "unknown", FOREVER, 0
+    call.outcome, call.end_time, call.version = "unknown", FOREVER, 0
     call.id = call.id if call.kind in {"update", "remove"} else ""
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_sound_history_has_an_order(seed: int):
-    assert [] == violations(sound_history(seed))
+    assert [] == find_violations(sound_history(seed))
 
 
 def lose_a_write(calls: list[Call]) -> bool:
     """An acknowledged update that nobody sees: what comes after has what was before."""
     for at, call in enumerate(calls):
-        if call.kind == "update" and call.found == "ok":
-            before = Call("x", "read", "older", call.id, begun=500.0, ended=501.0, found="ok")
+        if call.kind == "update" and call.outcome == "ok":
+            before = Call(
+                "x", "read", "older", call.id, start_time=500.0, end_time=501.0, outcome="ok"
+            )
             before.version = call.expected
-            calls[at + 1 :] = [one for one in calls[at + 1 :] if one.ended < call.begun]
+            calls[at + 1 :] = [one for one in calls[at + 1 :] if one.end_time < call.start_time]
             calls.append(before)
             return True
     return False
@@ -90,7 +95,7 @@ def lose_a_write(calls: list[Call]) -> bool:
 
 def read_what_was_never_written(calls: list[Call]) -> bool:
     for call in calls:
-        if call.kind == "read" and call.found == "ok":
+        if call.kind == "read" and call.outcome == "ok":
             call.value = "never"
             return True
     return False
@@ -99,8 +104,10 @@ def read_what_was_never_written(calls: list[Call]) -> bool:
 def let_two_leaders_write(calls: list[Call]) -> bool:
     """A second answer to an update of the same version: one of them must have been refused."""
     for call in calls:
-        if call.kind == "update" and call.found == "ok":
-            twin = Call("x", "update", "twin", call.id, call.expected, call.begun, call.ended, "ok")
+        if call.kind == "update" and call.outcome == "ok":
+            twin = Call(
+                "x", "update", "twin", call.id, call.expected, call.start_time, call.end_time, "ok"
+            )
             twin.version = 10_000
             calls.append(twin)
             return True
@@ -109,8 +116,10 @@ def let_two_leaders_write(calls: list[Call]) -> bool:
 
 def forget_a_removal(calls: list[Call]) -> bool:
     for call in calls:
-        if call.kind == "remove" and call.found == "ok":
-            late = Call("x", "read", "back", call.id, begun=500.0, ended=501.0, found="ok")
+        if call.kind == "remove" and call.outcome == "ok":
+            late = Call(
+                "x", "read", "back", call.id, start_time=500.0, end_time=501.0, outcome="ok"
+            )
             late.version = 1
             calls.append(late)
             return True
@@ -127,7 +136,7 @@ def test_a_seeded_violation_is_found(damage: Callable[[list[Call]], bool]):
         calls = sound_history(seed, untold=0.0)
         if damage(calls):
             tried += 1
-            assert not linear(calls), seed
+            assert not is_linearizable(calls), seed
     assert tried > len(SEEDS) // 2
 
 
@@ -141,7 +150,7 @@ def without_others_versions(calls: list[Call]) -> list[Call]:
 
 @pytest.mark.parametrize("seed", SEEDS[::4])
 def test_a_sound_history_has_an_order_where_versions_are_others_too(seed: int):
-    assert [] == violations(without_others_versions(sound_history(seed)))
+    assert [] == find_violations(without_others_versions(sound_history(seed)))
 
 
 @pytest.mark.parametrize("damage", [lose_a_write, read_what_was_never_written, forget_a_removal])
@@ -149,7 +158,7 @@ def test_a_seeded_violation_is_found_by_values_alone(damage: Callable[[list[Call
     histories = [sound_history(seed, untold=0.0) for seed in SEEDS[::4]]
     damaged = [without_others_versions(calls) for calls in histories if damage(calls)]
     assert len(damaged) > len(histories) // 2
-    assert [] == [calls for calls in damaged if linear(calls)]
+    assert [] == [calls for calls in damaged if is_linearizable(calls)]
 
 
 def steps(*calls: tuple[object, ...]) -> Iterator[Call]:
@@ -157,22 +166,22 @@ def steps(*calls: tuple[object, ...]) -> Iterator[Call]:
     for number, (kind, value, expected, version, found) in enumerate(calls):
         about = {"id": "i", "expected": expected, "version": version, "found": found}
         ended = FOREVER if found == "unknown" else number + 0.5
-        yield Call("x", str(kind), str(value), begun=number, ended=ended, **about)  # type: ignore[arg-type]
+        yield Call("x", str(kind), str(value), start_time=number, end_time=ended, **about)  # type: ignore[arg-type]
 
 
 def test_a_write_without_an_answer_may_have_happened_or_not():
     begun = [("create", "a", 0, 1, "ok"), ("update", "b", 1, 0, "unknown")]
-    assert linear(steps(*begun, ("read", "a", 0, 1, "ok")))
-    assert linear(steps(*begun, ("read", "b", 0, 2, "ok")))
-    assert not linear(steps(*begun, ("read", "b", 0, 2, "ok"), ("read", "a", 0, 1, "ok")))
+    assert is_linearizable(steps(*begun, ("read", "a", 0, 1, "ok")))
+    assert is_linearizable(steps(*begun, ("read", "b", 0, 2, "ok")))
+    assert not is_linearizable(steps(*begun, ("read", "b", 0, 2, "ok"), ("read", "a", 0, 1, "ok")))
 
 
 def test_versions_of_the_whole_store_go_one_way():
     history = [
-        Call("x", "create", "a", "i", begun=0, ended=1, found="ok", version=7),
-        Call("y", "create", "b", "j", begun=2, ended=3, found="ok", version=6),
+        Call("x", "create", "a", "i", start_time=0, end_time=1, outcome="ok", version=7),
+        Call("y", "create", "b", "j", start_time=2, end_time=3, outcome="ok", version=6),
     ]
-    assert ["y: version 6 after 7 was acknowledged"] == violations(history)
+    assert ["y: version 6 after 7 was acknowledged"] == find_violations(history)
 
 
 def test_what_is_recorded_is_what_was_asked_and_told():
@@ -181,4 +190,4 @@ def test_what_is_recorded_is_what_was_asked_and_told():
     assert [] == history.acknowledged()
     history.end(call, "ok", id="i", version=3)
     assert [call] == history.acknowledged()
-    assert [] == violations(history.calls)
+    assert [] == find_violations(history.calls)

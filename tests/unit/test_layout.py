@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 FILES = sorted(
     path

@@ -9,7 +9,7 @@ import pytest
 from grpc_tools import protoc
 
 from swarmd.api.generate import PACKAGE, ROOT, generate
-from tests.support.reference import ROOT as CHECKOUT
+from tests.support.paths import ROOT as CHECKOUT
 
 CHECK = CHECKOUT / "tests/swarmkit/check_wire.py"
 

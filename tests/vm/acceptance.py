@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from swarmd import __version__
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 from tests.vm import image
 from tests.vm.guest import Guest
 

@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 from typing import Self
 
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 _COMMAND_TIMEOUT = 3600
 _SOURCE_DISK_BYTES = 64 << 20

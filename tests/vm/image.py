@@ -10,7 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 _INSTALLED = (
     "systemd-sysv,udev,dbus,libpam-systemd,kmod,procps,tiny-initramfs,"

@@ -36,7 +36,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.security import identity
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
-from swarmd.system.etcd_program import why_no_manager
+from swarmd.system.etcd_program import etcd_unavailable_reason
 from workers.agent.agent import Agent
 from workers.agent.certificates.enrollment import enroll
 from workers.agent.certificates.renewal import Renewal
@@ -44,17 +44,17 @@ from workers.agent.csi.volume_set import VolumeSet
 from workers.agent.executors.choose import Engines, choose_engines
 from workers.agent.networks import local_endpoints
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.ingress.mesh import Mesh
-from workers.agent.networks.overlay.driver import Carrier
+from workers.agent.networks.ingress.mesh import RoutingMesh
+from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.networks.overlay.encryption import Encryption
 from workers.agent.session import description, peers_file
-from workers.agent.session.address_monitor import wait_moved
+from workers.agent.session.address_monitor import wait_address_change
 from workers.agent.session.description import Describer
 from workers.agent.session.dialer import Dialer
 from workers.agent.session.manager_contact import STARTUP_GRACE_SECONDS
 from workers.agent.session.remotes import Remote, Remotes
 from workers.agent.session.reporter import Reporter
-from workers.agent.session.vitals import OwnVitals
+from workers.agent.session.vitals import VitalsSampler
 from workers.agent.tasks.config_cache import ConfigCache
 from workers.agent.tasks.node_shutdown import shut_down
 from workers.agent.tasks.task_db import TaskDb
@@ -85,13 +85,13 @@ async def join(link: ParentLink, clock: Clock, chance: Random) -> None:
     config, state_dir = link.config, StateDir(link.config.state_dir)
     if NodeCertificates.exist(state_dir):
         shown = await asyncio.to_thread(NodeCertificates.load, state_dir)
-        if not (shown.expired(clock.now()) and config.join_token):
+        if not (shown.is_expired(clock.now()) and config.join_token):
             state_dir.join_settings.unlink(missing_ok=True)
             return
         keeps_store = state_dir.store.exists() or state_dir.quorum.exists()
         if shown.identity.role == identity.MANAGER and keeps_store:
             return
-        about = fields(**asdict(who(shown)))
+        about = fields(**asdict(node_report(shown)))
         log.warning("this node's certificate has expired: joining again", extra=about)
     elif not config.join_addr:
         return
@@ -99,7 +99,7 @@ async def join(link: ParentLink, clock: Clock, chance: Random) -> None:
     state_dir.join_settings.unlink(missing_ok=True)  # a token is kept no longer than needed
 
 
-def who(certificates: NodeCertificates, role: str = "") -> NodeChanged:
+def node_report(certificates: NodeCertificates, role: str = "") -> NodeChanged:
     """The report on this node to its parent; `role` where it differs from the certificate's."""
     shown = certificates.identity
     is_manager = (role or shown.role) == identity.MANAGER
@@ -114,13 +114,13 @@ def known_managers(config: NodeConfig, state_dir: StateDir) -> list[Remote]:
     return known
 
 
-async def run_agent(link: ParentLink, engines: Engines, clock: Clock, chance: Random) -> None:
+async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Random) -> None:
     """Be this node's agent, on these engines, until cancelled."""
     config, state_dir = link.config, StateDir(link.config.state_dir)
     dialer = Dialer(state_dir, clock)
-    link.report(who(dialer.certificates, dialer.role))
+    link.report(node_report(dialer.certificates, dialer.role))
 
-    volumes = VolumeSet(Drivers(config.csi_plugin), state_dir.volumes, clock, chance)
+    volumes = VolumeSet(Drivers(config.csi_plugin), state_dir.volumes, clock, rng)
 
     async def describe(description: api.NodeDescription) -> None:
         await engines.describe(description)
@@ -130,30 +130,32 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, chance: Ra
 
     def renewed() -> None:
         link.report(CertificateRenewed())
-        link.report(who(dialer.certificates, dialer.role))  # it may say another role than before
+        link.report(
+            node_report(dialer.certificates, dialer.role)
+        )  # it may say another role than before
 
     describer = Describer(config, describe)
-    remotes = Remotes(chance, known_managers(config, state_dir))
+    remotes = Remotes(rng, known_managers(config, state_dir))
     renewal = Renewal(
         dialer=dialer,
         remotes=remotes,
-        current=lambda: agent.channel,
-        rejoin=partial(enroll, config, state_dir, clock, chance) if config.join_token else None,
-        renewed=renewed,
-        why_no_manager=partial(why_no_manager, config.store),
+        session_channel=lambda: agent.channel,
+        rejoin=partial(enroll, config, state_dir, clock, rng) if config.join_token else None,
+        on_renewed=renewed,
+        manager_error=partial(etcd_unavailable_reason, config.store),
         clock=clock,
-        random=chance,
+        rng=rng,
     )
-    reporter = Reporter(clock, chance)
-    discovery = Discovery(state_dir.discovery, clock, chance, remotes.address_of)
+    reporter = Reporter(clock, rng)
+    discovery = Discovery(state_dir.discovery, clock, rng, remotes.address_of)
     node_id = dialer.certificates.identity.node_id
-    networks = Carrier(
+    networks = OverlayDriver(
         node_id,
         discovery,
         state_dir.attachments,
         clock,
         encryption=Encryption(node_id, state_dir.wireguard_key),
-        is_off=config.networks == "off",
+        disabled=config.networks == "off",
     )
 
     async def configure(node: api.Node) -> None:
@@ -162,24 +164,24 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, chance: Ra
 
     await engines.configure(_this_node(dialer, config.hostname))
     async with (
-        TaskDb(state_dir.tasks_db, clock, chance) as db,
+        TaskDb(state_dir.tasks_db, clock, rng) as db,
         volumes,
         asyncio.TaskGroup() as base,
         asyncio.TaskGroup() as group,  # ends first: letting go of tasks needs engines and database
     ):
         base.create_task(engines.run())
         base.create_task(db.run())
-        mesh = Mesh(node_id, discovery, clock)
+        mesh = RoutingMesh(node_id, discovery, clock)
         tasks = TaskSet(
             engines=engines,
             db=db,
             reporter=reporter,
             directory=state_dir.tasks,
             clock=clock,
-            random=chance,
+            rng=rng,
             volumes=volumes,
             networks=networks,
-            door=mesh,
+            router=mesh,
             config_cache=ConfigCache(state_dir.tasks_db.with_name("configs")),
             boot_time=psutil.boot_time(),
         )
@@ -187,20 +189,20 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, chance: Ra
             dial=dialer.dial,
             describe=describer.describe,
             configure=configure,
-            hear=renewal.hear,
+            on_message=renewal.handle_message,
             tasks=tasks,
             reporter=reporter,
             remotes=remotes,
             peers=state_dir.remotes,
             clock=clock,
-            random=chance,
-            certified_until=dialer.certified_until,
-            vitals=OwnVitals(lambda: dialer.certificates).said,
-            wait_moved=wait_moved,
-            beside=(discovery.follow,),
+            rng=rng,
+            certificate_expiry=dialer.certificate_expiry,
+            vitals=VitalsSampler(lambda: dialer.certificates).sample,
+            wait_address_change=wait_address_change,
+            session_tasks=(discovery.follow,),
         )
         group.create_task(tasks.run())
-        group.create_task(mesh.run(tasks.seen))
+        group.create_task(mesh.run(tasks.task_statuses))
         group.create_task(local_endpoints.publish(agent, tasks, networks, discovery, clock))
         group.create_task(renewal.run())
         stop_requested = asyncio.Event()
@@ -219,7 +221,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, chance: Ra
 async def _wait_ready(agent: Agent, *, has_joined: bool) -> None:
     """Wait for a session. An established member of a cluster is also ready without one."""
     await agent.wait_registered(STARTUP_GRACE_SECONDS)
-    if agent.refused or not has_joined:
+    if agent.rejection or not has_joined:
         await agent.wait_registered()
 
 
@@ -234,7 +236,7 @@ async def _stop_tasks_on_request(
 def _this_node(dialer: Dialer, hostname: str) -> api.Node:
     """What this host knows of its node before the first session: enough for templates."""
     node_id = dialer.certificates.identity.node_id
-    return api.Node(id=node_id, description=description.of_host(hostname))
+    return api.Node(id=node_id, description=description.describe_host(hostname))
 
 
 async def _follow(
@@ -248,7 +250,7 @@ async def _follow(
             stop_requested.set()
         elif isinstance(message, CertificateRenewed):
             await dialer.reload()
-            link.report(who(dialer.certificates, dialer.role))
+            link.report(node_report(dialer.certificates, dialer.role))
 
 
 async def _say_networked(link: ParentLink, discovery: Discovery, dialer: Dialer) -> None:
@@ -269,8 +271,8 @@ async def _say_status(
     tasks: TaskSet,
     engines: Engines,
     *,
-    networks: Carrier,
-    mesh: Mesh,
+    networks: OverlayDriver,
+    mesh: RoutingMesh,
     clock: Clock,
 ) -> None:
     """Tell the parent what `swarmd status` shows, when it changes."""
@@ -282,10 +284,10 @@ async def _say_status(
             "tasks": str(states.total()),
             "task_states": ", ".join(sorted(by_state)),
             "engines": ", ".join(engines.names),
-            "networks": networks.why_not or "carried",
-            "ports": mesh.why_not or mesh.taken,
+            "networks": networks.unavailable_reason or "carried",
+            "ports": mesh.unavailable_reason or mesh.port_conflicts,
             "manager": agent.manager,
-            "refused": agent.refused,
+            "refused": agent.rejection,
             **_outage_facts(agent, tasks),
         }
         if facts != reported:
@@ -296,7 +298,7 @@ async def _say_status(
 
 def _outage_facts(agent: Agent, tasks: TaskSet) -> dict[str, str]:
     error = ""
-    if not (agent.manager or agent.refused) and (agent.last_error or tasks.contact.is_outage()):
+    if not (agent.manager or agent.rejection) and (agent.last_error or tasks.contact.is_outage()):
         reason = agent.last_error or "no response"
         error = f"no manager is reachable ({reason}); this node restarts its tasks itself"
     waiting = tasks.restarts.waiting()

@@ -16,7 +16,7 @@ from typing import Final
 from grpc import aio
 
 from swarmd import api
-from swarmd.api import said, shutdown
+from swarmd.api import equality, shutdown
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, wait_event
 from swarmd.errors import (
@@ -33,7 +33,7 @@ from workers.agent.session import peers_file
 from workers.agent.session.log_publisher import LogPublisher
 from workers.agent.session.remotes import BAD, GOOD, Remote, Remotes
 from workers.agent.session.reporter import Reporter
-from workers.agent.session.session import Said, Session, first_error
+from workers.agent.session.session import MetadataSource, Session, first_error
 from workers.agent.tasks.task_set import TaskSet
 
 log = get_logger(__name__)
@@ -57,11 +57,11 @@ class DescriptionChangedError(SwarmError):
     """Not a failure: the manager is to hear of it in a new registration."""
 
 
-class CertificateEndsError(SwarmError):
+class CertificateExpiringError(SwarmError):
     """Not a failure: the connection's certificate ends soon, and this node has another."""
 
 
-class MovedError(SwarmError):
+class AddressChangedError(SwarmError):
     """The connection leads nowhere: this host has another address than the one it was made from."""
 
 
@@ -78,17 +78,17 @@ class Agent:
         dial: Callable[[str], AbstractAsyncContextManager[aio.Channel]],
         describe: Callable[[], Awaitable[api.NodeDescription]],
         configure: Callable[[api.Node], Awaitable[None]],
-        hear: Callable[[api.SessionMessage], None],
+        on_message: Callable[[api.SessionMessage], None],
         tasks: TaskSet,
         reporter: Reporter,
         remotes: Remotes,
         peers: Path,
         clock: Clock,
-        random: Random,
-        certified_until: Callable[[], float] = lambda: math.inf,
-        vitals: Said = tuple,
-        wait_moved: Callable[[str], Awaitable[None]] = _never,
-        beside: Sequence[Callable[[aio.Channel], Coroutine[None, None, None]]] = (),
+        rng: Random,
+        certificate_expiry: Callable[[], float] = lambda: math.inf,
+        vitals: MetadataSource = tuple,
+        wait_address_change: Callable[[str], Awaitable[None]] = _never,
+        session_tasks: Sequence[Callable[[aio.Channel], Coroutine[None, None, None]]] = (),
     ) -> None:
         """`certified_until` is when the certificate ends with which `dial` would dial now.
 
@@ -96,27 +96,27 @@ class Agent:
         at that address is dead, as this host has another one. Those `beside` follow the same
         manager for as long as a session lasts; none may raise.
         """
-        self._wait_moved = wait_moved
+        self._wait_moved = wait_address_change
         self._vitals = vitals
-        self._certified_until = certified_until
+        self._certified_until = certificate_expiry
         self._dialled_until = math.inf
         self._dial = dial
         self._describe = describe
         self._configure = configure
-        self._hear = hear
+        self._hear = on_message
         self._tasks = tasks
-        self._beside = beside
+        self._beside = session_tasks
         self._reporter = reporter
         self._remotes = remotes
         self._peers = peers
         self._listed_peers: list[Remote] = []
         self._new_peers = asyncio.Event()
         self._clock = clock
-        self._random = random
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, random)
-        self._quick = Backoff(_QUICK_RETRY_SECONDS, _QUICK_RETRY_SECONDS, random)
+        self._random = rng
+        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, rng)
+        self._quick = Backoff(_QUICK_RETRY_SECONDS, _QUICK_RETRY_SECONDS, rng)
         self._quick_retries = _QUICK_RETRIES
-        self._refused = Backoff(_FIRST_REFUSED_SECONDS, _LAST_REFUSED_SECONDS, random)
+        self._refused = Backoff(_FIRST_REFUSED_SECONDS, _LAST_REFUSED_SECONDS, rng)
         self._complaint = ""
         self._session_id = ""
         self._node = api.Node()
@@ -130,7 +130,7 @@ class Agent:
         """The address of the manager that this node has a session with; empty without one."""
         self.channel: aio.Channel | None = None
         """The session's own, while there is one."""
-        self.refused = ""
+        self.rejection = ""
         """Why the managers do not take this host for the node that it says it is."""
 
     async def wait_registered(self, seconds: float | None = None) -> None:
@@ -157,16 +157,16 @@ class Agent:
             while True:
                 if not self._remotes.weights:
                     log.info("no manager is known yet")
-                    await self._remotes.wait_some()
+                    await self._remotes.wait_any()
                 remote = self._remotes.select()
                 try:
-                    await run_apart(self._keep_sessions(remote))
-                except CertificateEndsError:
+                    await run_in_task(self._keep_sessions(remote))
+                except CertificateExpiringError:
                     log.info(
                         "reconnecting with the renewed certificate",
                         extra=fields(manager=remote.addr),
                     )
-                except MovedError:
+                except AddressChangedError:
                     log.info(
                         "this host has another address: reconnecting",
                         extra=fields(manager=remote.addr),
@@ -207,7 +207,7 @@ class Agent:
                 group.create_task(
                     session.run(
                         self._take_message,
-                        self._tasks.take,
+                        self._tasks.apply,
                         self._reporter,
                         self._tasks.volumes.reports,
                     )
@@ -227,15 +227,15 @@ class Agent:
         self._refused.reset()
         self._quick_retries = _QUICK_RETRIES
         self._complaint = ""
-        self.manager, self.refused, self.last_error = remote.addr, "", ""
+        self.manager, self.rejection, self.last_error = remote.addr, "", ""
         self._registered.set()
 
     def _delay_after(self, error: SwarmError, remote: Remote) -> float:
         """Say what happened, and how long to wait."""
         self._remotes.observe_known(remote, BAD)
         if isinstance(error, PermissionDeniedError):
-            self.refused = str(error)
-            if any(word in self.refused for word in _REFUSALS):
+            self.rejection = str(error)
+            if any(word in self.rejection for word in _REFUSALS):
                 self._tasks.contact.is_rejected = True
         self.last_error = f"{remote.addr}: {error}"
         quick = self._quick_retries > 0 and isinstance(error, UnavailableError)
@@ -263,18 +263,18 @@ class Agent:
                 raise DescriptionChangedError
             ends_soon = self._dialled_until - _EARLY_SECONDS < self._clock.now()
             if ends_soon and self._certified_until() > self._dialled_until:
-                raise CertificateEndsError
+                raise CertificateExpiringError
 
     async def _watch_address(self, remote: Remote) -> None:
         await self._wait_moved(remote.addr)
-        raise MovedError
+        raise AddressChangedError
 
     def _take_message(self, message: api.SessionMessage) -> None:
         """Learn of managers and of this node. Network keys are for overlay networks only."""
         if message.managers:
             self._take_managers(message)
         self._hear(message)
-        if message.HasField("node") and not said.is_same(message.node, self._node):
+        if message.HasField("node") and not equality.is_same(message.node, self._node):
             self._node = message.node
             self._new_node.set()
 
@@ -286,7 +286,7 @@ class Agent:
         }
         for remote, weight in listed.items():
             self._remotes.observe(remote, weight)
-        self._remotes.keep(listed)
+        self._remotes.retain(listed)
         if sorted(listed) != self._listed_peers:
             self._listed_peers = sorted(listed)
             self._new_peers.set()
@@ -311,7 +311,7 @@ class Agent:
                 await self._configure(self._node)
 
 
-async def run_apart(coroutine: Coroutine[None, None, None]) -> None:
+async def run_in_task(coroutine: Coroutine[None, None, None]) -> None:
     """Await it in a task of its own.
 
     A TaskGroup that fails while it is cancelled raises the failure alone. Here our cancellation
@@ -329,7 +329,7 @@ async def run_apart(coroutine: Coroutine[None, None, None]) -> None:
 
 async def _explained(error: SwarmError, remote: Remote) -> SwarmError:
     """A wrong clock is what most often keeps two nodes from trusting each other."""
-    if isinstance(error, UnavailableError) and is_distrust(error):
+    if isinstance(error, UnavailableError) and is_tls_failure(error):
         try:
             await check_clock(remote.addr)
         except UnauthenticatedError as reason:
@@ -351,12 +351,12 @@ def _event(error: SwarmError) -> str:
         return "the manager's TLS does not offer HTTP/2: going on without its offer"
     if "set the clock" in sentence:
         return "this host's clock and the manager's do not agree"
-    if is_distrust(error):
+    if is_tls_failure(error):
         return "the manager and this node do not trust each other's certificates"
     return "no session with the manager"
 
 
-def is_distrust(error: SwarmError) -> bool:
+def is_tls_failure(error: SwarmError) -> bool:
     """TLS refused one side to the other; it does not say why in words for people."""
     sentence = str(error).lower()
     return any(word in sentence for word in ("certificate", "handshake", "ssl"))

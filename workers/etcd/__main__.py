@@ -17,15 +17,15 @@ from swarmd.security.certificates import NodeCertificates
 from swarmd.state.quorum_file import MOVING, QuorumFile, change
 from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import EtcdClient
-from swarmd.store.etcd.lease import GUARD
-from swarmd.store.room import Room
+from swarmd.store.etcd.lease import GUARD_SOCKET
+from swarmd.store.quota import QuotaUsage
 from swarmd.system.etcd_program import find_etcd
 from workers.etcd.command import command_line
-from workers.etcd.door import Door
-from workers.etcd.forcing import quorum_at_start
+from workers.etcd.force_new_cluster import prepare_quorum
+from workers.etcd.latency import LatencyMonitor
 from workers.etcd.lease_guard import LeaseGuard
-from workers.etcd.member import CLIENT, Member, describe
-from workers.etcd.slowness import Slowness
+from workers.etcd.member import CLIENT_SOCKET, Member, describe
+from workers.etcd.peer_listener import PeerListener
 from workers.etcd.tunnel import Tunnels
 from workers.program import run_worker
 
@@ -42,14 +42,14 @@ async def main(link: ParentLink) -> None:
     # By way of the descriptor, no directory is too long for a unix socket.
     directory = Path(f"/proc/self/fd/{os.open(state_dir.etcd, os.O_PATH | os.O_DIRECTORY)}")
     force = link.config.force_new_cluster
-    quorum, told = await asyncio.to_thread(quorum_at_start, state_dir, force=force)
+    quorum, told = await asyncio.to_thread(prepare_quorum, state_dir, force=force)
     etcd = await asyncio.to_thread(find_etcd)
 
     def command() -> list[str]:
         now = QuorumFile.load(directory / state_dir.quorum.name) or quorum
         return command_line(etcd.path, link.config, now)
 
-    member = Member(quorum.node_id, directory, state_dir.etcd, command, Slowness(clock))
+    member = Member(quorum.node_id, directory, state_dir.etcd, command, LatencyMonitor(clock))
 
     def certificates() -> NodeCertificates:
         return NodeCertificates.load(state_dir)
@@ -59,7 +59,7 @@ async def main(link: ParentLink) -> None:
             change(state_dir.quorum, lambda file: file.with_reached(name, address))
 
     tunnels = Tunnels(
-        directory, quorum.node_id, certificates, found=found, clock=clock, random=random
+        directory, quorum.node_id, certificates, on_connected=found, clock=clock, rng=random
     )
     own = directory / f"{quorum.node_id}:0"
 
@@ -67,14 +67,18 @@ async def main(link: ParentLink) -> None:
         now = QuorumFile.load(state_dir.quorum)
         return now.members if now is not None else {}
 
-    door = Door(directory, own, certificates, members, clock)
-    await tunnels.follow(quorum.all_ways())
-    guard = LeaseGuard(directory / GUARD, EtcdClient(directory / CLIENT))
+    door = PeerListener(directory, own, certificates, members, clock)
+    await tunnels.update(quorum.candidate_addresses())
+    guard = LeaseGuard(directory / GUARD_SOCKET, EtcdClient(directory / CLIENT_SOCKET))
 
     def further() -> Mapping[str, str]:
-        return {**told, "away": tunnels.unreached}
+        return {**told, "away": tunnels.unreachable}
 
-    beside = (door.run(), guard.run(), _report(link, member, directory / CLIENT, further, clock))
+    beside = (
+        door.run(),
+        guard.run(),
+        _report(link, member, directory / CLIENT_SOCKET, further, clock),
+    )
     async with asyncio.TaskGroup() as group:
         ways = [group.create_task(one) for one in beside]
         following = group.create_task(_follow(tunnels, state_dir, directory, clock))
@@ -84,7 +88,9 @@ async def main(link: ParentLink) -> None:
             await asyncio.wait((keeping, following), return_when=asyncio.FIRST_COMPLETED)
         finally:
             if not (keeping.done() or following.done()):
-                await guard.wait_none()  # a parent that is gone stops the manager at the same time
+                await (
+                    guard.wait_released()
+                )  # a parent that is gone stops the manager at the same time
             keeping.cancel()
             await asyncio.wait([keeping])  # with its ways open, so that another leads the raft
             for way in (*ways, following):
@@ -101,7 +107,7 @@ async def _wait_quorum(state_dir: StateDir, clock: Clock) -> None:
 async def _keep(member: Member, state_dir: StateDir, clock: Clock, random: Random) -> None:
     """As `Member.keep`; but while the store moves into it etcd may fail, and only the move does."""
     try:
-        await member.keep(clock, random)
+        await member.supervise(clock, random)
     except SwarmError as error:
         quorum = QuorumFile.load(state_dir.quorum)
         if quorum is not None and quorum.start != MOVING:
@@ -119,7 +125,7 @@ async def _follow(tunnels: Tunnels, state_dir: StateDir, directory: Path, clock:
     while quorum is not None and _is_here(state_dir, directory):
         if quorum != seen:
             seen = quorum
-            await tunnels.follow(quorum.all_ways())
+            await tunnels.update(quorum.candidate_addresses())
         await clock.sleep(_LOOK_SECONDS)
         quorum = QuorumFile.load(directory / state_dir.quorum.name)
 
@@ -139,7 +145,7 @@ async def _report(
     clock: Clock,
 ) -> None:
     client = EtcdClient(socket)
-    room = Room(quota=link.config.quota_backend_bytes)
+    room = QuotaUsage(quota=link.config.quota_backend_bytes)
     try:
         while True:
             facts, room = await describe(member, client, room)

@@ -41,7 +41,7 @@ class LeaseGuard:
             async with await asyncio.start_unix_server(self._take, sock=listener) as server:
                 await server.serve_forever()
 
-    async def wait_none(self) -> None:
+    async def wait_released(self) -> None:
         """Return once no manager leads here, or after a grace: a leader that ends comes first."""
         with contextlib.suppress(TimeoutError):
             async with time_limit(_GRACE_SECONDS):

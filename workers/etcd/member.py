@@ -20,12 +20,12 @@ from swarmd.errors import CannotBootError, SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import PRIVATE_DIR
 from swarmd.store.etcd import EtcdClient
-from swarmd.store.room import Room
-from workers.etcd.slowness import Slowness
+from swarmd.store.quota import QuotaUsage
+from workers.etcd.latency import LatencyMonitor
 
 log = get_logger(__name__)
-CLIENT: Final = "client:0"
-DATA: Final = Path("data")
+CLIENT_SOCKET: Final = "client:0"
+DATA_DIR: Final = Path("data")
 _STOP_SECONDS: Final = 4.0
 _LONGEST_LINE: Final = 1 << 20  # of its log: it names all keys of a request that was slow
 _FATAL: Final = frozenset({"fatal", "panic"})
@@ -58,9 +58,9 @@ class Member:
         directory: Path,
         place: Path,
         command: Callable[[], Sequence[str]],
-        slowness: Slowness,
+        slowness: LatencyMonitor,
     ) -> None:
-        self.slowness = slowness
+        self.latency = slowness
         self._name = name
         self._directory = directory
         self._place = place
@@ -69,7 +69,7 @@ class Member:
         self._last = ""
         self._damage = ""
 
-    async def keep(self, clock: Clock, random: Random) -> None:
+    async def supervise(self, clock: Clock, random: Random) -> None:
         """Run it; again, as long as it has no data yet: it cannot begin while the others are away.
 
         And again, but not soon, where the others have removed it: its manager hears that from them,
@@ -94,9 +94,9 @@ class Member:
 
         CannotBootError where its data cannot be used, with the way out.
         """
-        for left in (CLIENT, f"{self._name}:0"):
+        for left in (CLIENT_SOCKET, f"{self._name}:0"):
             (self._directory / left).unlink(missing_ok=True)  # etcd creates them again
-        _repair_permissions(self._directory / DATA)
+        _repair_permissions(self._directory / DATA_DIR)
         self._process = await asyncio.create_subprocess_exec(
             *self._command(),
             cwd=self._directory,
@@ -116,7 +116,7 @@ class Member:
 
     def _has_data(self) -> bool:
         """Whether etcd has a log here; it makes its directories before it knows its cluster."""
-        return any((self._directory / DATA / "member" / "wal").glob("*.wal"))
+        return any((self._directory / DATA_DIR / "member" / "wal").glob("*.wal"))
 
     @property
     def pid(self) -> int:
@@ -138,8 +138,8 @@ class Member:
             self._last = said or self._last
             if level in _FATAL and _DAMAGE.search(said):
                 self._damage = said
-            if self.slowness.hear(said, text):
-                if sentence := self.slowness.due():
+            if self.latency.observe(said, text):
+                if sentence := self.latency.take_due_warning():
                     log.warning(sentence)
             elif level in {"warn", "error", *_FATAL} and not _is_noise(said):
                 log.warning("etcd: %s", said)
@@ -158,7 +158,7 @@ class Member:
 
     def _ended(self, status: int) -> SwarmError:
         if self._damage:
-            return CannotBootError(cannot_use(self._place, self._damage))
+            return CannotBootError(format_corruption_error(self._place, self._damage))
         if _TOO_MANY_LEARNERS in self._last:
             return CannotBootError(_PROMOTIONS_LOST)
         if status == 0:  # unasked, it ends so for one reason
@@ -178,30 +178,32 @@ def _repair_permissions(directory: Path) -> None:
         _repair_permissions(child)
 
 
-def cannot_use(directory: Path, said: str) -> str:
+def format_corruption_error(directory: Path, said: str) -> str:
     """The sentence for data that are damaged, with the way out."""
     return (
-        f"etcd cannot use {directory / DATA} ({said}); nothing in it was changed. "
+        f"etcd cannot use {directory / DATA_DIR} ({said}); nothing in it was changed. "
         "If other managers are there: have this one leave and join again "
         "(`swarmd leave --force`, `swarmd join`); else put back a backup (`swarmd restore`)"
     )
 
 
-async def describe(member: Member, client: EtcdClient, room: Room) -> tuple[dict[str, str], Room]:
+async def describe(
+    member: Member, client: EtcdClient, room: QuotaUsage
+) -> tuple[dict[str, str], QuotaUsage]:
     """Facts for `swarmd status`, as far as etcd answers now, and the room that is left then."""
     facts = {"etcd memory": _memory(member.pid)} if member.pid else {}
     try:
         status = await client.status(2)
     except SwarmError:
         return {**facts, "quorum": "none: waits for the other managers"}, room
-    room = room.after(status.dbSizeInUse)
+    room = room.with_used(status.dbSizeInUse)
     leads = status.leader == status.header.member_id
     role = "learns" if status.isLearner else "leads" if leads else "follows"
     facts["quorum"] = role if status.leader else "none: waits for the other managers"
     facts["lag"] = str(status.raftIndex - status.raftAppliedIndex)
     facts["etcd disk"] = humanize.naturalsize(status.dbSize, binary=True)
     # Reported even when empty: the parent keeps the last sentence until it gets a new one.
-    alarms = (*map(_in_words, status.errors), room.sentence, member.slowness.sentence)
+    alarms = (*map(_in_words, status.errors), room.message, member.latency.warning)
     facts["etcd alarms"] = "; ".join(filter(None, alarms))
     return facts, room
 

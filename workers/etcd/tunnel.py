@@ -17,13 +17,13 @@ from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.rpc.hand_over import ACCEPTED, PREFACE, give_up_soon
+from swarmd.rpc.etcd_handover import ACCEPTED, PREFACE, enable_keepalive
 from swarmd.security.certificates import NodeCertificates
-from swarmd.security.tls import at_any_time, manager_context
+from swarmd.security.tls import disable_time_checks, manager_context
 
 log = get_logger(__name__)
 _CONNECT_SECONDS: Final = 3.0
-CHUNK: Final = 256 * 1024
+CHUNK_BYTES: Final = 256 * 1024
 
 
 class Tunnels:
@@ -35,23 +35,23 @@ class Tunnels:
         node_id: str,
         certificates: Callable[[], NodeCertificates],
         *,
-        found: Callable[[str, str], None],
+        on_connected: Callable[[str, str], None],
         clock: Clock,
-        random: Random,
+        rng: Random,
     ) -> None:
         """`found` is told of a member that was reached, and where; it may block."""
         self._directory = directory
         self._node_id = node_id
         self._certificates = certificates
-        self._found = found
+        self._found = on_connected
         self._clock = clock
-        self._random = random
+        self._random = rng
         self._failures: dict[str, Backoff] = {}
         self._servers: dict[str, asyncio.Server] = {}
         self._ways: Mapping[str, Sequence[str]] = {}
         self._led: dict[str, str] = {}  # which of them led there last
 
-    async def follow(self, ways: Mapping[str, Sequence[str]]) -> None:
+    async def update(self, ways: Mapping[str, Sequence[str]]) -> None:
         """Keep a socket for every other member, which leads to its address from now on."""
         self._led = {one: at for one, at in self._led.items() if ways.get(one) == self._ways[one]}
         self._ways = ways
@@ -63,13 +63,13 @@ class Tunnels:
             self._servers[name] = await self._open(name)
 
     @property
-    def unreached(self) -> str:
+    def unreachable(self) -> str:
         """The managers that do not answer, with their addresses; empty if all do."""
         away = sorted(name for name in self._servers if name in self._failures)
         return ", ".join(f"{name} at {self._told(name) or '?'}" for name in away)
 
     async def close(self) -> None:
-        await self.follow({})
+        await self.update({})
 
     async def _open(self, name: str) -> asyncio.Server:
         path = self._directory / f"{name}:0"
@@ -81,7 +81,7 @@ class Tunnels:
             except asyncio.CancelledError:  # with the loop; asyncio would print it for an error
                 writer.close()
 
-        return await asyncio.start_unix_server(lead, path, limit=CHUNK)
+        return await asyncio.start_unix_server(lead, path, limit=CHUNK_BYTES)
 
     async def _lead(
         self, name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
@@ -94,7 +94,7 @@ class Tunnels:
             return
         if self._failures.pop(name, None):
             log.info("connected to a manager again", extra=fields(node=name, at=address))
-        await join((reader, writer), far)
+        await relay((reader, writer), far)
 
     async def _reach(self, name: str) -> "tuple[str, Streams]":
         """Where it is, and the way there; raises what the last of its addresses did."""
@@ -136,9 +136,11 @@ async def connect(
     The certificates are read once it answers: etcd has us try one that is away all the time.
     """
     host, _, port = address.rpartition(":")
-    reader, writer = await asyncio.open_connection(host.strip("[]"), int(port or 0), limit=CHUNK)
+    reader, writer = await asyncio.open_connection(
+        host.strip("[]"), int(port or 0), limit=CHUNK_BYTES
+    )
     try:
-        give_up_soon(writer.get_extra_info("socket"))
+        enable_keepalive(writer.get_extra_info("socket"))
         writer.write(PREFACE)
         await reader.readexactly(len(ACCEPTED))
         await writer.start_tls(_context(certificates()), server_hostname=node_id)
@@ -150,10 +152,10 @@ async def connect(
 
 @lru_cache(maxsize=1)
 def _context(certificates: NodeCertificates) -> ssl.SSLContext:
-    return at_any_time(manager_context(certificates.root_pem, certificates))
+    return disable_time_checks(manager_context(certificates.root_pem, certificates))
 
 
-async def join(one: Streams, other: Streams) -> None:
+async def relay(one: Streams, other: Streams) -> None:
     """Pass bytes both ways until either side ends; then both are closed."""
     tasks = [
         asyncio.create_task(_pass(one[0], other[1])),
@@ -170,6 +172,6 @@ async def join(one: Streams, other: Streams) -> None:
 
 async def _pass(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     with contextlib.suppress(OSError, ssl.SSLError):  # an end of it, as good as any
-        while data := await reader.read(CHUNK):
+        while data := await reader.read(CHUNK_BYTES):
             writer.write(data)
             await writer.drain()

@@ -10,25 +10,25 @@ from swarmd.clock import Clock, SystemClock
 from swarmd.config import NodeConfig
 from swarmd.ipc.messages import MANAGER, CertificateRenewed, NodeChanged, Ready
 from swarmd.ipc.parent_link import ParentLink
-from swarmd.rpc.sockets import bind_remote, port_of
+from swarmd.rpc.sockets import bind_remote, get_port
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import Identity
 from swarmd.state.state_dir import StateDir
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdClient
 from swarmd.system.etcd_program import find_etcd
-from workers.manager.addresses import OwnAddress, port_to_open
+from workers.manager.addresses import AdvertiseAddress, listen_address
 from workers.manager.manager import Manager
 from workers.manager.quorum.addresses import AddressBook
-from workers.manager.quorum.opening import open_quorum, shared_backend
-from workers.manager.quorum.part import Alone, OneOfSeveral, Part
+from workers.manager.quorum.modes import ManagerMode, QuorumMode, StandaloneMode
+from workers.manager.quorum.startup import open_quorum, shared_backend
 from workers.manager.startup.bootstrap import bootstrap
 from workers.manager.startup.encrypted_store import open_backend
 from workers.manager.startup.locked import wait_unlocked
 from workers.manager.startup.option_warnings import option_status
 from workers.program import run_worker
 
-_Opened = tuple[Part, Identity, socket.socket]
+_Opened = tuple[ManagerMode, Identity, socket.socket]
 """What a manager is made of, with its remote port."""
 
 
@@ -49,17 +49,17 @@ async def main(link: ParentLink) -> None:
         def serving(address: str) -> None:
             link.report(NodeChanged(identity.node_id, identity.cluster_id, MANAGER, address))
             link.report(option_status(link.config, part.store))
-            if part.settled:
+            if part.ready:
                 link.report(Ready())
 
         manager = Manager(
             config=link.config,
-            part=part,
+            mode=part,
             identity=identity,
             listener=listener,
             report=link.report,
             clock=clock,
-            random=random,
+            rng=random,
         )
         await manager.run(serving)
 
@@ -73,17 +73,17 @@ async def _alone(
     async with Store(backend, clock) as store:
         identity = await _bootstrap(link, store, clock, random)
         listener, address = _listen(link.config, identity.node_id, book, clock)
-        part = Alone(
+        part = StandaloneMode(
             store,
             state_dir,
             book,
             address,
-            kept=link.config.store,
+            store_option=link.config.store,
             report=link.report,
-            reseal=backend.reseal,
+            reencrypt=backend.reencrypt,
             node_id=identity.node_id,
             clock=clock,
-            random=random,
+            rng=random,
         )
         yield part, identity, listener
 
@@ -98,7 +98,7 @@ async def _one_of_several(
     async with Store(backend, clock) as store:
         identity = await _bootstrap(link, store, clock, random)
         listener, address = _listen(link.config, identity.node_id, book, clock)
-        part = OneOfSeveral(
+        part = QuorumMode(
             store,
             state_dir,
             book,
@@ -109,7 +109,7 @@ async def _one_of_several(
             certificates=await asyncio.to_thread(NodeCertificates.load, state_dir),
             quota=link.config.quota_backend_bytes,
             clock=clock,
-            random=random,
+            rng=random,
         )
         yield part, identity, listener
 
@@ -125,10 +125,12 @@ async def _bootstrap(link: ParentLink, store: Store, clock: Clock, random: Rando
 
 def _listen(
     config: NodeConfig, node_id: str, book: AddressBook, clock: Clock
-) -> tuple[socket.socket, OwnAddress]:
+) -> tuple[socket.socket, AdvertiseAddress]:
     """The remote port, opened only once there is something to serve, and where others find it."""
-    listener = bind_remote(port_to_open(config))
-    return listener, OwnAddress(config, port_of(listener), node_id, lambda: book.members, clock)
+    listener = bind_remote(listen_address(config))
+    return listener, AdvertiseAddress(
+        config, get_port(listener), node_id, lambda: book.members, clock
+    )
 
 
 def _certificate(state_dir: StateDir) -> bytes:

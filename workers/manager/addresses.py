@@ -29,7 +29,7 @@ def listens_everywhere(config: NodeConfig) -> bool:
     return not config.advertise_remote_api and host in _EVERY_ADDRESS
 
 
-def port_to_open(config: NodeConfig) -> str:
+def listen_address(config: NodeConfig) -> str:
     """What to listen on: one that is found at an IPv6 address listens there too, IPv4 included."""
     host, port = split_host_port(config.listen_remote_api)
     told = config.advertise_remote_api
@@ -37,7 +37,7 @@ def port_to_open(config: NodeConfig) -> str:
     return f"[::]:{port}" if is_ipv6 and host in {"", "0.0.0.0"} else config.listen_remote_api  # noqa: S104
 
 
-def given_address(config: NodeConfig, port: int) -> str:
+def configured_address(config: NodeConfig, port: int) -> str:
     """Where other nodes find the remote port: as advertised, else as listened on.
 
     Empty for a port on every address, of which nothing is said.
@@ -54,7 +54,7 @@ def given_address(config: NodeConfig, port: int) -> str:
     return told if whole else f"{told}:{port}"
 
 
-def best_host(current: str, towards: Iterable[str], default: str) -> str:
+def choose_host(current: str, towards: Iterable[str], default: str) -> str:
     """Which of this host's addresses others are told (pure); empty where none is known.
 
     `towards` are those that its packets to the other managers bear, `default` that of the default
@@ -75,13 +75,13 @@ def is_loopback(host: str) -> bool:
         return host == "localhost"
 
 
-def is_of_another(address: str, own: str) -> bool:
+def is_peer_address(address: str, own: str) -> bool:
     """Whether that can be the address of another manager, for one that is found at `own` (pure)."""
     (host, _), (here, _) = split_host_port(address), split_host_port(own)
     return address != own and (not is_loopback(host) or is_loopback(here))
 
 
-def as_seen(address: str, caller: str) -> str:
+def replace_loopback(address: str, caller: str) -> str:
     """Where a manager is that says so, and calls from HOST:PORT `caller` (pure)."""
     (host, port), (seen, _) = split_host_port(address), split_host_port(caller)
     if is_loopback(host) and seen and not is_loopback(seen):
@@ -89,7 +89,7 @@ def as_seen(address: str, caller: str) -> str:
     return address
 
 
-class OwnAddress:
+class AdvertiseAddress:
     """`text` is HOST:PORT as others are told it now; empty as long as nothing is known.
 
     `book` gives the managers' addresses by node id, this one's with them.
@@ -103,7 +103,7 @@ class OwnAddress:
         book: Callable[[], Mapping[str, str]],
         clock: Clock,
     ) -> None:
-        self._given = given_address(config, port)
+        self._given = configured_address(config, port)
         self._port = port
         self._node_id = node_id
         self._book = book
@@ -111,30 +111,30 @@ class OwnAddress:
         self._host = split_host_port(book().get(node_id, ""))[0]
         self.text = self._given
 
-    async def look(self, *further: str) -> str:
+    async def refresh(self, *further: str) -> str:
         """The text as of now; `further` managers count beside those in the book."""
         if not self._given:
             here = join_host_port(self._host, self._port)
             known = [at for name, at in self._book().items() if name != self._node_id]
-            others = [at for at in known if is_of_another(at, here)]
+            others = [at for at in known if is_peer_address(at, here)]
             await asyncio.to_thread(self._look, [*others, *further])
         return self.text
 
     async def run(self) -> None:
         """Look again and again, until cancelled."""
         while True:
-            await self.look()
+            await self.refresh()
             await self._clock.sleep(_LOOK_SECONDS)
 
     def _look(self, others: list[str]) -> None:
-        host = best_host(self._host, map(source_host, others), default_route_host())
+        host = choose_host(self._host, map(source_host, others), default_route_host())
         text = join_host_port(host, self._port) if host else ""
         if self.text and text != self.text:
             log.info("this manager's advertised address changed", extra=fields(now=text))
         self._host, self.text = host, text
 
 
-async def takes_connections(addr: str) -> bool:
+async def accepts_connections(addr: str) -> bool:
     """Whether a manager's port does, now: what it says there, its own health tells."""
     host, port = split_host_port(addr)
     try:

@@ -15,9 +15,9 @@ from workers.manager.ca.rotation import RootRotation
 from workers.manager.csi.volume_manager import VolumeManager
 from workers.manager.enforcers.constraint_enforcer import ConstraintEnforcer
 from workers.manager.enforcers.volume_enforcer import VolumeEnforcer
-from workers.manager.gc.old_versions import OldVersions
+from workers.manager.gc.old_versions import VersionCollector
 from workers.manager.gc.reaper import Reaper
-from workers.manager.ipam.address_pool import AddressBook
+from workers.manager.ipam.address_pool import AddressPool
 from workers.manager.journal.journal import Journal
 from workers.manager.key_manager import KeyManager
 from workers.manager.leadership import Component
@@ -28,7 +28,7 @@ from workers.manager.scheduler.scheduler import Scheduler
 def leader_components(
     store: Store,
     clock: Clock,
-    random: Random,
+    rng: Random,
     *served: Component,
     csi_plugins: Sequence[str] = (),
 ) -> Sequence[Component]:
@@ -36,18 +36,18 @@ def leader_components(
 
     `csi_plugins` are this manager's own, from --csi-plugin.
     """
-    addresses = AddressBook()
+    addresses = AddressPool()
     return (
         *served,
-        Journal(store, clock, random),
-        KeyManager(store, clock, random),
-        RootRotation(store, clock, random),
-        Allocator(store, clock, random, addresses),
-        Scheduler(store, clock, random, addresses),
-        Reaper(store, clock, random),
-        OldVersions(store, clock, random),
-        ConstraintEnforcer(store, clock, random),
-        VolumeEnforcer(store, clock, random),
-        VolumeManager(store, Drivers(csi_plugins), clock, random),
-        Orchestrator(store, clock, random),
+        Journal(store, clock, rng),
+        KeyManager(store, clock, rng),
+        RootRotation(store, clock, rng),
+        Allocator(store, clock, rng, addresses),
+        Scheduler(store, clock, rng, addresses),
+        Reaper(store, clock, rng),
+        VersionCollector(store, clock, rng),
+        ConstraintEnforcer(store, clock, rng),
+        VolumeEnforcer(store, clock, rng),
+        VolumeManager(store, Drivers(csi_plugins), clock, rng),
+        Orchestrator(store, clock, rng),
     )

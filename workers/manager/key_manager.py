@@ -14,12 +14,12 @@ from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.store import Store, WriteTx, the_cluster
+from swarmd.store import Store, WriteTx, get_cluster
 
 log = get_logger(__name__)
 
 SUBSYSTEMS: Final = ("networking:gossip", "networking:ipsec")
-RING: Final = 3
+KEYRING_SIZE: Final = 3
 KEY_BYTES: Final = 16
 ROTATION_SECONDS: Final = 12 * 3600.0
 _FIRST_RETRY_SECONDS: Final = 1.0
@@ -27,26 +27,24 @@ _LAST_RETRY_SECONDS: Final = 60.0
 _SKEW: Final = 1 << 16
 
 
-def first_keys(random: Random) -> list[api.EncryptionKey]:
+def initial_keys(rng: Random) -> list[api.EncryptionKey]:
     """A full ring for each subsystem; Lamport times start anywhere."""
-    start = random.randrange(_SKEW)
-    owners = [subsystem for subsystem in SUBSYSTEMS for _ in range(RING)]
-    return [_key(owner, start + turn, random) for turn, owner in enumerate(owners, start=1)]
+    start = rng.randrange(_SKEW)
+    owners = [subsystem for subsystem in SUBSYSTEMS for _ in range(KEYRING_SIZE)]
+    return [_key(owner, start + turn, rng) for turn, owner in enumerate(owners, start=1)]
 
 
-def rotate(
-    keys: Iterable[api.EncryptionKey], clock: int, random: Random
-) -> list[api.EncryptionKey]:
+def rotate(keys: Iterable[api.EncryptionKey], clock: int, rng: Random) -> list[api.EncryptionKey]:
     """A new key for each subsystem, in the place of its oldest. `clock`: the newest so far."""
     rings = {subsystem: [k for k in keys if k.subsystem == subsystem] for subsystem in SUBSYSTEMS}
     rotated: list[api.EncryptionKey] = []
     for turn, (subsystem, ring) in enumerate(rings.items(), start=1):
-        youngest = sorted(ring, key=lambda key: key.lamport_time)[-(RING - 1) :]
-        rotated += [*youngest, _key(subsystem, clock + turn, random)]
+        youngest = sorted(ring, key=lambda key: key.lamport_time)[-(KEYRING_SIZE - 1) :]
+        rotated += [*youngest, _key(subsystem, clock + turn, rng)]
     return rotated
 
 
-def newest(keys: Sequence[api.EncryptionKey]) -> int:
+def latest_lamport_time(keys: Sequence[api.EncryptionKey]) -> int:
     """The highest Lamport time; 0 where there is no key."""
     return max((key.lamport_time for key in keys), default=0)
 
@@ -54,10 +52,10 @@ def newest(keys: Sequence[api.EncryptionKey]) -> int:
 class KeyManager:
     """Keeps the cluster's network keys young."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
         self._clock = clock
-        self._random = random
+        self._random = rng
 
     async def run(self) -> None:
         """Make the keys where there are none, then rotate them, until cancelled."""
@@ -82,15 +80,16 @@ class KeyManager:
                 return
 
     def _make(self, tx: WriteTx) -> None:
-        cluster = the_cluster(tx)
+        cluster = get_cluster(tx)
         if cluster is not None and not cluster.network_bootstrap_keys:
-            self._put(tx, cluster.id, first_keys(self._random))
+            self._put(tx, cluster.id, initial_keys(self._random))
 
     def _rotate(self, tx: WriteTx) -> None:
-        cluster = the_cluster(tx)
+        cluster = get_cluster(tx)
         if cluster is not None:
             clock = max(
-                cluster.encryption_key_lamport_clock, newest(cluster.network_bootstrap_keys)
+                cluster.encryption_key_lamport_clock,
+                latest_lamport_time(cluster.network_bootstrap_keys),
             )
             keys = rotate(cluster.network_bootstrap_keys, clock, self._random)
             self._put(tx, cluster.id, keys)
@@ -99,7 +98,7 @@ class KeyManager:
         cluster = tx.clusters.copy(cluster_id)
         del cluster.network_bootstrap_keys[:]
         cluster.network_bootstrap_keys.extend(keys)
-        cluster.encryption_key_lamport_clock = newest(keys)
+        cluster.encryption_key_lamport_clock = latest_lamport_time(keys)
         tx.clusters.update(cluster)
 
 

@@ -12,21 +12,21 @@ from swarmd.ipc.messages import CertificateRenewed, UnlockKey, Up
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.server import make_server
-from swarmd.rpc.sockets import join_host_port, port_of
+from swarmd.rpc.sockets import get_port, join_host_port
 from swarmd.security import unlock_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import Identity
 from swarmd.state.state_dir import StateDir
 from workers.manager.addresses import listens_everywhere
-from workers.manager.ca.own_certificate import OwnCertificate
-from workers.manager.ca.revocation import Revocation, standing
+from workers.manager.ca.renewal import CertificateRenewer
+from workers.manager.ca.revocation import Revocation, current_role
 from workers.manager.components import leader_components
-from workers.manager.gc.memory_trim import SpareMemory
+from workers.manager.gc.memory_trim import MemoryTrimmer
 from workers.manager.gossip.introducer import Introducer
 from workers.manager.leadership import Component, Leadership
-from workers.manager.monitoring.wall_clock import WallClock
-from workers.manager.quorum.part import Part
-from workers.manager.servicers import Services
+from workers.manager.monitoring.wall_clock import ClockJumpMonitor
+from workers.manager.quorum.modes import ManagerMode
+from workers.manager.servicers import Servicers
 from workers.manager.startup.autolock import Autolock
 
 log = get_logger(__name__)
@@ -39,21 +39,21 @@ class Manager:
         self,
         *,
         config: NodeConfig,
-        part: Part,
+        mode: ManagerMode,
         identity: Identity,
         listener: socket.socket,
         report: Callable[[Up], None],
         clock: Clock,
-        random: Random,
+        rng: Random,
     ) -> None:
         self._config = config
-        self._store = part.store
-        self._part = part
+        self._store = mode.store
+        self._part = mode
         self._identity = identity
         self._listener = listener
         self._report = report
         self._clock = clock
-        self._random = random
+        self._random = rng
 
     async def run(self, serving: Callable[[str], None]) -> None:
         """Serve, and lead while elected, until cancelled, or until it has to start anew.
@@ -62,38 +62,38 @@ class Manager:
         finds the remote port. Raises CannotBootError for a control socket that cannot be had.
         """
         state_dir = StateDir(self._config.state_dir)
-        address, port = self._part.address, port_of(self._listener)
+        address, port = self._part.address, get_port(self._listener)
         near = listens_everywhere(self._config)
-        services = Services(
+        services = Servicers(
             self._store,
             self._clock,
             self._random,
             self._identity.node_id,
             partial(NodeCertificates.load, state_dir),
             address=lambda: address.text,
-            reached_port=port if near else 0,
-            refusal=self._part.refusal,
+            wildcard_port=port if near else 0,
+            why_single_manager=self._part.why_single_manager,
         )
         certificates = await asyncio.to_thread(NodeCertificates.load, state_dir)
         server = make_server(
             (*services.all, self._part.servicer, self._part.health),
-            Authorizer(self._identity, partial(standing, self._store), self._leads),
+            Authorizer(self._identity, partial(current_role, self._store), self._leads),
             certificates=certificates,
             clock=self._clock,
-            random=self._random,
+            rng=self._random,
             leader=self._part.leader,
-            door=self._part.door,
+            handover_socket=self._part.handoff_socket,
         )
         server.accept_from(self._listener)
         server.listen_control(self._config.listen_control_api, self._config.control_group)
-        remote = await address.look() or self._config.listen_remote_api
+        remote = await address.refresh() or self._config.listen_remote_api
         leadership = Leadership(
             self._store,
             lambda: leader_components(
                 self._store,
                 self._clock,
                 self._random,
-                *services.leading,
+                *services.leader_components,
                 *self._part.components,
                 Introducer(self._store, self._clock, self._random),
                 csi_plugins=self._config.csi_plugin,
@@ -101,22 +101,22 @@ class Manager:
         )
 
         def renewed(certificates: NodeCertificates) -> None:
-            server.use(certificates)
-            self._part.use(certificates)
+            server.set_certificates(certificates)
+            self._part.set_certificates(certificates)
             self._report(CertificateRenewed())
 
-        own = OwnCertificate(
+        own = CertificateRenewer(
             self._store,
             services.signer,
             certificates,
             state_dir,
-            changed=renewed,
+            on_change=renewed,
             leader=self._part.leader,
             clock=self._clock,
-            random=self._random,
+            rng=self._random,
         )
-        autolock = self._autolock(state_dir, own.expose)
-        await autolock.settle()  # before an agent of ours reads the file for the first time
+        autolock = self._autolock(state_dir, own.mark_key_exposed)
+        await autolock.reconcile()  # before an agent of ours reads the file for the first time
         parts: Sequence[Component] = (
             self._store,
             server,
@@ -125,11 +125,11 @@ class Manager:
             leadership,
             autolock,
             own,
-            services.dispatcher.attention,
+            services.dispatcher.serving_clock,
             services.discovery,
             *self._http_pages(),
-            WallClock(self._clock),
-            SpareMemory(self._clock),
+            ClockJumpMonitor(self._clock),
+            MemoryTrimmer(self._clock),
         )
         async with asyncio.TaskGroup() as group:
             running = [group.create_task(one.run()) for one in parts]
@@ -152,18 +152,18 @@ class Manager:
 
     def _leads(self) -> bool:
         leader = self._part.leader
-        return leader is None or leader.is_here
+        return leader is None or leader.is_local
 
     def _autolock(self, state_dir: StateDir, exposed: Callable[[], None]) -> Autolock:
         def changed(key: bytes) -> None:
-            self._report(UnlockKey(unlock_key.show(key) if key else ""))
+            self._report(UnlockKey(unlock_key.encode(key) if key else ""))
 
         return Autolock(
             self._store,
             state_dir.node_key,
-            reseal=self._part.reseal,
-            changed=changed,
-            exposed=exposed,
+            reencrypt=self._part.reencrypt,
+            on_change=changed,
+            on_key_exposed=exposed,
             clock=self._clock,
-            random=self._random,
+            rng=self._random,
         )

@@ -9,9 +9,9 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Store, WriteTx, by
-from workers.manager.ca.external import Own
+from workers.manager.ca.external import LoadCertificates
 from workers.manager.monitoring.lag import Lag
-from workers.manager.monitoring.reachability import Reach
+from workers.manager.monitoring.reachability import HealthProber
 
 log = get_logger(__name__)
 _REACHABLE: Final = api.RaftMemberStatus.Reachability.REACHABLE
@@ -26,11 +26,11 @@ class ManagerStatus:
         self,
         store: Store,
         node_id: str,
-        own: Own,
+        own: LoadCertificates,
         clock: Clock,
         *,
         address: Callable[[], str],
-        refusal: Callable[[], str],
+        why_single_manager: Callable[[], str],
     ) -> None:
         """`address` is where others find this manager now; `refusal` why there can be no other.
 
@@ -41,7 +41,7 @@ class ManagerStatus:
         self._clock = clock
         self._node_id = node_id
         self._address = address
-        self.refusal = refusal
+        self.why_single_manager = why_single_manager
         self.lags: dict[str, Lag] = {}
         """How far the other managers are behind, by node; known while this one leads."""
 
@@ -54,12 +54,12 @@ class ManagerStatus:
         """Record the leader once, then which managers are reachable, until cancelled."""
         self.lags.clear()
         await self._look(None)
-        async with Reach(self._own) as reach:
+        async with HealthProber(self._own) as reach:
             while True:
                 await self._look(reach)
                 await self._clock.sleep(_LOOK_SECONDS)
 
-    async def _look(self, reach: Reach | None) -> None:
+    async def _look(self, reach: HealthProber | None) -> None:
         """What cannot be written now, on a full disk say, is written after the next look."""
         try:
             states = await self._states(reach) if reach is not None else {}
@@ -67,16 +67,16 @@ class ManagerStatus:
         except SwarmError as error:
             log.warning("cannot update the status of the managers", extra=fields(reason=error))
 
-    async def _states(self, reach: Reach) -> Mapping[str, bool]:
+    async def _states(self, reach: HealthProber) -> Mapping[str, bool]:
         """Whether each other manager is reachable."""
         managers = self._managers(self._store.view())
         others = {one.id: one.manager_status.addr for one in managers if one.id != self._node_id}
         newest, now = self._store.version, self._clock.monotonic()
-        reached = await reach.ask(others.values()) if others else {}
+        reached = await reach.probe(others.values()) if others else {}
         versions = {name: version for name, at in others.items() if (version := reached.get(at))}
         self.lags = {name: self.lags.get(name, Lag()) for name in versions}
         for name, version in versions.items():
-            self.lags[name].hear(version, newest, now)
+            self.lags[name].update(version, newest, now)
         return {name: at in reached for name, at in others.items()}
 
     def _tell(self, tx: WriteTx, states: Mapping[str, bool]) -> None:

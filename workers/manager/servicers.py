@@ -9,68 +9,72 @@ from swarmd.store import Store
 from workers.manager.apis.attachments import Attachments
 from workers.manager.apis.backup import BackupApi
 from workers.manager.apis.watch import WatchServicer
-from workers.manager.ca.external import Own, answering, cross_sign, external_ca
+from workers.manager.ca.external import LoadCertificates, cross_sign, external_ca, probe_endpoints
 from workers.manager.ca.server import CAServer
 from workers.manager.ca.signer import Signer
 from workers.manager.condition.server import ConditionApi
 from workers.manager.control.pages import PagesServicer
 from workers.manager.control.server import ControlServicer
 from workers.manager.discovery.server import DiscoveryApi
-from workers.manager.dispatcher.attention import take_arrived_calls
 from workers.manager.dispatcher.server import Dispatcher
+from workers.manager.dispatcher.serving_clock import drain_pending_calls
 from workers.manager.journal.server import JournalApi
 from workers.manager.leadership import Component
 from workers.manager.log_broker.server import LogBroker
 from workers.manager.manager_status import ManagerStatus
 from workers.manager.orchestrators.restart_api import GovernorApi
 from workers.manager.scheduler.explain_api import ExplainApi
-from workers.manager.startup.locked import NotLocked
+from workers.manager.startup.locked import UnlockedServicer
 
 
-class Services:
+class Servicers:
     """One of each; the two listeners differ in who may call, not in what there is to call."""
 
     def __init__(
         self,
         store: Store,
         clock: Clock,
-        random: Random,
+        rng: Random,
         node_id: str,
-        own: Own,
+        own: LoadCertificates,
         *,
         address: Callable[[], str],
-        reached_port: int,
-        refusal: Callable[[], str],
+        wildcard_port: int,
+        why_single_manager: Callable[[], str],
     ) -> None:
-        self.signer = signer = Signer(store, clock, random, partial(external_ca, own=own))
-        self.dispatcher = Dispatcher(
-            store, clock, random, node_id, reached_port=reached_port, hear=take_arrived_calls
+        self.signer = signer = Signer(
+            store, clock, rng, partial(external_ca, load_certificates=own)
         )
-        self.status = ManagerStatus(store, node_id, own, clock, address=address, refusal=refusal)
+        self.dispatcher = Dispatcher(
+            store, clock, rng, node_id, wildcard_port=wildcard_port, drain_calls=drain_pending_calls
+        )
+        self.status = ManagerStatus(
+            store, node_id, own, clock, address=address, why_single_manager=why_single_manager
+        )
         self.discovery = DiscoveryApi(store, clock)
-        probe = partial(answering, own=own)
+        probe = partial(probe_endpoints, load_certificates=own)
         control = ControlServicer(
             store,
             clock,
-            random,
+            rng,
             self.status,
             probe=probe,
-            cross_sign=partial(cross_sign, own=own),
+            cross_sign=partial(cross_sign, load_certificates=own),
         )
         self.all: Sequence[object] = (
             control,
             PagesServicer(control),
             WatchServicer(store),
-            CAServer(store, signer, random, self.status.refusal),
+            CAServer(store, signer, rng, self.status.why_single_manager),
             self.dispatcher,
             self.discovery,
-            NotLocked(),
-            LogBroker(store, clock, random),
-            Attachments(store, clock, random),
+            UnlockedServicer(),
+            LogBroker(store, clock, rng),
+            Attachments(store, clock, rng),
             BackupApi(store, clock),
             ConditionApi(store, clock, self.dispatcher.vitals, lambda: self.status.lags),
             GovernorApi(store, clock),
             JournalApi(store),
             ExplainApi(store),
         )
-        self.leading: Sequence[Component] = (self.status, signer, self.dispatcher)
+        self.leader_components: Sequence[Component] = (self.status, signer, self.dispatcher)

@@ -10,15 +10,15 @@ from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.clock import SystemClock
 from swarmd.ipc.messages import Ready
 from swarmd.ipc.parent_link import ParentLink
-from swarmd.state.dns_clients import Askers
-from swarmd.state.dynamic_ports import ChosenPorts
+from swarmd.state.dns_clients import DnsClients
+from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.state_dir import StateDir
-from workers.names.desk import Desk
-from workers.names.following import read, replaced
-from workers.names.host_servers import HostServers
-from workers.names.picture import Picture
-from workers.names.redirect import Redirect, RedirectError, remove
+from workers.names.forwarder import Forwarder
+from workers.names.redirect import CommandError, Redirect, remove
+from workers.names.resolver import Resolver
 from workers.names.server import Server
+from workers.names.snapshots import Snapshot
+from workers.names.state_files import read_discovery, watch_file
 from workers.program import run_worker
 
 
@@ -29,23 +29,25 @@ async def main(link: ParentLink) -> None:
         await _serve(link, state_dir)
     finally:
         if not _picture(state_dir).services:
-            with contextlib.suppress(RedirectError):
+            with contextlib.suppress(CommandError):
                 await remove()
 
 
 async def _serve(link: ParentLink, state_dir: StateDir) -> None:
     clock = SystemClock()
-    others = HostServers(clock, random.SystemRandom(), lambda: desk.picture.network_of)
-    desk = Desk(_picture(state_dir), Askers(state_dir.askers), others)
+    others = Forwarder(clock, random.SystemRandom(), lambda: desk.snapshot.network_by_address)
+    desk = Resolver(_picture(state_dir), DnsClients(state_dir.dns_clients), others)
     async with Server(desk) as server, asyncio.TaskGroup() as group:
         redirect = Redirect(server.port, clock)
-        noted = ChosenPorts(state_dir.chosen_ports)
+        noted = DynamicPorts(state_dir.dynamic_ports)
 
         def learn() -> None:
-            desk.picture = _picture(state_dir, desk.picture)
-            redirect.lead(desk.picture.network_of, desk.picture.chosen_ports(noted.all))
+            desk.snapshot = _picture(state_dir, desk.snapshot)
+            redirect.update(
+                desk.snapshot.network_by_address, desk.snapshot.dynamic_ports(noted.all)
+            )
 
-        with replaced(state_dir.discovery, learn), replaced(state_dir.chosen_ports, learn):
+        with watch_file(state_dir.discovery, learn), watch_file(state_dir.dynamic_ports, learn):
             learn()  # it may have changed before that
             group.create_task(redirect.run())
             await redirect.applied.wait()
@@ -53,11 +55,11 @@ async def _serve(link: ParentLink, state_dir: StateDir) -> None:
             await asyncio.get_running_loop().create_future()
 
 
-def _picture(state_dir: StateDir, last: Picture | None = None) -> Picture:
-    told = read(state_dir.discovery)
+def _picture(state_dir: StateDir, last: Snapshot | None = None) -> Snapshot:
+    told = read_discovery(state_dir.discovery)
     if told is None and last is not None:
         return last
-    return Picture(told or FollowResponse(), _node_id(state_dir.node_report))
+    return Snapshot(told or FollowResponse(), _node_id(state_dir.node_report))
 
 
 def _node_id(report: Path) -> str:

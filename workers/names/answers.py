@@ -19,11 +19,11 @@ from functools import lru_cache
 from typing import Final
 
 from swarmd import api
-from swarmd.api.networks import NAMED_SECONDS
+from swarmd.api.networks import DNS_TTL_SECONDS
 from swarmd.api.protos.discovery_pb2 import FoundService, FoundTask
-from swarmd.state.dns_clients import Asker
+from swarmd.state.dns_clients import DnsClient
 from workers.names.messages import Answer, Code, Query, Record, Type, write_name
-from workers.names.picture import Picture, short_name, task_label
+from workers.names.snapshots import Snapshot, short_name, task_label
 
 ZONE: Final = "swarm"
 _REVERSE: Final = ".in-addr.arpa"
@@ -31,7 +31,7 @@ _PORT: Final = re.compile(r"(?:_([^.]+)\.)?_(tcp|udp|sctp)\.(.+)")
 _TASK: Final = re.compile(r"([0-9]{1,10}|[a-z0-9]{25})\.(.+)")
 _INGRESS: Final = api.PortConfig.PublishMode.INGRESS
 _PORT_AND_ORDER: Final = struct.Struct("!3H")
-_SOA_TIMERS: Final = struct.pack("!5I", 1, 3600, 600, 86400, NAMED_SECONDS)
+_SOA_TIMERS: Final = struct.pack("!5I", 1, 3600, 600, 86400, DNS_TTL_SECONDS)
 """Serial, refresh, retry, expire, and the TTL of negative responses."""
 _SOA: Final = Record(
     Type.SOA, write_name(ZONE) + write_name(f"hostmaster.{ZONE}") + _SOA_TIMERS, ZONE
@@ -41,7 +41,7 @@ Shuffle = Callable[[list[Record]], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class Endpoint:
     """Where a service is found: the port of each is the task's own, or a published one."""
 
     service: FoundService
@@ -57,8 +57,10 @@ class _Wanted:
     task: str = ""
 
 
-def answer(query: Query, asker: Asker, picture: Picture, shuffle: Shuffle) -> Answer | None:
-    if not query.of_internet:
+def answer_query(
+    query: Query, asker: DnsClient, picture: Snapshot, shuffle: Shuffle
+) -> Answer | None:
+    if not query.is_class_in:
         return None
     if query.name == ZONE and query.type == Type.SOA:
         return Answer(records=[_SOA])
@@ -68,7 +70,7 @@ def answer(query: Query, asker: Asker, picture: Picture, shuffle: Shuffle) -> An
     return result
 
 
-def _resolve(query: Query, asker: Asker, picture: Picture, shuffle: Shuffle) -> Answer | None:
+def _resolve(query: Query, asker: DnsClient, picture: Snapshot, shuffle: Shuffle) -> Answer | None:
     if query.name.endswith(_REVERSE):
         return _of_address(query, picture)
     port = _PORT.fullmatch(query.name)
@@ -88,16 +90,16 @@ def _resolve(query: Query, asker: Asker, picture: Picture, shuffle: Shuffle) -> 
     return Answer(records=records)
 
 
-def _outside(name: str, picture: Picture) -> Answer | None:
+def _outside(name: str, picture: Snapshot) -> Answer | None:
     """Of a name that no service has."""
     *front, last = name.rsplit(".", 1)
     if last != ZONE:
         return None
     is_above = not front or front[0] in picture.stacks
-    return Answer(Code.OK if is_above else Code.NO_SUCH_NAME)
+    return Answer(Code.NOERROR if is_above else Code.NXDOMAIN)
 
 
-def _find(name: str, asker: Asker, picture: Picture) -> _Wanted | None:
+def _find(name: str, asker: DnsClient, picture: Snapshot) -> _Wanted | None:
     find = _in_zone if name.endswith(f".{ZONE}") else _nearby
     if found := find(name, asker, picture):
         return _Wanted(found)
@@ -109,23 +111,23 @@ def _find(name: str, asker: Asker, picture: Picture) -> _Wanted | None:
     return None
 
 
-def _in_zone(name: str, _asker: Asker, picture: Picture) -> Sequence[FoundService]:
+def _in_zone(name: str, _asker: DnsClient, picture: Snapshot) -> Sequence[FoundService]:
     service, _, stack = name.removesuffix(f".{ZONE}").partition(".")
-    found = picture.full_name(f"{stack}_{service}" if stack else service)
+    found = picture.find_service(f"{stack}_{service}" if stack else service)
     return [found] if found and (not stack or found.stack.lower() == stack) else []
 
 
-def _nearby(name: str, asker: Asker, picture: Picture) -> Sequence[FoundService]:
+def _nearby(name: str, asker: DnsClient, picture: Snapshot) -> Sequence[FoundService]:
     """Of several, those of its own stack: two stacks on one network do not get each other's."""
     for one in asker.networks:
-        if found := picture.named(one, name):
+        if found := picture.find_in_network(one, name):
             return [each for each in found if each.stack == asker.stack] or found
     service, _, title = name.partition(".")
     network = picture.networks.get(title, "")
-    return picture.named(network, service) if network in asker.networks else ()
+    return picture.find_in_network(network, service) if network in asker.networks else ()
 
 
-def _places(service: FoundService, asker: Asker, picture: Picture) -> Iterator[Place]:
+def _places(service: FoundService, asker: DnsClient, picture: Snapshot) -> Iterator[Endpoint]:
     """In the first network that both are on, else where its published ports are."""
     of_service = {one.id for one in service.networks}
     shared = [one for one in asker.networks if one in of_service]
@@ -133,21 +135,26 @@ def _places(service: FoundService, asker: Asker, picture: Picture) -> Iterator[P
     for network in shared:
         here = [(task, task.addresses[network]) for task in tasks if network in task.addresses]
         if here:
-            yield from (Place(service, address, task) for task, address in here)
+            yield from (Endpoint(service, address, task) for task, address in here)
             return
     is_published = any(port.publish_mode == _INGRESS for port in service.ports)
     if shared or not tasks:
         return
     if is_published:
-        own = [picture.own[one] for one in asker.networks if one in picture.own]
-        yield from (Place(service, address) for address in (own or list(picture.own.values()))[:1])
+        own = [
+            picture.node_addresses[one] for one in asker.networks if one in picture.node_addresses
+        ]
+        yield from (
+            Endpoint(service, address)
+            for address in (own or list(picture.node_addresses.values()))[:1]
+        )
     elif (
-        picture.own and not asker.networks
+        picture.node_addresses and not asker.networks
     ):  # a program of the host, which reaches all that this node is on
-        yield from _places(service, Asker(networks=list(picture.own)), picture)
+        yield from _places(service, DnsClient(networks=list(picture.node_addresses)), picture)
 
 
-def _ports(places: Iterable[Place], named: re.Match[str] | None) -> Answer:
+def _ports(places: Iterable[Endpoint], named: re.Match[str] | None) -> Answer:
     records, extra = [], {}
     for place in places:
         host = full_name(place.service, place.task)
@@ -159,7 +166,7 @@ def _ports(places: Iterable[Place], named: re.Match[str] | None) -> Answer:
                 about = _PORT_AND_ORDER.pack(0, 0, number) + write_name(host)
                 records.append(Record(Type.SRV, about))
                 extra[host, place.address] = _address(place.address, host)
-    return Answer(records=list(dict.fromkeys(records)), extra=list(extra.values()))
+    return Answer(records=list(dict.fromkeys(records)), additional=list(extra.values()))
 
 
 def _number(port: api.PortConfig, task: FoundTask | None) -> int:
@@ -185,9 +192,9 @@ def _usual_port(name: str, protocol: str) -> int:
         return 0
 
 
-def _of_address(query: Query, picture: Picture) -> Answer | None:
+def _of_address(query: Query, picture: Snapshot) -> Answer | None:
     address = ".".join(reversed(query.name.removesuffix(_REVERSE).split(".")))
-    task = picture.at(address)
+    task = picture.find_task(address)
     service = picture.services.get(task.service_id) if task else None
     if service is None:
         return None

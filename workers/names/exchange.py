@@ -7,7 +7,7 @@ import struct
 from typing import Final
 
 from swarmd.clock import time_limit, wait_readable
-from workers.names.messages import LARGEST, read_name
+from workers.names.messages import MAX_TCP_BYTES, read_name
 
 LENGTH: Final = struct.Struct("!H")
 """What stands in front of each message by TCP."""
@@ -16,7 +16,7 @@ _IS_ANSWER: Final = 0x80
 _RETRANSMIT_SECONDS: Final = 1.0
 
 
-async def by_udp(server: str, port: int, asked: bytes, seconds: float) -> bytes:
+async def query_udp(server: str, port: int, asked: bytes, seconds: float) -> bytes:
     """Raises TimeoutError, and OSError where it cannot be asked."""
     family = socket.AF_INET6 if ":" in server else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as asking:
@@ -38,11 +38,11 @@ async def _receive(udp: socket.socket, query: bytes) -> bytes:
     while True:
         await wait_readable(udp.fileno())
         with contextlib.suppress(BlockingIOError):
-            if is_answer(response := udp.recv(LARGEST), query):
+            if is_response_to(response := udp.recv(MAX_TCP_BYTES), query):
                 return response
 
 
-async def by_tcp(server: str, port: int, asked: bytes, seconds: float) -> bytes:
+async def query_tcp(server: str, port: int, asked: bytes, seconds: float) -> bytes:
     """Raises TimeoutError, and OSError where it cannot be asked."""
     async with time_limit(seconds):
         reader, writer = await asyncio.open_connection(server, port)
@@ -56,12 +56,12 @@ async def by_tcp(server: str, port: int, asked: bytes, seconds: float) -> bytes:
             writer.close()
             with contextlib.suppress(OSError):
                 await writer.wait_closed()
-    if not is_answer(found, asked):
+    if not is_response_to(found, asked):
         raise ConnectionResetError(f"{server} answered something else")
     return found
 
 
-def is_answer(found: bytes, asked: bytes) -> bool:
+def is_response_to(found: bytes, asked: bytes) -> bool:
     """To this very question; a refusal may leave the question out."""
     if len(found) < _HEADER_LENGTH or found[:2] != asked[:2] or not found[2] & _IS_ANSWER:
         return False

@@ -26,8 +26,8 @@ _LONGEST_LABEL: Final = 63
 _LONGEST_NAME: Final = 255
 _INTERNET: Final = 1
 _LEAST_ROOM: Final = 512
-MOST_ROOM: Final = 1232  # for UDP: what passes any network in one piece
-LARGEST: Final = 65535  # by TCP
+MAX_UDP_BYTES: Final = 1232  # for UDP: what passes any network in one piece
+MAX_TCP_BYTES: Final = 65535  # by TCP
 MAX_QUERY_BYTES: Final = 2048
 
 
@@ -44,13 +44,13 @@ class Type(enum.IntEnum):
 class Code(enum.IntEnum):
     """How it went; from 16 on, part of it is in the OPT record."""
 
-    OK = 0
-    BAD_FORMAT = 1
-    FAILED = 2
-    NO_SUCH_NAME = 3
-    NOT_IMPLEMENTED = 4
+    NOERROR = 0
+    FORMERR = 1
+    SERVFAIL = 2
+    NXDOMAIN = 3
+    NOTIMP = 4
     REFUSED = 5
-    BAD_VERSION = 16
+    BADVERS = 16
 
 
 class NotAQueryError(Exception):
@@ -62,21 +62,21 @@ class BadQueryError(Exception):
 
     def __init__(self, answer: bytes) -> None:
         super().__init__("a query that cannot be answered")
-        self.answer = answer
+        self.response = answer
 
 
 @dataclass(frozen=True, slots=True)
 class Query:
     """One question. `echo` is how it stood in the packet, type and class too."""
 
-    number: int
+    id: int
     flags: int
     name: str
     type: int
-    of_internet: bool
-    echo: bytes
-    extended: bool = False
-    room: int = _LEAST_ROOM  # for an answer by UDP
+    is_class_in: bool
+    question: bytes
+    has_edns: bool = False
+    udp_size: int = _LEAST_ROOM  # for an answer by UDP
     dnssec_ok: bool = False
     records: bytes = b""  # everything after the question, such as the OPT record
 
@@ -87,7 +87,7 @@ class Query:
         The response depends on the whole OPT record: UDP size, DO bit, cookie and client subnet.
         """
         flags = self.flags & (_ASKED_TO_RECUR | _AUTHENTIC_DATA | _CHECKING_OFF)
-        return self.echo[:-4].lower(), self.echo[-4:], flags, self.records
+        return self.question[:-4].lower(), self.question[-4:], flags, self.records
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,9 +101,9 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    code: Code = Code.OK
+    code: Code = Code.NOERROR
     records: Sequence[Record] = ()
-    extra: Sequence[Record] = field(default=())
+    additional: Sequence[Record] = field(default=())
     authority: Sequence[Record] = ()
 
 
@@ -115,7 +115,7 @@ def read_query(packet: bytes) -> Query:
     if flags & _IS_ANSWER:
         raise NotAQueryError
     # An error response repeats as much of the query as could be parsed (RFC 6891, section 7).
-    query, code = Query(number, flags, "", 0, of_internet=False, echo=b""), Code.BAD_FORMAT
+    query, code = Query(number, flags, "", 0, is_class_in=False, question=b""), Code.FORMERR
     with contextlib.suppress(ValueError, struct.error):
         end = _HEADER.size
         if questions == 1:
@@ -129,40 +129,40 @@ def read_query(packet: bytes) -> Query:
                 end = _skip_name(packet, end) + 4
         version = 0
         for is_valid, size, ttl in _opt_records(packet, end, *others):
-            is_duplicate, version = query.extended, ttl >> 16 & 0xFF
+            is_duplicate, version = query.has_edns, ttl >> 16 & 0xFF
             room, dnssec_ok = max(_LEAST_ROOM, size), bool(ttl & _DNSSEC_OK)
-            query = replace(query, extended=True, room=room, dnssec_ok=dnssec_ok)
+            query = replace(query, has_edns=True, udp_size=room, dnssec_ok=dnssec_ok)
             if is_duplicate or not is_valid:
                 raise ValueError("invalid OPT record")
         if questions == 1 and len(packet) <= MAX_QUERY_BYTES:
-            code = Code.BAD_VERSION if version else Code.OK
+            code = Code.BADVERS if version else Code.NOERROR
     if flags & _OPCODE:
-        code = Code.NOT_IMPLEMENTED
-    if code != Code.OK:
-        raise BadQueryError(failure(query, code))
+        code = Code.NOTIMP
+    if code != Code.NOERROR:
+        raise BadQueryError(write_error(query, code))
     return query
 
 
-def write_answer(query: Query, answer: Answer, room: int, seconds: int = 0) -> bytes:
+def write_answer(query: Query, answer: Answer, max_bytes: int, ttl: int = 0) -> bytes:
     """In at most `room` bytes. Each record may be kept for that many seconds."""
     flags = _IS_ANSWER | _RECURS | answer.code & 0xF
-    if answer.code in (Code.OK, Code.NO_SUCH_NAME):
+    if answer.code in (Code.NOERROR, Code.NXDOMAIN):
         flags |= _AUTHORITATIVE
     flags |= query.flags & (_OPCODE | _ASKED_TO_RECUR | _CHECKING_OFF)
-    options = _own_options(answer.code, query.dnssec_ok) if query.extended else b""
-    left = room - _HEADER.size - len(query.echo) - len(options)
-    records, left = _fitting(answer.records, seconds, left)
+    options = _own_options(answer.code, query.dnssec_ok) if query.has_edns else b""
+    left = max_bytes - _HEADER.size - len(query.question) - len(options)
+    records, left = _fitting(answer.records, ttl, left)
     if len(records) < len(answer.records):
         flags |= _TRUNCATED
         left = 0
-    authority, left = _fitting(answer.authority, seconds, left)
-    extra, _ = _fitting(answer.extra, seconds, left)
-    counts = (bool(query.echo), len(records), len(authority), len(extra) + bool(options))
-    header = _HEADER.pack(query.number, flags, *counts)
-    return b"".join((header, query.echo, *records, *authority, *extra, options))
+    authority, left = _fitting(answer.authority, ttl, left)
+    extra, _ = _fitting(answer.additional, ttl, left)
+    counts = (bool(query.question), len(records), len(authority), len(extra) + bool(options))
+    header = _HEADER.pack(query.id, flags, *counts)
+    return b"".join((header, query.question, *records, *authority, *extra, options))
 
 
-def failure(query: Query, code: Code) -> bytes:
+def write_error(query: Query, code: Code) -> bytes:
     """An answer that has no records."""
     return write_answer(query, Answer(code), _LEAST_ROOM)
 
@@ -243,4 +243,4 @@ def _skip_name(packet: bytes, place: int) -> int:
 
 def _own_options(code: int, dnssec_ok: bool) -> bytes:
     ttl = (code >> 4) << 24 | (_DNSSEC_OK if dnssec_ok else 0)
-    return b"\0" + _AFTER_NAME.pack(Type.OPT, MOST_ROOM, ttl, 0)
+    return b"\0" + _AFTER_NAME.pack(Type.OPT, MAX_UDP_BYTES, ttl, 0)

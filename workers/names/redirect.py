@@ -17,7 +17,7 @@ from swarmd.clock import Clock, time_limit, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.dns_clients import LOOPBACK
-from swarmd.state.dynamic_ports import Chosen
+from swarmd.state.dynamic_ports import PortMappings
 
 log = get_logger(__name__)
 TABLE: Final = "ip swarmd-names"
@@ -25,11 +25,11 @@ _LOOK_SECONDS: Final = 5.0
 _NFT_SECONDS: Final = 20.0
 
 
-class RedirectError(SwarmError):
+class CommandError(SwarmError):
     """nft did not do it."""
 
 
-def rules(addresses: Collection[str], port: int, chosen: Chosen) -> str:
+def render_rules(addresses: Collection[str], port: int, chosen: PortMappings) -> str:
     """The whole table, in place of the one that is there (pure)."""
     gone = f"table {TABLE} {{}}\ndelete table {TABLE}\n"
     if not addresses:
@@ -63,7 +63,7 @@ def rules(addresses: Collection[str], port: int, chosen: Chosen) -> str:
 """
 
 
-def _elements(chosen: Chosen) -> str:
+def _elements(chosen: PortMappings) -> str:
     found = [
         f"{address} . {protocol} . {asked} : {address} . {port}"
         for (address, asked), port in sorted(chosen.items())
@@ -79,14 +79,14 @@ class Redirect:
         self._port = port
         self._clock = clock
         self._addresses: Collection[str] = frozenset()
-        self._chosen: Chosen = {}
+        self._chosen: PortMappings = {}
         self._changed = asyncio.Event()
         self._shown = ""
         self._error = ""
         self.applied = asyncio.Event()
         """It was done, or tried, once."""
 
-    def lead(self, addresses: Collection[str], chosen: Chosen) -> None:
+    def update(self, addresses: Collection[str], chosen: PortMappings) -> None:
         """These are this node's own addresses now, and the ports that it chose."""
         wanted = frozenset(addresses), chosen
         if wanted != (self._addresses, self._chosen):
@@ -98,7 +98,7 @@ class Redirect:
         while True:
             try:
                 await self._apply()
-            except RedirectError as error:
+            except CommandError as error:
                 if str(error) != self._error:
                     about = fields(reason=error, retry_seconds=_LOOK_SECONDS)
                     log.warning("failed to install DNS redirect rules", extra=about)
@@ -123,19 +123,19 @@ class Redirect:
     async def _apply(self) -> None:
         self._changed.clear()
         has_table = bool(self._addresses)
-        await nft("-f", "-", text=rules(self._addresses, self._port, self._chosen))
+        await nft("-f", "-", text=render_rules(self._addresses, self._port, self._chosen))
         self._shown = await nft("list", "table", *TABLE.split()) if has_table else ""
 
     async def _show(self) -> str:
         try:
             return await nft("list", "table", *TABLE.split())
-        except RedirectError:
+        except CommandError:
             return ""
 
 
 async def remove() -> None:
     """Leave no trace; raises RedirectError."""
-    await nft("-f", "-", text=rules((), 0, {}))
+    await nft("-f", "-", text=render_rules((), 0, {}))
 
 
 async def nft(*arguments: str, text: str = "") -> str:
@@ -149,17 +149,17 @@ async def nft(*arguments: str, text: str = "") -> str:
             stderr=asyncio.subprocess.PIPE,
         )
     except OSError as error:
-        raise RedirectError(f"nft: {error.strerror}") from error
+        raise CommandError(f"nft: {error.strerror}") from error
     try:
         async with time_limit(_NFT_SECONDS):
             out, complaint = await process.communicate(text.encode())
     except TimeoutError as error:
-        raise RedirectError(f"nft: timed out after {_NFT_SECONDS:g} s") from error
+        raise CommandError(f"nft: timed out after {_NFT_SECONDS:g} s") from error
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
     if process.returncode:
         lines = complaint.decode(errors="replace").strip().splitlines() or ["it failed"]
-        raise RedirectError(f"nft: {lines[0]}")
+        raise CommandError(f"nft: {lines[0]}")
     return out.decode()

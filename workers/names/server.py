@@ -13,9 +13,9 @@ from typing import Final, Self
 from swarmd.clock import time_limit
 from swarmd.logs import fields, get_logger
 from workers.budgets import ConnectionTable, Limit, OverBudgetError, Slot
-from workers.names.desk import Desk
 from workers.names.exchange import LENGTH
 from workers.names.messages import MAX_QUERY_BYTES
+from workers.names.resolver import Resolver
 
 log = get_logger(__name__)
 PORT: Final = 25353
@@ -32,7 +32,7 @@ _IDLE_SECONDS: Final = 10.0
 class Server:
     """For an `async with` block. Tries that port first, so that clients find it again."""
 
-    def __init__(self, desk: Desk, port: int = PORT) -> None:
+    def __init__(self, desk: Resolver, port: int = PORT) -> None:
         self._desk = desk
         self._connections = ConnectionTable(TCP_CONNECTIONS)
         self._wanted = port

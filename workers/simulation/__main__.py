@@ -9,8 +9,8 @@ import click
 
 from swarmd.api import times
 from workers.simulation.faults import KINDS
-from workers.simulation.invariants import SENTENCES
-from workers.simulation.many import Summary, run_many
+from workers.simulation.invariants import DESCRIPTIONS
+from workers.simulation.runner import Summary, run_many
 from workers.simulation.scenario import Plan, Scenario, replay_command
 
 _MODULE: Final = "workers.simulation"
@@ -21,7 +21,7 @@ _SEEDS: Final = 1000
 class _Help(click.Command):
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002
         with formatter.section("Invariants, checked at every commit"):
-            formatter.write_dl(list(SENTENCES.items()))
+            formatter.write_dl(list(DESCRIPTIONS.items()))
         with formatter.section("Faults"):
             formatter.write_text(", ".join(KINDS))
 
@@ -121,7 +121,7 @@ def _told(total: Summary) -> str:
         f"{total.seeds} seeds in {real:.1f} s, {len(total.violations)} with violations: "
         f"{total.simulated_seconds / real:,.0f} simulated seconds/s, "
         f"{total.calls / real:,.0f} events/s, {total.seeds / real:.0f} seeds/s; "
-        f"{total.commits:,} commits by {total.lives:,} managers"
+        f"{total.commits:,} commits by {total.manager_starts:,} managers"
     )
 
 

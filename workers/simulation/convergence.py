@@ -10,9 +10,9 @@ from typing import Final
 from swarmd import api
 from swarmd.api import defaults, dependencies, runs
 from workers.manager.placement.dirty import is_dirty
-from workers.simulation import picture as of
-from workers.simulation.invariants import told
-from workers.simulation.picture import Picture
+from workers.simulation import model as of
+from workers.simulation.invariants import describe_task
+from workers.simulation.model import ClusterModel
 
 _State = api.UpdateStatus.UpdateState
 _PAUSED: Final = frozenset({_State.PAUSED, _State.ROLLBACK_PAUSED})
@@ -22,7 +22,9 @@ _REMOVE: Final = api.TaskState.REMOVE
 _Condition = api.RestartPolicy.RestartCondition
 
 
-def lacks(picture: Picture, running: Mapping[str, Collection[str]]) -> Iterator[str]:
+def find_differences(
+    picture: ClusterModel, running: Mapping[str, Collection[str]]
+) -> Iterator[str]:
     """What is not as it should be; `running` has the processes of each host that is up."""
     for node in picture.nodes.values():
         if node.id in running and node.status.state != api.NodeStatus.State.READY:
@@ -38,19 +40,19 @@ def lacks(picture: Picture, running: Mapping[str, Collection[str]]) -> Iterator[
     yield from _processes(picture, running)
 
 
-def _service(picture: Picture, service: api.Service) -> Iterator[str]:
+def _service(picture: ClusterModel, service: api.Service) -> Iterator[str]:
     mine = [task for task in picture.tasks.values() if task.service_id == service.id]
     if runs.has_schedule(service):
         yield from _between_runs(service, mine)
         return
-    live = [task for task in mine if of.is_wanted(task) and task.status.state <= of.RUNNING]
+    live = [task for task in mine if of.is_desired(task) and task.status.state <= of.RUNNING]
     stuck = [task for task in live if _is_stuck(picture, task)]
     mode = service.spec.WhichOneof("mode")
     for task in live:
         if task.status.state != of.RUNNING and task not in stuck:
-            yield f"{told(task)} is on its way"
+            yield f"{describe_task(task)} is on its way"
         elif mode in ("replicated_job", "global_job") and task not in stuck:
-            yield f"{told(task)} is not done"
+            yield f"{describe_task(task)} is not done"
     match mode:
         case "replicated":
             yield from _replicated(picture, service, mine, live)
@@ -65,12 +67,18 @@ def _service(picture: Picture, service: api.Service) -> Iterator[str]:
 
 def _between_runs(service: api.Service, mine: list[api.Task]) -> Iterator[str]:
     """One that is at work may be so at any time; `of_runs` has what is to be said of it."""
-    for task in mine if runs.rests(service) else ():
-        if of.is_wanted(task) and task.status.state <= of.RUNNING and not runs.is_aftermath(task):
-            yield f"{told(task)} is of a run that is over"
+    for task in mine if runs.is_idle(service) else ():
+        if (
+            of.is_desired(task)
+            and task.status.state <= of.RUNNING
+            and not runs.is_failure_hook(task)
+        ):
+            yield f"{describe_task(task)} is of a run that is over"
 
 
-def of_runs(picture: Picture, clock: float, since: float, now: float) -> Iterator[str]:
+def check_scheduled_jobs(
+    picture: ClusterModel, clock: float, since: float, now: float
+) -> Iterator[str]:
     """What jobs with a schedule have still to do, where all is well since that time of the clock.
 
     What was at work then has ended, and what runs all the time did so once more.
@@ -80,16 +88,16 @@ def of_runs(picture: Picture, clock: float, since: float, now: float) -> Iterato
         mine = [task for task in picture.tasks.values() if task.service_id == job.id]
         if _unmet(picture, job) or any(_is_stuck(picture, task) for task in mine):
             continue
-        if runs.is_at_work(job) and runs.started_at(job) <= since:
+        if runs.is_running(job) and runs.started_at(job) <= since:
             yield f"{name}: its run goes on: {job.update_status.message}"
-        elif picture.runs.overdue(job, clock, now):
+        elif picture.runs.is_overdue(job, clock, now):
             yield f"{name}: a run is overdue"
         elif runs.started_at(job) <= since and picture.runs.is_frequent(job, since):
             yield f"{name}: it has not run since all is well"
 
 
 def _replicated(
-    picture: Picture, service: api.Service, mine: list[api.Task], live: list[api.Task]
+    picture: ClusterModel, service: api.Service, mine: list[api.Task], live: list[api.Task]
 ) -> Iterator[str]:
     if _unmet(picture, service):
         return  # what is lost while it waits is replaced once it may start
@@ -104,19 +112,19 @@ def _replicated(
         yield "a slot has two tasks"
 
 
-def _waits_with_two(picture: Picture, service: api.Service, live: list[api.Task]) -> bool:
+def _waits_with_two(picture: ClusterModel, service: api.Service, live: list[api.Task]) -> bool:
     """An update that starts or prepares first keeps the old ones, while it waits for room."""
     stuck = any(_is_stuck(picture, task) for task in live)
     return stuck and (service.id in picture.overlaps or any(map(picture.is_standby, live)))
 
 
-def _global(picture: Picture, service: api.Service, mine: list[api.Task]) -> Iterator[str]:
+def _global(picture: ClusterModel, service: api.Service, mine: list[api.Task]) -> Iterator[str]:
     constraints = service.spec.task.placement.constraints
     may_be_over = _may_give_up(service.spec.task)  # and forgotten, where little history is kept
     for node in picture.nodes.values():
         there = [task for task in mine if task.node_id == node.id]
-        live = [task for task in there if of.is_wanted(task) and task.status.state <= of.RUNNING]
-        fits = of.meets(node, constraints)
+        live = [task for task in there if of.is_desired(task) and task.status.state <= of.RUNNING]
+        fits = of.meets_constraints(node, constraints)
         if len(live) > 1 and not _waits_with_two(picture, service, mine):
             yield f"node {node.id[:6]} has two tasks"
         if live and not (fits and of.keeps_tasks(node)):
@@ -126,7 +134,7 @@ def _global(picture: Picture, service: api.Service, mine: list[api.Task]) -> Ite
             yield f"node {node.id[:6]} has no task"
 
 
-def _job(picture: Picture, service: api.Service, mine: list[api.Task]) -> Iterator[str]:
+def _job(picture: ClusterModel, service: api.Service, mine: list[api.Task]) -> Iterator[str]:
     iteration, asked = service.job_status.job_iteration.index, service.spec.replicated_job
     current = [task for task in mine if task.job_iteration.index == iteration]
     done = {task.slot for task in current if task.status.state == of.COMPLETE}
@@ -139,7 +147,7 @@ def _job(picture: Picture, service: api.Service, mine: list[api.Task]) -> Iterat
 
 
 def _update(
-    picture: Picture, service: api.Service, live: list[api.Task], stuck: list[api.Task]
+    picture: ClusterModel, service: api.Service, live: list[api.Task], stuck: list[api.Task]
 ) -> Iterator[str]:
     if service.spec.WhichOneof("mode") not in ("replicated", "global"):
         return
@@ -155,7 +163,7 @@ def _update(
     for task in live:
         node = picture.nodes.get(task.node_id)
         if is_dirty(service, task, node) and not _keeps_old(service, node):
-            yield f"{told(task)} is of an earlier spec"
+            yield f"{describe_task(task)} is of an earlier spec"
 
 
 def _continues_after_failure(service: api.Service) -> bool:
@@ -186,28 +194,28 @@ def _has_end(spec: api.TaskSpec, task: api.Task) -> bool:
     return condition == _Condition.ON_FAILURE and task.status.state == of.COMPLETE
 
 
-def _unmet(picture: Picture, service: api.Service) -> bool:
+def _unmet(picture: ClusterModel, service: api.Service) -> bool:
     wanted = dependencies.read(service.spec).items()
-    return any(not dependencies.is_met(how, *picture.named(name)) for name, how in wanted)
+    return any(not dependencies.is_met(how, *picture.find_service(name)) for name, how in wanted)
 
 
-def _follows_another(picture: Picture, service: api.Service) -> bool:
+def _follows_another(picture: ClusterModel, service: api.Service) -> bool:
     """Its update waits for that of a service that it depends on, which may not come to an end."""
     for name in dependencies.read(service.spec):
-        other, found = picture.named(name)
+        other, found = picture.find_service(name)
         if other is None or other.spec.WhichOneof("mode") not in ("replicated", "global"):
             continue
         state = other.update_status.state if other.HasField("update_status") else None
         dirty = (is_dirty(other, one, picture.nodes.get(one.node_id)) for one in found)
-        wanted = map(of.is_wanted, found)
+        wanted = map(of.is_desired, found)
         if state in _BUSY or any(map(all, zip(dirty, wanted, strict=True))):
             return True
     return _unmet(picture, service)
 
 
-def _is_stuck(picture: Picture, task: api.Task) -> bool:
+def _is_stuck(picture: ClusterModel, task: api.Task) -> bool:
     """It waits rightly: for a node that could take it, an address, or another service."""
-    if not of.is_wanted(task) or task.status.state > of.RUNNING:
+    if not of.is_desired(task) or task.status.state > of.RUNNING:
         return False
     service = picture.services.get(task.service_id)
     if task.desired_state == of.READY and service is not None and _unmet(picture, service):
@@ -215,7 +223,7 @@ def _is_stuck(picture: Picture, task: api.Task) -> bool:
     if task.status.state == api.TaskState.NEW:
         # The last one is kept for a node.
         return any(picture.free_addresses(one.target) <= 1 for one in task.spec.networks)
-    if task.status.state != _PENDING or not of.is_wanted(task):
+    if task.status.state != _PENDING or not of.is_desired(task):
         return False
     nodes = picture.nodes.values()
     if node_id := task.node_id or picture.pinned_node(task):
@@ -223,9 +231,9 @@ def _is_stuck(picture: Picture, task: api.Task) -> bool:
     return not any(_fits(picture, node, task) for node in nodes)
 
 
-def _fits(picture: Picture, node: api.Node, task: api.Task) -> bool:
+def _fits(picture: ClusterModel, node: api.Node, task: api.Task) -> bool:
     others = picture.competitors(node.id, task)
-    if not of.takes_tasks(node) or not of.meets(node, task.spec.placement.constraints):
+    if not of.takes_tasks(node) or not of.meets_constraints(node, task.spec.placement.constraints):
         return False
     ports = of.host_ports(task)
     if any(ports & of.host_ports(other) for other in others):
@@ -235,25 +243,25 @@ def _fits(picture: Picture, node: api.Node, task: api.Task) -> bool:
     if any(picture.free_addresses(one) < 1 for one in needed):
         return False
     most = task.spec.placement.max_replicas
-    alike = [one for one in others if one.service_id == task.service_id and of.is_wanted(one)]
+    alike = [one for one in others if one.service_id == task.service_id and of.is_desired(one)]
     if most and len(alike) >= most:
         return False
-    return not of.lacks_room(node, others, task)
+    return not of.insufficient_resource(node, others, task)
 
 
-def _unwanted(picture: Picture, task: api.Task) -> Iterator[str]:
-    if of.is_wanted(task):
+def _unwanted(picture: ClusterModel, task: api.Task) -> Iterator[str]:
+    if of.is_desired(task):
         if task.status.state > of.RUNNING and task.service_id not in picture.services:
-            yield f"{told(task)} has no service"
+            yield f"{describe_task(task)} has no service"
         return
     if of.ASSIGNED <= task.status.state <= of.RUNNING and not picture.is_lost(task.node_id):
-        yield f"{told(task)} stops still"
+        yield f"{describe_task(task)} stops still"
     ended = task.status.state >= of.COMPLETE or task.status.state < of.ASSIGNED
     if task.desired_state == _REMOVE and ended:
-        yield f"{told(task)} is not forgotten yet"
+        yield f"{describe_task(task)} is not forgotten yet"
 
 
-def _processes(picture: Picture, running: Mapping[str, Collection[str]]) -> Iterator[str]:
+def _processes(picture: ClusterModel, running: Mapping[str, Collection[str]]) -> Iterator[str]:
     for node_id, processes in running.items():
         known = {task.id for task in picture.tasks_on(node_id) if task.status.state == of.RUNNING}
         for task_id in [one for one in processes if one not in known]:

@@ -30,10 +30,10 @@ Key = tuple[str, str]
 class Disk:
     """The manager's disk, and what is to go wrong with it."""
 
-    random: Random
+    rng: Random
     rows: dict[Key, Row] = field(default_factory=dict)
     version: int = 0
-    last: frozenset[Key] = frozenset()
+    last_written: frozenset[Key] = frozenset()
     """The objects of the newest commit: all that a crash may have left unsaid."""
     commits: int = 0
     crash_in: int = 0
@@ -42,27 +42,27 @@ class Disk:
     full: bool = False
     slow: bool = False
 
-    def seconds(self) -> float:
+    def commit_latency(self) -> float:
         most = _SLOW_COMMIT_SECONDS if self.slow else _COMMIT_SECONDS
-        return self.random.uniform(0, most)
+        return self.rng.uniform(0, most)
 
 
 class SimulatedBackend(MemoryBackend):
     """A store's door to the disk, for one life of the manager; once shut, it writes no more."""
 
-    place = "the simulated disk"
+    location = "the simulated disk"
 
     def __init__(self, disk: Disk, crash: Callable[[], None]) -> None:
         super().__init__()
         self._disk = disk
         self._crash = crash
-        self.shut = False
+        self.crashed = False
         self.rows = dict(disk.rows)
         self.version = disk.version
 
     async def commit(self, version: int, rows: Sequence[Row]) -> None:
         disk = self._disk
-        await asyncio.sleep(disk.seconds())
+        await asyncio.sleep(disk.commit_latency())
         self._raise_if_shut()
         if disk.full:
             raise ResourceExhaustedError("the disk is full: free some space")
@@ -87,16 +87,16 @@ class SimulatedBackend(MemoryBackend):
             else:
                 disk.rows[row.kind, row.id] = row
         disk.version = version
-        disk.last = frozenset((row.kind, row.id) for row in rows)
+        disk.last_written = frozenset((row.kind, row.id) for row in rows)
         disk.commits += 1
 
     def _raise_if_shut(self) -> None:
-        if self.shut:
+        if self.crashed:
             raise UnavailableError("this manager is dead")
 
 
 @dataclass(slots=True)
-class Memory:
+class AgentDisk:
     """An agent's disk: its tasks, as the file of a real one keeps them."""
 
     tasks: dict[str, Write] = field(default_factory=dict)
@@ -104,7 +104,7 @@ class Memory:
     def write(self, batch: Mapping[str, Write]) -> None:
         for task_id, change in batch.items():
             known = self.tasks.get(task_id)
-            if change.forget:
+            if change.delete:
                 self.tasks.pop(task_id, None)
             elif known is not None or change.task is not None:
                 self.tasks[task_id] = _joined(known or Write(status=b"", assigned=True), change)
@@ -116,7 +116,7 @@ class Memory:
 class SimulatedTaskDb(TaskDb):
     """The agent's own memory over a simulated disk: what was not written at a crash is lost."""
 
-    def __init__(self, memory: Memory, clock: SimulatedClock, random: Random) -> None:
+    def __init__(self, memory: AgentDisk, clock: SimulatedClock, random: Random) -> None:
         super().__init__(_NO_FILE, clock, random)
         self._memory = memory
         self._sleep = clock.sleep

@@ -30,14 +30,14 @@ _ALIKE: Final = 3
 _ADDRESS: Final = "supervisor:///simulated"
 
 
-class Witness(Protocol):
+class HostObserver(Protocol):
     """Observes what really happens on the hosts."""
 
     def process_started(self, node_id: str, task_id: str) -> None: ...
     def process_ended(self, node_id: str, task_id: str) -> None: ...
     def process_reset(self, task: api.Task, process: "Process | None") -> None: ...
     def process_interrupted(self, task_id: str) -> None: ...
-    def wrong(self, invariant: str, sentence: str) -> None: ...
+    def report_violation(self, invariant: str, sentence: str) -> None: ...
 
 
 @dataclass(slots=True)
@@ -68,26 +68,26 @@ class Process:
     ended: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
-    def runs(self) -> bool:
+    def is_running(self) -> bool:
         return self.started and self.exit_code is None
 
 
-class Mood:
+class Workload:
     """How tasks behave for now: `trouble` is the chance that one does not simply work."""
 
     def __init__(self, random: Random) -> None:
         self._random = random
-        self.trouble = 0.0
+        self.fault_probability = 0.0
         self.broken: set[str] = set()
         """The services of which every task ends alike, soon after its start."""
         self.healed = asyncio.Event()
 
-    def draw(self, task: api.Task) -> Behaviour:
+    def choose_behaviour(self, task: api.Task) -> Behaviour:
         random = self._random
         if task.service_id in self.broken:
             return Behaviour(runs_for=random.uniform(0, 1), exits_with=_ALIKE)
         done = random.uniform(*_JOB_SECONDS) if task.HasField("job_iteration") else None
-        if random.random() >= self.trouble:
+        if random.random() >= self.fault_probability:
             return Behaviour(runs_for=done)
         soon = random.uniform(*_FAILING_SECONDS)
         return random.choice(
@@ -108,17 +108,17 @@ class Mood:
 class Engine:
     """An `Executor`: the host's one engine."""
 
-    def __init__(self, node_id: str, mood: Mood, witness: Witness) -> None:
+    def __init__(self, node_id: str, mood: Workload, witness: HostObserver) -> None:
         self.address = _ADDRESS
         self.node_id = node_id
-        self.mood = mood
+        self.workload = mood
         self.processes: dict[str, Process] = {}
         self._witness = witness
 
     @property
     def running(self) -> list[str]:
         """The tasks whose process runs now."""
-        return [task_id for task_id, process in self.processes.items() if process.runs]
+        return [task_id for task_id, process in self.processes.items() if process.is_running]
 
     def lose_power(self) -> None:
         """Every process is gone at once, and the host knows it when it is back."""
@@ -128,8 +128,10 @@ class Engine:
 
     def prepare(self, task: api.Task, given: Dependencies) -> Process:
         for sentence in _lacks(task.spec.container, given):
-            self._witness.wrong("given", f"task {task.id} is prepared without {sentence}")
-        process = self.processes[task.id] = Process(task, self.mood.draw(task))
+            self._witness.report_violation(
+                "given", f"task {task.id} is prepared without {sentence}"
+            )
+        process = self.processes[task.id] = Process(task, self.workload.choose_behaviour(task))
         return process
 
     def start(self, task_id: str) -> None:
@@ -145,7 +147,7 @@ class Engine:
         process = self.processes.get(task_id)
         if process is None or process.exit_code is not None:
             return
-        ran = process.runs
+        ran = process.is_running
         process.exit_code = code
         process.ended_at = asyncio.get_running_loop().time()
         process.ended.set()
@@ -207,7 +209,7 @@ class TaskController:
     def _process(self) -> Process:
         found = self._engine.processes.get(self._task.id)
         if found is None:
-            raise GoneError(tasks.gone(self._task.id))
+            raise GoneError(tasks.engine_lost_message(self._task.id))
         return found
 
     async def update(self, task: api.Task) -> None:
@@ -223,31 +225,31 @@ class TaskController:
             process.behaviour.fails_first -= 1
             raise TemporaryError("not now")
         if process.behaviour.hangs_preparing:
-            await self._engine.mood.healed.wait()
+            await self._engine.workload.healed.wait()
 
     async def start(self) -> None:
         process = self._process
         if process.started:
             raise AlreadyStartedError(f"task {self._task.id} was started before")
         if process.lost:
-            raise GoneError(tasks.gone(self._task.id))
+            raise GoneError(tasks.engine_lost_message(self._task.id))
         self._engine.start(self._task.id)
         if process.behaviour.hangs_starting:
-            await _either(self._engine.mood.healed.wait, process.ended.wait)
+            await _either(self._engine.workload.healed.wait, process.ended.wait)
 
     async def wait(self) -> None:
         process = self._process
         await process.ended.wait()
         if process.lost:
-            raise GoneError(tasks.gone(self._task.id))
+            raise GoneError(tasks.engine_lost_message(self._task.id))
         if process.exit_code:
             raise ExitError(process.exit_code)
 
     async def shutdown(self) -> None:
         process = self._process
-        if process.runs and process.stopped_at is None:
+        if process.is_running and process.stopped_at is None:
             process.stopped_at = asyncio.get_running_loop().time()
-        if process.runs and process.behaviour.stops_slowly:
+        if process.is_running and process.behaviour.stops_slowly:
             asyncio.get_running_loop().call_later(GRACE_SECONDS, self._engine.end_run, process, 137)
             await process.ended.wait()
         self._engine.end(self._task.id, 0)  # like a program that handles SIGTERM

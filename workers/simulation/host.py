@@ -14,9 +14,9 @@ from workers.agent.session.reporter import Reporter
 from workers.agent.tasks.node_shutdown import shut_down
 from workers.agent.tasks.task_set import TaskSet
 from workers.simulation.clock import SimulatedClock
-from workers.simulation.disk import Memory, SimulatedTaskDb
-from workers.simulation.engine import Engine, Mood, Process, Witness
-from workers.simulation.network import Link, Network, Weather
+from workers.simulation.disk import AgentDisk, SimulatedTaskDb
+from workers.simulation.engine import Engine, HostObserver, Process, Workload
+from workers.simulation.network import Link, Network, NetworkConditions
 
 _MANAGER: Final = Remote("manager", "10.0.0.9:4242")
 _NO_DIRECTORY: Final = Path("no directory")
@@ -31,9 +31,9 @@ class Host:
         node: api.Node,
         *,
         network: Network,
-        weather: Weather,
-        mood: Mood,
-        witness: Witness,
+        weather: NetworkConditions,
+        mood: Workload,
+        witness: HostObserver,
         random: Random,
     ) -> None:
         self.node_id = node.id
@@ -42,7 +42,7 @@ class Host:
         self.clock = SimulatedClock()
         self.link = Link(random, weather)
         self.engine = Engine(node.id, mood, witness)
-        self._memory = Memory()
+        self._memory = AgentDisk()
         self._network = network
         self._random = random
         self._agent: asyncio.Task[None] | None = None
@@ -102,7 +102,9 @@ class Host:
         is_undisturbed = self._agent is agent and not task_set.is_shutting_down
         is_down = manager.should_run and self.engine.processes.get(manager.task.id) is process
         if is_undisturbed and is_down and task_set.contact.is_outage(1.0):
-            self._witness.wrong("local-restart", f"task {manager.task.id} is not restarted")
+            self._witness.report_violation(
+                "local-restart", f"task {manager.task.id} is not restarted"
+            )
 
     async def _shut_down_on_request(self, agent: Agent, task_set: TaskSet) -> None:
         await self._shutdown_requested.wait()
@@ -114,11 +116,13 @@ class Host:
 
     def _check_agent_exit(self, agent: asyncio.Task[None]) -> None:
         if not agent.cancelled():
-            self._witness.wrong("alive", f"the agent of {self.name} failed: {agent.exception()!r}")
+            self._witness.report_violation(
+                "alive", f"the agent of {self.name} failed: {agent.exception()!r}"
+            )
 
     def _check_shutdown(self, processes: list[Process]) -> None:
         for task_id in self.engine.running:
-            self._witness.wrong("shutdown", f"task {task_id} is still running")
+            self._witness.report_violation("shutdown", f"task {task_id} is still running")
         for process in processes:
             if process.stopped_at is None:
                 continue
@@ -127,7 +131,9 @@ class Host:
             for other in processes:
                 is_dependent = name in options.of_task(other.task).depends_on
                 if is_dependent and other.ended_at > process.stopped_at:
-                    self._witness.wrong("shutdown", f"{name} stopped before task {other.task.id}")
+                    self._witness.report_violation(
+                        "shutdown", f"{name} stopped before task {other.task.id}"
+                    )
 
     async def _describe(self) -> api.NodeDescription:
         await self.engine.describe(description := _copy(self.description))
@@ -147,19 +153,19 @@ class Host:
                 directory=_NO_DIRECTORY,
                 boot_time=self._boot_time,
                 clock=clock,
-                random=random,
+                rng=random,
             )
             agent = Agent(
                 dial=lambda _: self._network.channel(self.link, self.node_id, "cluster"),  # type: ignore[arg-type,return-value]
                 describe=self._describe,
                 configure=self._configure,
-                hear=lambda _: None,
+                on_message=lambda _: None,
                 tasks=task_set,
                 reporter=reporter,
                 remotes=Remotes(random, [_MANAGER]),
                 peers=_NO_DIRECTORY,
                 clock=clock,
-                random=random,
+                rng=random,
             )
             group.create_task(db.run())
             group.create_task(task_set.run())

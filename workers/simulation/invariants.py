@@ -9,14 +9,14 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import defaults, dependencies, labels, network_addresses, runs, tasks, times
-from workers.simulation import picture as of
-from workers.simulation.picture import Picture
+from workers.simulation import model as of
+from workers.simulation.model import ClusterModel
 
 OLD_TASK_SECONDS: Final = 60.0
-MOST_IN_A_SLOT: Final = 40
+MAX_TASKS_PER_SLOT: Final = 40
 _VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"
 
-SENTENCES: Final[Mapping[str, str]] = {
+DESCRIPTIONS: Final[Mapping[str, str]] = {
     "forward": "a task's state only goes forward, and so does its desired state",
     "same-task": "a task's service, slot, spec and job iteration never change, nor its node once"
     " it has one",
@@ -72,31 +72,31 @@ _RUN_MOVES: Final = {
 }
 _UNDER_WAY: Final = frozenset({_State.UPDATING, _State.ROLLBACK_STARTED})
 _ORPHANED: Final = api.TaskState.ORPHANED
-Wrong = Iterator[tuple[str, str]]
+Violations = Iterator[tuple[str, str]]
 
 
-def of_task_change(picture: Picture, new: api.Task, old: api.Task) -> Wrong:
+def check_task_change(picture: ClusterModel, new: api.Task, old: api.Task) -> Violations:
     """What is wrong with this change of a task."""
     if new.status.state < old.status.state or new.desired_state < old.desired_state:
-        yield "forward", f"{told(new)} was {told(old)}"
+        yield "forward", f"{describe_task(new)} was {describe_task(old)}"
     if old.node_id and new.node_id != old.node_id:
-        yield "same-task", f"{told(new)} moved from node {old.node_id}"
+        yield "same-task", f"{describe_task(new)} moved from node {old.node_id}"
     if _identity(new) != _identity(old) or new.spec != old.spec:
-        yield "same-task", f"{told(new)} became another"
+        yield "same-task", f"{describe_task(new)} became another"
     if old.status.state < of.ASSIGNED <= new.status.state <= of.RUNNING:
         yield from _assignment(picture, new)
         if picture.pinned_node(new) not in ("", new.node_id):
-            yield "pinned", f"{told(new)} is pinned to {picture.pinned_node(new)[:6]}"
+            yield "pinned", f"{describe_task(new)} is pinned to {picture.pinned_node(new)[:6]}"
 
 
-def of_addresses(picture: Picture, keys: Iterable[str]) -> Wrong:
+def check_addresses(picture: ClusterModel, keys: Iterable[str]) -> Violations:
     """What is wrong with the addresses that a commit gave."""
     for key in keys:
         if len(picture.holders[key]) > 1:
             yield "addresses", f"{key} is of {' and of '.join(sorted(picture.holders[key]))}"
 
 
-def of_version(new: Any, old: Any) -> Wrong:
+def check_version(new: Any, old: Any) -> Violations:
     if new.meta.version.index <= old.meta.version.index and not _made_at_once(new, old):
         yield "versions", f"{new.id} stays at version {new.meta.version.index}"
 
@@ -114,7 +114,7 @@ def _made_at_once(new: Any, old: Any) -> bool:
     return isinstance(new, api.Task) and states == (old.status.state, new.status.state)
 
 
-def of_service_change(actor: str, new: api.Service, old: api.Service) -> Wrong:
+def check_service_change(actor: str, new: api.Service, old: api.Service) -> Violations:
     """What is wrong with this change of a service's update status."""
     before, after = _update_state(old), _update_state(new)
     if before == after or actor in ("user", "unknown"):
@@ -124,42 +124,42 @@ def of_service_change(actor: str, new: api.Service, old: api.Service) -> Wrong:
         yield "update", f"{new.id}: {_word(before)} became {_word(after)} by {actor}"
 
 
-def of_commit(picture: Picture, task: api.Task) -> Wrong:
+def check_commit(picture: ClusterModel, task: api.Task) -> Violations:
     """What is wrong about this task's slot after a commit that wrote it."""
     if task.service_id not in picture.services:
         return
     yield from _slot(picture, task)
     yield from _job(picture, task)
-    if len(picture.slots[picture.place(task)]) > MOST_IN_A_SLOT:
-        yield "history", f"slot {picture.place(task)} holds more than {MOST_IN_A_SLOT} tasks"
+    if len(picture.slots[picture.slot_key(task)]) > MAX_TASKS_PER_SLOT:
+        yield "history", f"slot {picture.slot_key(task)} holds more than {MAX_TASKS_PER_SLOT} tasks"
 
 
-def of_held_start(picture: Picture, task: api.Task) -> Wrong:
+def check_held_start(picture: ClusterModel, task: api.Task) -> Violations:
     """What is wrong with letting this task go, by the breaker as it is after that."""
     service, breaker = picture.services.get(task.service_id), picture.breakers.get(task.service_id)
     if service is None or breaker is None or task.id == breaker.probe_task_id:
         return
     present = breaker.spec_version == service.spec_version.index
     if breaker.state and present and service.update_status.state not in _UNDER_WAY:
-        yield "held", f"{told(task)} starts, and its service is held: {breaker.reason}"
+        yield "held", f"{describe_task(task)} starts, and its service is held: {breaker.reason}"
 
 
-def of_dependencies(picture: Picture, task: api.Task) -> Wrong:
+def check_dependencies(picture: ClusterModel, task: api.Task) -> Violations:
     """What is wrong with letting this task go, by the services that it is to wait for."""
     if labels.START_REASON in task.annotations.labels:
         return  # dependencies do not block a version that has run before
     service = picture.services.get(task.service_id)
     for name, condition in (dependencies.read(service.spec) if service else {}).items():
-        if not dependencies.is_met(condition, *picture.named(name)):
-            yield "waits", f"{told(task)} starts, and {name} is not {condition}"
+        if not dependencies.is_met(condition, *picture.find_service(name)):
+            yield "waits", f"{describe_task(task)} starts, and {name} is not {condition}"
 
 
-def of_network(picture: Picture, network: api.Network) -> Wrong:
+def check_network(picture: ClusterModel, network: api.Network) -> Violations:
     """What is wrong with what this network was given."""
     for other in picture.networks.values():
         if other.id == network.id:
             continue
-        blocks = [room.subnet for one in (network, other) for room in network_addresses.rooms(one)]
+        blocks = [room.subnet for one in (network, other) for room in network_addresses.ranges(one)]
         if len(blocks) > 1 and blocks[0].overlaps(blocks[-1]):
             yield "subnets", f"{network.id} and {other.id} have {blocks[0]} and {blocks[-1]}"
         ids = [one.driver_state.options.get(_VXLAN_IDS, "") for one in (network, other)]
@@ -167,7 +167,7 @@ def of_network(picture: Picture, network: api.Network) -> Wrong:
             yield "subnets", f"{network.id} and {other.id} have VXLAN id {ids[0]}"
 
 
-def of_update(picture: Picture, task: api.Task, now: float) -> Wrong:
+def check_first_batch(picture: ClusterModel, task: api.Task, now: float) -> Violations:
     """What is wrong with making this task now, where the update of its service made it."""
     service = picture.services.get(task.service_id)
     version = task.annotations.labels.get(labels.UPDATE)
@@ -179,7 +179,7 @@ def of_update(picture: Picture, task: api.Task, now: float) -> Wrong:
         one
         for one in picture.tasks.values()
         if one.service_id == service.id
-        and picture.place(one) != picture.place(task)
+        and picture.slot_key(one) != picture.slot_key(task)
         and one.annotations.labels.get(labels.UPDATE) == version
         and times.seconds(one.meta.created_at) >= times.seconds(service.update_status.started_at)
     ]
@@ -190,45 +190,56 @@ def of_update(picture: Picture, task: api.Task, now: float) -> Wrong:
 
     if others and not any(
         one.status.state > of.RUNNING
-        or not of.is_wanted(one)
+        or not of.is_desired(one)
         or tasks.is_unreachable(one)
         or (one.status.state == of.RUNNING and uptime(one) >= defaults.MONITOR_SECONDS)
         for one in others
     ):
-        yield "first-batch", f"{told(task)} is made while {told(others[0])} is new"
+        yield (
+            "first-batch",
+            f"{describe_task(task)} is made while {describe_task(others[0])} is new",
+        )
 
 
-def of_start(picture: Picture, task: api.Task, now: float, since: float) -> Wrong:
+def check_start(picture: ClusterModel, task: api.Task, now: float, since: float) -> Violations:
     """What is wrong with letting this task go, which came to its slot at `since`."""
     others = [
         other
-        for other in picture.neighbours(task)
+        for other in picture.slot_peers(task)
         if of.may_run(other) and not picture.is_lost(other.node_id)
     ]
-    unwanted = [other for other in others if not of.is_wanted(other)]
+    unwanted = [other for other in others if not of.is_desired(other)]
     grace = max((defaults.stop_grace(other.spec) for other in unwanted), default=0.0)
     if now - since >= grace + OLD_TASK_SECONDS:
         return
     allowed = 1 if task.service_id in picture.overlaps else 0
     if unwanted and len(others) > allowed:
-        yield "one-per-slot", f"{told(task)} starts while {told(unwanted[0])} may still run"
+        yield (
+            "one-per-slot",
+            f"{describe_task(task)} starts while {describe_task(unwanted[0])} may still run",
+        )
 
 
-def _slot(picture: Picture, task: api.Task) -> Wrong:
+def _slot(picture: ClusterModel, task: api.Task) -> Violations:
     others = [
         other
-        for other in picture.neighbours(task)
-        if of.is_wanted(other)
+        for other in picture.slot_peers(task)
+        if of.is_desired(other)
         and other.status.state <= of.RUNNING
         and not picture.is_standby(other)
     ]
-    wanted = of.is_wanted(task) and task.status.state <= of.RUNNING and not picture.is_standby(task)
+    wanted = (
+        of.is_desired(task) and task.status.state <= of.RUNNING and not picture.is_standby(task)
+    )
     allowed = 2 if task.service_id in picture.overlaps else 1
     if wanted and len(others) + 1 > allowed:
-        yield "one-per-slot", f"{told(task)} and {told(others[0])} are both wanted"
+        yield (
+            "one-per-slot",
+            f"{describe_task(task)} and {describe_task(others[0])} are both wanted",
+        )
 
 
-def _job(picture: Picture, task: api.Task) -> Wrong:
+def _job(picture: ClusterModel, task: api.Task) -> Violations:
     service = picture.services[task.service_id]
     if service.spec.WhichOneof("mode") != "replicated_job":
         return
@@ -237,51 +248,63 @@ def _job(picture: Picture, task: api.Task) -> Wrong:
         one
         for number in range(_slots_end(picture, service.id))
         for one in picture.slot((service.id, number, ""))
-        if one.job_iteration.index == iteration and not runs.is_aftermath(one)
+        if one.job_iteration.index == iteration and not runs.is_failure_hook(one)
     ]
     # One that was told to stop may have run on, on a node that did not hear it.
-    done = [one.slot for one in mine if one.status.state == of.COMPLETE and of.is_wanted(one)]
-    at_work = [one for one in mine if of.is_wanted(one) and one.status.state < of.COMPLETE]
+    done = [one.slot for one in mine if one.status.state == of.COMPLETE and of.is_desired(one)]
+    at_work = [one for one in mine if of.is_desired(one) and one.status.state < of.COMPLETE]
     asked = service.spec.replicated_job
     if len(done) != len(set(done)):
-        yield "job", f"{told(task)}: a slot was completed twice"
+        yield "job", f"{describe_task(task)}: a slot was completed twice"
     if runs.has_schedule(service):
         return  # its run goes on when another number is asked for
     if len(done) > asked.total_completions:
-        yield "job", f"{told(task)}: {len(done)} completions of {asked.total_completions}"
+        yield "job", f"{describe_task(task)}: {len(done)} completions of {asked.total_completions}"
     if len(at_work) > asked.max_concurrent:
-        yield "job", f"{told(task)}: {len(at_work)} at work, and {asked.max_concurrent} may be"
+        yield (
+            "job",
+            f"{describe_task(task)}: {len(at_work)} at work, and {asked.max_concurrent} may be",
+        )
 
 
-def _slots_end(picture: Picture, service_id: str) -> int:
+def _slots_end(picture: ClusterModel, service_id: str) -> int:
     job = picture.services[service_id].spec.replicated_job
     return int(job.total_completions) + 16  # an earlier iteration may have had more
 
 
-def _assignment(picture: Picture, task: api.Task) -> Wrong:
+def _assignment(picture: ClusterModel, task: api.Task) -> Violations:
     node = picture.nodes.get(task.node_id)
     if node is None or not of.takes_tasks(node):
-        yield "placed", f"{told(task)}: its node {task.node_id} takes no tasks"
+        yield "placed", f"{describe_task(task)}: its node {task.node_id} takes no tasks"
         return
-    if not of.meets(node, task.spec.placement.constraints):
-        yield "placed", f"{told(task)}: {task.node_id} does not meet its constraints"
+    if not of.meets_constraints(node, task.spec.placement.constraints):
+        yield "placed", f"{describe_task(task)}: {task.node_id} does not meet its constraints"
     there = {one.network.id for one in node.attachments}
     if any(one.network.id not in there for one in task.networks):
-        yield "addresses", f"{told(task)}: {node.id} has no address on its network"
+        yield "addresses", f"{describe_task(task)}: {node.id} has no address on its network"
     others = picture.competitors(node.id, task)
-    lacking = of.lacks_room(node, others, task)
+    lacking = of.insufficient_resource(node, others, task)
     if lacking:
-        yield "room", f"{told(task)}: {node.id} has not enough {lacking}"
-    names = set(of.names_given(task))
+        yield "room", f"{describe_task(task)}: {node.id} has not enough {lacking}"
+    names = set(of.assigned_names(task))
     for other in others:
         if of.host_ports(task) & of.host_ports(other):
-            yield "ports", f"{told(task)} and {told(other)} share a port of {node.id}"
-        if names.intersection(of.names_given(other)):
-            yield "room", f"{told(task)} and {told(other)} share a resource of {node.id}"
+            yield (
+                "ports",
+                f"{describe_task(task)} and {describe_task(other)} share a port of {node.id}",
+            )
+        if names.intersection(of.assigned_names(other)):
+            yield (
+                "room",
+                f"{describe_task(task)} and {describe_task(other)} share a resource of {node.id}",
+            )
     most = task.spec.placement.max_replicas
-    alike = [one for one in others if one.service_id == task.service_id and of.is_wanted(one)]
+    alike = [one for one in others if one.service_id == task.service_id and of.is_desired(one)]
     if most and len(alike) + 1 > most:
-        yield "max-replicas", f"{told(task)}: {node.id} has {len(alike)} already, of {most}"
+        yield (
+            "max-replicas",
+            f"{describe_task(task)}: {node.id} has {len(alike)} already, of {most}",
+        )
 
 
 def _identity(task: api.Task) -> tuple[object, ...]:
@@ -296,7 +319,7 @@ def _word(state: int) -> str:
     return "no update" if state == _NONE else _State.Name(_State.ValueType(state))
 
 
-def told(task: api.Task) -> str:
+def describe_task(task: api.Task) -> str:
     """A task in a few words."""
     name = api.TaskState.Name
     where = f" on {task.node_id[:6]}" if task.node_id else ""

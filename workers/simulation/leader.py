@@ -20,23 +20,23 @@ from workers.simulation.network import Network, Server
 
 T = TypeVar("T")
 ACTOR: Final[ContextVar[str]] = ContextVar("actor", default="user")
-ManyComponents = Callable[..., Sequence[Component]]
+ComponentFactory = Callable[..., Sequence[Component]]
 
 
 class Observer(Protocol):
     """Observes every commit."""
 
-    def loaded(self, store: Store) -> None:
+    def on_load(self, store: Store) -> None:
         """A manager begins, with what was durable."""
 
-    def changed(self, actor: str, events: Sequence[Any]) -> None:
+    def on_change(self, actor: str, events: Sequence[Any]) -> None:
         """One change of one actor, on its way to the disk."""
 
     async def follow(self, store: Store) -> None:
         """Look at each commit, until cancelled."""
 
 
-class NamedStore(Store):
+class ObservedStore(Store):
     """A store that tells an observer which actor made which change."""
 
     observer: Observer
@@ -51,11 +51,11 @@ class NamedStore(Store):
     def _note(self, change: Callable[[WriteTx], T], actor: str, tx: WriteTx) -> T:
         before = len(tx.events)
         result = change(tx)
-        self.observer.changed(actor, tx.events[before:])
+        self.observer.on_change(actor, tx.events[before:])
         return result
 
 
-class Named:
+class NamedComponent:
     """A component whose changes bear its name."""
 
     def __init__(self, component: Component) -> None:
@@ -73,7 +73,7 @@ class NoMembers:
     def status(self, node_id: str) -> api.ManagerStatus | None:  # noqa: ARG002
         return None
 
-    def refusal(self) -> str:
+    def why_single_manager(self) -> str:
         return "there is one manager here"
 
 
@@ -100,8 +100,8 @@ class SimulatedManager:
         self.disk = disk
         self.clock = SimulatedClock()
         self.control: ControlServicer | None = None
-        self.lives = 0
-        self.components: ManyComponents = leader_components
+        self.starts = 0
+        self.components: ComponentFactory = leader_components
         self._network = network
         self._observer = observer
         self._random = random
@@ -116,7 +116,7 @@ class SimulatedManager:
     def start(self) -> None:
         """Start one, which leads; nothing where it runs."""
         if self._running is None:
-            self.lives += 1
+            self.starts += 1
             work = self._run(SimulatedBackend(self.disk, self.crash))
             self._running = asyncio.get_running_loop().create_task(work, name="manager")
             self._running.add_done_callback(self._ended)
@@ -133,9 +133,9 @@ class SimulatedManager:
     def _shut(self) -> None:
         self.control = None
         if self._backend is not None:
-            self._backend.shut = True
+            self._backend.crashed = True
         if self._network.server is not None:
-            self._network.server.end()
+            self._network.server.close()
             self._network.server = None
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
@@ -144,10 +144,10 @@ class SimulatedManager:
 
     async def _run(self, backend: SimulatedBackend) -> None:
         self._backend = backend
-        store = NamedStore(backend, self.clock)
+        store = ObservedStore(backend, self.clock)
         store.observer = self._observer
         async with store:
-            self._observer.loaded(store)
+            self._observer.on_load(store)
             dispatcher = Dispatcher(store, self.clock, self._random)
             self._network.server = Server(dispatcher)
             self.control = ControlServicer(store, self.clock, self._random, NoMembers())
@@ -158,4 +158,4 @@ class SimulatedManager:
 
     def _components(self, store: Store, dispatcher: Dispatcher) -> Sequence[Component]:
         parts = self.components(store, self.clock, self._random, dispatcher)
-        return [Named(part) for part in parts]
+        return [NamedComponent(part) for part in parts]

@@ -14,7 +14,7 @@ from contextvars import Context, copy_context
 from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
-MOST_CALLS_AT_ONCE: Final = 100_000
+MAX_CALLS_PER_INSTANT: Final = 100_000
 _ROUNDS: Final = 10  # a task that cleans up at its end may wait for others
 
 
@@ -45,11 +45,11 @@ class SimulatedTask(asyncio.Task[Any]):
     """A task that sorts the same way in every run: by its turn, not by where it lies in memory."""
 
     def __init__(self, coro: Any, turn: int, **options: Any) -> None:
-        self.turn = turn
+        self.sequence = turn
         super().__init__(coro, **options)
 
     def __hash__(self) -> int:
-        return self.turn
+        return self.sequence
 
 
 class VirtualLoop(asyncio.AbstractEventLoop):
@@ -57,7 +57,7 @@ class VirtualLoop(asyncio.AbstractEventLoop):
 
     def __init__(self) -> None:
         self.calls = 0
-        self.complaints: list[str] = []
+        self.unhandled_errors: list[str] = []
         """What nobody else heard of: exceptions of tasks and callbacks that were never asked."""
         self._now = 0.0
         self._ready: deque[_Call] = deque()
@@ -139,10 +139,10 @@ class VirtualLoop(asyncio.AbstractEventLoop):
         return False
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        self.complaints.append(f"{context.get('message')}: {context.get('exception')!r}")
+        self.unhandled_errors.append(f"{context.get('message')}: {context.get('exception')!r}")
 
     def _run_ready(self) -> None:
-        ready, limit = self._ready, self.calls + MOST_CALLS_AT_ONCE
+        ready, limit = self._ready, self.calls + MAX_CALLS_PER_INSTANT
         while ready:
             call = ready.popleft()
             if call.callback is None or call.context is None:

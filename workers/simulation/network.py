@@ -28,12 +28,12 @@ _NO_METADATA: Final = aio.Metadata()
 
 
 @dataclass(slots=True)
-class Weather:
+class NetworkConditions:
     """How bad the network is: chances of a call, and the longest delay of a message."""
 
-    lost: float = 0.0
-    repeated: float = 0.0
-    slowest_seconds: float = 0.003
+    loss_rate: float = 0.0
+    duplicate_rate: float = 0.0
+    max_delay: float = 0.003
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,20 +50,20 @@ class Context:
 class Link:
     """The way from one host to the manager (up) and back (down)."""
 
-    def __init__(self, random: Random, weather: Weather) -> None:
+    def __init__(self, random: Random, weather: NetworkConditions) -> None:
         self._random = random
-        self.weather = weather
+        self.conditions = weather
         self._mended = asyncio.Event()
         self.cut_up = False
         self.cut_down = False
 
     @property
-    def whole(self) -> bool:
+    def is_connected(self) -> bool:
         return not (self.cut_up or self.cut_down)
 
     def cut(self, *, up: bool, down: bool) -> None:
         self.cut_up, self.cut_down = up, down
-        if self.whole:
+        if self.is_connected:
             self._mended.set()
             self._mended = asyncio.Event()
 
@@ -79,20 +79,20 @@ class Link:
             await self._mended.wait()
         await asyncio.sleep(self._delay())
 
-    def loses(self) -> bool:
-        return self._random.random() < self.weather.lost
+    def should_drop(self) -> bool:
+        return self._random.random() < self.conditions.loss_rate
 
-    def repeats(self) -> bool:
-        return self._random.random() < self.weather.repeated
+    def should_duplicate(self) -> bool:
+        return self._random.random() < self.conditions.duplicate_rate
 
-    def repeat_after(self) -> float:
+    def duplicate_delay(self) -> float:
         return self._random.uniform(0, _REPEAT_SECONDS)
 
     def _delay(self) -> float:
         # Nearly all messages are quick: the slow ones are those that find faults.
         slow = self._random.random() < 0.1  # noqa: PLR2004
         return self._random.uniform(
-            _FASTEST_SECONDS, self.weather.slowest_seconds if slow else 2 * _FASTEST_SECONDS
+            _FASTEST_SECONDS, self.conditions.max_delay if slow else 2 * _FASTEST_SECONDS
         )
 
 
@@ -101,16 +101,16 @@ class Server:
     """Where calls are answered, while the manager lives; it ends with everything under way."""
 
     dispatcher: Any
-    under_way: dict[asyncio.Task[None], None] = field(default_factory=dict)
+    handlers: dict[asyncio.Task[None], None] = field(default_factory=dict)
 
     def spawn(self, work: Any) -> asyncio.Task[None]:
         task: asyncio.Task[None] = asyncio.get_running_loop().create_task(work)
-        self.under_way[task] = None
-        task.add_done_callback(lambda _: self.under_way.pop(task, None))
+        self.handlers[task] = None
+        task.add_done_callback(lambda _: self.handlers.pop(task, None))
         return task
 
-    def end(self) -> None:
-        for task in list(self.under_way):
+    def close(self) -> None:
+        for task in list(self.handlers):
             task.cancel()
 
 
@@ -185,10 +185,10 @@ class Channel:
         if server is None:
             raise _rpc_error(grpc.StatusCode.UNAVAILABLE, "connection refused")
         copied = _copy(request)
-        if self._link.repeats():
+        if self._link.should_duplicate():
             _ = server.spawn(self._repeat(server, name, _copy(request), context))
         answer = await self._handle(server, name, copied, context)
-        if self._link.loses():
+        if self._link.should_drop():
             await asyncio.Event().wait()  # the caller's time limit ends it
         await self._link.down()
         return _copy(answer)
@@ -200,7 +200,7 @@ class Channel:
             raise _from_swarm_error(error) from None
 
     async def _repeat(self, server: Server, name: str, request: Any, context: Context) -> None:
-        await asyncio.sleep(self._link.repeat_after())
+        await asyncio.sleep(self._link.duplicate_delay())
         try:
             await self._handle(server, name, request, context)
         except aio.AioRpcError:

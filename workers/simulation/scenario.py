@@ -14,17 +14,17 @@ from swarmd import api
 from swarmd.store import Row
 from workers.simulation import convergence, specs
 from workers.simulation.checker import Checker, Transition, Violation
-from workers.simulation.clock import MOMENTS, START
+from workers.simulation.clock import START, START_TIMES
 from workers.simulation.disk import Disk
-from workers.simulation.engine import Mood
+from workers.simulation.engine import Workload
 from workers.simulation.faults import KINDS, Faults
 from workers.simulation.host import Host
-from workers.simulation.leader import ManyComponents, SimulatedManager
+from workers.simulation.leader import ComponentFactory, SimulatedManager
 from workers.simulation.loop import StuckError, VirtualLoop
-from workers.simulation.network import Network, Weather
+from workers.simulation.network import Network, NetworkConditions
 from workers.simulation.user import User
 
-PEACE_SECONDS: Final = 900.0
+CONVERGENCE_TIMEOUT: Final = 900.0
 _LOOK_SECONDS: Final = 1.0
 _USER_SECONDS: Final = 8.0
 _FAULT_SECONDS: Final = 8.0
@@ -49,7 +49,7 @@ class Outcome:
     simulated_seconds: float = 0.0
     calls: int = 0
     commits: int = 0
-    lives: int = 0
+    manager_starts: int = 0
     holds: int = 0
     transitions: Counter[Transition] = field(default_factory=Counter)
 
@@ -62,7 +62,7 @@ class Scenario:
         seed: int,
         plan: Plan,
         trace: Callable[[str], None] | None = None,
-        components: ManyComponents | None = None,
+        components: ComponentFactory | None = None,
     ) -> None:
         self.seed = seed
         self.plan = plan
@@ -98,13 +98,13 @@ class Scenario:
     async def _live(self, outcome: Outcome) -> Violation | None:
         disk, network = Disk(self._random("disk")), Network()
         checker = Checker(disk, self._trace)
-        weather, mood = Weather(), Mood(self._random("tasks"))
+        weather, mood = NetworkConditions(), Workload(self._random("tasks"))
         nodes = self._found(disk)
 
         def died(error: BaseException | None) -> None:
             self._trace("manager: died")
             if error is not None:
-                checker.wrong("alive", f"the manager failed: {error!r}")
+                checker.report_violation("alive", f"the manager failed: {error!r}")
 
         manager = SimulatedManager(
             disk=disk,
@@ -120,10 +120,16 @@ class Scenario:
             Host, network=network, weather=weather, mood=mood, witness=checker, random=random
         )
         hosts = {node.id: make(node) for node in nodes}
-        moment = self._random("moment").choice(MOMENTS)
+        moment = self._random("moment").choice(START_TIMES)
         for clock in (manager.clock, *(host.clock for host in hosts.values())):
-            clock.step = moment - START
-        user = User(lambda: manager.control, disk, self._random("user"), self._trace, checker.wrong)
+            clock.offset = moment - START
+        user = User(
+            lambda: manager.control,
+            disk,
+            self._random("user"),
+            self._trace,
+            checker.report_violation,
+        )
         faults = Faults(
             hosts=hosts,
             manager=manager,
@@ -139,7 +145,7 @@ class Scenario:
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         violation = checker.violated.result() if checker.violated.done() else story.result()
         story.cancel()
-        outcome.commits, outcome.lives = checker.commits, manager.lives
+        outcome.commits, outcome.manager_starts = checker.commits, manager.starts
         outcome.holds = checker.holds
         outcome.transitions = checker.transitions
         manager.crash()
@@ -198,15 +204,17 @@ class Scenario:
             manager.start()
 
     async def _wait_converged(self, faults: Faults, checker: Checker) -> Violation | None:
-        until, clock = self._loop.time() + PEACE_SECONDS, faults.manager.clock
+        until, clock = self._loop.time() + CONVERGENCE_TIMEOUT, faults.manager.clock
         since = clock.now()
         lacking: list[str] = []
         while self._loop.time() < until:
             await asyncio.sleep(_LOOK_SECONDS)
             running = {host.node_id: host.engine.running for host in faults.hosts.values()}
             lacking = [
-                *convergence.lacks(checker.picture, running),
-                *convergence.of_runs(checker.picture, clock.now(), since, self._loop.time()),
+                *convergence.find_differences(checker.cluster, running),
+                *convergence.check_scheduled_jobs(
+                    checker.cluster, clock.now(), since, self._loop.time()
+                ),
             ]
             if not lacking:
                 self._trace("the cluster has converged")

@@ -84,7 +84,7 @@ def labels(random: Random) -> dict[str, str]:
 
 
 @dataclass(slots=True)
-class Payloads:
+class Inventory:
     """What services refer to, by name; the data of a secret or config is its name."""
 
     secrets: dict[str, str] = field(default_factory=dict)
@@ -94,7 +94,7 @@ class Payloads:
     """The oldest first; those that are gone too."""
 
 
-def service(random: Random, name: str, payloads: Payloads) -> api.ServiceSpec:
+def service(random: Random, name: str, payloads: Inventory) -> api.ServiceSpec:
     """A spec that the control API takes."""
     mode = random.choice(("replicated",) * 3 + ("global", "global", "replicated_job", "global_job"))
     spec = api.ServiceSpec(annotations=api.Annotations(name=name))
@@ -103,7 +103,7 @@ def service(random: Random, name: str, payloads: Payloads) -> api.ServiceSpec:
     return spec
 
 
-def change(random: Random, spec: api.ServiceSpec, payloads: Payloads) -> None:
+def change(random: Random, spec: api.ServiceSpec, payloads: Inventory) -> None:
     """Everything anew but its name and mode."""
     mode, name = spec.WhichOneof("mode") or "", spec.annotations.name
     older = payloads.services
@@ -176,7 +176,7 @@ def _task(random: Random, networks: Sequence[str], *, job: bool) -> api.TaskSpec
     return task
 
 
-def _refer(random: Random, container: api.ContainerSpec, payloads: Payloads) -> None:
+def _refer(random: Random, container: api.ContainerSpec, payloads: Inventory) -> None:
     file = api.FileTarget(name="file")
     if payloads.secrets and _chance(random, 0.3):
         name = random.choice(list(payloads.secrets))

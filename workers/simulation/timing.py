@@ -32,6 +32,6 @@ def choose(random: Random, spec: api.ServiceSpec, older: Sequence[str]) -> None:
                 told[name] = random.choice(choices)
     if older and random.random() < 0.3:  # noqa: PLR2004
         wanted = random.sample(older, k=min(len(older), random.choice((1, 1, 2))))
-        told[labels.DEPENDS_ON] = dependencies.written(
+        told[labels.DEPENDS_ON] = dependencies.to_label(
             {name: random.choice(list(Condition)) for name in wanted}
         )

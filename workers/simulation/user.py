@@ -38,7 +38,7 @@ class User:
         self._trace = trace
         self._wrong = wrong
         self._made = 0
-        self._payloads = specs.Payloads()
+        self._payloads = specs.Inventory()
 
     async def act(self, most_services: int) -> None:
         """Some change of the services."""
@@ -57,7 +57,7 @@ class User:
         act = self._random.choice(acts) if found else self._create
         await self._try(act, control, self._random.choice(found) if found else None)
 
-    async def some_service(self) -> api.Service | None:
+    async def choose_service(self) -> api.Service | None:
         control = self._control()
         if control is None:
             return None

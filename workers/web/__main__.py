@@ -13,7 +13,7 @@ from swarmd.ipc.environment import LISTENERS
 from swarmd.ipc.messages import Ready
 from swarmd.ipc.parent_link import ParentLink
 from workers.program import run_worker
-from workers.web.dashboard.pages import Pages
+from workers.web.dashboard.launcher import DashboardLauncher
 from workers.web.engine_api.app import EngineApi
 from workers.web.host import Host
 from workers.web.http.server import Server
@@ -26,7 +26,7 @@ async def main(link: ParentLink) -> None:
     clock = SystemClock()
     server = Server(clock, IDLE_SECONDS)
     async with Host(link.config) as host:
-        api = EngineApi(host, *Pages(server, host, clock).routes)
+        api = EngineApi(host, *DashboardLauncher(server, host, clock).routes)
         for descriptor in os.environ.pop(LISTENERS, "").split():
             os.set_inheritable(int(descriptor), False)
             listener = socket.socket(fileno=int(descriptor))
@@ -34,7 +34,7 @@ async def main(link: ParentLink) -> None:
             server.listen(listener, api, None if plain else _tls(link.config.engine_api_tls))
         link.report(Ready())
         try:
-            await server.wait_unused()
+            await server.wait_idle()
         finally:
             await server.close()
 

@@ -12,8 +12,8 @@ from swarmd.api.protos.logbroker_pb2_grpc import LogsStub
 from swarmd.api.protos.pages_pb2_grpc import PagesStub
 from swarmd.api.protos.watch_pb2_grpc import WatchStub
 from swarmd.errors import InvalidArgumentError, NotFoundError
-from swarmd.rpc.limits import ANY_SIZE
-from swarmd.rpc.lists import KINDS, patiently, read_list
+from swarmd.rpc.limits import NO_RECEIVE_LIMIT
+from swarmd.rpc.lists import KINDS, call_with_retry, read_list
 
 _CALL_SECONDS: Final = 30.0
 _ID: Final = re.compile(r"[0-9a-z]{25}")
@@ -37,12 +37,12 @@ class Cluster:
 
         async def once(asked: Any) -> Any:
             call = getattr(self._control, method)
-            return await call(asked, timeout=_CALL_SECONDS, metadata=(ANY_SIZE,))
+            return await call(asked, timeout=_CALL_SECONDS, metadata=(NO_RECEIVE_LIMIT,))
 
         if not method.startswith(("Get", "List")):
             await self.call("ListClusters", api.ListClustersRequest())
             return await once(request)
-        return await patiently(once, request)
+        return await call_with_retry(once, request)
 
     async def list(self, kind: str, **filters: Any) -> list[Any]:
         """Every object of that kind that meets these filters of its List call."""

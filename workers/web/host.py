@@ -11,7 +11,7 @@ from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.ipc.messages import MANAGER, WORKER
 from swarmd.state.state_dir import StateDir
-from workers.web.engine_api.engine import Engine
+from workers.web.engine_api.engine import EngineClient
 
 if TYPE_CHECKING:
     from grpc import aio
@@ -38,7 +38,7 @@ class Host:
         self._channel: aio.Channel | None = None
         self._open: deque[AbstractAsyncContextManager[aio.Channel]] = deque()
         self._dialling = asyncio.Lock()
-        self.engine = Engine.of(config)
+        self.engine = EngineClient.from_config(config)
         """The Docker Engine of this host, or None."""
 
     async def __aenter__(self) -> Self:

@@ -5,8 +5,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from typing import ClassVar, Final, Self
 
-from swarmd.api.templates.quoting import quoted
-from swarmd.api.templates.values import Struct, kind_of, raw, shown
+from swarmd.api.templates.quoting import quote
+from swarmd.api.templates.values import Struct, kind_of, raw, to_string
 
 _LAST_CHARACTER: Final = 0x10FFFF
 _NO_CHARACTER: Final = "\ufffd"
@@ -27,19 +27,19 @@ class TooWideError(ValueError):
 class Field:
     """The flags, width and precision between a % and its verb."""
 
-    MOST_WIDTH: ClassVar[int] = 1_000_000
+    MAX_WIDTH: ClassVar[int] = 1_000_000
 
     flags: frozenset[str] = frozenset()
     width: int | None = None
     precision: int | None = None
 
-    def of_width(self, width: int | None) -> Self:
+    def with_width(self, width: int | None) -> Self:
         """A copy with this width; a negative one pads on the right."""
         if width is None or width >= 0:
             return replace(self, width=width)
         return replace(self, width=-width, flags=self.flags | {"-"})
 
-    def of_precision(self, precision: int | None) -> Self:
+    def with_precision(self, precision: int | None) -> Self:
         """A copy with this precision; a negative one counts as unset."""
         return replace(self, precision=None if precision is None or precision < 0 else precision)
 
@@ -60,7 +60,7 @@ class Field:
         return text.rjust(width, "0" if self.has_zeros else " ")
 
 
-def formatted(field: Field, verb: str, value: object) -> str:
+def format_value(field: Field, verb: str, value: object) -> str:
     """Format as Go does; a verb that does not fit the value shows up in the text."""
     if verb == "T":
         return field.pad("<nil>" if value is None else kind_of(value))
@@ -95,7 +95,7 @@ def _any(field: Field, verb: str, value: object) -> str:
 def _as_code(value: object) -> str:
     """%#v: the value in Go syntax."""
     if isinstance(value, str):
-        return quoted(value)
+        return quote(value)
     if isinstance(value, dict):
         parts = [f"{_as_code(key)}:{_as_code(value[key])}" for key in sorted(value)]
     elif isinstance(value, Struct):
@@ -103,12 +103,12 @@ def _as_code(value: object) -> str:
     elif isinstance(value, list):
         parts = [_as_code(one) for one in value]
     else:
-        return shown(value)
+        return to_string(value)
     return f"{kind_of(value)}{{{', '.join(parts)}}}"
 
 
 def _bool(field: Field, verb: str, value: object) -> str | None:
-    return field.pad(shown(value)) if verb in "tv" else None
+    return field.pad(to_string(value)) if verb in "tv" else None
 
 
 def _text(field: Field, verb: str, value: object) -> str | None:
@@ -122,7 +122,7 @@ def _text(field: Field, verb: str, value: object) -> str | None:
         return None
     if "#" in field.flags and "`" not in text and text.replace("\t", "").isprintable():
         return field.pad(f"`{text}`")
-    return field.pad(quoted(text, ascii_only="+" in field.flags))
+    return field.pad(quote(text, ascii_only="+" in field.flags))
 
 
 def _hex(field: Field, verb: str, octets: bytes) -> str:
@@ -162,7 +162,7 @@ def _character(field: Field, verb: str, number: int) -> str:
     if verb == "c":
         return field.pad(sign)
     if verb == "q":
-        return field.pad(quoted(sign, "'", ascii_only="+" in field.flags))
+        return field.pad(quote(sign, "'", ascii_only="+" in field.flags))
     text = f"U+{number % (1 << 64):0{max(4, field.precision or 0)}X}"
     shows_it = "#" in field.flags and is_one and sign.isprintable()
     return field.without("0").pad(f"{text} '{sign}'" if shows_it else text)
@@ -200,7 +200,7 @@ def _digits(field: Field, verb: str, number: float) -> str:
         return text.upper() if verb == "X" else text
     verb = "g" if verb == "v" else verb
     if precision is None and verb in "gG" and "#" not in field.flags:
-        return shown(number).upper() if verb == "G" else shown(number)
+        return to_string(number).upper() if verb == "G" else to_string(number)
     sharp = "#" if "#" in field.flags else ""
     return format(number, f"{sharp}.{6 if precision is None else precision}{verb}")
 

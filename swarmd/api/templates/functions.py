@@ -7,7 +7,7 @@ from typing import Final
 from urllib.parse import quote_plus
 
 from swarmd.api.templates.printf import printf
-from swarmd.api.templates.values import Struct, kind_of, raw, shown, truth, weight
+from swarmd.api.templates.values import Struct, kind_of, raw, to_string, truth, weight
 
 Function = Callable[..., object]
 
@@ -25,7 +25,7 @@ def cost(name: str, arguments: list[object]) -> int:
     return sum(map(weight, arguments))
 
 
-def miscounted(name: str, function: Function, got: int) -> str:
+def check_argument_count(name: str, function: Function, got: int) -> str:
     """The error for a wrong number of arguments; empty if it is right."""
     parameters = inspect.signature(function).parameters.values()
     least = sum(
@@ -100,7 +100,7 @@ def _add(first: object, second: object) -> int:
     """Add two integers. Either may be a string of digits, as `.Task.Slot` is."""
     for value in (first, second):
         if not re.fullmatch(r"-?[0-9]{1,18}", str(value)):
-            raise ValueError(f"{shown(value)!r} is not an integer of at most 18 digits")
+            raise ValueError(f"{to_string(value)!r} is not an integer of at most 18 digits")
     return int(str(first)) + int(str(second))
 
 
@@ -139,7 +139,7 @@ def _print(*values: object) -> str:
     made = []
     for number, value in enumerate(values):
         is_apart = number and not isinstance(value, str) and not isinstance(values[number - 1], str)
-        made.append(f" {shown(value)}" if is_apart else shown(value))
+        made.append(f" {to_string(value)}" if is_apart else to_string(value))
     return "".join(made)
 
 
@@ -160,7 +160,7 @@ FUNCTIONS: Final[Mapping[str, Function]] = {
     "add": _add,  # not in SwarmKit
     "join": _join,
     "print": _print,
-    "println": lambda *values: " ".join(shown(value) for value in values) + "\n",
+    "println": lambda *values: " ".join(to_string(value) for value in values) + "\n",
     "printf": printf,
     "html": _html,
     "js": _js,

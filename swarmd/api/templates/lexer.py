@@ -69,13 +69,13 @@ class Action:
         token = self.peek()
         return token.text if token is not None and token.kind == "word" else ""
 
-    def wrong(self, fault: str) -> TemplateError:
+    def error(self, fault: str) -> TemplateError:
         """An error with the line of this action."""
         line = self.source.count("\n", 0, self.start) + 1
         return TemplateError(f"template: expansion:{line}: {fault}")
 
 
-def pieces(source: str, budget: Budget) -> Iterator[str | Action]:
+def tokenize(source: str, budget: Budget) -> Iterator[str | Action]:
     """The template's texts and actions in order. Comments are dropped, but trim spaces too."""
     at, trims = 0, False
     while found := _OPEN.search(source, at):
@@ -93,10 +93,10 @@ def pieces(source: str, budget: Budget) -> Iterator[str | Action]:
 def _comment(source: str, start: int) -> tuple[int, bool]:
     end = source.find("*/", start)
     if end < 0:
-        raise Action([], source, start).wrong("unclosed comment")
+        raise Action([], source, start).error("unclosed comment")
     close = _CLOSE.match(source, end + 2)
     if close is None:
-        raise Action([], source, end).wrong("comment ends before closing delimiter")
+        raise Action([], source, end).error("comment ends before closing delimiter")
     return close.end(), "-" in close[0]
 
 
@@ -107,7 +107,7 @@ def _action(source: str, start: int, budget: Budget) -> tuple[Action, int, bool]
         budget.step()
         token = _TOKEN.match(source, at)
         if token is None:
-            raise action.wrong(_unlexable(source, at))
+            raise action.error(_unlexable(source, at))
         tokens.append(Token(str(token.lastgroup), token[0], at))
         at = token.end()
     action.skip_space()

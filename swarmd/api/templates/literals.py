@@ -26,21 +26,21 @@ def literal(action: Action, token: Token) -> object:
     if token.kind == "string":
         return text
     if len(text) != 1:
-        raise action.wrong(f"malformed character constant: {token.text}")
+        raise action.error(f"malformed character constant: {token.text}")
     return ord(text)
 
 
 def _number(action: Action, text: str) -> int | float:
     if (whole := _whole(text)) is not None:
         if whole not in _INTEGERS:
-            raise action.wrong(f'integer overflow: "{text}"')
+            raise action.error(f'integer overflow: "{text}"')
         return whole
     try:
         number = float(text)
     except ValueError:
         number = math.inf
     if math.isinf(number) or _WHOLE.fullmatch(text):
-        raise action.wrong(f'bad number syntax: "{text}"')
+        raise action.error(f'bad number syntax: "{text}"')
     return number
 
 
@@ -58,11 +58,11 @@ def _unescape(action: Action, escape: str) -> str:
     if len(code) > 1:
         return _character(action, int(code, 8))
     if code not in _PLAIN_ESCAPES:
-        raise action.wrong(f"invalid escape {escape}")
+        raise action.error(f"invalid escape {escape}")
     return _PLAIN_ESCAPES[code]
 
 
 def _character(action: Action, number: int) -> str:
     if number > _LAST_CHARACTER or number in _HALVES:
-        raise action.wrong(f"U+{number:04X} is no character")
+        raise action.error(f"U+{number:04X} is no character")
     return chr(number)

@@ -9,7 +9,7 @@ As in Go, what does not fit shows up in the text, and is not an error.
 import re
 from typing import Final
 
-from swarmd.api.templates.fields import Field, TooWideError, formatted
+from swarmd.api.templates.fields import Field, TooWideError, format_value
 from swarmd.api.templates.values import Struct, kind_of
 
 _INDEX: Final = r"\[(?:[^\]]*\])?"
@@ -44,14 +44,14 @@ class _Sprintf:
         self._next = 0
         self._is_reordered = False
         self._is_sound = True  # of the verb at hand: its index names a value
-        self._room = Field.MOST_WIDTH  # a few characters can ask for a million blanks
+        self._room = Field.MAX_WIDTH  # a few characters can ask for a million blanks
 
     def fill_in(self, form: str) -> str:
         made = _VERB.sub(self._put, form)
         rest = self._values[self._next :]
         if self._is_reordered or not rest:
             return made
-        extra = ", ".join(f"{kind_of(value)}={formatted(Field(), 'v', value)}" for value in rest)
+        extra = ", ".join(f"{kind_of(value)}={format_value(Field(), 'v', value)}" for value in rest)
         return f"{made}%!(EXTRA {extra})"
 
     def _put(self, found: re.Match[str]) -> str:
@@ -69,7 +69,7 @@ class _Sprintf:
         value = self._values[self._next]
         self._next += 1
         self._spend(((field.width or 0) + (field.precision or 0)) * _parts(value))
-        return faults + formatted(field, verb, value)
+        return faults + format_value(field, verb, value)
 
     def _field(self, found: re.Match[str]) -> tuple[Field, str]:
         field, faults = Field(frozenset(found["flags"])), ""
@@ -77,10 +77,10 @@ class _Sprintf:
         if found["width"] == "*":
             width, is_chosen = self._number(), False
             faults += "" if width is not None else "%!(BADWIDTH)"
-            field = field.of_width(width)
+            field = field.with_width(width)
         elif found["width"]:
             self._is_sound &= not is_chosen  # an index stands before the verb, or before a *
-            field = field.of_width(int(found["width"]))
+            field = field.with_width(int(found["width"]))
         if found["dot"]:
             self._is_sound &= not is_chosen
             is_chosen = self._choose(found["second"])
@@ -88,7 +88,7 @@ class _Sprintf:
             if found["precision"] == "*":
                 precision, is_chosen = self._number(), False
                 faults += "" if precision is not None else "%!(BADPREC)"
-            field = field.of_precision(precision)
+            field = field.with_precision(precision)
         if not is_chosen:
             self._choose(found["third"])
         return field, faults
@@ -116,4 +116,4 @@ class _Sprintf:
             return None
         value = self._values[self._next]
         self._next += 1
-        return value if type(value) is int and abs(value) <= Field.MOST_WIDTH else None
+        return value if type(value) is int and abs(value) <= Field.MAX_WIDTH else None

@@ -8,7 +8,7 @@ _BASIC: Final = 0x10000
 _OF_BYTES: Final = range(0xDC80, 0xDD00)  # where Python keeps bytes that were not UTF-8
 
 
-def quoted(text: str, mark: str = '"', *, ascii_only: bool = False) -> str:
+def quote(text: str, mark: str = '"', *, ascii_only: bool = False) -> str:
     """The text between two quotes, with escapes for invisible characters."""
     return mark + "".join(_escaped(sign, mark, ascii_only=ascii_only) for sign in text) + mark
 

@@ -8,11 +8,11 @@ from typing import Final
 
 from swarmd.api.templates.budget import Budget
 from swarmd.api.templates.errors import TemplateError
-from swarmd.api.templates.functions import FUNCTIONS, MISUSE, Function, cost, miscounted
+from swarmd.api.templates.functions import FUNCTIONS, MISUSE, Function, check_argument_count, cost
 from swarmd.api.templates.scope import Scope
 from swarmd.api.templates.syntax import parse
 from swarmd.api.templates.tree import Block, Node, Nodes, Operand, Pipeline
-from swarmd.api.templates.values import Struct, kind_of, raw, shown, truth
+from swarmd.api.templates.values import Struct, kind_of, raw, to_string, truth
 
 _LONGEST_QUOTE: Final = 200
 
@@ -69,7 +69,7 @@ class _Run:
             value = self._pipeline(node, dot)
             if not node.variables:
                 self._budget.spend(0 if isinstance(value, str) else cost("print", [value]))
-                self._write(shown(value))
+                self._write(to_string(value))
 
     def _write(self, text: str) -> None:
         self._budget.spend(len(text))
@@ -91,7 +91,7 @@ class _Run:
         if isinstance(items, list):
             items = dict(enumerate(items))
         if not isinstance(items, dict):
-            fault = f"range can't iterate over {_quote(shown(items))}"
+            fault = f"range can't iterate over {_quote(to_string(items))}"
             raise self._wrong(block.pipeline.commands[0][0], fault)
         self._budget.spend(len(items))
         for key in sorted(items):
@@ -150,7 +150,7 @@ class _Run:
         try:
             made = self._functions[name](*arguments)
         except MISUSE as error:
-            wrong_number = miscounted(name, self._functions[name], len(arguments))
+            wrong_number = check_argument_count(name, self._functions[name], len(arguments))
             raise self._wrong(at, wrong_number or f"error calling {name}: {error}") from error
         self._budget.spend(len(made) if isinstance(made, str) else 0)
         return made

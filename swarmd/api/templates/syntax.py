@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from swarmd.api.templates.budget import Budget
-from swarmd.api.templates.lexer import Action, Token, pieces
+from swarmd.api.templates.lexer import Action, Token, tokenize
 from swarmd.api.templates.literals import literal
 from swarmd.api.templates.scope import Scope
 from swarmd.api.templates.tree import Block, Node, Nodes, Operand, Pipeline
@@ -26,7 +26,7 @@ _DEEPEST: Final = 50  # blocks and parentheses in each other; filling in goes as
 
 def parse(source: str, functions: Collection[str], budget: Budget) -> Nodes:
     """Parse a template that may call only these functions; raises TemplateError."""
-    return _Parser(pieces(source, budget), functions).whole()
+    return _Parser(tokenize(source, budget), functions).whole()
 
 
 class _Parser:
@@ -40,7 +40,7 @@ class _Parser:
     def whole(self) -> Nodes:
         nodes, closing = self._nodes()
         if closing is not None:
-            raise closing.wrong(f"unexpected {{{{{closing.tokens[closing.next].text}}}}}")
+            raise closing.error(f"unexpected {{{{{closing.tokens[closing.next].text}}}}}")
         return nodes
 
     def _nodes(self) -> tuple[Nodes, Action | None]:
@@ -59,7 +59,7 @@ class _Parser:
     def _node(self, action: Action) -> Node:
         name = action.keyword()
         if name in _REFUSED:
-            raise action.wrong(f"{{{{{name}}}}} is not supported in a spec")
+            raise action.error(f"{{{{{name}}}}} is not supported in a spec")
         return self._block(name, action) if name in _BLOCKS else self._pipeline(action, "command")
 
     def _block(self, keyword: str, action: Action) -> Block:
@@ -71,9 +71,9 @@ class _Parser:
             if closing is not None and closing.keyword() == "else":
                 otherwise, closing = self._otherwise(keyword, closing)
         if closing is None:
-            raise action.wrong("unexpected EOF")
+            raise action.error("unexpected EOF")
         if closing.keyword() == "else":
-            raise closing.wrong("expected end; found {{else}}")
+            raise closing.error("expected end; found {{else}}")
         return Block(keyword, pipeline, body, otherwise)
 
     def _otherwise(self, keyword: str, action: Action) -> tuple[Nodes, Action | None]:
@@ -84,7 +84,7 @@ class _Parser:
         if inner is None:
             return self._nodes()
         if inner.text != keyword or keyword == "range":
-            raise action.wrong(f"unexpected <{inner.text}> in {{{{else}}}}")
+            raise action.error(f"unexpected <{inner.text}> in {{{{else}}}}")
         return (self._block(keyword, action),), Action([], action.source, action.start)
 
     def _pipeline(self, action: Action, context: str) -> Pipeline:
@@ -92,13 +92,13 @@ class _Parser:
         pipeline = self._commands(action, context)
         rest = action.peek()
         if rest is not None:
-            raise action.wrong(f"unexpected <{rest.text}> in {context}")
+            raise action.error(f"unexpected <{rest.text}> in {context}")
         return pipeline
 
     def _commands(self, action: Action, context: str) -> Pipeline:
         names, declares = _declaration(action)
         if len(names) > (_NAMES_OF_A_RANGE if context == "range" else 1):
-            raise action.wrong(f"too many declarations in {context}")
+            raise action.error(f"too many declarations in {context}")
         commands = [self._command(action)]
         while action.take("sign", "|"):
             commands.append(self._command(action))
@@ -110,7 +110,7 @@ class _Parser:
         if declares:
             self._scope.declare(name)
         elif name not in self._scope:
-            raise action.wrong(f'undefined variable "{name}"')
+            raise action.error(f'undefined variable "{name}"')
 
     def _command(self, action: Action) -> tuple[Operand, ...]:
         operands: list[Operand] = []
@@ -119,10 +119,10 @@ class _Parser:
             operands.append(operand)
             following = action.peek()
             if following is not None and following.kind not in ("space", "sign"):
-                raise action.wrong(f"unexpected {following.text} in operand")
+                raise action.error(f"unexpected {following.text} in operand")
             action.skip_space()
         if not operands:
-            raise action.wrong("missing value for command")
+            raise action.error("missing value for command")
         return tuple(operands)
 
     def _operand(self, action: Action) -> Operand | None:
@@ -138,7 +138,7 @@ class _Parser:
             at = link.at if len(fields) <= 1 else at  # where Go says it is, too
             fields.append(link.text[1:])
         if fields and kind in ("literal", "nil", "function"):
-            raise action.wrong(f"unexpected . after term {token.text!r}")
+            raise action.error(f"unexpected . after term {token.text!r}")
         end = action.tokens[action.next - 1].end
         return Operand(kind, value, tuple(fields), token.at, end, at)
 
@@ -161,7 +161,7 @@ class _Parser:
         with self._deeper(action):
             pipeline = self._commands(action, "parenthesized pipeline")
         if not action.take("sign", ")"):
-            raise action.wrong("unclosed left paren")
+            raise action.error("unclosed left paren")
         return "pipeline", pipeline
 
     def _word(self, action: Action, word: str) -> tuple[str, object]:
@@ -170,14 +170,14 @@ class _Parser:
         if word == "nil":
             return "nil", None
         if word not in self._functions:
-            raise action.wrong(f'function "{word}" not defined')
+            raise action.error(f'function "{word}" not defined')
         return "function", word
 
     @contextmanager
     def _deeper(self, action: Action) -> Iterator[None]:
         self._depth += 1
         if self._depth > _DEEPEST:
-            raise action.wrong("it is nested too deep")
+            raise action.error("it is nested too deep")
         yield
         self._depth -= 1
 

@@ -40,18 +40,18 @@ def kind_of(value: object) -> str:
     return names.get(type(value), "nil")
 
 
-def shown(value: object) -> str:
+def to_string(value: object) -> str:
     """As Go prints it."""
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, float):
         return _number(value)
     if isinstance(value, Struct):
-        return "{" + " ".join(shown(v) for v in value.fields.values()) + "}"
+        return "{" + " ".join(to_string(v) for v in value.fields.values()) + "}"
     if isinstance(value, dict):
-        return "map[" + " ".join(f"{k}:{shown(value[k])}" for k in sorted(value)) + "]"
+        return "map[" + " ".join(f"{k}:{to_string(value[k])}" for k in sorted(value)) + "]"
     if isinstance(value, list):
-        return "[" + " ".join(map(shown, value)) + "]"
+        return "[" + " ".join(map(to_string, value)) + "]"
     return "<no value>" if value is None else str(value)
 
 

@@ -16,7 +16,7 @@ from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, SwarmError, UnauthenticatedError, UnavailableError
 from swarmd.rpc import sockets
 from swarmd.rpc.channel import check_clock
-from swarmd.security.certificates import identity_of, parse_chain
+from swarmd.security.certificates import parse_chain, parse_identity
 from swarmd.state.state_dir import StateDir
 
 _VXLAN_PORT: Final = 4789
@@ -104,7 +104,7 @@ def _cluster_path(config: NodeConfig) -> firewall.NetworkPath | None:
     peers = [
         address
         for address in _manager_addresses(config)
-        if not sockets.is_own_host(sockets.split_host_port(address)[0])
+        if not sockets.is_local_address(sockets.split_host_port(address)[0])
     ]
     candidates = [
         sockets.split_host_port(config.advertise_remote_api)[0],
@@ -145,7 +145,7 @@ def check_managers(config: NodeConfig) -> Iterator[Finding]:
 
 async def _probe(address: str, cluster_id: str) -> Finding:
     try:
-        identity = identity_of(parse_chain(await check_clock(address))[0])
+        identity = parse_identity(parse_chain(await check_clock(address))[0])
     except UnavailableError as cause:
         port = sockets.split_host_port(address)[1]
         return error(str(cause), f"start that manager, and allow {port}/tcp between the hosts")

@@ -17,14 +17,14 @@ import click
 from swarmd.ctl.output.table import printable_text
 from swarmd.ctl.settings import Settings
 from swarmd.errors import ExitStatus, SwarmError
-from swarmd.rpc.limits import ANY_SIZE
-from swarmd.rpc.lists import code_of, patiently
+from swarmd.rpc.limits import NO_RECEIVE_LIMIT
+from swarmd.rpc.lists import call_with_retry, get_status_name
 
 TYPE_CHECKING = False  # gRPC is imported by those that call: many commands end before
 if TYPE_CHECKING:
     from grpc import aio
 
-CALL_SECONDS: Final = 30.0
+CALL_TIMEOUT_SECONDS: Final = 30.0
 # The others have streams.
 _TIMED: Final = ("api", "pages", "ca", "condition", "explain", "governor", "journal")
 STUBS: Final = {
@@ -53,9 +53,9 @@ class _Timed:
 
     def __getattr__(self, method: str) -> Any:
         call = getattr(self._stub, method)
-        timed = functools.partial(call, timeout=CALL_SECONDS, metadata=(ANY_SIZE,))
+        timed = functools.partial(call, timeout=CALL_TIMEOUT_SECONDS, metadata=(NO_RECEIVE_LIMIT,))
         reads = method.startswith(("Get", "List")) and not self._streams
-        return functools.partial(patiently, timed) if reads else timed
+        return functools.partial(call_with_retry, timed) if reads else timed
 
 
 class Control:
@@ -107,13 +107,13 @@ def with_settings(command: Callable[..., int | None]) -> Callable[..., None]:
         except SwarmError as error:
             raise click.ClickException(printable_text(str(error))) from error
         except ValueError as error:
-            if not (reason := not_in_a_message(error)):
+            if not (reason := describe_protobuf_error(error)):
                 raise
             raise click.ClickException(reason) from error
         except KeyboardInterrupt:
             raise SystemExit(ExitStatus.INTERRUPTED) from None
         except Exception as error:
-            if not code_of(error):
+            if not get_status_name(error):
                 raise
             from swarmd.rpc.errors import from_rpc_error  # noqa: PLC0415
 
@@ -125,7 +125,7 @@ def with_settings(command: Callable[..., int | None]) -> Callable[..., None]:
     return run
 
 
-def not_in_a_message(error: ValueError) -> str:
+def describe_protobuf_error(error: ValueError) -> str:
     """What was typed that no field of the API can hold, by protobuf's own error; else nothing."""
     if isinstance(error, UnicodeEncodeError) and error.encoding == "utf-8":
         return f"{error.object!r} is not UTF-8 text"

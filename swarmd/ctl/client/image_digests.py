@@ -19,28 +19,30 @@ from swarmd.errors import SwarmError
 from swarmd.registry_login import login as login_of
 
 if TYPE_CHECKING:
-    from swarmd.ctl.client.registry import Found
+    from swarmd.ctl.client.registry import ResolvedImage
 
-VARIABLE: Final = "SWARM_RESOLVE_IMAGE"
+RESOLVE_IMAGE_ENV: Final = "SWARM_RESOLVE_IMAGE"
 """always, changed or never: at a site without a registry, `never` saves the question."""
 _FIRST_SECONDS: Final = 3.0  # until a first word; a name that no server knows takes far longer
 _MORE_SECONDS: Final = 6.0  # for the rest; all images are asked for together
-Pair = tuple[api.ServiceSpec, api.ServiceSpec | None]
+SpecChange = tuple[api.ServiceSpec, api.ServiceSpec | None]
 """A new spec, and the present one."""
 
 
-def is_off() -> bool:
+def is_pinning_disabled() -> bool:
     """Whether the environment says that no registry is to be asked."""
-    return os.environ.get(VARIABLE) == "never"
+    return os.environ.get(RESOLVE_IMAGE_ENV) == "never"
 
 
-async def pin(pairs: Iterable[Pair]) -> None:
+async def pin_images(pairs: Iterable[SpecChange]) -> None:
     """Pin the images of these specs, and say which could not be."""
     open_ones = [pair for pair in pairs if _is_open(pair[0].task.container.image)]
     known = {spec.task.container.image: _digest(spec, there) for spec, there in open_ones}
     answers = await asyncio.gather(*(_ask(image, digest) for image, digest in known.items()))
     found = dict(zip(known, answers, strict=True))
-    said = [settle(spec, there, found[spec.task.container.image]) for spec, there in open_ones]
+    said = [
+        apply_lookup(spec, there, found[spec.task.container.image]) for spec, there in open_ones
+    ]
     for line in dict.fromkeys(filter(None, said)):
         click.echo(f"Warning: {line}", err=True)
 
@@ -51,22 +53,24 @@ def _is_open(image: str) -> bool:
     return is_named and not images.is_host(image) and not images.is_pinned(image)
 
 
-def settle(spec: api.ServiceSpec, there: api.ServiceSpec | None, answer: "Found | str") -> str:
+def apply_lookup(
+    spec: api.ServiceSpec, there: api.ServiceSpec | None, answer: "ResolvedImage | str"
+) -> str:
     """Write what the registry said; or why it did not, which comes back as a line (pure)."""
     image = spec.task.container.image
     if isinstance(answer, str):
-        if keep(spec, there):
+        if keep_digest(spec, there):
             return f"{answer}: {image} stays the one that it was"
         return f"{answer}: {image} is not pinned, and each node finds out itself what it means"
     if answer.digest == _digest(spec, there):
-        keep(spec, there)
+        keep_digest(spec, there)
         return ""
     spec.task.container.image = images.pinned(image, answer.digest)
     _replace_platforms(spec, [api.Platform(os=a, architecture=b) for a, b in answer.platforms])
     return ""
 
 
-def keep(spec: api.ServiceSpec, there: api.ServiceSpec | None) -> bool:
+def keep_digest(spec: api.ServiceSpec, there: api.ServiceSpec | None) -> bool:
     """Leave the image as it is pinned, if it is and has the same name (pure)."""
     if there is None or not _digest(spec, there):
         return False
@@ -90,7 +94,7 @@ def _digest(spec: api.ServiceSpec, there: api.ServiceSpec | None) -> str:
     return old.partition("@")[2] if is_same else ""
 
 
-async def _ask(image: str, known: str) -> "Found | str":
+async def _ask(image: str, known: str) -> "ResolvedImage | str":
     """What the registry says, or a line why it does not. `known` needs no second look."""
     name = images.image_name(image)
     assert name is not None
@@ -99,13 +103,13 @@ async def _ask(image: str, known: str) -> "Found | str":
     # clock starts: on a busy host that alone can take seconds.
     from swarmd.ctl.client import registry  # noqa: PLC0415
 
-    def ask() -> "Found | str":
+    def ask() -> "ResolvedImage | str":
         try:
             login = login_of(image)
         except SwarmError:  # a helper that is gone; many images need no login
             login = {}
         try:
-            return registry.ask(name, login, known, heard.set)
+            return registry.resolve_tag(name, login, known, heard.set)
         except registry.RegistryError as error:
             return f"{name.domain} {error}"
 
@@ -120,9 +124,9 @@ async def _ask(image: str, known: str) -> "Found | str":
     return f"{name.domain} does not answer"
 
 
-async def _aside(call: Callable[[], "Found | str"]) -> "Found | str":
+async def _aside(call: Callable[[], "ResolvedImage | str"]) -> "ResolvedImage | str":
     """Run it in a daemon thread: asyncio would wait for its own threads when the command ends."""
-    future: Future[Found | str] = Future()
+    future: Future[ResolvedImage | str] = Future()
 
     def run() -> None:
         future.set_running_or_notify_cancel()

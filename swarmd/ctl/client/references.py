@@ -8,10 +8,10 @@ import click
 from swarmd import api
 from swarmd import registry_login as logins
 from swarmd.api import images
+from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import resolve
-from swarmd.ctl.commands import secret_versions
-from swarmd.ctl.values import flat, is_long, long_form
+from swarmd.ctl.values import flatten, is_long_syntax, parse_long_syntax
 from swarmd.errors import SwarmError
 
 _READ_BY_ALL: Final = 0o444
@@ -24,19 +24,19 @@ async def add_references(
     control: Control, spec: api.ServiceSpec, kind: str, lists: Iterable[tuple[str, ...]]
 ) -> None:
     """Add what each asks for, of that kind (secret or config); raises NotFoundError."""
-    wanted = [one for pieces in lists for one in references(pieces, kind)]
+    wanted = [one for pieces in lists for one in parse_references(pieces, kind)]
     for name, file in wanted:
-        found = await secret_versions.newest(control, kind, await resolve(control, kind, name))
+        found = await secret_versions.find_latest(control, kind, await resolve(control, kind, name))
         if not images.is_host(spec.task.container.image):  # Docker Engines fail without an owner
             file.uid, file.gid = file.uid or "0", file.gid or "0"
         ids = {f"{kind}_id": found.id, f"{kind}_name": found.spec.annotations.name}
         _references(spec, kind).add(file=file, **ids)
 
 
-def drop_references(spec: api.ServiceSpec, kind: str, lists: Iterable[Iterable[str]]) -> None:
+def remove_references(spec: api.ServiceSpec, kind: str, lists: Iterable[Iterable[str]]) -> None:
     """Take out every reference to these, each a name, an id or the beginning of one."""
     references = _references(spec, kind)
-    for text in flat(lists):
+    for text in flatten(lists):
         gone = _meant(references, kind, text.partition(":")[0].strip())
         kept = [one for one in references if getattr(one, f"{kind}_id") not in gone]
         del references[:]
@@ -61,9 +61,9 @@ def _references(spec: api.ServiceSpec, kind: str) -> Any:
     return getattr(spec.task.container, f"{kind}s")
 
 
-def references(pieces: tuple[str, ...], kind: str) -> list[Reference]:
+def parse_references(pieces: tuple[str, ...], kind: str) -> list[Reference]:
     """One flag's value: name[:target] each, or Docker's source=NAME,target=FILE,… together."""
-    if any(map(is_long, pieces)):
+    if any(map(is_long_syntax, pieces)):
         return [_long(",".join(pieces), kind)]
     return [_short(text, kind) for text in pieces]
 
@@ -77,7 +77,7 @@ def _short(text: str, kind: str) -> Reference:
 
 
 def _long(text: str, kind: str) -> Reference:
-    found = dict(long_form(text, f"--{kind}", _FILE_FIELDS))
+    found = dict(parse_long_syntax(text, f"--{kind}", _FILE_FIELDS))
     name = found.get("source") or found.get("src")
     if not name:
         raise click.BadParameter(f"{text!r} has no source=NAME", param_hint=f"--{kind}")
@@ -125,9 +125,9 @@ async def change_networks(
 
 def _attachment(text: str) -> api.NetworkAttachmentConfig:
     made = api.NetworkAttachmentConfig(target=text)
-    if not is_long(text):
+    if not is_long_syntax(text):
         return made
-    fields = long_form(text, "--network", _NETWORK_FIELDS)
+    fields = parse_long_syntax(text, "--network", _NETWORK_FIELDS)
     made.target = dict(fields).get("name", "")
     made.aliases.extend(value for key, value in fields if key == "alias")
     for key, _, value in (value.partition("=") for key, value in fields if key == "driver-opt"):
@@ -137,15 +137,15 @@ def _attachment(text: str) -> api.NetworkAttachmentConfig:
     return made
 
 
-def registry_auth(image: str) -> str:
+def require_registry_auth(image: str) -> str:
     """The login of the image's registry, as engines want it; raises ClickException without one."""
-    found = registry_login(image)
+    found = find_registry_auth(image)
     if not found:
         raise click.ClickException(f"--with-registry-auth: no login for {image}: log in first")
     return found
 
 
-def registry_login(image: str) -> str:
+def find_registry_auth(image: str) -> str:
     """The login as engines want it; "" for none. Blocks; raises ClickException."""
     try:
         return logins.header(image)

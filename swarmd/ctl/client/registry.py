@@ -40,19 +40,19 @@ class RegistryError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class ResolvedImage:
     """What a tag means now; no platforms where they were not asked for, or are any."""
 
     digest: str
     platforms: tuple[Platform, ...] = ()
 
 
-def ask(
+def resolve_tag(
     name: ImageName,
     login: Mapping[str, str],
     known: str = "",
     heard: Callable[[], object] = lambda: None,
-) -> Found:
+) -> ResolvedImage:
     """Raises RegistryError. Whose digest is `known` is not looked at again.
 
     `heard` is called with each answer, to show the caller that the registry responds.
@@ -125,12 +125,16 @@ class _Registry:
         self._authorization = ""
         session.auth = self._signed  # which also keeps requests from reading a .netrc
 
-    def find(self, tag: str, known: str) -> Found:
+    def find(self, tag: str, known: str) -> ResolvedImage:
         answer = self._send("HEAD", f"manifests/{tag}")
         digest = answer.headers.get("Docker-Content-Digest", "")
         if not _DIGEST.fullmatch(digest):
             digest = f"sha256:{hashlib.sha256(self._body(f'manifests/{tag}')).hexdigest()}"
-        return Found(digest) if digest == known else Found(digest, self._platforms(digest))
+        return (
+            ResolvedImage(digest)
+            if digest == known
+            else ResolvedImage(digest, self._platforms(digest))
+        )
 
     def _platforms(self, digest: str) -> tuple[Platform, ...]:
         """None where they cannot be read: an image runs without."""

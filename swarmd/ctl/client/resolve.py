@@ -7,7 +7,7 @@ from swarmd import api
 from swarmd.api import nodes
 from swarmd.ctl.client.connection import Control
 from swarmd.errors import InvalidArgumentError, NotFoundError
-from swarmd.rpc.lists import KINDS, code_of, read_list
+from swarmd.rpc.lists import KINDS, get_status_name, read_list
 
 SELF: Final = "self"
 
@@ -20,7 +20,7 @@ async def resolve(control: Control, kind: str, wanted: str) -> Any:
     if not wanted:
         raise InvalidArgumentError(f"{kind} must be given by name or id")
     if kind == "node" and wanted == SELF:
-        wanted = await self_id(control)
+        wanted = await local_node_id(control)
     by_prefix = await _list(control, kind, id_prefixes=[wanted])
     exact = [one for one in by_prefix if one.id == wanted]
     named = [] if exact else await _by_name(control, kind, wanted)
@@ -28,7 +28,7 @@ async def resolve(control: Control, kind: str, wanted: str) -> Any:
         if len(found) == 1:
             return found[0]
         if found:
-            raise InvalidArgumentError(ambiguous(kind, wanted, found))
+            raise InvalidArgumentError(describe_ambiguity(kind, wanted, found))
     raise NotFoundError(kind, wanted)
 
 
@@ -37,14 +37,14 @@ async def list_all(control: Control, kind: str) -> list[Any]:
     return await _list(control, kind)
 
 
-async def self_id(control: Control) -> str:
+async def local_node_id(control: Control) -> str:
     """The node whose manager is asked."""
-    from swarmd.rpc.control_socket import node_behind  # noqa: PLC0415  few need it
+    from swarmd.rpc.control_socket import fetch_node_id  # noqa: PLC0415  few need it
 
-    return node_behind(control.settings.socket)
+    return fetch_node_id(control.settings.socket)
 
 
-async def tasks_of(
+async def list_tasks(
     control: Control, *, service_ids: Sequence[str] = (), node_ids: Sequence[str] = ()
 ) -> list[api.Task]:
     """The tasks of any of these services or nodes."""
@@ -61,16 +61,16 @@ async def list_named(control: Control, kind: str, names: Iterable[str]) -> dict[
     """The existing objects among these names, by name."""
     wanted = set(names)
     found = await _list(control, kind, names=sorted(wanted)) if wanted else []
-    return {name_of(one): one for one in found if name_of(one) in wanted}
+    return {display_name(one): one for one in found if display_name(one) in wanted}
 
 
 async def _by_name(control: Control, kind: str, name: str) -> list[Any]:
-    found = [one for one in await _list(control, kind, names=[name]) if name_of(one)]
+    found = [one for one in await _list(control, kind, names=[name]) if display_name(one)]
     if kind == "task":  # a task is called web.1, which the API has no filter for
-        found = [one for one in await _list(control, kind) if name_of(one) == name]
+        found = [one for one in await _list(control, kind) if display_name(one) == name]
         live = [one for one in found if one.desired_state <= api.TaskState.RUNNING]
         return live or found
-    return [one for one in found if name_of(one).lower() == name.lower()]
+    return [one for one in found if display_name(one).lower() == name.lower()]
 
 
 async def _list(control: Control, kind: str, **filters: Any) -> list[Any]:
@@ -78,16 +78,16 @@ async def _list(control: Control, kind: str, **filters: Any) -> list[Any]:
     try:
         return await read_list(control.pages, kind, filters)
     except Exception as error:
-        if code_of(error) != "UNIMPLEMENTED":
+        if get_status_name(error) != "UNIMPLEMENTED":
             raise
     make, field = KINDS[kind]
     request = make(filters=filters) if filters else make()
     return list(getattr(await getattr(control.api, f"List{field.capitalize()}")(request), field))
 
 
-def ambiguous(kind: str, wanted: str, found: Sequence[Any]) -> str:
+def describe_ambiguity(kind: str, wanted: str, found: Sequence[Any]) -> str:
     """Which objects the name or prefix could mean."""
-    some = ", ".join(f"{name_of(one)} ({one.id}{_state(one)})" for one in found[:4])
+    some = ", ".join(f"{display_name(one)} ({one.id}{_state(one)})" for one in found[:4])
     more = f" and {len(found) - 4} more" if len(found) > 4 else ""  # noqa: PLR2004 - as shown
     return f"{kind} {wanted} is ambiguous: {some}{more}{_living(found)}"
 
@@ -104,7 +104,7 @@ def _living(found: Sequence[Any]) -> str:
     return f". The one that is up is {up[0].id[:12]}; swarmctl node rm ID forgets one that is down"
 
 
-def name_of(one: Any) -> str:
+def display_name(one: Any) -> str:
     """What people call an object: its name, a node's host name, a task's service and slot."""
     if isinstance(one, api.Task):
         service = one.service_annotations.name or one.service_id
@@ -115,16 +115,16 @@ def name_of(one: Any) -> str:
     return name
 
 
-class Names:
+class NameCache:
     """Ids to names, each kind asked for once; the ids themselves with --no-resolve."""
 
     def __init__(self, control: Control) -> None:
         self._control = control
         self._known: dict[str, dict[str, str]] = {}
 
-    async def of(self, kind: str) -> dict[str, str]:
+    async def by_id(self, kind: str) -> dict[str, str]:
         """The names of every object of that kind, by id."""
         if kind not in self._known:
             listed = [] if self._control.settings.no_resolve else await _list(self._control, kind)
-            self._known[kind] = {one.id: name_of(one) for one in listed}
+            self._known[kind] = {one.id: display_name(one) for one in listed}
         return self._known[kind]

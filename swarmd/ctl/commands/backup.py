@@ -13,12 +13,12 @@ import click
 
 from swarmd.api.protos.backup_pb2 import BackupInfo, BackupPart, TakeBackupRequest
 from swarmd.clock import time_limit
-from swarmd.ctl.aliases import SwarmCommand
+from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.errors import UnavailableError
-from swarmd.rpc.limits import ANY_SIZE
+from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.security import recovery_key
-from swarmd.security.sealed_parts import Kind, PartWriter, passphrase_bytes
+from swarmd.security.backup_format import PartWriter, SecretKind, encode_passphrase
 from swarmd.text import first_line
 
 _STDOUT: Final = Path("-")
@@ -67,10 +67,10 @@ async def backup(
     objects = sum(info.counts.values())
     said = f"{_name(file)}: cluster {info.cluster_id}, {objects} objects, {size:,} bytes"
     click.echo(f"{said}, as of version {info.version}", err=True)
-    if kind is Kind.RECOVERY_KEY:
+    if kind is SecretKind.RECOVERY_KEY:
         click.echo(
             "Recovery key, without which nothing opens it. It is shown this once; keep it where "
-            f"the backup is not:\n\n    {recovery_key.show(secret)}\n",
+            f"the backup is not:\n\n    {recovery_key.encode(secret)}\n",
             err=True,
         )
 
@@ -85,10 +85,10 @@ def _check_place(file: Path, *, force: bool) -> None:
         raise click.ClickException(f"{file} already exists: give --force to replace it")
 
 
-def _secret(file: Any, *, ask: bool) -> tuple[Kind, bytes]:
+def _secret(file: Any, *, ask: bool) -> tuple[SecretKind, bytes]:
     """What the backup is sealed under."""
     if file is None and not ask:
-        return Kind.RECOVERY_KEY, recovery_key.mint()
+        return SecretKind.RECOVERY_KEY, recovery_key.generate()
     if file is not None:
         text = first_line(file)
     elif sys.stdin.isatty():
@@ -98,7 +98,7 @@ def _secret(file: Any, *, ask: bool) -> tuple[Kind, bytes]:
     text = text.rstrip("\r\n")
     if not text:
         raise click.UsageError("an empty passphrase protects nothing.")
-    return Kind.PASSPHRASE, passphrase_bytes(text)
+    return SecretKind.PASSPHRASE, encode_passphrase(text)
 
 
 @contextlib.contextmanager
@@ -127,12 +127,12 @@ def _written(file: Path, *, force: bool) -> Iterator[BinaryIO]:
 
 
 async def _take(
-    control: Control, out: BinaryIO, kind: Kind, secret: bytes
+    control: Control, out: BinaryIO, kind: SecretKind, secret: bytes
 ) -> tuple[BackupInfo, int]:
     """Seal each part as it comes; what it was, and how many bytes that made."""
     writer = await asyncio.to_thread(PartWriter, out, kind, secret)
     info: BackupInfo | None = None
-    stream = _timely(control.backup.Take(TakeBackupRequest(), metadata=(ANY_SIZE,)))
+    stream = _timely(control.backup.Take(TakeBackupRequest(), metadata=(NO_RECEIVE_LIMIT,)))
     async for part, last in _with_last(stream):
         info = info or part.info
         await asyncio.to_thread(writer.write, part.SerializeToString(), last=last)

@@ -8,11 +8,11 @@ import click
 
 from swarmd import api
 from swarmd.api.enums import enum_name
-from swarmd.ctl.aliases import AliasedGroup
+from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
 from swarmd.ctl.commands.cluster import parse_external_ca, read_pem
-from swarmd.security.certificates import issuer_of, parse_chain
+from swarmd.security.certificates import encode_issuer, parse_chain
 
 _POLL_SECONDS: Final = 0.5
 _MOST_NAMES: Final = 5
@@ -103,4 +103,4 @@ def _name(node: api.Node) -> str:
 
 
 def _public_key(pem: bytes) -> bytes:
-    return issuer_of(parse_chain(pem)[0])[1]
+    return encode_issuer(parse_chain(pem)[0])[1]

@@ -13,8 +13,8 @@ import durationpy
 
 from swarmd import api
 from swarmd.api.enums import enum_name
-from swarmd.ctl.aliases import AliasedGroup
-from swarmd.ctl.client.condition import cluster_page, condition_of
+from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.ctl.client.condition import cluster_details, get_condition
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
 from swarmd.ctl.output.formats import (
@@ -23,8 +23,8 @@ from swarmd.ctl.output.formats import (
     show_list,
     show_objects,
 )
-from swarmd.ctl.output.render import quiet_option, show_page
-from swarmd.ctl.values import PairStrings, duration, flat, options, pairs
+from swarmd.ctl.output.render import quiet_option, show_details
+from swarmd.ctl.values import PairStrings, flatten, parse_duration, parse_options, parse_pairs
 from swarmd.security import unlock_key as keys
 
 _MAX_PEM_BYTES: Final = 1 << 20
@@ -43,7 +43,7 @@ async def ls(control: Control, quiet: bool, form: str) -> None:
     """List clusters"""
     found = await list_all(control, "cluster")
     rows = [{"ID": one.id, "Name": one.spec.annotations.name} for one in found]
-    show_list(form, {"ID": "ID", "Name": "NAME"}, rows, found=found, quiet=quiet)
+    show_list(form, {"ID": "ID", "Name": "NAME"}, rows, objects=found, quiet=quiet)
 
 
 @cluster.command(examples="swarmctl cluster inspect --format '{{.JoinTokens.Worker}}'")
@@ -54,7 +54,7 @@ async def inspect(control: Control, name: str, form: str, pretty: bool) -> None:
     """Inspect a cluster"""
     found = await resolve(control, "cluster", name)
     if pretty or form == "pretty":
-        show_page(_page(found) | cluster_page(await condition_of(control)))
+        show_details(_page(found) | cluster_details(await get_condition(control)))
     else:
         show_objects(form, [found])
 
@@ -140,10 +140,10 @@ def _changed(spec: api.ClusterSpec, flags: dict[str, Any]) -> api.ClusterSpec:
     if flags["taskhistory"] is not None:
         spec.orchestration.task_history_retention_limit = flags["taskhistory"]
     if flags["certexpiry"] is not None:
-        expiry = duration(flags["certexpiry"], "--certexpiry")
+        expiry = parse_duration(flags["certexpiry"], "--certexpiry")
         spec.ca_config.node_cert_expiry.CopyFrom(expiry)
     if flags["heartbeatperiod"] is not None:
-        period = duration(flags["heartbeatperiod"], "--heartbeatperiod")
+        period = parse_duration(flags["heartbeatperiod"], "--heartbeatperiod")
         spec.dispatcher.heartbeat_period.CopyFrom(period)
     if flags["external_ca"]:
         del spec.ca_config.external_cas[:]
@@ -152,14 +152,14 @@ def _changed(spec: api.ClusterSpec, flags: dict[str, Any]) -> api.ClusterSpec:
         spec.task_defaults.log_driver.name = flags["log_driver"]
     if flags["log_driver"] is not None or flags["log_opt"]:
         spec.task_defaults.log_driver.options.clear()
-        spec.task_defaults.log_driver.options.update(options(flat(flags["log_opt"])))
+        spec.task_defaults.log_driver.options.update(parse_options(flatten(flags["log_opt"])))
     if flags["autolock"] is not None:
         spec.encryption_config.auto_lock_managers = flags["autolock"]
     return spec
 
 
 def parse_external_ca(text: str) -> api.ExternalCA:
-    parts = pairs(text.split(","), "--external-ca")
+    parts = parse_pairs(text.split(","), "--external-ca")
     if parts.pop("protocol", "").lower() != "cfssl" or not parts.get("url"):
         raise click.BadParameter(
             f"{text!r} is not protocol=cfssl,url=URL", param_hint="--external-ca"
@@ -199,7 +199,7 @@ async def join_token(control: Control, role: str, rotate: bool, quiet: bool) -> 
     if quiet:
         click.echo(token)
         return
-    click.echo(page(role, token, await list_all(control, "node")))
+    click.echo(join_instructions(role, token, await list_all(control, "node")))
 
 
 @cluster.command()
@@ -216,10 +216,10 @@ async def _show_unlock_key(control: Control) -> None:
     if not reply.unlock_key:
         click.echo("Managers are not auto-locked")
         return
-    click.echo(f"Managers are auto-locked. Unlock key: {keys.show(reply.unlock_key)}")
+    click.echo(f"Managers are auto-locked. Unlock key: {keys.encode(reply.unlock_key)}")
 
 
-def page(role: str, token: str, nodes: Iterable[api.Node]) -> str:
+def join_instructions(role: str, token: str, nodes: Iterable[api.Node]) -> str:
     """For a host that is to become a worker or a manager of this cluster."""
     address = _manager(nodes)
     lines = [

@@ -8,11 +8,11 @@ from pathlib import Path
 import click
 
 from swarmd.config import ENGINE_API_SOCKET
-from swarmd.ctl.aliases import SwarmCommand
+from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.settings import Settings
 
 
-def engine_api(settings: Settings | None) -> Path:
+def engine_api_socket(settings: Settings | None) -> Path:
     """The socket of the node's Engine API; raises click.ClickException where it is not there."""
     socket = Path((settings or Settings()).socket).absolute().with_name(ENGINE_API_SOCKET)
     if not socket.is_socket():
@@ -28,7 +28,7 @@ def engine_api(settings: Settings | None) -> Path:
 @click.pass_obj
 def context(settings: Settings | None, name: str | None) -> None:
     """Print what has docker's command speak to this cluster"""
-    socket = engine_api(settings)
+    socket = engine_api_socket(settings)
     if name is None:
         click.echo(f"export DOCKER_HOST={shlex.quote(f'unix://{socket}')}")
         return

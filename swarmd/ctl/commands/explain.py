@@ -16,16 +16,16 @@ from swarmd.api.protos.explain_pb2 import (
     Placement,
 )
 from swarmd.api.protos.journal_pb2 import ListJournalRequest, ListJournalResponse
-from swarmd.ctl.aliases import SwarmCommand
-from swarmd.ctl.client.condition import condition_of, in_use
+from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.client.condition import get_condition, usage_section
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import Names, name_of, resolve, tasks_of
-from swarmd.ctl.commands import explain_page
-from swarmd.ctl.commands.service.resume import held_of
-from swarmd.ctl.output.render import show_page, show_table, to_dict
+from swarmd.ctl.client.resolve import NameCache, display_name, list_tasks, resolve
+from swarmd.ctl.commands.service.resume import get_suspensions
+from swarmd.ctl.output import explanations
+from swarmd.ctl.output.render import show_details, show_table, to_dict
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.advice import closed_ports, last_failure
-from swarmd.ctl.rollout.waiting import waits_of
+from swarmd.ctl.rollout.advice import check_listen_addresses, describe_last_failure
+from swarmd.ctl.rollout.waiting import get_dependency_waits
 from swarmd.errors import InvalidArgumentError, NotFoundError
 
 _KINDS: Final = ("service", "node", "task")
@@ -70,17 +70,17 @@ async def explain(
         facts = {kind: one, "explanation": found, "held": held, "journal": journal}
         click.echo(json.dumps({k: _plain(v) for k, v in facts.items()}, indent=2))
         return
-    nodes = await Names(control).of("node")
+    nodes = await NameCache(control).by_id("node")
     if kind == "task":
         _show_task(one, found, held, nodes)
     elif kind == "service":
-        _show_service(one, found, held, await closed_ports(control, one.spec))
+        _show_service(one, found, held, await check_listen_addresses(control, one.spec))
     else:
-        told = (await condition_of(control, [one.id])).nodes
-        _show_node(one, found, in_use(told[0]) if told else None)
+        told = (await get_condition(control, [one.id])).nodes
+        _show_node(one, found, usage_section(told[0]) if told else None)
     if kind != "node":
-        tasks = [one] if kind == "task" else await tasks_of(control, service_ids=[one.id])
-        if lines := await last_failure(control, tasks):
+        tasks = [one] if kind == "task" else await list_tasks(control, service_ids=[one.id])
+        if lines := await describe_last_failure(control, tasks):
             click.echo("\n" + "\n".join(lines))
     _show_journal(journal, nodes)
 
@@ -93,7 +93,7 @@ async def _subject(control: Control, name: str, kind: str | None) -> tuple[str, 
             one = await resolve(control, each, name)
         except NotFoundError:
             continue
-        if name in (one.id, name_of(one)):
+        if name in (one.id, display_name(one)):
             return each, one
         found.append((each, one))
     if not found:
@@ -118,13 +118,13 @@ async def _held(control: Control, kind: str, one: Any) -> str:
     service_id = {"task": lambda: one.service_id, "service": lambda: one.id}.get(kind, str)()
     if not service_id:
         return ""
-    if held := (await held_of(control, [service_id])).get(service_id):
+    if held := (await get_suspensions(control, [service_id])).get(service_id):
         return held
     if kind == "task":
         if one.desired_state != api.TaskState.READY:  # its service may be gone
             return ""
         one = await resolve(control, "service", service_id)
-    return (await waits_of(control, [one])).get(service_id, "")
+    return (await get_dependency_waits(control, [one])).get(service_id, "")
 
 
 async def _journal(control: Control, kind: str, one: Any, last: int) -> ListJournalResponse:
@@ -137,16 +137,16 @@ def _plain(value: Message | str) -> Any:
     return value if isinstance(value, str) else to_dict(value)
 
 
-def _show_task(one: api.Task, found: Any, held: str, nodes: explain_page.Names) -> None:
-    why = explain_page.why_now(one, found.placement, held, time.time())
+def _show_task(one: api.Task, found: Any, held: str, nodes: explanations.NodeNames) -> None:
+    why = explanations.explain_state(one, found.placement, held, time.time())
     node = nodes.get(one.node_id, one.node_id)
-    show_page(explain_page.task_page(one, name_of(one), node, why))
+    show_details(explanations.task_details(one, display_name(one), node, why))
     if found.waits:
         _show_verdicts(found.placement)
 
 
 def _show_service(one: api.Service, found: Any, held: str, closed: list[str]) -> None:
-    show_page(explain_page.service_page(one, found, held) | {"Closed Ports": closed})
+    show_details(explanations.service_details(one, found, held) | {"Closed Ports": closed})
     for kind in found.waiting:
         why = kind.reason or "a node fits: the scheduler places them next"
         click.echo(f"\n{kind.alike} waiting, such as {kind.task_id}: {printable(why)}")
@@ -154,26 +154,26 @@ def _show_service(one: api.Service, found: Any, held: str, closed: list[str]) ->
 
 
 def _show_node(one: api.Node, found: Any, used: dict[str, str] | None) -> None:
-    show_page(explain_page.node_page(one, found, used))
+    show_details(explanations.node_details(one, found, used))
     if found.shares:
         click.echo()
-        show_table(("service", "tasks", "CPU", "memory"), explain_page.share_rows(found))
+        show_table(("service", "tasks", "CPU", "memory"), explanations.reservation_rows(found))
     if found.waiting:
         click.echo("\nWaiting tasks that this node cannot take:")
-        show_table(("tasks", "such as", "why not here"), explain_page.refused_rows(found))
+        show_table(("tasks", "such as", "why not here"), explanations.rejected_task_rows(found))
 
 
 def _show_verdicts(placement: Placement) -> None:
     if placement.nodes:
         click.echo()
-        show_table(*explain_page.verdict_table(placement))
-    if more := explain_page.left_out(placement):
+        show_table(*explanations.verdict_table(placement))
+    if more := explanations.describe_omitted_nodes(placement):
         click.echo(more)
 
 
-def _show_journal(journal: ListJournalResponse, nodes: explain_page.Names) -> None:
+def _show_journal(journal: ListJournalResponse, nodes: explanations.NodeNames) -> None:
     if not journal.entries:
         return
     click.echo("\nDecisions, the newest last:" if journal.more else "\nDecisions:")
-    rows = explain_page.journal_rows(journal.entries, nodes)
+    rows = explanations.journal_rows(journal.entries, nodes)
     show_table(("when", "what", "about", "why"), rows)

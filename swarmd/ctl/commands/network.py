@@ -9,22 +9,22 @@ import click
 
 from swarmd import api
 from swarmd.api import addresses, network_addresses, networks, service_warnings
-from swarmd.ctl.aliases import AliasedGroup
+from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
-from swarmd.ctl.completion import arguments
-from swarmd.ctl.output.filtering import BY_ANNOTATIONS, filter_option, filtered
+from swarmd.ctl.completion import name_arguments
+from swarmd.ctl.output.filtering import COMMON_FILTERS, apply_filters, filter_option
 from swarmd.ctl.output.formats import (
     inspect_format_option,
     list_format_option,
     show_list,
     show_objects,
 )
-from swarmd.ctl.output.render import quiet_option, show_page
-from swarmd.ctl.output.rows import NETWORK_TITLES, by_name, network_fields
-from swarmd.ctl.values import PairStrings, Strings, flat, options, pairs
+from swarmd.ctl.output.render import quiet_option, show_details
+from swarmd.ctl.output.rows import NETWORK_TITLES, name_sort_key, network_fields
+from swarmd.ctl.values import PairStrings, Strings, flatten, parse_options, parse_pairs
 
-_FILTERS = {**BY_ANNOTATIONS, "driver": lambda one, name: network_fields(one)["Driver"] == name}
+_FILTERS = {**COMMON_FILTERS, "driver": lambda one, name: network_fields(one)["Driver"] == name}
 
 
 @click.group(cls=AliasedGroup)
@@ -76,23 +76,23 @@ async def create(control: Control, named: str | None, name: str | None, **flags:
         network=flags["config_from"],
     )
     spec.annotations.name = name or named or ""
-    spec.annotations.labels.update(options(flat(flags["label"])))
+    spec.annotations.labels.update(parse_options(flatten(flags["label"])))
     if flags["driver"] or flags["opts"]:
         spec.driver_config.name = flags["driver"] or networks.OVERLAY
-        spec.driver_config.options.update(options(flat(flags["opts"])))
+        spec.driver_config.options.update(parse_options(flatten(flags["opts"])))
     if flags["ipam_driver"] or flags["ipam_opt"]:
         spec.ipam.driver.name = flags["ipam_driver"] or "default"
-        spec.ipam.driver.options.update(pairs(flat(flags["ipam_opt"]), "--ipam-opt"))
-    gateways, ranges = flat(flags["gateway"]), flat(flags["ip_range"])
-    if max(len(gateways), len(ranges)) > len(flat(flags["subnet"])):
+        spec.ipam.driver.options.update(parse_pairs(flatten(flags["ipam_opt"]), "--ipam-opt"))
+    gateways, ranges = flatten(flags["gateway"]), flatten(flags["ip_range"])
+    if max(len(gateways), len(ranges)) > len(flatten(flags["subnet"])):
         raise click.UsageError("each --gateway and --ip-range requires its own --subnet")
-    for index, subnet in enumerate(flat(flags["subnet"])):
+    for index, subnet in enumerate(flatten(flags["subnet"])):
         spec.ipam.configs.add(
             subnet=subnet,
             gateway=gateways[index] if index < len(gateways) else "",
             range=ranges[index] if index < len(ranges) else "",
         )
-    for what, address in pairs(flat(flags["aux_address"]), "--aux-address").items():
+    for what, address in parse_pairs(flatten(flags["aux_address"]), "--aux-address").items():
         _config_of(spec, address).reserved[what] = address
     reply = await control.api.CreateNetwork(api.CreateNetworkRequest(spec=spec))
     click.echo(reply.network.id)
@@ -117,14 +117,14 @@ def _config_of(spec: api.NetworkSpec, address: str) -> api.IPAMConfig:
 @with_control
 async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
     """List networks"""
-    found = filtered(await list_all(control, "network"), filters, _FILTERS)
-    found.sort(key=by_name)
+    found = apply_filters(await list_all(control, "network"), filters, _FILTERS)
+    found.sort(key=name_sort_key)
     rows = [network_fields(one) for one in found]
-    show_list(form, NETWORK_TITLES, rows, found=found, quiet=quiet)
+    show_list(form, NETWORK_TITLES, rows, objects=found, quiet=quiet)
 
 
 @network.command(examples="swarmctl network inspect ingress")
-@click.argument("names", metavar="NETWORK...", **arguments("network"))
+@click.argument("names", metavar="NETWORK...", **name_arguments("network"))
 @inspect_format_option
 @with_control
 async def inspect(control: Control, names: tuple[str, ...], form: str, pretty: bool) -> None:
@@ -136,7 +136,7 @@ async def inspect(control: Control, names: tuple[str, ...], form: str, pretty: b
     holders = [*await list_all(control, "service"), *await list_all(control, "node")]
     holders += await list_all(control, "task")
     for one in found:
-        show_page(_page(one, holders))
+        show_details(_page(one, holders))
 
 
 def _page(one: api.Network, holders: Iterable[Any]) -> dict[str, Any]:
@@ -173,7 +173,7 @@ def _nodes(network: api.Network, holders: Iterable[Any]) -> list[str]:
 
 
 @network.command(examples="swarmctl network prune --force")
-@filter_option(BY_ANNOTATIONS)
+@filter_option(COMMON_FILTERS)
 @click.option("--force", is_flag=True, help="Do not ask")
 @with_control
 async def prune(control: Control, filters: tuple[str, ...], *, force: bool) -> None:
@@ -182,8 +182,8 @@ async def prune(control: Control, filters: tuple[str, ...], *, force: bool) -> N
 
     if not force:
         click.confirm("All networks that nothing is on will be removed. Go on?", abort=True)
-    found = filtered(await list_all(control, "network"), filters, BY_ANNOTATIONS)
-    for one in sorted(found, key=by_name):
+    found = apply_filters(await list_all(control, "network"), filters, COMMON_FILTERS)
+    for one in sorted(found, key=name_sort_key):
         if networks.is_ingress(one) or networks.is_predefined(one):
             continue
         try:
@@ -196,7 +196,7 @@ async def prune(control: Control, filters: tuple[str, ...], *, force: bool) -> N
 
 
 @network.command(examples="swarmctl network rm front")
-@click.argument("names", metavar="NETWORK...", **arguments("network"))
+@click.argument("names", metavar="NETWORK...", **name_arguments("network"))
 @with_control
 async def remove(control: Control, names: tuple[str, ...]) -> None:
     """Remove networks"""

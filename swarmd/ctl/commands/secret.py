@@ -8,21 +8,26 @@ import click
 
 from swarmd import api
 from swarmd.api.payloads import TOO_MANY_BYTES, size_fault
-from swarmd.ctl.aliases import AliasedGroup
+from swarmd.ctl.click_extensions import AliasedGroup
+from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import list_all, resolve
-from swarmd.ctl.commands import secret_versions
-from swarmd.ctl.completion import arguments, completion_of
-from swarmd.ctl.output.filtering import BY_ANNOTATIONS, filter_option, filtered
+from swarmd.ctl.completion import complete_names, name_arguments
+from swarmd.ctl.output.filtering import COMMON_FILTERS, apply_filters, filter_option
 from swarmd.ctl.output.formats import (
     inspect_format_option,
     list_format_option,
     show_list,
     show_objects,
 )
-from swarmd.ctl.output.render import ago, quiet_option, show_page
-from swarmd.ctl.output.rows import SECRET_SHOWN, SECRET_TITLES, by_name, secret_fields
-from swarmd.ctl.values import PairStrings, flat, options
+from swarmd.ctl.output.render import format_age, quiet_option, show_details
+from swarmd.ctl.output.rows import (
+    SECRET_DEFAULT_COLUMNS,
+    SECRET_TITLES,
+    name_sort_key,
+    secret_fields,
+)
+from swarmd.ctl.values import PairStrings, flatten, parse_options
 
 
 def _group(kind: str) -> click.Group:  # noqa: C901 - five commands, said once
@@ -65,7 +70,7 @@ def _group(kind: str) -> click.Group:  # noqa: C901 - five commands, said once
         data = b"" if driver else _read(kind, source or file or sys.stdin.buffer)
         spec = getattr(api, f"{title}Spec")(data=data)
         spec.annotations.name = name
-        spec.annotations.labels.update(options(flat(label)))
+        spec.annotations.labels.update(parse_options(flatten(label)))
         if driver:
             spec.driver.name = driver
         if template_driver:
@@ -78,11 +83,11 @@ def _group(kind: str) -> click.Group:  # noqa: C901 - five commands, said once
         help=f"Give a {kind} other data: a new version, which its services read from then on",
         examples=f"swarmctl {kind} update my_{kind} ./{kind}.json",
     )
-    @click.argument("name", shell_complete=completion_of(kind))
+    @click.argument("name", shell_complete=complete_names(kind))
     @click.argument("source", metavar="[FILE|-]", type=click.File("rb"), required=False)
     @with_control
     async def update(control: Control, name: str, source: BinaryIO | None) -> None:
-        last = await secret_versions.newest(control, kind, await resolve(control, kind, name))
+        last = await secret_versions.find_latest(control, kind, await resolve(control, kind, name))
         if kind == "secret" and last.spec.driver.name:
             raise click.ClickException(
                 f"cannot update {name}: its data comes from the driver {last.spec.driver.name}"
@@ -92,7 +97,7 @@ def _group(kind: str) -> click.Group:  # noqa: C901 - five commands, said once
         spec.data = _read(kind, source or sys.stdin.buffer)
         made = await secret_versions.create_next(control, kind, spec, last)
         click.echo(made.id)
-        moved = await secret_versions.move_services(control, kind, made)
+        moved = await secret_versions.update_services(control, kind, made)
         told = f"{made.spec.annotations.name} is read by {', '.join(moved) or 'no service yet'}"
         click.echo(told, err=True)
 
@@ -100,21 +105,28 @@ def _group(kind: str) -> click.Group:  # noqa: C901 - five commands, said once
         help=f"List {kind}s",
         examples=f"swarmctl {kind} ls --filter label=project --format '{{{{.ID}}}}: {{{{.Name}}}}'",
     )
-    @filter_option(BY_ANNOTATIONS)
+    @filter_option(COMMON_FILTERS)
     @quiet_option
     @list_format_option
     @with_control
     async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
-        found = filtered(await list_all(control, kind), filters, BY_ANNOTATIONS)
-        found.sort(key=by_name)
+        found = apply_filters(await list_all(control, kind), filters, COMMON_FILTERS)
+        found.sort(key=name_sort_key)
         rows = [secret_fields(one) for one in found]
-        show_list(form, SECRET_TITLES, rows, found=found, shown=SECRET_SHOWN, quiet=quiet)
+        show_list(
+            form,
+            SECRET_TITLES,
+            rows,
+            objects=found,
+            default_columns=SECRET_DEFAULT_COLUMNS,
+            quiet=quiet,
+        )
 
     @group.command(
         help=f"Inspect {kind}s",
         examples=f"swarmctl {kind} inspect --format '{{{{.CreatedAt}}}}' my_{kind}",
     )
-    @click.argument("names", metavar=f"{kind.upper()}...", **arguments(kind))
+    @click.argument("names", metavar=f"{kind.upper()}...", **name_arguments(kind))
     @inspect_format_option
     @with_control
     async def inspect(control: Control, names: tuple[str, ...], form: str, pretty: bool) -> None:
@@ -123,10 +135,10 @@ def _group(kind: str) -> click.Group:  # noqa: C901 - five commands, said once
             show_objects(form, found)
             return
         for one in found:
-            show_page(_page(one))
+            show_details(_page(one))
 
     @group.command(help=f"Remove {kind}s", examples=f"swarmctl {kind} rm my_{kind}")
-    @click.argument("names", metavar=f"{kind.upper()}...", **arguments(kind))
+    @click.argument("names", metavar=f"{kind.upper()}...", **name_arguments(kind))
     @with_control
     async def remove(control: Control, names: tuple[str, ...]) -> None:
         for name in names:
@@ -163,7 +175,7 @@ def _page(one: Any) -> dict[str, Any]:
         "ID": one.id,
         "Name": one.spec.annotations.name,
         "Labels": dict(sorted(one.spec.annotations.labels.items())),
-        "Created": ago(one.meta.created_at),
+        "Created": format_age(one.meta.created_at),
         "Driver": one.spec.driver.name if isinstance(one, api.Secret) else "",
     }
 

@@ -9,21 +9,28 @@ import click
 from swarmd import api
 from swarmd.api import tasks as questions
 from swarmd.api.enums import enum_name
-from swarmd.ctl.aliases import AliasedGroup, SwarmCommand
+from swarmd.ctl.click_extensions import AliasedGroup, SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import Names, list_all, name_of, resolve, tasks_of
+from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
 from swarmd.ctl.commands.service.logs import logs_options, show_logs
-from swarmd.ctl.completion import arguments, completion_of
-from swarmd.ctl.output.filtering import filter_option, filtered
+from swarmd.ctl.completion import complete_names, name_arguments
+from swarmd.ctl.output.filtering import apply_filters, filter_option
 from swarmd.ctl.output.formats import (
     inspect_format_option,
     list_format_option,
     show_list,
     show_objects,
 )
-from swarmd.ctl.output.render import ago, ago_briefly, on_terminal, quiet_option, show_page, state
+from swarmd.ctl.output.render import (
+    color_state,
+    format_age,
+    format_short_age,
+    is_terminal,
+    quiet_option,
+    show_details,
+)
 from swarmd.ctl.output.rows import brief_error
-from swarmd.ctl.output.task_table import FILTERS, Named, ps_options, show_ps
+from swarmd.ctl.output.task_table import FILTERS, NamedTask, ps_options, show_ps
 
 _State = api.TaskState
 _SHOWN_ERROR = 60
@@ -67,14 +74,14 @@ async def ls(
     all_tasks = all_tasks or any(text.startswith("desired-state=") for text in filters)
     tasks = _wanted(await list_all(control, "task"), all_tasks=all_tasks)
     if filters:
-        names = Names(control)
-        nodes, services = await names.of("node"), await names.of("service")
-        named = [Named(one, services, nodes) for one in tasks]
-        tasks = [one.task for one in filtered(named, filters, FILTERS)]
+        names = NameCache(control)
+        nodes, services = await names.by_id("node"), await names.by_id("service")
+        named = [NamedTask(one, services, nodes) for one in tasks]
+        tasks = [one.task for one in apply_filters(named, filters, FILTERS)]
     await show_tasks(control, tasks, all_tasks=True, form=form, quiet=quiet)
 
 
-async def show_tasks_that_matter(
+async def show_task_summary(
     control: Control, tasks: Sequence[api.Task], owner: str, *, all_tasks: bool
 ) -> None:
     """Below a page: all of them or, of very many, counts and those that do not run as they should.
@@ -89,7 +96,7 @@ async def show_tasks_that_matter(
     said = ", ".join(f"{count} {name}" for name, count in counts.most_common())
     click.echo(f"{len(wanted)} tasks: {said}; {owner} lists them")
     odd = [one for one in wanted if one.status.state != _State.RUNNING or one.status.err]
-    shown = examples(odd)
+    shown = sample_tasks(odd)
     if shown:
         click.echo()
         await show_tasks(control, shown, all_tasks=all_tasks)
@@ -97,7 +104,7 @@ async def show_tasks_that_matter(
         click.echo(f"… and {len(odd) - len(shown)} more like these")
 
 
-def examples(odd: Iterable[api.Task]) -> list[api.Task]:
+def sample_tasks(odd: Iterable[api.Task]) -> list[api.Task]:
     """A few of each state and error; errors first."""
     alike: defaultdict[tuple[int, str], list[api.Task]] = defaultdict(list)
     for one in odd:
@@ -115,12 +122,12 @@ async def show_tasks(
     quiet: bool = False,
 ) -> None:
     """The table of tasks that every noun shows: by service and slot, the newest first."""
-    found, names = _wanted(tasks, all_tasks=all_tasks), Names(control)
-    nodes = {} if quiet else await names.of("node")
-    services = {} if quiet else await names.of("service")
-    brief = on_terminal() and form == "table"
+    found, names = _wanted(tasks, all_tasks=all_tasks), NameCache(control)
+    nodes = {} if quiet else await names.by_id("node")
+    services = {} if quiet else await names.by_id("service")
+    brief = is_terminal() and form == "table"
     rows = [_row(one, nodes, services, brief=brief) for one in found]
-    show_list(form, _TITLES, rows, found=found, spare=_SPARE, quiet=quiet)
+    show_list(form, _TITLES, rows, objects=found, optional_columns=_SPARE, quiet=quiet)
 
 
 def _wanted(tasks: Iterable[api.Task], *, all_tasks: bool) -> list[api.Task]:
@@ -144,13 +151,13 @@ def _row(
 ) -> dict[str, Any]:
     """`brief` is for terminals, which show an error in full."""
     service = services.get(one.service_id, one.service_id)
-    age = ago_briefly if brief else ago
+    age = format_short_age if brief else format_age
     return {
         "ID": one.id,
         "Name": f"{service}.{one.slot or one.node_id}",
         "Image": one.spec.container.image,
         "DesiredState": enum_name(_State, one.desired_state),
-        "CurrentState": state(enum_name(_State, one.status.state), age(one.status.timestamp)),
+        "CurrentState": color_state(enum_name(_State, one.status.state), age(one.status.timestamp)),
         "Node": nodes.get(one.node_id, one.node_id),
         "Error": brief_error(one.status.err) if brief else _short(one.status.err),
     }
@@ -162,21 +169,21 @@ def _short(text: str) -> str:
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl ps web worker")
-@click.argument("names", metavar="[SERVICE]...", nargs=-1, shell_complete=completion_of("service"))
+@click.argument("names", metavar="[SERVICE]...", nargs=-1, shell_complete=complete_names("service"))
 @ps_options
 @with_control
 async def ps(control: Control, names: tuple[str, ...], **flags: Any) -> None:
     """List the tasks that run, or all of services, those before them too"""
     if names:
         services = [(await resolve(control, "service", name)).id for name in names]
-        found = await tasks_of(control, service_ids=services)
+        found = await list_tasks(control, service_ids=services)
     else:
         found = _wanted(await list_all(control, "task"), all_tasks=False)
     await show_ps(control, found, **flags)
 
 
 @task.command(examples="swarmctl task inspect web.1")
-@click.argument("names", metavar="TASK...", **arguments("task"))
+@click.argument("names", metavar="TASK...", **name_arguments("task"))
 @inspect_format_option
 @with_control
 async def inspect(control: Control, names: tuple[str, ...], form: str, pretty: bool) -> None:
@@ -186,14 +193,14 @@ async def inspect(control: Control, names: tuple[str, ...], form: str, pretty: b
         show_objects(form, found)
         return
     for one in found:
-        show_page(await _page(control, one))
+        show_details(await _page(control, one))
         await _show_siblings(control, one)
 
 
 async def _show_siblings(control: Control, one: api.Task) -> None:
     if not one.service_id:
         return
-    tasks = await tasks_of(control, service_ids=[one.service_id])
+    tasks = await list_tasks(control, service_ids=[one.service_id])
     siblings = [each for each in tasks if _place(each) == _place(one)]
     if len(siblings) > 1:
         click.echo("\nTasks of the same slot:")
@@ -205,16 +212,16 @@ def _place(one: api.Task) -> tuple[int, str]:
 
 
 async def _page(control: Control, one: api.Task) -> dict[str, Any]:
-    nodes = await Names(control).of("node")
+    nodes = await NameCache(control).by_id("node")
     status, container = one.status, one.status.container
     spec = one.spec.container
     return {
         "ID": one.id,
-        "Name": name_of(one),
+        "Name": display_name(one),
         "Slot": one.slot or None,
         "Status": {
             "Desired State": enum_name(_State, one.desired_state),
-            "Last State": state(enum_name(_State, status.state)),
+            "Last State": color_state(enum_name(_State, status.state)),
             "Timestamp": status.timestamp.ToJsonString() if status.timestamp.seconds else "",
             "Message": status.message,
             "Error": status.err,
@@ -240,7 +247,7 @@ async def _page(control: Control, one: api.Task) -> dict[str, Any]:
 
 
 @task.command()
-@click.argument("names", metavar="TASK...", **arguments("task"))
+@click.argument("names", metavar="TASK...", **name_arguments("task"))
 @with_control
 async def remove(control: Control, names: tuple[str, ...]) -> None:
     """Remove tasks"""
@@ -251,7 +258,7 @@ async def remove(control: Control, names: tuple[str, ...]) -> None:
 
 
 @task.command()
-@click.argument("names", metavar="TASK...", **arguments("task"))
+@click.argument("names", metavar="TASK...", **name_arguments("task"))
 @logs_options
 @with_control
 async def logs(control: Control, names: tuple[str, ...], **flags: Any) -> int:

@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 
 import click
 
-from swarmd.ctl.aliases import SwarmCommand
-from swarmd.ctl.commands.context import engine_api
+from swarmd.ctl.click_extensions import SwarmCommand
+from swarmd.ctl.commands.context import engine_api_socket
 from swarmd.ctl.settings import Settings
 from swarmd.rpc.unix_http import UnixConnection
 
@@ -40,7 +40,7 @@ def ui(settings: Settings | None, read_only: bool, only_print: bool, end: bool) 
 
 
 def _ask(settings: Settings | None, method: str, body: Any = None) -> Any:
-    with contextlib.closing(UnixConnection(str(engine_api(settings)))) as connection:
+    with contextlib.closing(UnixConnection(str(engine_api_socket(settings)))) as connection:
         headers = {"Content-Type": "application/json"} if body is not None else {}
         data = json.dumps(body) if body is not None else None
         try:

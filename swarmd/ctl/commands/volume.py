@@ -7,24 +7,31 @@ import click
 
 from swarmd import api
 from swarmd.api import volumes
-from swarmd.ctl.aliases import AliasedGroup
+from swarmd.ctl.click_extensions import AliasedGroup
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import Names, list_all, resolve
-from swarmd.ctl.commands.volume_spec import SHOWN, TITLES, fields, name_of_new, page, spec
-from swarmd.ctl.completion import arguments, completion_of
-from swarmd.ctl.output.filtering import BY_ANNOTATIONS, Test, filter_option, filtered
+from swarmd.ctl.client.resolve import NameCache, list_all, resolve
+from swarmd.ctl.commands.volume_spec import (
+    DEFAULT_COLUMNS,
+    TITLES,
+    build_spec,
+    new_volume_name,
+    volume_details,
+    volume_fields,
+)
+from swarmd.ctl.completion import complete_names, name_arguments
+from swarmd.ctl.output.filtering import COMMON_FILTERS, Predicate, apply_filters, filter_option
 from swarmd.ctl.output.formats import (
     inspect_format_option,
     list_format_option,
     show_list,
     show_objects,
 )
-from swarmd.ctl.output.render import quiet_option, show_page
-from swarmd.ctl.output.rows import by_name
-from swarmd.ctl.values import options, pairs
+from swarmd.ctl.output.render import quiet_option, show_details
+from swarmd.ctl.output.rows import name_sort_key
+from swarmd.ctl.values import parse_options, parse_pairs
 
-_FILTERS: Final[Mapping[str, Test]] = {
-    **BY_ANNOTATIONS,
+_FILTERS: Final[Mapping[str, Predicate]] = {
+    **COMMON_FILTERS,
     "driver": lambda one, name: bool(one.spec.driver.name == name),
     "group": lambda one, name: bool(one.spec.group == name),
 }
@@ -84,10 +91,10 @@ def volume() -> None:
 @with_control
 async def create(control: Control, named: str | None, name: str | None, **flags: Any) -> None:
     """Create a cluster volume"""
-    called = name_of_new(named, name, flags["driver"])
-    wanted = pairs(flags["secret"], "--secret")
+    called = new_volume_name(named, name, flags["driver"])
+    wanted = parse_pairs(flags["secret"], "--secret")
     secrets = {key: (await resolve(control, "secret", one)).id for key, one in wanted.items()}
-    request = api.CreateVolumeRequest(spec=spec(called, flags, secrets))
+    request = api.CreateVolumeRequest(spec=build_spec(called, flags, secrets))
     reply = await control.api.CreateVolume(request)
     click.echo(reply.volume.spec.annotations.name)
 
@@ -105,16 +112,16 @@ async def create(control: Control, named: str | None, name: str | None, **flags:
 @with_control
 async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
     """List cluster volumes"""
-    found = filtered(await list_all(control, "volume"), filters, _FILTERS)
-    found.sort(key=by_name)
-    rows = [fields(one) for one in found]
+    found = apply_filters(await list_all(control, "volume"), filters, _FILTERS)
+    found.sort(key=name_sort_key)
+    rows = [volume_fields(one) for one in found]
     if quiet and form == "table":
         form = "{{.Name}}"  # Docker's volumes are known by name
-    show_list(form, TITLES, rows, found=found, shown=SHOWN)
+    show_list(form, TITLES, rows, objects=found, default_columns=DEFAULT_COLUMNS)
 
 
 @volume.command(examples="swarmctl volume inspect data")
-@click.argument("names", metavar="VOLUME...", **arguments("volume"))
+@click.argument("names", metavar="VOLUME...", **name_arguments("volume"))
 @inspect_format_option
 @with_control
 async def inspect(control: Control, names: tuple[str, ...], form: str, pretty: bool) -> None:
@@ -123,13 +130,13 @@ async def inspect(control: Control, names: tuple[str, ...], form: str, pretty: b
     if not pretty and form != "pretty":
         show_objects(form, found)
         return
-    nodes = await Names(control).of("node")
+    nodes = await NameCache(control).by_id("node")
     for one in found:
-        show_page(page(one, nodes))
+        show_details(volume_details(one, nodes))
 
 
 @volume.command(examples="swarmctl volume update --availability drain data")
-@click.argument("name", metavar="VOLUME", shell_complete=completion_of("volume"))
+@click.argument("name", metavar="VOLUME", shell_complete=complete_names("volume"))
 @click.option("--availability", type=_AVAILABILITY, help="drain moves its tasks away")
 @click.option("--label-add", multiple=True, help="Add labels (key=value)")
 @click.option("--label-rm", multiple=True, help="Remove labels")
@@ -148,7 +155,7 @@ async def update(
     for key in label_rm:
         if found.spec.annotations.labels.pop(key, None) is None:
             click.echo(f"Warning: volume {name} has no label {key!r}", err=True)
-    found.spec.annotations.labels.update(options(label_add))
+    found.spec.annotations.labels.update(parse_options(label_add))
     request = api.UpdateVolumeRequest(
         volume_id=found.id, spec=found.spec, volume_version=found.meta.version
     )
@@ -157,7 +164,7 @@ async def update(
 
 
 @volume.command(examples="swarmctl volume rm data")
-@click.argument("names", metavar="VOLUME...", **arguments("volume"))
+@click.argument("names", metavar="VOLUME...", **name_arguments("volume"))
 @click.option(
     "-f", "--force", is_flag=True, help="Forget it as it is; its storage is left to its plugin"
 )

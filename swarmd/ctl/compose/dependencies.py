@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from swarmd.api import dependencies
 from swarmd.api.dependencies import Condition
-from swarmd.ctl.compose.errors import ComposeError, shown
+from swarmd.ctl.compose.errors import ComposeError, excerpt
 
 _CONDITIONS: Final = {
     "service_started": Condition.STARTED,
@@ -25,14 +25,14 @@ Services = Mapping[str, Mapping[str, Any]]
 class Dependencies:
     """The dependencies of each service; and all services, each after its dependencies."""
 
-    wanted: dict[str, dict[str, Condition]]
+    conditions: dict[str, dict[str, Condition]]
     restarted_with: dict[str, list[str]]
     """The dependencies whose update restarts it."""
     order: list[str] = field(default_factory=list)
     notices: list[str] = field(default_factory=list)
 
 
-def dependencies_of(services: Services) -> Dependencies:
+def resolve_dependencies(services: Services) -> Dependencies:
     """Raises ComposeError."""
     given = {
         name: {one: how for one, how in service.get("depends_on", {}).items() if one in services}
@@ -65,4 +65,4 @@ def _absent(services: Services) -> Iterator[str]:
     for name, service in services.items():
         for other, how in service.get("depends_on", {}).items():
             if other not in services and how.get("required", True):
-                yield f"depends_on of {name}: there is no service {shown(other)}"
+                yield f"depends_on of {name}: there is no service {excerpt(other)}"

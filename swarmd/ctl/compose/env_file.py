@@ -6,7 +6,7 @@ environment, if it has one there.
 
 from collections.abc import Mapping
 
-from swarmd.ctl.compose.errors import ComposeError, shown
+from swarmd.ctl.compose.errors import ComposeError, excerpt
 from swarmd.ctl.compose.text import decode
 
 
@@ -37,5 +37,5 @@ def _fault(key: str, text: str) -> str:
     if not key:
         return "there is no name before the ="
     if " " in key or "\t" in key:
-        return f"{shown(key)!r} is not a variable name: it has a space; write NAME=VALUE"
+        return f"{excerpt(key)!r} is not a variable name: it has a space; write NAME=VALUE"
     return "holds a zero byte" if "\0" in text else ""

@@ -5,7 +5,7 @@ from typing import Final
 from swarmd.api import host_tasks, labels
 from swarmd.api.networks import NODES
 from swarmd.ctl.compose.errors import ComposeError
-from swarmd.ctl.compose.project import Project, Surroundings
+from swarmd.ctl.compose.project import LoadContext, Project
 from swarmd.ctl.compose.stack import Stack
 from swarmd.errors import InvalidArgumentError
 
@@ -25,7 +25,7 @@ _KEYS: Final = {
 """Fields of a spec that have another name in a file."""
 
 
-def check(stack: Stack, project: Project, around: Surroundings) -> None:
+def check(stack: Stack, project: Project, around: LoadContext) -> None:
     """Raise ComposeError for the first such process (pure)."""
     for name in project.section("services"):
         spec = stack.services[f"{stack.name}_{name}"]
@@ -34,9 +34,9 @@ def check(stack: Stack, project: Project, around: Surroundings) -> None:
                 spec.task,
                 spec.endpoint.ports,
                 spec.annotations.labels,
-                networked=NODES in around.carriers,
+                networked=NODES in around.network_drivers,
             )
         except InvalidArgumentError as error:
             field, _, reason = str(error).partition(": ")
             place = ("services", name, _KEYS.get(field, field))
-            raise project.located(ComposeError(reason, place)) from error
+            raise project.locate(ComposeError(reason, place)) from error

@@ -9,22 +9,22 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import images, security_options
-from swarmd.ctl.compose.errors import ComposeError, Place, shown
+from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.objects import (
-    OF_NODES,
+    LOCAL_NETWORKS,
     PREDEFINED,
+    accepts_host_processes,
     full_name,
-    takes_processes,
     used_networks,
 )
-from swarmd.ctl.compose.project import Project, Surroundings
+from swarmd.ctl.compose.project import LoadContext, Project
 
 _Value = Mapping[str, Any]
-_Reasons = Iterator[tuple[Place, str]]
+_Reasons = Iterator[tuple[KeyPath, str]]
 _IDENTITY_KEYS: Final = ("name", "external")
 
 
-def keys(stack: str, project: Project, around: Surroundings) -> Iterator[ComposeError]:
+def find_warnings(stack: str, project: Project, around: LoadContext) -> Iterator[ComposeError]:
     """Yield a warning, with its position, for each key that is ignored."""
     reasons = [
         *_networks(stack, project, around),
@@ -62,25 +62,29 @@ def _unsupported(service: _Value) -> _Reasons:
         try:
             security_options.apply(api.ContainerSpec(), text)
         except security_options.UnsupportedError as error:
-            yield ("security_opt", index), f"{error}, not {shown(text)}"
+            yield ("security_opt", index), f"{error}, not {excerpt(text)}"
     if any(port.get("host_ip") == "::" for port in service.get("ports", ())):
         yield ("ports", "host_ip"), '"::" is an IPv6 address; the port opens on all IPv4 addresses'
 
 
-def _attachments(stack: str, service: _Value, section: _Value, around: Surroundings) -> _Reasons:
+def _attachments(stack: str, service: _Value, section: _Value, around: LoadContext) -> _Reasons:
     is_process = images.is_host(service["image"])
     for name, settings in service.get("networks", {}).items():
         network = full_name(stack, name, section)
-        if network in OF_NODES:
+        if network in LOCAL_NETWORKS:
             if is_process and network != "host":
                 yield ("networks", name), "a host process always has the host's network"
             for key in settings:
                 yield ("networks", name, key), f"the {network} network does not support it"
-        elif is_process and around.networked and not takes_processes(section.get(name, {}), around):
+        elif (
+            is_process
+            and around.has_overlay
+            and not accepts_host_processes(section.get(name, {}), around)
+        ):
             yield ("networks", name), "a host process cannot join a Docker Engine network"
 
 
-def _networks(stack: str, project: Project, around: Surroundings) -> _Reasons:
+def _networks(stack: str, project: Project, around: LoadContext) -> _Reasons:
     section, used = project.section("networks"), used_networks(project, around)
     for name, network in section.items():
         if network.get("external"):
@@ -122,5 +126,5 @@ def _external(project: Project) -> _Reasons:
                 yield from _settings((f"{kind}s", name), definition, f"the {kind} is external")
 
 
-def _settings(place: Place, definition: _Value, reason: str) -> _Reasons:
+def _settings(place: KeyPath, definition: _Value, reason: str) -> _Reasons:
     return (((*place, key), reason) for key in definition if key not in _IDENTITY_KEYS)

@@ -7,10 +7,10 @@ from typing import Any, Final
 import click
 
 from swarmd import api
-from swarmd.ctl.commands.service.flags.mounts import tmpfs_mount
-from swarmd.ctl.compose.errors import ComposeError, Place
+from swarmd.ctl.commands.service.flags.mounts import parse_tmpfs
+from swarmd.ctl.compose.errors import ComposeError, KeyPath
 from swarmd.ctl.compose.objects import Section, full_name, stack_labels
-from swarmd.ctl.compose.project import Surroundings
+from swarmd.ctl.compose.project import LoadContext
 
 _Type: Final = api.Mount.Type
 _Propagation: Final = api.Mount.BindOptions.Propagation
@@ -18,8 +18,8 @@ _OPTIONS: Final = ("bind", "volume", "tmpfs")
 _GROUP: Final = "group:"
 
 
-def mounts(
-    stack: str, service: Mapping[str, Any], volumes: Section, around: Surroundings, place: Place
+def build_mounts(
+    stack: str, service: Mapping[str, Any], volumes: Section, around: LoadContext, place: KeyPath
 ) -> list[api.Mount]:
     """The mounts of a service in its canonical form; raises ComposeError."""
     found = []
@@ -28,14 +28,14 @@ def mounts(
         _check(one, at)
         mount = _mount(one)
         if one["type"] == "bind":
-            mount.source = absolute(one["source"], around)
+            mount.source = absolute_path(one["source"], around)
         elif one["type"] in ("volume", "cluster") and mount.source:
             _name_volume(stack, mount, volumes, at)
         found.append(mount)
     return found + [_tmpfs(text, (*place, "tmpfs")) for text in service.get("tmpfs", ())]
 
 
-def _check(one: Mapping[str, Any], place: Place) -> None:
+def _check(one: Mapping[str, Any], place: KeyPath) -> None:
     kind = one["type"]
     for name in _OPTIONS:
         if one.get(name) and name != kind and (name, kind) != ("bind", "npipe"):
@@ -69,7 +69,7 @@ def _mount(one: Mapping[str, Any]) -> api.Mount:
     return mount
 
 
-def absolute(source: str, around: Surroundings) -> str:
+def absolute_path(source: str, around: LoadContext) -> str:
     """A path relative to the files' directory, made absolute; a Windows path stays as it is."""
     if source.startswith("~"):
         source = around.environment.get("HOME", "~") + source[1:]
@@ -78,7 +78,7 @@ def absolute(source: str, around: Surroundings) -> str:
     return os.path.normpath(around.path(source))
 
 
-def _name_volume(stack: str, mount: api.Mount, volumes: Section, place: Place) -> None:
+def _name_volume(stack: str, mount: api.Mount, volumes: Section, place: KeyPath) -> None:
     name = mount.source
     is_cluster = mount.type == _Type.CLUSTER
     if is_cluster and name.startswith(_GROUP):
@@ -95,8 +95,8 @@ def _name_volume(stack: str, mount: api.Mount, volumes: Section, place: Place) -
         mount.volume_options.driver_config.options.update(one.get("driver_opts", {}))
 
 
-def _tmpfs(text: str, place: Place) -> api.Mount:
+def _tmpfs(text: str, place: KeyPath) -> api.Mount:
     try:
-        return tmpfs_mount(text)
+        return parse_tmpfs(text)
     except click.BadParameter as error:
         raise ComposeError(error.message, place) from error

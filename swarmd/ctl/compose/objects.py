@@ -8,12 +8,12 @@ from swarmd.api import images
 from swarmd.api.labels import STACK
 from swarmd.api.networks import CARRIER, NODES
 from swarmd.ctl.compose.errors import ComposeError
-from swarmd.ctl.compose.project import Project, Surroundings
+from swarmd.ctl.compose.project import LoadContext, Project
 
-IMAGE: Final = "com.docker.stack.image"
-OF_NODES: Final = frozenset({"host", "bridge", "none"})
+IMAGE_LABEL: Final = "com.docker.stack.image"
+LOCAL_NETWORKS: Final = frozenset({"host", "bridge", "none"})
 """Networks that stand for the node's own network."""
-PREDEFINED: Final = OF_NODES | {"default"}
+PREDEFINED: Final = LOCAL_NETWORKS | {"default"}
 """Networks that every Docker engine has from the start."""
 Section = Mapping[str, dict[str, Any]]
 
@@ -30,7 +30,7 @@ def stack_labels(stack: str, given: Mapping[str, str] | None) -> dict[str, str]:
     return {**(given or {}), STACK: stack}
 
 
-def payload_specs(kind: str, stack: str, project: Project, around: Surroundings) -> dict[str, Any]:
+def payload_specs(kind: str, stack: str, project: Project, around: LoadContext) -> dict[str, Any]:
     """The secrets or configs to create, by full name; raises ComposeError."""
     section = project.section(f"{kind}s")
     return {
@@ -40,7 +40,7 @@ def payload_specs(kind: str, stack: str, project: Project, around: Surroundings)
     }
 
 
-def _payload(kind: str, stack: str, name: str, section: Section, around: Surroundings) -> Any:
+def _payload(kind: str, stack: str, name: str, section: Section, around: LoadContext) -> Any:
     one, place = section[name], (f"{kind}s", name)
     spec: Any = api.SecretSpec() if kind == "secret" else api.ConfigSpec()
     spec.annotations.name = full_name(stack, name, section)
@@ -58,7 +58,7 @@ def _payload(kind: str, stack: str, name: str, section: Section, around: Surroun
     elif "file" not in one:
         raise ComposeError("needs a file, or external: true", place)
     else:
-        spec.data = around.contents(one["file"], (*place, "file"))
+        spec.data = around.read_referenced_file(one["file"], (*place, "file"))
     return spec
 
 
@@ -67,7 +67,7 @@ def _driver(driver: api.Driver, one: Mapping[str, Any]) -> None:
     driver.options.update(one.get("driver_opts", {}))
 
 
-def network_specs(stack: str, project: Project, around: Surroundings) -> dict[str, api.NetworkSpec]:
+def network_specs(stack: str, project: Project, around: LoadContext) -> dict[str, api.NetworkSpec]:
     """The networks to create, by full name: those that services use.
 
     Without their drivers where no node carries networks: such a cluster refuses those.
@@ -79,7 +79,7 @@ def network_specs(stack: str, project: Project, around: Surroundings) -> dict[st
         title = full_name(stack, name, section)
         if not one.get("external") and title not in PREDEFINED:
             found[title] = _network(stack, title, one)
-            if around.networked:
+            if around.has_overlay:
                 found[title].driver_config.name = one.get("driver") or "overlay"
                 found[title].driver_config.options.update(one.get("driver_opts", {}))
     return found
@@ -100,7 +100,7 @@ def _network(stack: str, title: str, one: Mapping[str, Any]) -> api.NetworkSpec:
     return spec
 
 
-def external_names(kind: str, stack: str, project: Project, around: Surroundings) -> list[str]:
+def external_names(kind: str, stack: str, project: Project, around: LoadContext) -> list[str]:
     """Objects that must exist already: the external ones; of networks, only those in use."""
     section = project.section(f"{kind}s")
     wanted = used_networks(project, around) if kind == "network" else section
@@ -109,12 +109,12 @@ def external_names(kind: str, stack: str, project: Project, around: Surroundings
     return [name for name in names if kind != "network" or name not in PREDEFINED]
 
 
-def used_networks(project: Project, around: Surroundings) -> list[str]:
+def used_networks(project: Project, around: LoadContext) -> list[str]:
     """Networks that services use; raises ComposeError for one that the file does not define."""
     section = project.section("networks")
     found: dict[str, None] = {}
     for service_name, service in project.section("services").items():
-        for name in networks_of(service, section, around):
+        for name in service_networks(service, section, around):
             if name not in section and name != "default":
                 place = ("services", service_name, "networks")
                 raise ComposeError(
@@ -124,8 +124,8 @@ def used_networks(project: Project, around: Surroundings) -> list[str]:
     return list(found)
 
 
-def networks_of(
-    service: Mapping[str, Any], section: Section, around: Surroundings
+def service_networks(
+    service: Mapping[str, Any], section: Section, around: LoadContext
 ) -> Mapping[str, Mapping[str, Any]]:
     """The networks of a service, else `default`, each with its settings.
 
@@ -134,16 +134,18 @@ def networks_of(
     """
     if named := service.get("networks"):
         return {name: one or {} for name, one in named.items()}
-    return {"default": {}} if is_joined(service, around) or "default" in section else {}
+    return (
+        {"default": {}} if joins_overlay_by_default(service, around) or "default" in section else {}
+    )
 
 
-def is_joined(service: Mapping[str, Any], around: Surroundings) -> bool:
+def joins_overlay_by_default(service: Mapping[str, Any], around: LoadContext) -> bool:
     """Whether it is on networks between nodes without being asked."""
     is_process = images.is_host(service.get("image", ""))
-    return around.joins_processes if is_process else around.networked
+    return around.attaches_host_processes if is_process else around.has_overlay
 
 
-def takes_processes(one: Mapping[str, Any], around: Surroundings) -> bool:
+def accepts_host_processes(one: Mapping[str, Any], around: LoadContext) -> bool:
     """Whether host processes can be on that network of the file: nodes of ours carry it."""
     wish = one.get("driver_opts", {}).get(CARRIER, "")
-    return wish == "nodes" if wish else around.carriers == {NODES}
+    return wish == "nodes" if wish else around.network_drivers == {NODES}

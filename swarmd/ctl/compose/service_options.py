@@ -6,9 +6,9 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import options, schedules
-from swarmd.ctl.compose.errors import ComposeError, Place
-from swarmd.ctl.compose.reading import Octal
-from swarmd.ctl.compose.shapes import Fields, Notes, Pairs, scalar
+from swarmd.ctl.compose.errors import ComposeError, KeyPath
+from swarmd.ctl.compose.validators import Diagnostics, Fields, Pairs, format_scalar
+from swarmd.ctl.compose.yaml_reader import Octal
 
 KEY: Final = "x-swarmd"
 
@@ -20,23 +20,23 @@ class OptionValue:
     option: options.Option
 
     @property
-    def wanted(self) -> str:
+    def expected(self) -> str:
         return self.option.type.metavar
 
-    def read(self, value: Any, place: Place, notes: Notes) -> str:  # noqa: ARG002
+    def read(self, value: Any, place: KeyPath, notes: Diagnostics) -> str:  # noqa: ARG002
         kind = self.option.type
         if kind.switch and isinstance(value, bool):
             return kind.switch[value]
         if kind.is_octal and isinstance(value, Octal):
             return f"{value:03o}"
         items = value if kind.is_list and isinstance(value, list) else [value]
-        return ",".join(scalar(item, place) or "" for item in items)
+        return ",".join(format_scalar(item, place) or "" for item in items)
 
 
 class Labels(Pairs):
     """Labels, with options read by their types: YAML would turn `swarmd.umask: 027` into 23."""
 
-    def read(self, value: Any, place: Place, notes: Notes) -> dict[str, str | None]:
+    def read(self, value: Any, place: KeyPath, notes: Diagnostics) -> dict[str, str | None]:
         if isinstance(value, dict):
             value = value | {
                 label: OptionValue(option).read(value[label], (*place, label), notes)
@@ -46,12 +46,12 @@ class Labels(Pairs):
         return super().read(value, place, notes)
 
 
-SHAPE: Final = Fields(
+SCHEMA: Final = Fields(
     {name: OptionValue(option) for name, option in options.OPTIONS.items()}, nullable=True
 )
 
 
-def apply(spec: api.ServiceSpec, service: Mapping[str, Any], place: Place) -> None:
+def apply(spec: api.ServiceSpec, service: Mapping[str, Any], place: KeyPath) -> None:
     """Set the labels for the service's `x-swarmd` key, and validate all of its options."""
     for name, text in service.get(KEY, {}).items():
         label = options.OPTIONS[name].label
@@ -67,7 +67,7 @@ def apply(spec: api.ServiceSpec, service: Mapping[str, Any], place: Place) -> No
         raise ComposeError(str(error), (*place, *_source(service, error.label))) from error
 
 
-def _source(service: Mapping[str, Any], label: str) -> Place:
+def _source(service: Mapping[str, Any], label: str) -> KeyPath:
     """Return the keys under which the service sets the label."""
     option = options.BY_LABEL.get(label)
     if option and option.name in service.get(KEY, {}):

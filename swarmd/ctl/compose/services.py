@@ -19,18 +19,18 @@ from swarmd.api import (
     times,
 )
 from swarmd.ctl.compose import service_options
-from swarmd.ctl.compose.errors import ComposeError, Place, shown
-from swarmd.ctl.compose.mounts import absolute, mounts
+from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
+from swarmd.ctl.compose.mounts import absolute_path, build_mounts
 from swarmd.ctl.compose.objects import (
-    IMAGE,
-    OF_NODES,
+    IMAGE_LABEL,
+    LOCAL_NETWORKS,
+    accepts_host_processes,
     full_name,
-    is_joined,
-    networks_of,
+    joins_overlay_by_default,
+    service_networks,
     stack_labels,
-    takes_processes,
 )
-from swarmd.ctl.compose.project import Project, Surroundings
+from swarmd.ctl.compose.project import LoadContext, Project
 
 _NANO: Final = 10**9
 _READ_BY_ALL: Final = 0o444
@@ -53,7 +53,7 @@ Value = Mapping[str, Any]
 
 
 def service_spec(
-    stack: str, name: str, service: Value, project: Project, around: Surroundings
+    stack: str, name: str, service: Value, project: Project, around: LoadContext
 ) -> tuple[api.ServiceSpec, list[str]]:
     """Return the spec and the warnings about its ports; raise ComposeError."""
     place = ("services", name)
@@ -61,19 +61,19 @@ def service_spec(
     if not image:
         raise ComposeError("image is missing", (*place, "image") if "image" in service else place)
     if not images.is_image_name(image):
-        raise ComposeError(f"{shown(image)!r} is not a valid image name", (*place, "image"))
+        raise ComposeError(f"{excerpt(image)!r} is not a valid image name", (*place, "image"))
     deploy: Value = service.get("deploy", {})
     spec = api.ServiceSpec()
     spec.annotations.name = _checked_name(f"{stack}_{name}", place)
     spec.annotations.labels.update(stack_labels(stack, deploy.get("labels")))
-    spec.annotations.labels[IMAGE] = image
+    spec.annotations.labels[IMAGE_LABEL] = image
     _mode(spec, deploy, (*place, "deploy"))
     container = spec.task.container
     container.labels.update(stack_labels(stack, service.get("labels")))
     _container(container, service)
     container.dir = working_dir(service, around)
     _process(container, service, place)
-    container.mounts.extend(mounts(stack, service, project.section("volumes"), around, place))
+    container.mounts.extend(build_mounts(stack, service, project.section("volumes"), around, place))
     for kind in ("secret", "config"):
         names = _names(kind, stack, project)
         _references(container, kind, service.get(f"{kind}s", ()), names, (*place, f"{kind}s"))
@@ -83,7 +83,7 @@ def service_spec(
     _placement(spec.task, deploy.get("placement", {}), (*place, "deploy", "placement"))
     _updates(spec, deploy)
     service_options.apply(spec, service, place)
-    warnings = _endpoint(spec, service, place, mesh=is_joined(service, around))
+    warnings = _endpoint(spec, service, place, mesh=joins_overlay_by_default(service, around))
     spec.task.networks.extend(_networks(stack, name, service, project, around))
     if "logging" in service:
         spec.task.log_driver.name = service["logging"].get("driver", "")
@@ -92,7 +92,7 @@ def service_spec(
 
 
 def _networks(
-    stack: str, name: str, service: Value, project: Project, around: Surroundings
+    stack: str, name: str, service: Value, project: Project, around: LoadContext
 ) -> Iterator[api.NetworkAttachmentConfig]:
     """The service's networks by full name, each with its name in the file and its aliases there.
 
@@ -100,13 +100,15 @@ def _networks(
     """
     section = project.section("networks")
     is_process = images.is_host(service["image"])
-    for own, given in networks_of(service, section, around).items():
+    for own, given in service_networks(service, section, around).items():
         title = full_name(stack, own, section)
-        if is_process and (title in OF_NODES or not takes_processes(section.get(own, {}), around)):
+        if is_process and (
+            title in LOCAL_NETWORKS or not accepts_host_processes(section.get(own, {}), around)
+        ):
             continue
-        if title in OF_NODES:
+        if title in LOCAL_NETWORKS:
             yield api.NetworkAttachmentConfig(target=title)
-        elif around.networked:
+        elif around.has_overlay:
             yield api.NetworkAttachmentConfig(
                 target=title,
                 aliases=dict.fromkeys([*given.get("aliases", ()), name]),
@@ -114,15 +116,15 @@ def _networks(
             )
 
 
-def _checked_name(name: str, place: Place) -> str:
+def _checked_name(name: str, place: KeyPath) -> str:
     if len(name) > _LONGEST_NAME:
-        raise ComposeError(f"the name {shown(name)} has over {_LONGEST_NAME} characters", place)
+        raise ComposeError(f"the name {excerpt(name)} has over {_LONGEST_NAME} characters", place)
     if not NAME.fullmatch(name):
-        raise ComposeError(f"invalid name {shown(name)}: {NAME_RULE}", place)
+        raise ComposeError(f"invalid name {excerpt(name)}: {NAME_RULE}", place)
     return name
 
 
-def _mode(spec: api.ServiceSpec, deploy: Value, place: Place) -> None:
+def _mode(spec: api.ServiceSpec, deploy: Value, place: KeyPath) -> None:
     mode, replicas = deploy.get("mode", "replicated"), deploy.get("replicas")
     if mode.startswith("global"):
         if replicas is not None:
@@ -160,15 +162,15 @@ def _container(container: api.ContainerSpec, service: Value) -> None:
     _set(container, "stop_grace_period", service.get("stop_grace_period"))
 
 
-def working_dir(service: Value, around: Surroundings) -> str:
+def working_dir(service: Value, around: LoadContext) -> str:
     """Relative to the files' directory for a host process; a container's is its own."""
     given: str = service.get("working_dir", "")
     if not given or given.startswith(("/", "{{")) or not images.is_host(service["image"]):
         return given
-    return absolute(given, around)
+    return absolute_path(given, around)
 
 
-def _process(container: api.ContainerSpec, service: Value, place: Place) -> None:
+def _process(container: api.ContainerSpec, service: Value, place: KeyPath) -> None:
     """The fields with several values, sorted where the order means nothing."""
     environment = service.get("environment", {})
     container.env.extend(
@@ -194,7 +196,7 @@ def _process(container: api.ContainerSpec, service: Value, place: Place) -> None
             continue  # reported by ignored.py
         except ValueError as error:
             raise ComposeError(
-                f"{shown(text)}: {error}", (*place, "security_opt", index)
+                f"{excerpt(text)}: {error}", (*place, "security_opt", index)
             ) from error
     for name, ulimit in sorted(service.get("ulimits", {}).items()):
         container.ulimits.add(name=name, soft=ulimit["soft"], hard=ulimit["hard"])
@@ -202,7 +204,7 @@ def _process(container: api.ContainerSpec, service: Value, place: Place) -> None
         _health(container.healthcheck, service["healthcheck"], (*place, "healthcheck"))
 
 
-def _health(check: api.HealthConfig, given: Value, place: Place) -> None:
+def _health(check: api.HealthConfig, given: Value, place: KeyPath) -> None:
     check.SetInParent()
     if given.get("disable"):
         if given.get("test"):
@@ -226,7 +228,7 @@ def _references(
     kind: str,
     given: Sequence[Value],
     names: Mapping[str, str],
-    place: Place,
+    place: KeyPath,
 ) -> None:
     # A host process's own user owns its files; Docker Engines fail where nobody is named.
     owner, found = "" if images.is_host(container.image) else "0", []
@@ -243,14 +245,14 @@ def _references(
         references.add(**{f"{kind}_name": name}, file=file)
 
 
-def _named(kind: str, name: str, names: Mapping[str, str], place: Place) -> str:
+def _named(kind: str, name: str, names: Mapping[str, str], place: KeyPath) -> str:
     if name not in names:
-        raise ComposeError(f"there is no {kind} {shown(name)} under the top-level {kind}s", place)
+        raise ComposeError(f"there is no {kind} {excerpt(name)} under the top-level {kind}s", place)
     return names[name]
 
 
 def _credentials(
-    container: api.ContainerSpec, service: Value, names: Mapping[str, str], place: Place
+    container: api.ContainerSpec, service: Value, names: Mapping[str, str], place: KeyPath
 ) -> None:
     place = (*place, "credential_spec")
     given = {name: text for name, text in service.get("credential_spec", {}).items() if text}
@@ -279,7 +281,7 @@ def _resources(task: api.TaskSpec, given: Value) -> None:
             amounts.generic.append(resources.discrete(spec["kind"], spec["value"]))
 
 
-def _restart(task: api.TaskSpec, service: Value, deploy: Value, place: Place) -> None:
+def _restart(task: api.TaskSpec, service: Value, deploy: Value, place: KeyPath) -> None:
     policy = deploy.get("restart_policy")
     if policy is not None:
         task.restart.condition = _CONDITIONS[policy.get("condition", "any")]
@@ -291,19 +293,19 @@ def _restart(task: api.TaskSpec, service: Value, deploy: Value, place: Place) ->
         if name not in _RESTART or (most and not re.fullmatch("[0-9]{1,9}", most, re.ASCII)):
             known = ", ".join(_RESTART)
             raise ComposeError(
-                f"{shown(service['restart'])!r} is not one of {known}[:attempts]",
+                f"{excerpt(service['restart'])!r} is not one of {known}[:attempts]",
                 (*place, "restart"),
             )
         task.restart.condition = _RESTART[name]
         task.restart.max_attempts = int(most or 0)
 
 
-def _placement(task: api.TaskSpec, given: Value, place: Place) -> None:
+def _placement(task: api.TaskSpec, given: Value, place: KeyPath) -> None:
     for index, expression in enumerate(given.get("constraints", ())):
         try:
             constraints.parse([expression])
         except constraints.InvalidConstraintError as error:
-            reason = f"{shown(expression)!r} is not a valid constraint: {error}"
+            reason = f"{excerpt(expression)!r} is not a valid constraint: {error}"
             raise ComposeError(reason, (*place, "constraints", index)) from error
         task.placement.constraints.append(expression)
     for preference in given.get("preferences", ()):
@@ -329,7 +331,7 @@ def _updates(spec: api.ServiceSpec, deploy: Value) -> None:
         _set(config, "monitor", given.get("monitor"))
 
 
-def _endpoint(spec: api.ServiceSpec, service: Value, place: Place, *, mesh: bool) -> list[str]:
+def _endpoint(spec: api.ServiceSpec, service: Value, place: KeyPath, *, mesh: bool) -> list[str]:
     deploy = service.get("deploy", {})
     if "endpoint_mode" in deploy:
         spec.endpoint.mode = api.EndpointSpec.ResolutionMode.Value(deploy["endpoint_mode"].upper())
@@ -345,7 +347,7 @@ def _endpoint(spec: api.ServiceSpec, service: Value, place: Place, *, mesh: bool
     ]
     pairs = list(zip(ports, given, strict=True))
     try:
-        addresses = listening.requested((port, _host_ip(entry)) for port, entry in pairs)
+        addresses = listening.collect_addresses((port, _host_ip(entry)) for port, entry in pairs)
     except ValueError as error:
         raise ComposeError(str(error), (*place, "ports")) from error
     implicit = [port for port, entry in pairs if "mode" not in entry]
@@ -361,8 +363,8 @@ def _host_ip(port: Value) -> str:
     address: str = port.get("host_ip", "")
     if address in ("", "::"):
         return ""
-    if not listening.is_place(address):
-        raise ValueError(f"{shown(address)!r} is neither an IPv4 address nor an interface")
+    if not listening.is_bind_address(address):
+        raise ValueError(f"{excerpt(address)!r} is neither an IPv4 address nor an interface")
     return address
 
 

@@ -6,10 +6,11 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import dependencies, labels, options, service_warnings
-from swarmd.api.placement_keys import doubts
+from swarmd.api.placement_keys import find_mistakes
 from swarmd.ctl.compose import ignored
-from swarmd.ctl.compose.dependencies import dependencies_of
-from swarmd.ctl.compose.errors import ComposeError, Place, shown
+from swarmd.ctl.compose.dependencies import resolve_dependencies
+from swarmd.ctl.compose.dotenv import add_dotenv_hint
+from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 from swarmd.ctl.compose.objects import (
     PREDEFINED,
     external_names,
@@ -18,9 +19,8 @@ from swarmd.ctl.compose.objects import (
     payload_specs,
     used_networks,
 )
-from swarmd.ctl.compose.project import Project, Surroundings
+from swarmd.ctl.compose.project import LoadContext, Project
 from swarmd.ctl.compose.services import NAME, NAME_RULE, service_spec, working_dir
-from swarmd.ctl.compose.unread import hinted
 
 _KINDS: Final = ("network", "secret", "config")
 
@@ -40,20 +40,20 @@ class Stack:
     notices: tuple[str, ...]
 
 
-def stack_of(name: str, project: Project, around: Surroundings) -> Stack:
+def build_stack(name: str, project: Project, around: LoadContext) -> Stack:
     """Build the stack; raises ComposeError for what could not work on any cluster."""
     if not name.strip(" \t\r\n\"'") or not name.isprintable():
-        raise ComposeError(f"{shown(name)!r} is not a valid stack name")
+        raise ComposeError(f"{excerpt(name)!r} is not a valid stack name")
     if not NAME.fullmatch(f"{name}_a"):  # no service could be called after it
-        raise ComposeError(f"{shown(name)!r} is not a valid stack name: {NAME_RULE}")
-    with hinted(around):
+        raise ComposeError(f"{excerpt(name)!r} is not a valid stack name: {NAME_RULE}")
+    with add_dotenv_hint(around):
         try:
             return _stack(name, project, around)
         except ComposeError as error:
-            raise project.located(error) from error
+            raise project.locate(error) from error
 
 
-def _stack(name: str, project: Project, around: Surroundings) -> Stack:
+def _stack(name: str, project: Project, around: LoadContext) -> Stack:
     services: dict[str, api.ServiceSpec] = {}
     warnings: list[ComposeError] = []
     for key, service in sorted(project.section("services").items()):
@@ -65,13 +65,13 @@ def _stack(name: str, project: Project, around: Surroundings) -> Stack:
         )
     if not services:
         raise ComposeError("there is no service in it")
-    found = dependencies_of(project.section("services"))
-    for one, wanted in found.wanted.items():
+    found = resolve_dependencies(project.section("services"))
+    for one, wanted in found.conditions.items():
         if wanted:
             spec = services[f"{name}_{one}"]
             in_stack = {f"{name}_{other}": how for other, how in wanted.items()}
             merged = {**in_stack, **options.of_service(spec).depends_on}
-            spec.annotations.labels[labels.DEPENDS_ON] = dependencies.written(merged)
+            spec.annotations.labels[labels.DEPENDS_ON] = dependencies.to_label(merged)
     return Stack(
         name=name,
         services={title: services[title] for title in (f"{name}_{one}" for one in found.order)},
@@ -89,33 +89,33 @@ def _stack(name: str, project: Project, around: Surroundings) -> Stack:
             *_notices(name, project, around),
             *_surprises(name, project, services, around),
             *(
-                str(project.located(warning))
-                for warning in (*warnings, *ignored.keys(name, project, around))
+                str(project.locate(warning))
+                for warning in (*warnings, *ignored.find_warnings(name, project, around))
             ),
         ),
     )
 
 
 def _surprises(
-    stack: str, project: Project, services: dict[str, api.ServiceSpec], around: Surroundings
+    stack: str, project: Project, services: dict[str, api.ServiceSpec], around: LoadContext
 ) -> Iterator[str]:
     """Warnings about settings that have another effect than the file suggests."""
     for name, service in project.section("services").items():
         given = service.get("working_dir", "")
         if (found := working_dir(service, around)) != given:
-            place: Place = ("services", name, "working_dir")
-            yield str(project.located(ComposeError(f'"{shown(given)}" is {found} here', place)))
-        for kind, index, doubt in doubts(services[f"{stack}_{name}"].task.placement):
+            place: KeyPath = ("services", name, "working_dir")
+            yield str(project.locate(ComposeError(f'"{excerpt(given)}" is {found} here', place)))
+        for kind, index, doubt in find_mistakes(services[f"{stack}_{name}"].task.placement):
             place = ("services", name, "deploy", "placement", kind, index)
-            yield str(project.located(ComposeError(doubt, place)))
+            yield str(project.locate(ComposeError(doubt, place)))
 
 
-def _notices(stack: str, project: Project, around: Surroundings) -> Iterator[str]:
+def _notices(stack: str, project: Project, around: LoadContext) -> Iterator[str]:
     """Warnings about features that this cluster does not have."""
     section = project.section("networks")
     titles = [full_name(stack, name, section) for name in used_networks(project, around)]
     titles = [one for one in titles if one not in PREDEFINED]
-    if titles and not around.networked:
+    if titles and not around.has_overlay:
         yield (
             f"there is no network driver: no task is attached to {', '.join(titles)}; containers "
             "are on their engine's default network, host processes on the host's"

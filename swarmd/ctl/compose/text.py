@@ -5,7 +5,7 @@ from typing import Final
 from swarmd import text
 from swarmd.ctl.compose.errors import ComposeError
 
-MOST_BYTES: Final = 4 << 20
+MAX_FILE_BYTES: Final = 4 << 20
 
 
 def decode(name: str, data: bytes) -> str:

@@ -15,7 +15,7 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from swarmd.ctl.compose.errors import ComposeError, Place, shown
+from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 
 _NAME: Final = "[_a-zA-Z][_a-zA-Z0-9]*"
 _VARIABLE: Final = re.compile(rf"\$(?:(\$)|({_NAME})|\{{({_NAME})(?:\}}|(:?[-?+])))?", re.ASCII)
@@ -23,18 +23,18 @@ _BRACE: Final = re.compile(r"\$\{|\}")
 _MOST_DEPTH: Final = 16
 
 
-Unset = list[tuple[str, Place]]
+Unset = list[tuple[str, KeyPath]]
 """Unset variables, each with a place that uses it."""
 
 
-class Filled(str):
+class Interpolated(str):
     """Text that came from a variable: it may stand for a number, or for true or false."""
 
     __slots__ = ()
 
 
-def fill_in(
-    value: Any, environment: Mapping[str, str], unset: Unset | None = None, place: Place = ()
+def interpolate(
+    value: Any, environment: Mapping[str, str], unset: Unset | None = None, place: KeyPath = ()
 ) -> Any:
     """Replace the variables in a value, but not in keys; raises ComposeError.
 
@@ -42,16 +42,18 @@ def fill_in(
     """
     if isinstance(value, str):
         filled = substitute(value, environment, unset, place)
-        return value if filled == value else Filled(filled)
+        return value if filled == value else Interpolated(filled)
     if isinstance(value, dict):
-        return {key: fill_in(one, environment, unset, (*place, key)) for key, one in value.items()}
+        return {
+            key: interpolate(one, environment, unset, (*place, key)) for key, one in value.items()
+        }
     if isinstance(value, list):
-        return [fill_in(one, environment, unset, (*place, i)) for i, one in enumerate(value)]
+        return [interpolate(one, environment, unset, (*place, i)) for i, one in enumerate(value)]
     return value
 
 
 def substitute(
-    text: str, environment: Mapping[str, str], unset: Unset | None = None, place: Place = ()
+    text: str, environment: Mapping[str, str], unset: Unset | None = None, place: KeyPath = ()
 ) -> str:
     """Fill in one text; raises ComposeError for a stray `$` or a missing required variable."""
     found, at = [], 0
@@ -64,7 +66,7 @@ def substitute(
             end = _end(text, at, place)
             rest, at = text[at:end], end + 1
         if not escaped and (not name or at > len(text)):
-            near = shown(text[match.start() : match.start() + 30])
+            near = excerpt(text[match.start() : match.start() + 30])
             raise ComposeError(f"no variable begins at {near!r}; write $$ for a $ itself", place)
         if escaped:
             found.append("$")
@@ -82,7 +84,7 @@ def substitute(
     return "".join((*found, text[at:]))
 
 
-def _end(text: str, start: int, place: Place) -> int:
+def _end(text: str, start: int, place: KeyPath) -> int:
     """Position of the matching closing brace; the end of the text if there is none."""
     depth = 1
     for brace in _BRACE.finditer(text, start):

@@ -14,10 +14,10 @@ import grpc
 
 from swarmd.api import calendars
 from swarmd.clock import time_limit
-from swarmd.ctl.aliases import SwarmCommand
+from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_settings
 from swarmd.ctl.client.resolve import SELF, resolve
-from swarmd.ctl.completion import files
+from swarmd.ctl.completion import complete_files
 from swarmd.ctl.importers import (
     crontab,
     owners,
@@ -100,7 +100,7 @@ def _timezone(name: str) -> str:
     swarmctl stack deploy -c shop.yml shop
     """,
 )
-@click.argument("file", type=click.Path(path_type=Path), shell_complete=files)
+@click.argument("file", type=click.Path(path_type=Path), shell_complete=complete_files)
 @click.option(
     "--run-as",
     default="",
@@ -122,7 +122,7 @@ def from_supervisor(file: Path, run_as: str) -> Draft:
     swarmctl stack from-systemd /lib/systemd/system/backup.timer > nightly.yml
     """,
 )
-@click.argument("units", nargs=-1, required=True, type=click.Path(), shell_complete=files)
+@click.argument("units", nargs=-1, required=True, type=click.Path(), shell_complete=complete_files)
 @click.option(
     "--run-as", default="", metavar="USER", help="Convert units of this user's systemctl --user"
 )
@@ -144,7 +144,7 @@ def from_systemd(units: tuple[str, ...], run_as: str, timezone: str) -> Draft:
     swarmctl stack from-crontab /etc/cron.d/backup > nightly.yml
     """,
 )
-@click.argument("file", type=click.Path(allow_dash=True), shell_complete=files)
+@click.argument("file", type=click.Path(allow_dash=True), shell_complete=complete_files)
 @click.option(
     "--system/--user",
     default=None,

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from swarmd.ctl.compose.writing import write
+from swarmd.ctl.compose.yaml_writer import write
 from swarmd.ctl.importers import placeholders
 from swarmd.ctl.importers.directives import Notice
 

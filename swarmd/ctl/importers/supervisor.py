@@ -13,7 +13,7 @@ from supervisor.datatypes import RestartUnconditionally, RestartWhenExitUnexpect
 
 from swarmd.api import labels
 from swarmd.ctl.compose.errors import ComposeError
-from swarmd.ctl.compose.short_forms import words
+from swarmd.ctl.compose.short_syntax import split_command
 from swarmd.ctl.importers.directives import Notice
 from swarmd.ctl.importers.draft import Draft, Service, byte_size, service_name, ulimit
 from swarmd.ctl.importers.owners import ROOT, Owner
@@ -100,7 +100,7 @@ def _command(program: Program) -> str | list[str]:
         if not arguments:
             raise ValueError("must not be empty")
     with suppress(ComposeError):
-        if words(line) == arguments:
+        if split_command(line) == arguments:
             return line
     # Only a string is split after interpolation, which lets a variable hold several arguments.
     return _COMMAND_PIECE.sub(_requote, line) if variable_names(line) else arguments

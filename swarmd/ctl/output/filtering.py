@@ -8,12 +8,14 @@ from typing import Any, Final, TypeVar
 
 import click
 
-One = TypeVar("One")
-Test = Callable[[Any, str], bool]
+T = TypeVar("T")
+Predicate = Callable[[Any, str], bool]
 _ALL_MUST_HOLD: Final = frozenset({"label", "node.label"})
 
 
-def filter_option(tests: Mapping[str, Test]) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+def filter_option(
+    tests: Mapping[str, Predicate],
+) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """--filter with these keys."""
     return click.option(
         "-f",
@@ -25,7 +27,9 @@ def filter_option(tests: Mapping[str, Test]) -> Callable[[Callable[..., Any]], C
     )
 
 
-def filtered(found: Sequence[One], texts: Sequence[str], tests: Mapping[str, Test]) -> list[One]:
+def apply_filters(
+    found: Sequence[T], texts: Sequence[str], tests: Mapping[str, Predicate]
+) -> list[T]:
     """The items that pass every filter, in their order; raises BadParameter for an unknown key."""
     wanted: dict[str, list[str]] = {}
     for text in texts:
@@ -43,15 +47,15 @@ def filtered(found: Sequence[One], texts: Sequence[str], tests: Mapping[str, Tes
     ]
 
 
-def _holds(test: Test, one: Any, key: str, values: Sequence[str]) -> bool:
+def _holds(test: Predicate, one: Any, key: str, values: Sequence[str]) -> bool:
     quantifier = all if key in _ALL_MUST_HOLD else any
     return quantifier(test(one, value) for value in values)
 
 
-def one_of(*names: str) -> Callable[[Callable[[Any], str]], Test]:
+def one_of(*names: str) -> Callable[[Callable[[Any], str]], Predicate]:
     """A test of a field that has one of these values, whatever the case."""
 
-    def of(field: Callable[[Any], str]) -> Test:
+    def of(field: Callable[[Any], str]) -> Predicate:
         def test(one: Any, value: str) -> bool:
             if value.lower() not in names:
                 raise click.BadParameter(
@@ -70,22 +74,26 @@ def has_label(labels: Mapping[str, str], wanted: str) -> bool:
     return key in labels and (not separator or labels[key] == value)
 
 
-def is_id(one: Any, prefix: str) -> bool:
+def matches_id(one: Any, prefix: str) -> bool:
     return str(one.id).startswith(prefix)
 
 
-def is_name(one: Any, prefix: str) -> bool:
+def matches_name(one: Any, prefix: str) -> bool:
     return str(one.spec.annotations.name).startswith(prefix)
 
 
-def is_labelled(one: Any, wanted: str) -> bool:
+def matches_label(one: Any, wanted: str) -> bool:
     return has_label(one.spec.annotations.labels, wanted)
 
 
 # What secrets, configs and networks have alike.
-BY_ANNOTATIONS: Final[Mapping[str, Test]] = {"id": is_id, "label": is_labelled, "name": is_name}
+COMMON_FILTERS: Final[Mapping[str, Predicate]] = {
+    "id": matches_id,
+    "label": matches_label,
+    "name": matches_name,
+}
 
 
-def _any_of(tests: Mapping[str, Test]) -> str:
+def _any_of(tests: Mapping[str, Predicate]) -> str:
     *others, last = sorted(tests)
     return f"{', '.join(others)} or {last}" if others else last

@@ -13,7 +13,7 @@ from typing import Any, Final
 import click
 from google.protobuf.message import Message
 
-from swarmd.ctl.output.render import on_terminal, say, show_json, show_table, to_json
+from swarmd.ctl.output.render import echo_untrusted, is_terminal, show_json, show_table, to_json
 
 Row = Mapping[str, Any]
 Function = Callable[..., object]
@@ -53,11 +53,11 @@ def show_list(
     columns: Mapping[str, str],
     rows: Sequence[Row],
     *,
-    found: Sequence[Message] = (),
-    shown: Sequence[str] = (),
-    spare: Sequence[str] = (),
+    objects: Sequence[Message] = (),
+    default_columns: Sequence[str] = (),
+    optional_columns: Sequence[str] = (),
     quiet: bool = False,
-    whole: bool = False,
+    no_trunc: bool = False,
 ) -> None:
     """Rows of fields, in that form; `columns` gives each field's title, `shown` the usual ones.
 
@@ -67,25 +67,25 @@ def show_list(
     if quiet and form == _TABLE:
         _say(str(row["ID"]) for row in rows)
     elif form == _TABLE:
-        names = shown or tuple(columns)
-        if on_terminal() and not whole:
+        names = default_columns or tuple(columns)
+        if is_terminal() and not no_trunc:
             rows = [{**row, "ID": row["ID"][:_SHORT_ID]} if "ID" in row else row for row in rows]
         show_table(
             [columns[name] for name in names],
             [[row[name] for name in names] for row in rows],
-            spare=[columns[name] for name in spare],
+            optional_columns=[columns[name] for name in optional_columns],
         )
     elif form == "json":
         _say(to_json(_data(row), sort_keys=True, separators=_COMPACT) for row in rows)
     elif form == "proto":
-        show_json(found)
+        show_json(objects)
     elif form.startswith(_TABLE + " "):
         template = form.removeprefix(_TABLE).strip()
-        titles = fill(template, columns, _OF_TITLES).split("\t")
-        show_table(titles, [fill(template, row).split("\t") for row in rows])
+        titles = render_template(template, columns, _OF_TITLES).split("\t")
+        show_table(titles, [render_template(template, row).split("\t") for row in rows])
     else:
-        fill(form, columns, _OF_TITLES)  # what is wrong is wrong without rows too
-        _say(fill(form, row) for row in rows)
+        render_template(form, columns, _OF_TITLES)  # what is wrong is wrong without rows too
+        _say(render_template(form, row) for row in rows)
 
 
 def show_objects(form: str, found: Sequence[Message]) -> None:
@@ -93,17 +93,19 @@ def show_objects(form: str, found: Sequence[Message]) -> None:
     if form == "proto":
         show_json(found)
         return
-    from swarmd.docker_json.objects import whole_object  # noqa: PLC0415  few ask for it
+    from swarmd.docker_json.objects import to_full_json  # noqa: PLC0415  few ask for it
 
-    objects = list(map(whole_object, found))
+    objects = list(map(to_full_json, found))
     if form == "json":
         shown = [_without_nothing(one) for one in objects]
-        say(to_json(shown, indent=4))
+        echo_untrusted(to_json(shown, indent=4))
     else:
-        _say(fill(form, one) for one in objects)
+        _say(render_template(form, one) for one in objects)
 
 
-def fill(template: str, values: Row, functions: Mapping[str, Function] | None = None) -> str:
+def render_template(
+    template: str, values: Row, functions: Mapping[str, Function] | None = None
+) -> str:
     """The template filled in; `\\t` and `\\n` may be written out. Raises BadParameter."""
     from swarmd.api.templates import Struct, TemplateError, expand  # noqa: PLC0415  few ask for it
 
@@ -118,7 +120,7 @@ def fill(template: str, values: Row, functions: Mapping[str, Function] | None = 
 
 def _say(lines: Any) -> None:
     for line in lines:
-        say(line)
+        echo_untrusted(line)
 
 
 def _data(row: Row) -> dict[str, Any]:

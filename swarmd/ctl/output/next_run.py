@@ -5,7 +5,7 @@ from swarmd.api import labels
 from swarmd.errors import InvalidArgumentError
 
 
-def next_run(service: api.Service, now: float) -> str:
+def format_next_run(service: api.Service, now: float) -> str:
     """`2026-12-24 03:00`, by this host's clock; nothing where it has no schedule."""
     told = service.spec.annotations.labels
     return _by_schedule(service, now) if labels.CRON in told or labels.CRONJOB in told else ""

@@ -12,12 +12,12 @@ from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd.ctl.output.table import (
-    Coloured,
-    for_pipe,
-    for_terminal,
-    paint,
+    Colored,
+    format_for_pipe,
+    format_for_terminal,
     printable,
     printable_text,
+    style_cell,
 )
 
 _COLOURS: Final = {
@@ -62,37 +62,39 @@ def quiet_option(command: Callable[..., Any]) -> Callable[..., Any]:
     return click.option("-q", "--quiet", is_flag=True, help="Only display IDs")(command)
 
 
-def on_terminal() -> bool:
+def is_terminal() -> bool:
     """Whether a person reads what is printed."""
     return sys.stdout.isatty()
 
 
-def in_colour() -> bool:
+def use_color() -> bool:
     """Only on a terminal that has any, and not with NO_COLOR."""
     if os.environ.get("NO_COLOR"):
         return False
     return bool(os.environ.get("FORCE_COLOR")) or (
-        on_terminal() and os.environ.get("TERM") != "dumb"
+        is_terminal() and os.environ.get("TERM") != "dumb"
     )
 
 
-def say(text: str) -> None:
+def echo_untrusted(text: str) -> None:
     """Print text that others may have written: as it is into a pipe, harmless on a terminal."""
-    click.echo(printable_text(text) if on_terminal() else text)
+    click.echo(printable_text(text) if is_terminal() else text)
 
 
 def show_table(
-    columns: Sequence[str], rows: Iterable[Sequence[Any]], *, spare: Sequence[str] = ()
+    columns: Sequence[str], rows: Iterable[Sequence[Any]], *, optional_columns: Sequence[str] = ()
 ) -> None:
     """An aligned table; on a narrow terminal without the columns that can be spared."""
     titles = [name.upper() for name in columns]
-    if on_terminal():
+    if is_terminal():
         import shutil  # noqa: PLC0415  the compressors that it brings cost a pipe's reader time
 
         width = shutil.get_terminal_size().columns
-        lines = for_terminal(titles, list(rows), width, spare=spare, coloured=in_colour())
+        lines = format_for_terminal(
+            titles, list(rows), width, optional_columns=optional_columns, colored=use_color()
+        )
     else:
-        lines = for_pipe(titles, rows)
+        lines = format_for_pipe(titles, rows)
     click.echo("\n".join(lines), color=True)
 
 
@@ -102,7 +104,7 @@ def show_json(value: Message | Iterable[Message]) -> None:
         facts: Any = to_dict(value)
     else:
         facts = [to_dict(one) for one in value]
-    say(to_json(facts, indent=2))
+    echo_untrusted(to_json(facts, indent=2))
 
 
 def to_json(value: Any, **how: Any) -> str:
@@ -120,7 +122,7 @@ def to_dict(message: Message) -> dict[str, Any]:
     return facts
 
 
-def show_page(pairs: Mapping[str, Any], indent: int = 0) -> None:
+def show_details(pairs: Mapping[str, Any], indent: int = 0) -> None:
     """Names and values, aligned; a mapping as value is a section; what is empty is left out."""
     shown = {name: value for name, value in pairs.items() if _says_something(value)}
     width = max(
@@ -130,9 +132,9 @@ def show_page(pairs: Mapping[str, Any], indent: int = 0) -> None:
     for name, value in shown.items():
         if isinstance(value, Mapping):
             click.echo(f"{start}{printable(name)}:")
-            show_page(value, indent + 2)
+            show_details(value, indent + 2)
             continue
-        text = paint(value) if in_colour() and isinstance(value, Coloured) else _line(value)
+        text = style_cell(value) if use_color() and isinstance(value, Colored) else _line(value)
         click.echo(f"{start}{printable(name):<{width}} : {text}", color=True)
 
 
@@ -148,24 +150,24 @@ def _line(value: Any) -> str:
     return printable(text)
 
 
-def state(name: str, behind: str = "") -> Coloured:
+def color_state(name: str, behind: str = "") -> Colored:
     """A state in its colour, and what stands behind it plainly."""
-    return Coloured(name, _COLOURS.get(name.upper(), ""), f" {behind}" if behind else "")
+    return Colored(name, _COLOURS.get(name.upper(), ""), f" {behind}" if behind else "")
 
 
-def ago(stamp: Timestamp) -> str:
+def format_age(stamp: Timestamp) -> str:
     """How long that is past: "12 seconds ago"; nothing for no time."""
     if not stamp.seconds:
         return ""
-    return f"{span(max(0.0, time.time() - stamp.seconds - stamp.nanos / 1e9))} ago"
+    return f"{format_duration(max(0.0, time.time() - stamp.seconds - stamp.nanos / 1e9))} ago"
 
 
-def ago_briefly(stamp: Timestamp) -> str:
+def format_short_age(stamp: Timestamp) -> str:
     """As `ago`, for a narrow place: "12 s ago", "3 min ago"."""
-    return _LONG_UNITS.sub(lambda one: _BRIEF[one[0]], ago(stamp))
+    return _LONG_UNITS.sub(lambda one: _BRIEF[one[0]], format_age(stamp))
 
 
-def span(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """A time in one unit, as Docker words it: less than a second, 12 seconds, about an hour."""
     whole, hours = int(seconds), round(seconds / _HOUR)
     for limit, count, unit in (
@@ -181,7 +183,7 @@ def span(seconds: float) -> str:
     return f"{hours // (365 * 24)} years"
 
 
-def size(number: int) -> str:
+def format_size(number: int) -> str:
     """In the unit that fits: 512 Bytes, 1.5 MiB."""
     import humanize  # noqa: PLC0415  lists without sizes start sooner
 

@@ -7,8 +7,8 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import networks, services
 from swarmd.api.enums import enum_name
-from swarmd.ctl.client.resolve import name_of
-from swarmd.ctl.output.render import ago, state
+from swarmd.ctl.client.resolve import display_name
+from swarmd.ctl.output.render import color_state, format_age
 
 Fields = dict[str, Any]
 
@@ -21,7 +21,7 @@ SERVICE_TITLES: Final = {
     "Ports": "PORTS",
     "NextRun": "NEXT RUN",  # shown where a service has a schedule
 }
-USE_TITLES: Final = {"CPUPerc": "CPU %", "MemUsage": "MEM USAGE"}
+USAGE_TITLES: Final = {"CPUPerc": "CPU %", "MemUsage": "MEM USAGE"}
 """As `docker stats` has them."""
 NODE_TITLES: Final = {
     "ID": "ID",
@@ -32,10 +32,17 @@ NODE_TITLES: Final = {
     "EngineVersion": "ENGINE VERSION",
     "TLSStatus": "TLS STATUS",
     "Self": "SELF",
-    **USE_TITLES,  # of a format that asks for them
+    **USAGE_TITLES,  # of a format that asks for them
 }
-NODE_SHOWN: Final = ("ID", "Hostname", "Status", "Availability", "ManagerStatus", "EngineVersion")
-NODE_SPARE: Final = ("EngineVersion",)  # on a narrow terminal
+NODE_DEFAULT_COLUMNS: Final = (
+    "ID",
+    "Hostname",
+    "Status",
+    "Availability",
+    "ManagerStatus",
+    "EngineVersion",
+)
+NODE_OPTIONAL_COLUMNS: Final = ("EngineVersion",)  # on a narrow terminal
 
 
 class _LabelTitle(str):
@@ -56,7 +63,7 @@ SECRET_TITLES: Final = {
     "Labels": "LABELS",
     "Label": _LabelTitle("LABEL"),
 }
-SECRET_SHOWN: Final = ("ID", "Name", "CreatedAt", "UpdatedAt")
+SECRET_DEFAULT_COLUMNS: Final = ("ID", "Name", "CreatedAt", "UpdatedAt")
 NETWORK_TITLES: Final = {"ID": "NETWORK ID", "Name": "NAME", "Driver": "DRIVER", "Scope": "SCOPE"}
 
 
@@ -66,13 +73,13 @@ def service_fields(one: api.Service, status: Any | None) -> Fields:
         "ID": one.id,
         "Name": one.spec.annotations.name,
         "Mode": services.mode(one).replace("_", " "),
-        "Replicas": replicas(one, status),
+        "Replicas": format_replicas(one, status),
         "Image": short_image(one.spec.task.container.image),
         "Ports": ", ".join(map(_port, sorted(_ingress(one.endpoint.ports), key=_by_port))),
     }
 
 
-def replicas(service: api.Service, status: Any | None) -> str:
+def format_replicas(service: api.Service, status: Any | None) -> str:
     """running/desired; of a job also how many tasks are completed, of all."""
     if status is None:
         return ""
@@ -91,8 +98,10 @@ def node_fields(one: api.Node, self_id: str, root: bytes) -> Fields:
     return {
         "ID": one.id,
         "Hostname": one.description.hostname,
-        "Status": state(enum_name(api.NodeStatus.State, one.status.state).title()),
-        "Availability": state(enum_name(api.NodeSpec.Availability, one.spec.availability).title()),
+        "Status": color_state(enum_name(api.NodeStatus.State, one.status.state).title()),
+        "Availability": color_state(
+            enum_name(api.NodeSpec.Availability, one.spec.availability).title()
+        ),
         "ManagerStatus": manager_status(one),
         "EngineVersion": one.description.engine.engine_version,
         "TLSStatus": _tls_status(one.description.tls_info.trust_root, root),
@@ -120,8 +129,8 @@ def secret_fields(one: Any) -> Fields:
     return {
         "ID": one.id,
         "Name": one.spec.annotations.name,
-        "CreatedAt": ago(one.meta.created_at),
-        "UpdatedAt": ago(one.meta.updated_at),
+        "CreatedAt": format_age(one.meta.created_at),
+        "UpdatedAt": format_age(one.meta.updated_at),
         "Driver": one.spec.driver.name if isinstance(one, api.Secret) else "",
         "Labels": ",".join(f"{key}={value}" for key, value in sorted(labels.items())),
         "Label": _Labels(labels),
@@ -140,7 +149,7 @@ class _Labels:
 
 def network_fields(one: api.Network) -> Fields:
     driver = networks.shown_driver(one)
-    return {"ID": one.id, "Name": name_of(one), "Driver": driver, "Scope": "swarm"}
+    return {"ID": one.id, "Name": display_name(one), "Driver": driver, "Scope": "swarm"}
 
 
 def brief_error(error: str) -> str:
@@ -162,24 +171,24 @@ def _by_port(port: api.PortConfig) -> tuple[int, int]:
 
 
 def _port(port: api.PortConfig) -> str:
-    return f"*:{port.published_port}->{port.target_port}/{protocol(port)}"
+    return f"*:{port.published_port}->{port.target_port}/{protocol_name(port)}"
 
 
-def protocol(port: api.PortConfig) -> str:
+def protocol_name(port: api.PortConfig) -> str:
     """tcp, for example; the number of a protocol that only a newer peer knows."""
     return enum_name(api.PortConfig.Protocol, port.protocol).lower()
 
 
-def ports_of(task: api.Task) -> str:
+def format_task_ports(task: api.Task) -> str:
     """What a task publishes on its node."""
     return ",".join(map(_port, task.status.port_status.ports))
 
 
-def natural(text: str) -> list[tuple[int, int | str]]:
+def natural_sort_key(text: str) -> list[tuple[int, int | str]]:
     """Sorts web.2 before web.10."""
     parts = re.split(r"(\d+)", text)
     return [(0, int(part)) if part.isdigit() else (1, part) for part in parts if part]
 
 
-def by_name(one: Any) -> list[tuple[int, int | str]]:
-    return natural(name_of(one))
+def name_sort_key(one: Any) -> list[tuple[int, int | str]]:
+    return natural_sort_key(display_name(one))

@@ -41,47 +41,47 @@ def cell_len(text: str) -> int:
     return measured(text)
 
 
-class Coloured(str):
+class Colored(str):
     """Text whose first letters have a colour on a terminal; elsewhere it is a plain str."""
 
-    __slots__ = ("colour", "length")
-    colour: str
+    __slots__ = ("color", "length")
+    color: str
     length: int
 
     def __new__(cls, text: str, colour: str, rest: str = "") -> Self:
         made = super().__new__(cls, text + rest)
-        made.colour, made.length = colour, len(text)
+        made.color, made.length = colour, len(text)
         return made
 
 
-def paint(cell: object) -> str:
+def style_cell(cell: object) -> str:
     """As a terminal shows it, in its colour."""
     text = printable(str(cell))
-    if not isinstance(cell, Coloured) or not cell.colour:
+    if not isinstance(cell, Colored) or not cell.color:
         return text
-    return click.style(text[: cell.length], fg=cell.colour) + text[cell.length :]
+    return click.style(text[: cell.length], fg=cell.color) + text[cell.length :]
 
 
-def for_pipe(titles: Sequence[str], rows: Iterable[Sequence[object]]) -> list[str]:
+def format_for_pipe(titles: Sequence[str], rows: Iterable[Sequence[object]]) -> list[str]:
     """Every column, as wide as it has to be."""
     cells = [list(titles), *([printable(str(cell)) for cell in row] for row in rows)]
     return [_line(row, row, _widths(cells)) for row in cells]
 
 
-def for_terminal(
+def format_for_terminal(
     titles: Sequence[str],
     rows: Sequence[Sequence[object]],
     width: int,
     *,
-    spare: Sequence[str] = (),
-    coloured: bool = True,
+    optional_columns: Sequence[str] = (),
+    colored: bool = True,
 ) -> list[str]:
     """What fits into this width; `spare` are titles that can be left out, in this order."""
     every = range(len(titles))
     kept = [i for i in every if any(str(row[i]) for row in rows)] or list(every)
     plain = [list(titles), *([printable(str(cell)) for cell in row] for row in rows)]
     widths = _widths(plain)
-    for title in (one for one in spare if one in titles):
+    for title in (one for one in optional_columns if one in titles):
         if sum(widths[i] + _GAP for i in kept) - _GAP > width and len(kept) > 1:
             kept = [i for i in kept if i != titles.index(title)]
     begin = sum(widths[i] + _GAP for i in kept[:-1])
@@ -89,9 +89,9 @@ def for_terminal(
     for number, row in enumerate(plain):
         shown = [row[i] for i in kept]
         looks = list(shown)
-        if coloured:
+        if colored:
             looks = [_title(one) for one in shown]
-            looks = [paint(rows[number - 1][i]) for i in kept] if number else looks
+            looks = [style_cell(rows[number - 1][i]) for i in kept] if number else looks
         here, below = _parted(shown[-1], width, begin)
         if here != shown[-1]:
             shown[-1] = looks[-1] = here

@@ -10,11 +10,23 @@ from swarmd.api import restarts
 from swarmd.api import tasks as questions
 from swarmd.api.words import counted
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import Names
-from swarmd.ctl.output.filtering import Test, filter_option, filtered, has_label, is_id
+from swarmd.ctl.client.resolve import NameCache
+from swarmd.ctl.output.filtering import (
+    Predicate,
+    apply_filters,
+    filter_option,
+    has_label,
+    matches_id,
+)
 from swarmd.ctl.output.formats import list_format_option, show_list
-from swarmd.ctl.output.render import ago, ago_briefly, on_terminal, quiet_option, state
-from swarmd.ctl.output.rows import brief_error, natural, ports_of, short_image
+from swarmd.ctl.output.render import (
+    color_state,
+    format_age,
+    format_short_age,
+    is_terminal,
+    quiet_option,
+)
+from swarmd.ctl.output.rows import brief_error, format_task_ports, natural_sort_key, short_image
 
 _TITLES: Final = {
     "ID": "ID",
@@ -32,7 +44,7 @@ _SHORT_ERROR: Final = 30
 _BEFORE: Final = r" \_ "
 
 
-class Named:
+class NamedTask:
     """A task, and what it and its node are called; filters look at it."""
 
     def __init__(
@@ -44,20 +56,20 @@ class Named:
         self.name = f"{service}.{task.slot or task.node_id}"
         self.node = nodes.get(task.node_id, task.node_id)
 
-    def order(self) -> Any:
+    def sort_key(self) -> Any:
         """By name; in a slot first those that are wanted, then the newest."""
         created, wanted = self.task.meta.created_at, questions.is_wanted(self.task)
-        return natural(self.name), not wanted, -created.seconds, -created.nanos
+        return natural_sort_key(self.name), not wanted, -created.seconds, -created.nanos
 
 
-def _is_named(one: Named, wanted: str) -> bool:
+def _is_named(one: NamedTask, wanted: str) -> bool:
     """web.1 is that slot, web every task with that in its name."""
     if "." in wanted:
         return wanted in (one.name, f"{one.name}.{one.id}")
     return wanted in one.name
 
 
-def _desires(one: Named, wanted: str) -> bool:
+def _desires(one: NamedTask, wanted: str) -> bool:
     if wanted.upper() not in api.TaskState.keys():  # noqa: SIM118 - an enum, no dict
         raise click.BadParameter(
             f"{wanted!r} is not a task state such as running, shutdown or accepted",
@@ -66,9 +78,9 @@ def _desires(one: Named, wanted: str) -> bool:
     return questions.state_name(one.task.desired_state) == wanted.upper()
 
 
-FILTERS: Final[Mapping[str, Test]] = {
+FILTERS: Final[Mapping[str, Predicate]] = {
     "desired-state": _desires,
-    "id": is_id,
+    "id": matches_id,
     "label": lambda one, wanted: has_label(one.task.service_annotations.labels, wanted),
     "name": _is_named,
     "node": lambda one, wanted: bool(one.task.node_id) and wanted in (one.node, one.task.node_id),
@@ -99,14 +111,14 @@ async def show_ps(
     filters: Sequence[str] = (),
 ) -> None:
     """Show these tasks as the flags of `ps_options` say."""
-    names = Names(control)
-    services, nodes = await names.of("service"), await names.of("node")
-    named = [Named(one, services, nodes) for one in tasks]
-    wanted = sorted(filtered(named, filters, FILTERS), key=Named.order)
+    names = NameCache(control)
+    services, nodes = await names.by_id("service"), await names.by_id("node")
+    named = [NamedTask(one, services, nodes) for one in tasks]
+    wanted = sorted(apply_filters(named, filters, FILTERS), key=NamedTask.sort_key)
     if no_resolve:
-        wanted = [Named(entry.task, {}, {}) for entry in wanted]
+        wanted = [NamedTask(entry.task, {}, {}) for entry in wanted]
     indent = _BEFORE if form.startswith("table") else ""
-    brief = on_terminal() and form == "table" and not no_trunc
+    brief = is_terminal() and form == "table" and not no_trunc
     rows, last = [], ""
     for one in wanted:
         row = _row(one, whole=no_trunc, brief=brief)
@@ -114,17 +126,19 @@ async def show_ps(
         rows.append(row)
         last = one.name
     tasks = [one.task for one in wanted]
-    show_list(form, _TITLES, rows, found=tasks, spare=_SPARE, quiet=quiet, whole=no_trunc)
+    show_list(
+        form, _TITLES, rows, objects=tasks, optional_columns=_SPARE, quiet=quiet, no_trunc=no_trunc
+    )
 
 
-def _row(one: Named, *, whole: bool, brief: bool) -> dict[str, Any]:
+def _row(one: NamedTask, *, whole: bool, brief: bool) -> dict[str, Any]:
     """`brief` is for terminals, which show an error in full."""
     task, status = one.task, one.task.status
     # The message of a pinned task ends with the command that releases it.
     error = (
         status.err if whole or status.err.startswith(questions.PINNED_TO) else _short(status.err)
     )
-    age = ago_briefly if brief else ago
+    age = format_short_age if brief else format_age
     detail = age(status.timestamp)
     if count := restarts.local_restarts(status):
         detail += f" ({counted(count, 'local restart')})"
@@ -134,9 +148,9 @@ def _row(one: Named, *, whole: bool, brief: bool) -> dict[str, Any]:
         "Image": image if whole else short_image(image),
         "Node": one.node,
         "DesiredState": questions.state_name(task.desired_state).title(),
-        "CurrentState": state(questions.state_name(status.state).title(), detail),
+        "CurrentState": color_state(questions.state_name(status.state).title(), detail),
         "Error": brief_error(status.err) if brief else f'"{error}"' if error else "",
-        "Ports": ports_of(task),
+        "Ports": format_task_ports(task),
     }
 
 

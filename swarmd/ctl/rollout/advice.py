@@ -15,12 +15,12 @@ from swarmd.api.protos.explain_pb2 import ExplainServiceRequest, NodeVerdict, Pl
 from swarmd.api.words import counted
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import Names, list_all, name_of
-from swarmd.ctl.output.render import ago
+from swarmd.ctl.client.resolve import NameCache, display_name, list_all
+from swarmd.ctl.output.render import format_age
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.progress import summary
+from swarmd.ctl.rollout.progress import summarize
 from swarmd.ctl.rollout.verdicts import Progress
-from swarmd.ctl.rollout.waiting import waits_of
+from swarmd.ctl.rollout.waiting import get_dependency_waits
 
 _LAST_LINES: Final = 5
 _SECONDS: Final = 3.0  # further advice must not delay the answer
@@ -36,40 +36,40 @@ _WHAT: Final = {
 }
 
 
-async def no_node_yet(control: Control, placement: api.Placement) -> list[str]:
+async def check_constraints(control: Control, placement: api.Placement) -> list[str]:
     """A sentence for each constraint that waits for a label or a node that is still to come."""
     if not list(unmet(placement, ())):
         return []
     return list(unmet(placement, await list_all(control, "node")))
 
 
-async def closed_ports(control: Control, spec: api.ServiceSpec) -> list[str]:
+async def check_listen_addresses(control: Control, spec: api.ServiceSpec) -> list[str]:
     """A sentence for each port that is to be open at an address that no node has."""
     if labels.LISTEN not in spec.annotations.labels:
         return []
-    return list(listening.nowhere(spec, await list_all(control, "node")))
+    return list(listening.bind_warnings(spec, await list_all(control, "node")))
 
 
-async def why_it_waits(control: Control, service: api.Service, progress: Progress) -> str:
+async def explain_wait(control: Control, service: api.Service, progress: Progress) -> str:
     """The reason in one line; where no node fits, the scheduler's verdict on the nodes."""
     from grpc import aio  # noqa: PLC0415  lists do without it
 
-    if waits := (await waits_of(control, [service])).get(service.id):
+    if waits := (await get_dependency_waits(control, [service])).get(service.id):
         return waits
     if not progress.reasons:
         states = {one.lower(): count for one, count in progress.states.items()}
-        others = [f"{count} {one}" for one, count in states.items() if one != progress.what]
-        return ", ".join((summary(service, progress), *others))
+        others = [f"{count} {one}" for one, count in states.items() if one != progress.goal]
+        return ", ".join((summarize(service, progress), *others))
     name = service.spec.annotations.name
     with contextlib.suppress(aio.AioRpcError):
         request = ExplainServiceRequest(service_id=service.id, max_nodes=_MOST_NODES)
         found = await control.explain.ExplainService(request)
         if found.waiting and found.waiting[0].reason:
-            return f"no suitable node: {no_node(name, found.waiting[0])}"
+            return f"no suitable node: {explain_placement(name, found.waiting[0])}"
     return f"{'; '.join(progress.reasons)} (swarmctl explain {name})"
 
 
-def no_node(name: str, placement: Placement) -> str:
+def explain_placement(name: str, placement: Placement) -> str:
     """Why no node takes the tasks of the service called that, and the command that helps."""
     if placement.reason.startswith(task_questions.PINNED_TO):
         return placement.reason
@@ -97,9 +97,9 @@ def _of_nodes(hosts: list[str], detail: str) -> str:
     return f"{names}: {detail}"
 
 
-async def why_it_failed(control: Control, service: api.Service, progress: Progress) -> list[str]:
+async def explain_failure(control: Control, service: api.Service, progress: Progress) -> list[str]:
     """What failed, the last that it printed, and the way back, a line each."""
-    task = progress.culprit
+    task = progress.failed_task
     name = service.spec.annotations.name
     what = _WHAT.get(service.update_status.state, "service failed")
     reason = "; ".join(progress.reasons)
@@ -107,22 +107,22 @@ async def why_it_failed(control: Control, service: api.Service, progress: Progre
     if task:
         lines = [f"{name}: {what}: {await _called(control, service, task)}{_end(task, reason)}"]
         lines += [f"  | {one}" for one in await _last_output(control, task)]
-    if (old := progress.done - progress.renewed) > 0 and questions.update_paused(service):
+    if (old := progress.converged - progress.updated) > 0 and questions.update_paused(service):
         still = "still runs" if old == 1 else "still run"
-        lines.append(f"{old} of {counted(progress.wanted, 'replica')} {still} the version before.")
+        lines.append(f"{old} of {counted(progress.desired, 'replica')} {still} the version before.")
     ways = _ways_on(service)
     width = max(map(len, ways))
     return [*lines, *(f"  {command:<{width}}   {why}" for command, why in ways.items())]
 
 
-async def last_failure(control: Control, tasks: Iterable[api.Task]) -> list[str]:
+async def describe_last_failure(control: Control, tasks: Iterable[api.Task]) -> list[str]:
     """How the newest of these that failed did so, and the last that it printed."""
     failed = [one for one in tasks if one.status.state == api.TaskState.FAILED]
     if not failed:
         return []
     task = max(failed, key=task_questions.since)
-    when = ago(task.status.timestamp)
-    head = printable(f"Last failure: {name_of(task)}{_end(task, '')}, {when}")
+    when = format_age(task.status.timestamp)
+    head = printable(f"Last failure: {display_name(task)}{_end(task, '')}, {when}")
     return [head, *(f"  | {one}" for one in await _last_output(control, task))]
 
 
@@ -131,7 +131,7 @@ async def _called(control: Control, service: api.Service, task: api.Task) -> str
     name = service.spec.annotations.name
     if not questions.is_per_node(service):
         return f"{name}.{task.slot}"
-    names = await Names(control).of("node")
+    names = await NameCache(control).by_id("node")
     return f"{name} on {names.get(task.node_id, task.node_id)}"
 
 

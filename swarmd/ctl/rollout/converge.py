@@ -21,13 +21,13 @@ from swarmd.api import services as questions
 from swarmd.api.enums import ANY_ACTION
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.resolve import list_all, tasks_of
-from swarmd.ctl.commands.service.resume import breakers_of
-from swarmd.ctl.output.next_run import next_run
+from swarmd.ctl.client.resolve import list_all, list_tasks
+from swarmd.ctl.commands.service.resume import list_breakers
+from swarmd.ctl.output.next_run import format_next_run
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.advice import why_it_failed, why_it_waits
-from swarmd.ctl.rollout.progress import Display
-from swarmd.ctl.rollout.verdicts import Progress, Verdict, judge
+from swarmd.ctl.rollout.advice import explain_failure, explain_wait
+from swarmd.ctl.rollout.progress import ProgressDisplay
+from swarmd.ctl.rollout.verdicts import Progress, Verdict, evaluate
 from swarmd.errors import ExitStatus
 
 _PATIENCE_SECONDS: Final = 5.0
@@ -44,14 +44,14 @@ async def converge(
     most_seconds: float | None,
     *,
     quiet: bool = False,
-    goes_back: bool = False,
+    is_rollback: bool = False,
 ) -> int:
     """Wait for all of these, and show it unless quiet; returns the command's exit status.
 
     `goes_back` where the command was to roll back.
     """
-    display = Display(quiet=quiet)
-    waits = [_Wait(control, one, display, goes_back) for one in service_ids]
+    display = ProgressDisplay(quiet=quiet)
+    waits = [_Wait(control, one, display, is_rollback) for one in service_ids]
     try:
         async with time_limit(most_seconds):
             await asyncio.gather(*(one.run() for one in waits))
@@ -69,22 +69,22 @@ async def converge(
     for service, progress in display.last.values():
         name = service.spec.annotations.name
         if runs.has_schedule(service):
-            click.echo(f"{name} runs next: {next_run(service, time.time())}", err=True)
-        elif questions.is_per_node(service) and not progress.wanted:
+            click.echo(f"{name} runs next: {format_next_run(service, time.time())}", err=True)
+        elif questions.is_per_node(service) and not progress.desired:
             click.echo(f"{name} runs nowhere yet: no node that is up is fit for it", err=True)
     failed = [both for both in display.last.values() if both[1].verdict is Verdict.FAILED]
     for service, progress in failed:
-        for line in await why_it_failed(control, service, progress):
+        for line in await explain_failure(control, service, progress):
             click.echo(printable(line), err=True)
     return 1 if failed else 0
 
 
-async def _too_late(control: Control, display: Display, seconds: float, wanted: int) -> int:
+async def _too_late(control: Control, display: ProgressDisplay, seconds: float, wanted: int) -> int:
     if len(display.last) < wanted:
         click.echo(f"not converged after {seconds:g} s: the manager has not answered yet", err=True)
     for service, progress in display.last.values():
         if progress.verdict is not Verdict.CONVERGED:
-            why = await why_it_waits(control, service, progress)
+            why = await explain_wait(control, service, progress)
             name = service.spec.annotations.name
             click.echo(printable(f"{name}: not converged after {seconds:g} s: {why}"), err=True)
     return 1
@@ -96,7 +96,7 @@ class _Wait:
 
     control: Control
     service_id: str
-    display: Display
+    display: ProgressDisplay
     goes_back: bool
     _steady: frozenset[str] | None = None  # what ran when the wait began
     _settled: frozenset[str] = frozenset()  # the tasks that the last verdict rests on
@@ -106,7 +106,7 @@ class _Wait:
     _reasons: dict[str, float] = field(default_factory=dict)  # and when each first appeared
 
     async def run(self) -> None:
-        async with changes(self.control, [self.service_id]) as changed:
+        async with watch_changes(self.control, [self.service_id]) as changed:
             while True:
                 changed.clear()
                 service, progress = await self._look()
@@ -128,8 +128,8 @@ class _Wait:
             return _PATIENCE_SECONDS
         if progress.is_final:
             return 0.0
-        if progress.rests_on != self._settled:
-            self._settled, self._since = progress.rests_on, now
+        if progress.task_ids != self._settled:
+            self._settled, self._since = progress.task_ids, now
         return self._since + defaults.monitor(service.spec.update) - now
 
     async def _advise(self, service: api.Service, progress: Progress) -> float:
@@ -142,31 +142,38 @@ class _Wait:
             left = max(left, min(self._reasons.values()) + _TRANSIENT_SECONDS - now)
         if left > 0:
             return left
-        self.display.advise(service, await why_it_waits(self.control, service, progress))
+        self.display.advise(service, await explain_wait(self.control, service, progress))
         self._advised = time.monotonic()
         return patience
 
     async def _look(self) -> tuple[api.Service, Progress]:
         reply, tasks, found = await asyncio.gather(
             self.control.api.GetService(api.GetServiceRequest(service_id=self.service_id)),
-            tasks_of(self.control, service_ids=[self.service_id]),
-            breakers_of(self.control, [self.service_id]),
+            list_tasks(self.control, service_ids=[self.service_id]),
+            list_breakers(self.control, [self.service_id]),
         )
         service = reply.service
         if self._steady is None:
             self._steady = frozenset(t.id for t in tasks if t.status.state == api.TaskState.RUNNING)
-        held = [breakers.cause(one) for one in found if breakers.holds(one, service)]
+        held = [breakers.cause(one) for one in found if breakers.suspends(one, service)]
         per_node = questions.is_per_node(service)
         there = (await list_all(self.control, "node")) if per_node else []
         able = {one.id for one in there if nodes.can_keep_tasks(one)}
-        progress = judge(
-            service, tasks, able, goes_back=self.goes_back, held=held, steady=self._steady
+        progress = evaluate(
+            service,
+            tasks,
+            able,
+            is_rollback=self.goes_back,
+            breaker_reasons=held,
+            already_running=self._steady,
         )
         return service, progress
 
 
 @contextlib.asynccontextmanager
-async def changes(control: Control, service_ids: Iterable[str]) -> AsyncIterator[asyncio.Event]:
+async def watch_changes(
+    control: Control, service_ids: Iterable[str]
+) -> AsyncIterator[asyncio.Event]:
     """An event that is set by each change of the services and of their tasks."""
     request = api.WatchRequest()
     for service_id in service_ids:

@@ -10,14 +10,14 @@ from rich.text import Text
 
 from swarmd import api
 from swarmd.api import services as questions
-from swarmd.ctl.output.render import state
+from swarmd.ctl.output.render import color_state
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.rollout.verdicts import Progress, Verdict
 
 _ONLY_WAITING = "Ctrl+C stops waiting, not the service"
 
 
-class Display:
+class ProgressDisplay:
     """What is known of each service, by id, in the order in which they are first shown."""
 
     def __init__(self, *, quiet: bool) -> None:
@@ -65,22 +65,22 @@ class Display:
         self._live.update(Group(*lines))
 
 
-def summary(service: api.Service, progress: Progress) -> str:
+def summarize(service: api.Service, progress: Progress) -> str:
     """How many of the wanted tasks run, and during an update how many are new."""
-    text = f"{progress.done} of {progress.wanted} {progress.what}"
+    text = f"{progress.converged} of {progress.desired} {progress.goal}"
     if questions.update_under_way(service):
-        text += f", {progress.renewed} of {progress.wanted} updated"
+        text += f", {progress.updated} of {progress.desired} updated"
         if watching := questions.update_watches(service):
             text += f", {watching}"
     return text
 
 
 def _lines(service: api.Service, progress: Progress, advice: str) -> list[Text]:
-    line = Text(f"{service.spec.annotations.name}: {summary(service, progress)}")
+    line = Text(f"{service.spec.annotations.name}: {summarize(service, progress)}")
     if progress.verdict is Verdict.CONVERGED:
         line.append(", checking that they stay up", style="dim")
     for state_name, count in progress.states.items():
-        if state_name.lower() != progress.what:
-            line.append(f"  {count} ").append(state_name, style=state(state_name).colour)
+        if state_name.lower() != progress.goal:
+            line.append(f"  {count} ").append(state_name, style=color_state(state_name).color)
     below = (advice,) if advice else progress.reasons
     return [line, *(Text(f"  {printable(one)}") for one in below)]

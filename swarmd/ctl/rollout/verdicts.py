@@ -23,7 +23,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import defaults, labels, networks, runs, services, tasks
 
-FEW_STARTS: Final = 3
+CRASH_LOOP_THRESHOLD: Final = 3
 """Tasks in one slot that end soon after their start: this number in a row is a crash loop."""
 _MOST_ATTEMPTS: Final = 10  # attempts to wait for, where the restart policy allows them
 _START_SECONDS: Final = 10.0  # what it may take to bring a task up
@@ -41,8 +41,8 @@ class Verdict(enum.Enum):
     FAILED = "failed"
 
 
-class Standing(enum.Enum):
-    ON_ITS_WAY = "on its way"
+class SlotState(enum.Enum):
+    PENDING = "on its way"
     RUNNING = "running"
     COMPLETE = "complete"
     FAILED = "failed"
@@ -56,32 +56,32 @@ class Progress:
     """
 
     verdict: Verdict
-    done: int
-    wanted: int
+    converged: int
+    desired: int
     states: dict[str, int] = field(default_factory=dict)
     reasons: tuple[str, ...] = ()
-    what: str = "running"
+    goal: str = "running"
     is_final: bool = False  # else the verdict counts once it stayed so
-    rests_on: frozenset[str] = frozenset()  # the tasks that it was judged by
-    culprit: api.Task | None = None  # whose end tells most
-    renewed: int = 0  # those done that are of the service as it is now
+    task_ids: frozenset[str] = frozenset()  # the tasks that it was judged by
+    failed_task: api.Task | None = None  # whose end tells most
+    updated: int = 0  # those done that are of the service as it is now
 
 
 @dataclass(frozen=True, slots=True)
 class _Slot:
-    standing: Standing
+    standing: SlotState
     last: api.Task  # the task that the verdict rests on
     loops: bool = False
 
 
-def judge(
+def evaluate(
     service: api.Service,
     found: Sequence[api.Task],
     node_ids: Collection[str] = (),
     *,
-    goes_back: bool = False,
-    held: Sequence[str] = (),
-    steady: Collection[str] = (),
+    is_rollback: bool = False,
+    breaker_reasons: Sequence[str] = (),
+    already_running: Collection[str] = (),
 ) -> Progress:
     """What to think of a service with these tasks, where those nodes are up and may have some.
 
@@ -91,20 +91,20 @@ def judge(
     """
     if runs.has_schedule(service):  # how its runs end is another matter
         return Progress(Verdict.CONVERGED, 0, 0, is_final=True)
-    slots = _slots(service, found, node_ids, steady)
-    done = [one for one in slots if one.standing in (Standing.RUNNING, Standing.COMPLETE)]
-    failed = [one for one in slots if one.standing is Standing.FAILED]
+    slots = _slots(service, found, node_ids, already_running)
+    done = [one for one in slots if one.standing in (SlotState.RUNNING, SlotState.COMPLETE)]
+    failed = [one for one in slots if one.standing is SlotState.FAILED]
     wanted = _wanted(service, slots)
     update = service.update_status
     culprit = _newest(one.last for one in failed)
     reasons = _reasons(slots)
     is_final = False
-    if update.state in _BROKEN or (update.state == _Update.ROLLBACK_COMPLETED and not goes_back):
+    if update.state in _BROKEN or (update.state == _Update.ROLLBACK_COMPLETED and not is_rollback):
         verdict, is_final = Verdict.FAILED, True
         reasons = (update.message or "rolled back", *reasons)
         culprit = _named(update.message, found) or culprit or _last_failure(found)
-    elif held:
-        verdict, is_final, reasons = Verdict.FAILED, True, (*held, *reasons)
+    elif breaker_reasons:
+        verdict, is_final, reasons = Verdict.FAILED, True, (*breaker_reasons, *reasons)
         culprit = culprit or _last_failure(found)
     elif services.update_under_way(service):
         verdict = Verdict.WAITING  # the update's settings say how many failures are too many
@@ -114,7 +114,7 @@ def judge(
         verdict, is_final = Verdict.CONVERGED, _is_done_for_good(service, done)
     else:
         verdict = Verdict.WAITING
-    some_run = any(one.standing is Standing.RUNNING for one in slots)
+    some_run = any(one.standing is SlotState.RUNNING for one in slots)
     what = "complete" if services.is_job(service) or (done and not some_run) else "running"
     rests_on = frozenset(one.last.id for one in slots)
     renewed = sum(_is_new(service, one.last) for one in done)
@@ -147,7 +147,7 @@ def _is_done_for_good(service: api.Service, done: Sequence[_Slot]) -> bool:
     if services.is_replicated(service) and not done:
         return True
     return bool(done) and all(
-        one.standing is Standing.COMPLETE and _is_new(service, one.last) for one in done
+        one.standing is SlotState.COMPLETE and _is_new(service, one.last) for one in done
     )
 
 
@@ -179,18 +179,18 @@ def _slot(service: api.Service, there: Sequence[api.Task], steady: Collection[st
         return _outcome(service, last)
     last = wanted[-1]
     if _waits_in_vain(last):
-        return _Slot(Standing.FAILED, last)
+        return _Slot(SlotState.FAILED, last)
     ended = [one for one in there if one.status.state in _OUTCOMES and one.desired_state > goal]
     ended = [task for task in ended if not tasks.was_skipped(task)]
     runs = last.status.state == _State.RUNNING and not tasks.is_unreachable(last)
     if not (runs and last.id in steady):
         if _is_loop(service, ended, last):
-            return _Slot(Standing.FAILED, ended[-1], loops=True)
+            return _Slot(SlotState.FAILED, ended[-1], loops=True)
         if ended and _comes_late(service, last) and _is_new(service, ended[-1]):
             return _outcome(service, ended[-1])
     if runs and len(wanted) == 1 and goal == _State.RUNNING:
-        return _Slot(Standing.RUNNING, last)
-    return _Slot(Standing.ON_ITS_WAY, last)
+        return _Slot(SlotState.RUNNING, last)
+    return _Slot(SlotState.PENDING, last)
 
 
 def _waits_in_vain(task: api.Task) -> bool:
@@ -201,12 +201,12 @@ def _waits_in_vain(task: api.Task) -> bool:
 
 def _outcome(service: api.Service, last: api.Task) -> _Slot | None:
     if last.status.state == _State.COMPLETE:
-        return _Slot(Standing.COMPLETE, last)
+        return _Slot(SlotState.COMPLETE, last)
     if last.status.state not in _FAILED:
         return None  # it was asked to stop
     if services.is_per_node(service) and not _is_new(service, last):
         return None  # its node does not fit any more
-    return _Slot(Standing.FAILED, last)
+    return _Slot(SlotState.FAILED, last)
 
 
 def _is_loop(service: api.Service, ended: Sequence[api.Task], successor: api.Task) -> bool:
@@ -223,11 +223,11 @@ def _is_loop(service: api.Service, ended: Sequence[api.Task], successor: api.Tas
     if mine and count == len(mine):
         count = max(count, int(successor.annotations.labels.get(labels.RESTART_ATTEMPT, 0)))
     allowed = min(service.spec.task.restart.max_attempts, _MOST_ATTEMPTS)
-    return count >= max(FEW_STARTS, allowed + 1)
+    return count >= max(CRASH_LOOP_THRESHOLD, allowed + 1)
 
 
 def _ended_within(seconds: float, task: api.Task) -> bool:
-    return tasks.lived_seconds(task) < seconds and not tasks.went_with_its_engine(task)
+    return tasks.lived_seconds(task) < seconds and not tasks.lost_engine(task)
 
 
 def _comes_late(service: api.Service, successor: api.Task) -> bool:

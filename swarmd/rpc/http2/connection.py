@@ -16,7 +16,7 @@ import hpack
 from swarmd.rpc.http2 import frames, validation
 from swarmd.rpc.http2.frames import ProtocolError
 from swarmd.rpc.http2.stream import Headers, Stream
-from swarmd.rpc.token_bucket import TokenBucket
+from swarmd.rpc.throttling import TokenBucket
 
 MAX_HEADER_BYTES: Final = 64 << 10
 # The advertised limit is advisory. Decoding more lets us reject the call and keep the connection.
@@ -29,7 +29,7 @@ _STREAMS_PER_TOKEN: Final = 50  # changing the initial window visits every strea
 _SMALL_INCREMENT: Final = 1 << 10
 _SETTING_RANGES: Final = {
     frames.ENABLE_PUSH: range(2),
-    frames.MAX_FRAME_SIZE: range(frames.LONGEST, 1 << 24),
+    frames.MAX_FRAME_SIZE: range(frames.MAX_PAYLOAD_BYTES, 1 << 24),
 }
 _WINDOW: Final = 16 << 20  # refilled on arrival: the streams' own windows bound the memory
 _SLICE: Final = 128 << 10  # of one response, before the next has its turn
@@ -69,14 +69,14 @@ class Connection:
         self._previous_last_id = 0  # before the current `receive`
         self._ready: OrderedDict[int, Stream] = OrderedDict()  # with something to send, in turn
         self._blocked: OrderedDict[int, Stream] = OrderedDict()  # by the connection window
-        self._send_window = self._first_send_window = frames.FIRST_WINDOW
+        self._send_window = self._first_send_window = frames.DEFAULT_WINDOW
         self._consumed = self._unread = 0
         self._paused = False
         self._has_settings = False
         self._final_id: int | None = None  # sent in GOAWAY
         self._output: list[bytes] = []
         self._advertise(limits)
-        self._output.append(frames.window_update(0, _WINDOW - frames.FIRST_WINDOW))
+        self._output.append(frames.window_update(0, _WINDOW - frames.DEFAULT_WINDOW))
 
     @property
     def incomplete(self) -> int | None:
@@ -152,16 +152,16 @@ class Connection:
 
     def _parse(self, data: bytes) -> None:
         at = 0
-        while (start := at + frames.HEAD.size) <= len(data):
-            word, flags, stream_id = frames.HEAD.unpack_from(data, at)
+        while (start := at + frames.HEADER.size) <= len(data):
+            word, flags, stream_id = frames.HEADER.unpack_from(data, at)
             size, kind = word >> 8, word & 0xFF
-            if size > frames.LONGEST or size != _SIZES.get(kind, size):
+            if size > frames.MAX_PAYLOAD_BYTES or size != _SIZES.get(kind, size):
                 reason = f"a frame of type {kind} cannot have {size} bytes"
                 raise ProtocolError(reason, frames.FRAME_SIZE_ERROR)
             if start + size > len(data):
                 break
             at = start + size
-            self._frame(kind, flags, stream_id & frames.LARGEST, data[start:at])
+            self._frame(kind, flags, stream_id & frames.MAX_UINT31, data[start:at])
         self._input = data[at:]
 
     def _frame(self, kind: int, flags: int, stream_id: int, payload: bytes) -> None:
@@ -177,7 +177,7 @@ class Connection:
         elif kind == frames.DATA:
             self._data(flags, stream_id, payload)
         elif kind == frames.WINDOW_UPDATE:
-            self._window_update(stream_id, int.from_bytes(payload) & frames.LARGEST)
+            self._window_update(stream_id, int.from_bytes(payload) & frames.MAX_UINT31)
         elif kind == frames.RST_STREAM:
             self._client_reset(stream_id)
         else:
@@ -214,8 +214,8 @@ class Connection:
         self._block_id, self._block_flags = stream_id, flags
         self._continuations = 0
         if flags & frames.HAS_PRIORITY:
-            _check_priority(stream_id, frames.content(flags & frames.PADDED, payload))
-        self._header_part(flags, frames.content(flags, payload))
+            _check_priority(stream_id, frames.strip_padding(flags & frames.PADDED, payload))
+        self._header_part(flags, frames.strip_padding(flags, payload))
 
     def _header_part(self, flags: int, part: bytes) -> None:
         self._block += part
@@ -248,7 +248,9 @@ class Connection:
         length = validation.check_request(headers)
         if length and ends_stream:
             raise validation.MalformedError
-        stream = self._streams[stream_id] = Stream(self, stream_id, sends=self._first_send_window)
+        stream = self._streams[stream_id] = Stream(
+            self, stream_id, send_window=self._first_send_window
+        )
         stream.request_ended, stream.remaining_length = ends_stream, length
         self._accept(stream, headers)
 
@@ -273,7 +275,7 @@ class Connection:
         if self._consumed > _WINDOW // 4:
             self._control(frames.window_update(0, self._consumed))
             self._consumed = 0
-        data = frames.content(flags & frames.PADDED, payload)
+        data = frames.strip_padding(flags & frames.PADDED, payload)
         stream, last = self._find(stream_id), bool(flags & frames.END_STREAM)
         if not data and not (last and (stream or self._limits.is_proxy)):
             self._charge("empty DATA frames")
@@ -355,7 +357,7 @@ class Connection:
         self._write_output()
 
     def _take(self, stream: Stream) -> None:
-        taken, size = stream.take(min(self._send_window, _SLICE))
+        taken, size = stream.pop_frames(min(self._send_window, _SLICE))
         self._output += taken
         self._control_frames.tokens += _CREDIT_PER_FRAME * len(taken)
         self._send_window -= size
@@ -373,11 +375,11 @@ class Connection:
 
 
 def _check_priority(stream_id: int, priority: bytes) -> None:
-    if int.from_bytes(priority[:4]) & frames.LARGEST == stream_id:
+    if int.from_bytes(priority[:4]) & frames.MAX_UINT31 == stream_id:
         raise ProtocolError(f"stream {stream_id} depends on itself")
 
 
 def _window(size: int) -> int:
-    if size > frames.LARGEST:
+    if size > frames.MAX_UINT31:
         raise ProtocolError("a window of 2 GiB or more", frames.FLOW_CONTROL_ERROR)
     return size

@@ -5,12 +5,12 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-HEAD: Final = struct.Struct(">IBI")
+HEADER: Final = struct.Struct(">IBI")
 """Length and type in one number, flags, stream id."""
 SETTING: Final = struct.Struct(">HI")
-LONGEST: Final = 1 << 14  # a payload that every peer has to take
-FIRST_WINDOW: Final = (1 << 16) - 1
-LARGEST: Final = (1 << 31) - 1  # of windows and stream ids
+MAX_PAYLOAD_BYTES: Final = 1 << 14  # a payload that every peer has to take
+DEFAULT_WINDOW: Final = (1 << 16) - 1
+MAX_UINT31: Final = (1 << 31) - 1  # of windows and stream ids
 
 # Plain numbers: an enum's member takes ten times as long to look up, for every frame.
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS = range(5)
@@ -38,13 +38,13 @@ class ProtocolError(Exception):
 
 
 def frame(kind: int, flags: int, stream_id: int, payload: bytes | memoryview = b"") -> bytes:
-    return HEAD.pack(len(payload) << 8 | kind, flags, stream_id) + payload
+    return HEADER.pack(len(payload) << 8 | kind, flags, stream_id) + payload
 
 
 def data(stream_id: int, body: bytes | memoryview) -> list[bytes]:
     """As many DATA frames as the body needs."""
-    starts = range(0, len(body), LONGEST)
-    return [frame(DATA, 0, stream_id, body[start : start + LONGEST]) for start in starts]
+    starts = range(0, len(body), MAX_PAYLOAD_BYTES)
+    return [frame(DATA, 0, stream_id, body[start : start + MAX_PAYLOAD_BYTES]) for start in starts]
 
 
 def settings(values: Mapping[int, int]) -> bytes:
@@ -59,7 +59,7 @@ def reset(stream_id: int, code: int) -> bytes:
     return frame(RST_STREAM, 0, stream_id, code.to_bytes(4))
 
 
-def content(flags: int, payload: bytes) -> bytes:
+def strip_padding(flags: int, payload: bytes) -> bytes:
     """The payload of DATA or HEADERS without padding and priority; raises ProtocolError."""
     start, end = _PRIORITY_BYTES if flags & HAS_PRIORITY else 0, len(payload)
     if flags & PADDED:

@@ -13,7 +13,7 @@ from swarmd.rpc.http2 import frames
 Headers = Sequence[tuple[bytes, bytes]]
 
 
-class Carrier(Protocol):
+class StreamOwner(Protocol):
     """What a stream asks of its connection."""
 
     def schedule(self, stream: "Stream") -> None:
@@ -29,9 +29,9 @@ class Carrier(Protocol):
 class Stream:
     """For one reader and one writer. Both are cancelled if they wait on a closed stream."""
 
-    def __init__(self, carrier: Carrier, stream_id: int, *, sends: int) -> None:
+    def __init__(self, carrier: StreamOwner, stream_id: int, *, send_window: int) -> None:
         self.id = stream_id
-        self.send_window = sends
+        self.send_window = send_window
         self.request_ended = self.response_ended = False
         self.on_close: Callable[[], None] | None = None
         self.on_data: Callable[[], None] | None = None
@@ -39,7 +39,7 @@ class Stream:
         """The bytes still expected, if the request has a content-length."""
         self._carrier = carrier
         self.closed = False
-        self.read_ahead = self._receive_window = frames.FIRST_WINDOW
+        self.read_ahead = self._receive_window = frames.DEFAULT_WINDOW
         """The bytes that the client may send beyond the current read."""
         self._reading = 0
         self._received = bytearray()
@@ -121,7 +121,7 @@ class Stream:
             if self.on_data is not None:
                 self.on_data()
 
-    def take(self, most: int) -> tuple[list[bytes], int]:
+    def pop_frames(self, most: int) -> tuple[list[bytes], int]:
         """The next frames, and how many bytes of the body are in them."""
         taken = []
         if self._headers:

@@ -9,13 +9,13 @@ from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.errors import CorruptStateError, ResourceExhaustedError, SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
-from swarmd.security.encryption import NotOpenedError, Sealer
-from swarmd.store.backend import Behind, Change, Loaded, Row, corrupt
+from swarmd.security.encryption import DecryptionError, RecordCipher
+from swarmd.store.backend import Change, CompactedError, Row, Snapshot, corrupt_store_error
 from swarmd.store.etcd import keys
 from swarmd.store.etcd.client import EtcdClient
 from swarmd.store.etcd.lease import EtcdLease
 from swarmd.store.etcd.shared_keys import SharedKeys
-from swarmd.store.etcd.transfer import put
+from swarmd.store.etcd.transfer import make_put_request
 
 log = get_logger(__name__)
 _TRIES: Final = 3  # to load
@@ -28,7 +28,7 @@ _PATIENCE_SECONDS: Final = 0.3
 _PATIENCE: Final = 4.0
 
 
-def next_page(rows: int, size: int) -> int:
+def next_page_size(rows: int, size: int) -> int:
     """The size of the next page, from the rows and bytes of the last one (pure)."""
     return max(1, min(_LARGEST_PAGE, 4 * rows, rows * _PAGE_BYTES // max(1, size)))
 
@@ -37,7 +37,12 @@ class EtcdBackend:
     """One store: the manager that holds the lease writes, the others follow."""
 
     def __init__(
-        self, client: EtcdClient, lease: EtcdLease, sealer: Sealer, clock: Clock, random: Random
+        self,
+        client: EtcdClient,
+        lease: EtcdLease,
+        sealer: RecordCipher,
+        clock: Clock,
+        random: Random,
     ) -> None:
         self.lease = lease
         self._client = client
@@ -49,10 +54,10 @@ class EtcdBackend:
         self._patience = _PATIENCE_SECONDS
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         return f"etcd at {self._client.socket}"
 
-    async def load(self) -> Loaded:
+    async def load(self) -> Snapshot:
         """Everything as of one revision, which is not older than the last acknowledged write."""
         backoff = Backoff(0.1, 1.0, self._random)
         for left in reversed(range(_TRIES)):
@@ -69,26 +74,26 @@ class EtcdBackend:
                 await self._clock.sleep(delay)
         raise AssertionError("the last try returns or raises")
 
-    async def _load(self) -> Loaded:
+    async def _load(self) -> Snapshot:
         found, revision = await self._client.get(keys.VERSION)
         rows: list[Row] = []
         start, limit = keys.OBJECTS, _FIRST_PAGE
         while start:
-            answer = await self._client.page(keys.OBJECTS, start, revision, limit)
+            answer = await self._client.get_page(keys.OBJECTS, start, revision, limit)
             rows += [self._row(one) for one in answer.kvs]
             start = answer.kvs[-1].key + b"\0" if answer.more else b""
-            limit = next_page(limit, sum(len(one.value) for one in answer.kvs))
-        record = await self._client.page(keys.DATA_KEYS, keys.DATA_KEYS, revision, 1)
+            limit = next_page_size(limit, sum(len(one.value) for one in answer.kvs))
+        record = await self._client.get_page(keys.DATA_KEYS, keys.DATA_KEYS, revision, 1)
         if record.kvs:
             self.keys.follow(record.kvs[0])
         self._version = int(found.value) if found is not None else 0
         self._revision = revision
-        return Loaded(self._version, rows)
+        return Snapshot(self._version, rows)
 
-    async def newest(self) -> int:
+    async def latest_version(self) -> int:
         """The version at which this manager took the lease: from then on nobody else writes."""
-        self.keys.take(self.lease.data_keys)
-        self.keys.align()
+        self.keys.update_record(self.lease.data_keys)
+        self.keys.select_active_key()
         return self.lease.version
 
     async def commit(self, version: int, rows: Sequence[Row]) -> None:
@@ -101,7 +106,7 @@ class EtcdBackend:
         backoff = Backoff(0.02, 0.2, self._random)
         began, patience = self._clock.monotonic(), self._patience
         unanswered = False
-        while left := self.lease.left:
+        while left := self.lease.remaining:
             try:
                 happened = await self._send(request, version, min(left, patience))
             except UnavailableError as error:
@@ -122,7 +127,7 @@ class EtcdBackend:
             spent = self._clock.monotonic() - began
             self._patience = max(_PATIENCE_SECONDS, _PATIENCE * spent)
             return
-        self.lease.lose()
+        self.lease.mark_lost()
         message = (
             "this manager is no longer the leader: check whether the change was made, then try"
             " again"
@@ -166,9 +171,9 @@ class EtcdBackend:
 
     async def _watch(self) -> AsyncIterator[Change]:
         start = self._revision + 1
-        async for answer in self._client.watch(keys.STORE, keys.after(keys.STORE), start):
+        async for answer in self._client.watch(keys.STORE, keys.prefix_end(keys.STORE), start):
             if answer.compact_revision:
-                raise Behind
+                raise CompactedError
             if answer.canceled:
                 raise UnavailableError(f"etcd ended the watch: {answer.cancel_reason}")
             for change, revision in self._changes(answer.events):
@@ -221,25 +226,25 @@ class EtcdBackend:
         if row.data is None:
             key = keys.object_key(row.kind, row.id)
             return etcd.RequestOp(request_delete_range=etcd.DeleteRangeRequest(key=key))
-        return etcd.RequestOp(request_put=put(row, self.keys.sealer))
+        return etcd.RequestOp(request_put=make_put_request(row, self.keys.cipher))
 
     def _row(self, found: etcd.KeyValue) -> Row:
-        kind, object_id = keys.named(found.key)
-        version, sealed = keys.unpacked(found.value)
+        kind, object_id = keys.parse_object_key(found.key)
+        version, sealed = keys.unpack_value(found.value)
         row = Row(kind, object_id, version, None)
         try:
-            return row._replace(data=self.keys.sealer.open(sealed, row.bound))
-        except NotOpenedError as error:
+            return row._replace(data=self.keys.cipher.decrypt(sealed, row.associated_data))
+        except DecryptionError as error:
             raise self._unreadable(row, error) from error
 
-    def _unreadable(self, row: Row, error: NotOpenedError) -> CorruptStateError:
+    def _unreadable(self, row: Row, error: DecryptionError) -> CorruptStateError:
         if error.wrong_key:
             return CorruptStateError(
-                f"{self.place} is sealed under another data key than the one in "
-                f"{self.keys.sealer.home}: this node's state is not of this cluster, or of another "
+                f"{self.location} is sealed under another data key than the one in "
+                f"{self.keys.cipher.key_path}: this node's state is not of this cluster, or of another "
                 "time"
             )
-        return corrupt(self.place, f"{row.kind} {row.id}: {error}")
+        return corrupt_store_error(self.location, f"{row.kind} {row.id}: {error}")
 
     def _changes(self, events: Sequence[Any]) -> list[tuple[Change | None, int]]:
         """The transactions of these events: etcd never splits one over two answers.
@@ -252,18 +257,18 @@ class EtcdBackend:
             if event.kv.key == keys.VERSION:
                 changes.append((Change(int(event.kv.value), rows), event.kv.mod_revision))
                 rows = []
-            elif event.kv.key in {keys.DATA_KEYS, keys.RESEALED}:
+            elif event.kv.key in {keys.DATA_KEYS, keys.REENCRYPTED}:
                 if event.kv.key == keys.DATA_KEYS:
                     self.keys.follow(event.kv)
                 changes.append((None, event.kv.mod_revision))
                 rows = []
             elif event.type == etcd.Event.DELETE:
-                rows.append(Row(*keys.named(event.kv.key), 0, None))
+                rows.append(Row(*keys.parse_object_key(event.kv.key), 0, None))
             else:
                 rows.append(self._row(event.kv))
         if rows:
             raise SwarmError(
-                f"{self.place} has changes that belong to no transaction: does another program"
+                f"{self.location} has changes that belong to no transaction: does another program"
                 " write to it?"
             )
         return changes

@@ -13,11 +13,11 @@ from grpc import aio
 from swarmd.api.protos import etcd_pb2 as etcd
 from swarmd.api.protos import etcd_pb2_grpc as services
 from swarmd.errors import ResourceExhaustedError, SwarmError, UnavailableError
-from swarmd.store.etcd.keys import after
+from swarmd.store.etcd.keys import prefix_end
 from swarmd.system.escaping import grpc_target
 
 A = TypeVar("A")
-CALL_SECONDS: Final = 5.0
+CALL_TIMEOUT_SECONDS: Final = 5.0
 OPTIONS: Final = (
     ("grpc.max_receive_message_length", -1),
     ("grpc.max_send_message_length", -1),
@@ -45,26 +45,29 @@ class EtcdClient:
         await self._channel.close(None)
 
     async def call(
-        self, method: Callable[..., Awaitable[A]], request: object, seconds: float = CALL_SECONDS
+        self,
+        method: Callable[..., Awaitable[A]],
+        request: object,
+        timeout_seconds: float = CALL_TIMEOUT_SECONDS,
     ) -> A:
         """One call of one of the stubs' methods, with its errors turned into ours."""
         try:
-            return await method(request, timeout=seconds, wait_for_ready=True)
+            return await method(request, timeout=timeout_seconds, wait_for_ready=True)
         except aio.AioRpcError as error:
-            raise from_etcd(error) from error
+            raise from_etcd_error(error) from error
 
-    async def status(self, seconds: float = CALL_SECONDS) -> etcd.StatusResponse:
+    async def status(self, timeout_seconds: float = CALL_TIMEOUT_SECONDS) -> etcd.StatusResponse:
         """Of this host's etcd, which answers without a quorum too: its `leader` is 0 then."""
-        return await self.call(self.maintenance.Status, etcd.StatusRequest(), seconds)
+        return await self.call(self.maintenance.Status, etcd.StatusRequest(), timeout_seconds)
 
     async def get(
-        self, key: bytes, seconds: float = CALL_SECONDS
+        self, key: bytes, timeout_seconds: float = CALL_TIMEOUT_SECONDS
     ) -> tuple[etcd.KeyValue | None, int]:
         """The key, as of the last acknowledged write of anyone, and the revision of that."""
-        answer = await self.call(self._kv.Range, etcd.RangeRequest(key=key), seconds)
+        answer = await self.call(self._kv.Range, etcd.RangeRequest(key=key), timeout_seconds)
         return (answer.kvs[0] if answer.kvs else None), answer.header.revision
 
-    async def look(self, key: bytes) -> tuple[etcd.KeyValue | None, int]:
+    async def get_local(self, key: bytes) -> tuple[etcd.KeyValue | None, int]:
         """The key as this host's etcd has it, which may be behind, and the revision that it is at.
 
         It asks nobody: a question to the member that leads the raft is lost where that has just
@@ -74,34 +77,34 @@ class EtcdClient:
         answer = await self.call(self._kv.Range, request)
         return (answer.kvs[0] if answer.kvs else None), answer.header.revision
 
-    async def page(self, prefix: bytes, start: bytes, revision: int, limit: int) -> Any:
+    async def get_page(self, prefix: bytes, start: bytes, revision: int, limit: int) -> Any:
         """Up to that many keys of a prefix, from `start` on, as of that revision; of 0, as of now.
 
         A revision that `get` gave this host's etcd has: it asks nobody for that.
         """
         request = etcd.RangeRequest(
             key=start,
-            range_end=after(prefix),
+            range_end=prefix_end(prefix),
             limit=limit,
             revision=revision,
             serializable=bool(revision),
         )
-        return await self.call(self._kv.Range, request, seconds=30)
+        return await self.call(self._kv.Range, request, timeout_seconds=30)
 
     async def txn(
-        self, request: etcd.TxnRequest, seconds: float = CALL_SECONDS
+        self, request: etcd.TxnRequest, timeout_seconds: float = CALL_TIMEOUT_SECONDS
     ) -> etcd.TxnResponse:
-        return await self.call(self._kv.Txn, request, seconds)
+        return await self.call(self._kv.Txn, request, timeout_seconds)
 
     async def compact(self, revision: int) -> None:
         """Keep nothing that was replaced by then; returns when its room is free."""
         request = etcd.CompactionRequest(revision=revision, physical=True)
-        await self.call(self._kv.Compact, request, seconds=30)
+        await self.call(self._kv.Compact, request, timeout_seconds=30)
 
-    async def grant(self, seconds: int, patience: float = CALL_SECONDS) -> int:
+    async def grant(self, ttl: int, timeout_seconds: float = CALL_TIMEOUT_SECONDS) -> int:
         """A new lease's id; it ends that long after its last keepalive, or a little later."""
-        request = etcd.LeaseGrantRequest(TTL=seconds)
-        return (await self.call(self._lease.LeaseGrant, request, patience)).ID
+        request = etcd.LeaseGrantRequest(TTL=ttl)
+        return (await self.call(self._lease.LeaseGrant, request, timeout_seconds)).ID
 
     async def revoke(self, lease: int) -> None:
         await self.call(self._lease.LeaseRevoke, etcd.LeaseRevokeRequest(ID=lease))
@@ -119,14 +122,14 @@ class EtcdClient:
             async for answer in stream:
                 yield answer
         except aio.AioRpcError as error:
-            raise from_etcd(error) from error
+            raise from_etcd_error(error) from error
         finally:
             stream.cancel()
         message = "etcd ended the watch"
         raise UnavailableError(message)
 
 
-def from_etcd(error: grpc.RpcError) -> SwarmError:
+def from_etcd_error(error: grpc.RpcError) -> SwarmError:
     """What a failed call means: the quorum's state, in a sentence for the caller."""
     details = str(error.details()).removeprefix("etcdserver: ")
     if "space exceeded" in details:

@@ -40,43 +40,43 @@ class KeyRecord:
         return self.ids[-1]
 
     @property
-    def handed_out(self) -> bool:
+    def is_distributing(self) -> bool:
         return self.seals != self.newest
 
     @property
-    def resealing(self) -> bool:
-        return len(self.ids) > 1 and not self.handed_out
+    def is_reencrypting(self) -> bool:
+        return len(self.ids) > 1 and not self.is_distributing
 
     @property
-    def used(self) -> frozenset[str]:
+    def ids_in_use(self) -> frozenset[str]:
         """The keys that values may be under."""
-        return frozenset((self.seals,) if self.handed_out else self.ids)
+        return frozenset((self.seals,) if self.is_distributing else self.ids)
 
-    def with_next(self, key_id: str) -> Self:
+    def start_rotation(self, key_id: str) -> Self:
         """A copy with `key_id` as the key that is being distributed."""
         return replace(self, ids=(self.seals, key_id), exposed=False)
 
-    def given_up(self) -> Self:
+    def abort_rotation(self) -> Self:
         """What was handed out is not to be used."""
         return replace(self, ids=(self.seals,), exposed=True)
 
-    def noted_exposed(self) -> Self:
+    def mark_exposed(self) -> Self:
         return replace(self, exposed=True)
 
-    def switched(self) -> Self:
+    def activate_newest(self) -> Self:
         return replace(self, seals=self.newest)
 
-    def settled(self) -> Self:
+    def finish_rotation(self) -> Self:
         return replace(self, ids=(self.newest,))
 
 
 class Step(Enum):
     NOTHING = "nothing"
-    NOTE_EXPOSED = "the newest key is in the clear"
-    HAND_OUT = "make a key"
-    GIVE_UP = "give up the key that was handed out"
-    SWITCH = "seal under the new key"
-    RESEAL = "seal the rest anew"
+    MARK_EXPOSED = "the newest key is in the clear"
+    DISTRIBUTE = "make a key"
+    ABORT = "give up the key that was handed out"
+    ACTIVATE = "seal under the new key"
+    REENCRYPT = "seal the rest anew"
 
 
 def next_step(
@@ -87,13 +87,13 @@ def next_step(
     `own`: the keys in its file. `held`: for each member, by etcd's number, those that it is known
     to hold. `locked`: the managers' key files are sealed, as the cluster has it.
     """
-    if record.handed_out:
+    if record.is_distributing:
         if not locked or record.newest not in own:  # the leader that made it may be gone with it
-            return Step.GIVE_UP
+            return Step.ABORT
         everywhere = all(record.newest in ids for ids in held.values())
-        return Step.SWITCH if everywhere else Step.NOTHING
+        return Step.ACTIVATE if everywhere else Step.NOTHING
     if not locked and not record.exposed:
-        return Step.NOTE_EXPOSED
-    if record.resealing:
-        return Step.RESEAL
-    return Step.HAND_OUT if locked and record.exposed else Step.NOTHING
+        return Step.MARK_EXPOSED
+    if record.is_reencrypting:
+        return Step.REENCRYPT
+    return Step.DISTRIBUTE if locked and record.exposed else Step.NOTHING

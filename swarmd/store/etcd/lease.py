@@ -16,11 +16,11 @@ from swarmd.clock import Clock, time_limit
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.store.etcd.client import EtcdClient
-from swarmd.store.etcd.keeper import Keeper
+from swarmd.store.etcd.keepalive import KeepaliveThread
 from swarmd.store.etcd.keys import DATA_KEYS, LEADER, VERSION
 
 log = get_logger(__name__)
-GUARD: Final = "will"  # the socket of the etcd worker's LeaseGuard, beside etcd's own
+GUARD_SOCKET: Final = "will"  # the socket of the etcd worker's LeaseGuard, beside etcd's own
 _VACANT: Final = etcd.Compare(
     result=etcd.Compare.EQUAL, target=etcd.Compare.CREATE, key=LEADER, create_revision=0
 )
@@ -36,14 +36,14 @@ class EtcdLease:
     """Campaigns under a node's id; `seconds` is how long a silent leader is one."""
 
     def __init__(
-        self, client: EtcdClient, node_id: str, seconds: int, clock: Clock, random: Random
+        self, client: EtcdClient, node_id: str, ttl: int, clock: Clock, random: Random
     ) -> None:
         self._client = client
         self._node_id = node_id
-        self._seconds = seconds
+        self._seconds = ttl
         self._clock = clock
         self._random = random
-        self._keeper: Keeper | None = None
+        self._keeper: KeepaliveThread | None = None
         self._lost = asyncio.Event()
         self._rests = 0.0
         self._slowness = 1
@@ -59,14 +59,14 @@ class EtcdLease:
 
     @property
     def held(self) -> bool:
-        return self.left > 0
+        return self.remaining > 0
 
     @property
-    def left(self) -> float:
+    def remaining(self) -> float:
         """Seconds for which it is surely ours, whatever happens; 0 while it is not."""
         if self._keeper is None or self._lost.is_set():
             return 0.0
-        return max(0.0, self._keeper.left)
+        return max(0.0, self._keeper.remaining)
 
     @property
     def lost(self) -> asyncio.Event:
@@ -81,12 +81,12 @@ class EtcdLease:
         """Return once another leads, or none, than when this was asked."""
         await self._changed.wait()
 
-    def give_away(self) -> None:
+    def step_down(self) -> None:
         """End the leadership; this manager's next campaign begins a while later."""
         self._rests = _REST_SECONDS
         self._lost.set()
 
-    def lose(self) -> None:
+    def mark_lost(self) -> None:
         """Another manager holds the lease: no write of this one counts any more."""
         self._lost.set()
 
@@ -117,7 +117,7 @@ class EtcdLease:
     async def _guard(self, lease: int) -> None:
         """Register the lease, so that it is released if this process ends."""
         backoff = Backoff(0.1, 5.0, self._random)
-        path = self._client.socket.with_name(GUARD)
+        path = self._client.socket.with_name(GUARD_SOCKET)
         while True:
             try:
                 reader, writer = await asyncio.open_unix_connection(path)
@@ -155,7 +155,7 @@ class EtcdLease:
     async def _wait_vacant(self) -> None:
         """Return once nobody leads, as far as this host's etcd knows."""
         while True:
-            found, revision = await self._client.look(LEADER)
+            found, revision = await self._client.get_local(LEADER)
             self._see(found.value.decode() if found is not None else "")
             if found is None:
                 return
@@ -223,12 +223,12 @@ class EtcdLease:
             with contextlib.suppress(RuntimeError):  # the loop is closed: nobody is left to tell
                 loop.call_soon_threadsafe(lost.set)
 
-        self._keeper = Keeper(
+        self._keeper = KeepaliveThread(
             self._client.socket,
             lease,
-            seconds=seconds,
-            since=since,
+            ttl=seconds,
+            granted_at=since,
             clock=self._clock,
-            ended=ended,
+            on_expired=ended,
         )
         self._keeper.start()

@@ -36,13 +36,13 @@ _SECTOR: Final = 512
 _FLOCK: Final = "hhqqi4x"  # struct flock: type, whence, start, length, pid
 
 
-class DamagedLogError(CorruptStateError):
+class CorruptLogError(CorruptStateError):
     """`place` is the file, and where in it."""
 
     def __init__(self, place: str, why: str) -> None:
         super().__init__(f"{place} is damaged: {why}")
-        self.place = place
-        self.why = why
+        self.location = place
+        self.reason = why
 
 
 class Record(NamedTuple):
@@ -50,11 +50,11 @@ class Record(NamedTuple):
 
     type: int
     data: bytes
-    place: str
+    location: str
 
 
 @dataclass(slots=True)
-class End:
+class LogTail:
     """Where a log ends, once its records were read: there goes the next one.
 
     `torn` says where a last record was not whole, if it was not, and how much the file has from
@@ -64,30 +64,30 @@ class End:
     path: Path = field(default_factory=Path)
     offset: int = 0
     crc: int = 0
-    torn: str = ""
+    torn_write: str = ""
 
 
 class _TornError(Exception):
     pass
 
 
-def segments(directory: Path, index: int) -> list[Path]:
+def find_segments(directory: Path, index: int) -> list[Path]:
     """The files from the one in which that index is, in order; raises DamagedLogError."""
     named = {path: _NAME.fullmatch(path.name) for path in sorted(directory.glob("*.wal"))}
     found = [(path, int(m[1], 16), int(m[2], 16)) for path, m in named.items() if m]
     first = max((n for n, (_, _, begin) in enumerate(found) if begin <= index), default=None)
     if first is None:
-        raise DamagedLogError(
+        raise CorruptLogError(
             str(directory), f"no file of it has the entries from index {index} on"
         )
     needed = found[first:]
     for (_, number, _), (path, following, _) in pairwise(needed):
         if following != number + 1:
-            raise DamagedLogError(str(directory), f"files are missing before {path.name}")
+            raise CorruptLogError(str(directory), f"files are missing before {path.name}")
     return [path for path, _, _ in needed]
 
 
-def records(paths: Sequence[Path], end: End) -> Iterator[Record]:
+def read_records(paths: Sequence[Path], end: LogTail) -> Iterator[Record]:
     """What is in these segments, all of it verified; raises DamagedLogError."""
     for path in paths:
         end.path, end.offset = path, 0
@@ -100,18 +100,18 @@ def records(paths: Sequence[Path], end: End) -> Iterator[Record]:
                 end.crc = _checked(record, end.crc, frame, end.offset, place)
             except _TornError as error:
                 if path != paths[-1]:
-                    raise DamagedLogError(
+                    raise CorruptLogError(
                         place, f"{error}, and it is not the end of the log"
                     ) from error
                 left = len(data.rstrip(b"\0")) - end.offset
-                end.torn = f"{path}, at offset {end.offset} ({left} bytes)"
+                end.torn_write = f"{path}, at offset {end.offset} ({left} bytes)"
                 return
             if record.type != _CHECKSUM:
                 yield Record(record.type, record.data, place)
             end.offset = behind
 
 
-def append(end: End, wanted: Sequence[tuple[int, bytes]]) -> None:
+def append(end: LogTail, wanted: Sequence[tuple[int, bytes]]) -> None:
     """Write records, by type and data, where the log ends: all of them or, after a crash, none.
 
     They are on the disk on return; what a crash had left there of a record is gone. Raises
@@ -120,7 +120,7 @@ def append(end: End, wanted: Sequence[tuple[int, bytes]]) -> None:
     frames = b""
     for kind, data in wanted:
         end.crc = crc32c.update(end.crc, data)
-        frames += frame(LogRecord(type=kind, crc=end.crc, data=data))
+        frames += encode_frame(LogRecord(type=kind, crc=end.crc, data=data))
     with end.path.open("r+b") as file:
         lock = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
         fcntl.fcntl(file, fcntl.F_OFD_SETLK, lock)  # etcd's own; it goes with the file
@@ -128,10 +128,10 @@ def append(end: End, wanted: Sequence[tuple[int, bytes]]) -> None:
         file.seek(0)
         written = file.read(end.offset) + frames
         replace_file(end.path, written.ljust(size, b"\0"))
-    end.offset, end.torn = end.offset + len(frames), ""
+    end.offset, end.torn_write = end.offset + len(frames), ""
 
 
-def frame(record: LogRecord) -> bytes:
+def encode_frame(record: LogRecord) -> bytes:
     """The record as it stands in a segment."""
     data = record.SerializeToString()
     padding = -len(data) % _LENGTH_BYTES
@@ -158,14 +158,14 @@ def _checked(record: LogRecord, crc: int, frame: bytes, offset: int, place: str)
     """The checksum so far with this record; raises DamagedLogError or _TornError."""
     if record.type == _CHECKSUM:
         if crc not in (0, record.crc):
-            raise DamagedLogError(place, "the files do not follow one another")
+            raise CorruptLogError(place, "the files do not follow one another")
         return record.crc
     crc = crc32c.update(crc, record.data)
     if crc == record.crc and record.type >= 0:
         return crc
     if _has_blank_sector(frame, offset + _LENGTH_BYTES):
         raise _TornError("a record is not whole")
-    raise DamagedLogError(place, "the checksum of a record is wrong")
+    raise CorruptLogError(place, "the checksum of a record is wrong")
 
 
 def _has_blank_sector(frame: bytes, begin: int) -> bool:

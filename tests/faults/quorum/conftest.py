@@ -9,8 +9,8 @@ from typing import Final
 import pytest
 
 from tests.support.cluster import RealNode, wait
-from tests.support.disks import mounting
-from tests.support.quorum import Managers, formed, why_not
+from tests.support.disks import tmpfs_mounts
+from tests.support.quorum import Managers, manager_cluster, skip_reason
 from tests.support.shifted_clock import ShiftedClock
 from tests.support.shifted_clock import why_not as why_no_clock
 
@@ -19,18 +19,18 @@ TASKS: Final = 6
 _DISK: Final = "size=500m"  # etcd keeps five files of 64 MiB of its log
 
 
-class Three(Managers):
+class QuorumCluster(Managers):
     """`clocks` are the nodes' own, and so are their small disks, where this host can make such."""
 
     clocks: dict[RealNode, ShiftedClock]
 
 
 @pytest.fixture(scope="package")
-def cluster() -> Iterator[Three]:
-    if why_not():
-        pytest.skip(why_not())
+def cluster() -> Iterator[QuorumCluster]:
+    if skip_reason():
+        pytest.skip(skip_reason())
     clocks: dict[RealNode, ShiftedClock] = {}
-    with tempfile.TemporaryDirectory(prefix="swd") as directory, mounting() as mount:
+    with tempfile.TemporaryDirectory(prefix="swd") as directory, tmpfs_mounts() as mount:
 
         def make(_: int) -> RealNode:
             disk = mount(_DISK) / "state" if os.getuid() == 0 else None
@@ -40,8 +40,8 @@ def cluster() -> Iterator[Three]:
                 node.environment |= clocks[node].environment
             return node
 
-        with formed(3, make) as managers:
-            cluster = Three(managers.nodes)
+        with manager_cluster(3, make) as managers:
+            cluster = QuorumCluster(managers.nodes)
             cluster.clocks = clocks
             first = managers.nodes[0]
             # On a busy machine a killed node is away for long; its tasks are not to be given up.
@@ -52,16 +52,16 @@ def cluster() -> Iterator[Three]:
 
 
 @pytest.fixture
-def three(cluster: Three) -> Three:
+def three(cluster: QuorumCluster) -> QuorumCluster:
     """All of them whole."""
-    cluster.wait_whole()
+    cluster.wait_healthy()
     return cluster
 
 
 @pytest.fixture
-def managers(three: Three) -> Iterator[Three]:
+def managers(three: QuorumCluster) -> Iterator[QuorumCluster]:
     """The tasks that run before the test run after it, the same processes."""
     before = three.nodes[0].wait_running(three.service, TASKS)
     yield three
-    three.wait_whole()
+    three.wait_healthy()
     wait(lambda: three.nodes[0].running(three.service) == before, "the very same tasks")

@@ -27,13 +27,13 @@ def test_files_that_are_damaged_or_of_another_time_are_named_and_nothing_is_chan
     members, key = node.state_dir / "etcd/quorum.json", StateDir(node.state_dir).node_key
     for path, spoil, why in (
         (members, lambda: members.write_bytes(members.read_bytes()[:40]), "which managers keep"),
-        (key, lambda: data_key.adopt(key, [b"x" * 32]), "sealed under another data key"),
+        (key, lambda: data_key.replace_keys(key, [b"x" * 32]), "sealed under another data key"),
     ):
         sound = path.read_bytes()
         spoil()
-        status, said = node.refused(120)
+        status, said = node.run_until_exit(120)
         assert 78 == status, said
         assert str(path) in said
         assert why in said
         path.write_bytes(sound)
-    three.wait_whole()
+    three.wait_healthy()

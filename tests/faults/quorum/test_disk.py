@@ -28,7 +28,7 @@ def test_disks_are_full_one_after_the_other(managers: Managers) -> None:
 def goes_on_without(managers: Managers, full: Sequence[RealNode]) -> None:
     others = [node for node in managers.nodes if node not in full]
     ballast = [fill(node.state_dir.parent) for node in full]
-    with managers.load(clients=2, at=others) as load:
+    with managers.load(clients=2, nodes=others) as load:
         kept = [write_big(others[0]) for _ in range(8)]
         load.wait_written(30)
     load.check()
@@ -79,4 +79,4 @@ def write_big(node: RealNode) -> str | None:
 def make_room(managers: Managers, ballast: Sequence[Path]) -> None:
     for one in ballast:
         one.unlink()
-    managers.wait_whole()
+    managers.wait_healthy()

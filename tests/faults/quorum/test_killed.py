@@ -12,7 +12,7 @@ import grpc
 import pytest
 
 from swarmd import api
-from tests.fakes.running_node import lives
+from tests.fakes.running_node import is_alive
 from tests.support.cluster import RealNode, wait
 from tests.support.quorum import (
     FAILOVER_SECONDS,
@@ -21,7 +21,7 @@ from tests.support.quorum import (
     host_pids,
     node_id,
     signal_all,
-    stopped,
+    suspend,
 )
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
@@ -71,7 +71,7 @@ def test_a_follower_is_killed(managers: Managers, victim: Victim) -> None:
 @pytest.mark.parametrize("victim", [manager, etcd, host_pids])
 def test_a_leader_is_stopped_for_two_seconds(managers: Managers, victim: Victim) -> None:
     with managers.load() as load:
-        with stopped(victim(managers.leader)):
+        with suspend(victim(managers.leader)):
             time.sleep(2)
         load.wait_written(30)
     load.check()
@@ -81,10 +81,10 @@ def test_a_deposed_leader_that_wakes_after_a_while_writes_nothing_of_its_own(
     managers: Managers,
 ) -> None:
     deposed = managers.leader
-    deposed.forget_log()
+    deposed.clear_log()
     # Clients of the stopped one, too: what they asked it meanwhile is the first that it finds.
-    with managers.load(clients=6, patience=60) as load:
-        with stopped(but_the_agent(deposed)):
+    with managers.load(clients=6, timeout=60) as load:
+        with suspend(but_the_agent(deposed)):
             wait(
                 lambda: managers.leader_at(managers.others(deposed)) != node_id(deposed), "another"
             )
@@ -109,7 +109,7 @@ def test_all_three_are_killed_amid_a_thousand_creates(managers: Managers) -> Non
         thread.join(60)
     for node in random.sample(managers.nodes, 3):
         node.spawn()
-    managers.wait_whole()
+    managers.wait_healthy()
     for node in managers.nodes:
         found = node.call("ListConfigs", api.ListConfigsRequest()).configs
         assert set() == set(acknowledged) - {one.id for one in found}
@@ -131,9 +131,9 @@ def create_many(node: RealNode, number: int, acknowledged: list[str]) -> None:
 def test_a_leader_that_is_stopped_hands_over(managers: Managers) -> None:
     leader, others = managers.leader, managers.followers
     pid = leader.pid
-    with managers.load(at=others) as load:
+    with managers.load(nodes=others) as load:
         os.kill(pid, signal.SIGTERM)
         load.wait_written(20)
     load.check()
-    wait(lambda: not lives(pid), "its end")  # or it would not be started again
+    wait(lambda: not is_alive(pid), "its end")  # or it would not be started again
     assert load.longest_gap() < FAILOVER_SECONDS

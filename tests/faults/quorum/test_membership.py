@@ -14,13 +14,13 @@ from tests.support.cluster import RealNode, wait
 from tests.support.quorum import (
     Managers,
     etcd_pid,
+    get_node,
     is_plain_worker,
-    is_reached,
-    joining,
-    listed,
+    is_reachable,
+    join_environment,
     node_id,
-    stopped,
-    without_quorum,
+    suspend,
+    wait_quorum_error,
 )
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(600)]
@@ -35,8 +35,8 @@ def ctl(node: RealNode, *words: str) -> str:
 def promote(at: RealNode, node: RealNode) -> None:
     """And wait until it answers as a manager."""
     ctl(at, "node", "promote", node_id(node))
-    wait(lambda: is_reached(at, node_id(node)), "promoted", 120)
-    wait(lambda: is_reached(node, node_id(at)), "answers as a manager", 120)
+    wait(lambda: is_reachable(at, node_id(node)), "promoted", 120)
+    wait(lambda: is_reachable(node, node_id(at)), "answers as a manager", 120)
 
 
 def refusal(at: RealNode, certificates: NodeCertificates) -> str:
@@ -66,9 +66,9 @@ def test_a_manager_is_demoted_and_promoted_again_under_load(three: Managers):
     pids = others[0].wait_running(three.service, TASKS)
     copied = NodeCertificates.load(StateDir(node.state_dir))
     assert ["", ""] == [refusal(one, copied) for one in others]
-    with three.load(at=others) as load:
+    with three.load(nodes=others) as load:
         ctl(others[0], "node", "demote", node_id(node))
-        wait(lambda: listed(others[0], node_id(node)).role == api.NodeRole.WORKER, "a worker")
+        wait(lambda: get_node(others[0], node_id(node)).role == api.NodeRole.WORKER, "a worker")
         for one in others:
             assert refusal(one, copied).startswith("PERMISSION_DENIED: permission denied: this")
         wait(lambda: is_plain_worker(node), "demoted", 120)
@@ -83,7 +83,7 @@ def test_a_leader_that_is_demoted_hands_over_and_one_that_leaves_is_missed_by_no
     three: Managers,
 ):
     first, (second, last) = three.leader, three.followers
-    with three.load(at=[second, last]) as load:
+    with three.load(nodes=[second, last]) as load:
         ctl(first, "node", "demote", node_id(first))
         wait(lambda: is_plain_worker(first), "demoted", 120)
         load.wait_written()
@@ -92,7 +92,7 @@ def test_a_leader_that_is_demoted_hands_over_and_one_that_leaves_is_missed_by_no
     name = node_id(second)
     left = second.swarmd("leave")
     assert left.returncode == 0, left.stderr
-    wait(lambda: listed(last, name).role == api.NodeRole.WORKER, "a worker")
+    wait(lambda: get_node(last, name).role == api.NodeRole.WORKER, "a worker")
     last.remove_service(last.create_service("true", replicas=0))  # writes go on, by one vote
     alone = last.swarmd("leave")
     assert (1, True) == (alone.returncode, "the cluster is lost" in alone.stderr)
@@ -100,23 +100,23 @@ def test_a_leader_that_is_demoted_hands_over_and_one_that_leaves_is_missed_by_no
     assert "last manager" in refused.stderr
 
     ctl(last, "node", "remove", "--force", name)  # its tasks are replaced at once
-    second.environment |= joining(last)
+    second.environment |= join_environment(last)
     ctl(last, "node", "promote", node_id(first))
-    three.wait_whole()
+    three.wait_healthy()
 
 
 def test_where_a_demotion_would_cost_the_quorum_it_is_refused_or_forced(three: Managers):
     first, (second, away) = three.leader, three.followers
     lost, name = node_id(away), node_id(second)
     away.kill_all()
-    wait(lambda: not is_reached(first, lost), "seen as away")
+    wait(lambda: not is_reachable(first, lost), "seen as away")
     refused = first.ctl("node", "demote", name)
     assert (1, True) == (refused.returncode, "which is no quorum" in refused.stderr)
-    assert listed(first, name).spec.desired_role == api.NodeRole.MANAGER
+    assert get_node(first, name).spec.desired_role == api.NodeRole.MANAGER
 
     forced = first.ctl("node", "demote", "--force", name)
     assert (0, True) == (forced.returncode, "no call answered until it is back" in forced.stderr)
-    said = without_quorum(first)
+    said = wait_quorum_error(first)
     assert "1 of the 2 managers cannot be reached" in said
     assert f"at {away.remote}), and 2 have to run" in said
     status = first.swarmd("status")
@@ -124,7 +124,7 @@ def test_where_a_demotion_would_cost_the_quorum_it_is_refused_or_forced(three: M
     away.spawn()
     wait(lambda: is_plain_worker(second), "demoted once there is a quorum again", 120)
     promote(first, second)
-    three.wait_whole()
+    three.wait_healthy()
 
 
 @pytest.mark.parametrize("part", ["manager", "etcd"])
@@ -134,8 +134,8 @@ def test_a_manager_of_which_a_part_hangs_counts_as_away(three: Managers, part: s
         "manager": [hung.pid, hung.worker_pid("manager")],
         "etcd": [hung.pid, hung.worker_pid("etcd"), etcd_pid(hung)],
     }
-    with stopped(pids[part]):
-        wait(lambda: not is_reached(first, node_id(hung)), "seen as away")
+    with suspend(pids[part]):
+        wait(lambda: not is_reachable(first, node_id(hung)), "seen as away")
         refused = first.ctl("node", "demote", node_id(second))
     assert (1, True) == (refused.returncode, "which is no quorum" in refused.stderr)
-    three.wait_whole()
+    three.wait_healthy()

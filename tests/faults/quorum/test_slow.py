@@ -14,7 +14,7 @@ import pytest
 from swarmd import api
 from swarmd.api import times
 from swarmd.state.state_dir import StateDir
-from tests.faults.quorum.conftest import Three
+from tests.faults.quorum.conftest import QuorumCluster
 from tests.support.cluster import RealNode, wait
 from tests.support.quorum import etcd_pid, node_id
 from tests.support.shifted_clock import why_not as why_no_clock
@@ -27,10 +27,10 @@ _HOUR, _DAY = 3_600, 86_400
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _from_here(cluster: Three) -> None:
+def _from_here(cluster: QuorumCluster) -> None:
     """What others here had them say is no word on these tests."""
     for node in cluster.nodes:
-        node.forget_log()
+        node.clear_log()
 
 
 @contextlib.contextmanager
@@ -55,24 +55,28 @@ def _is_traced(pid: int) -> bool:
     return "TracerPid:\t0\n" not in Path(f"/proc/{pid}/status").read_text()
 
 
-def test_a_follower_with_a_slow_disk_holds_nobody_up(managers: Three) -> None:
+def test_a_follower_with_a_slow_disk_holds_nobody_up(managers: QuorumCluster) -> None:
     leader, slow = managers.leader, managers.followers[0]
-    with managers.load(at=managers.others(slow)) as load, slow_disk(slow):
+    with managers.load(nodes=managers.others(slow)) as load, slow_disk(slow):
         load.wait_written(60)
         assert node_id(leader) == managers.leader_at(managers.others(slow))
     load.check()
 
 
-def test_a_leader_with_a_slow_disk_loses_nothing_and_says_what_is_wrong(managers: Three) -> None:
+def test_a_leader_with_a_slow_disk_loses_nothing_and_says_what_is_wrong(
+    managers: QuorumCluster,
+) -> None:
     leader = managers.leader
-    with managers.load(patience=60) as load:
+    with managers.load(timeout=60) as load:
         with slow_disk(leader):
             load.wait_written(6, 120)
         load.wait_written(10)
     load.check()
 
 
-def test_two_sluggish_disks_of_three_slow_down_every_write_and_lose_none(managers: Three) -> None:
+def test_two_sluggish_disks_of_three_slow_down_every_write_and_lose_none(
+    managers: QuorumCluster,
+) -> None:
     with managers.load() as load:
         with slow_disk(*managers.nodes[:2], seconds=_SLUGGISH_SECONDS):
             load.wait_written(8)
@@ -80,7 +84,9 @@ def test_two_sluggish_disks_of_three_slow_down_every_write_and_lose_none(manager
     load.check()
 
 
-def test_two_disks_of_three_that_are_too_slow_for_a_quorum_lose_nothing(managers: Three) -> None:
+def test_two_disks_of_three_that_are_too_slow_for_a_quorum_lose_nothing(
+    managers: QuorumCluster,
+) -> None:
     with managers.load() as load:
         with slow_disk(*managers.nodes[:2]):
             time.sleep(4)  # no raft is led so, or hardly ever
@@ -92,7 +98,7 @@ def test_two_disks_of_three_that_are_too_slow_for_a_quorum_lose_nothing(managers
 
 
 @pytest.mark.parametrize("which", ["leader", "follower"])
-def test_a_clock_that_jumps_moves_nothing(managers: Three, which: str) -> None:
+def test_a_clock_that_jumps_moves_nothing(managers: QuorumCluster, which: str) -> None:
     if why_no_clock():
         pytest.skip(why_no_clock())
     leader = managers.leader
@@ -112,7 +118,7 @@ def test_a_clock_that_jumps_moves_nothing(managers: Three, which: str) -> None:
 
 
 def test_managers_that_were_all_off_for_longer_than_their_certificates_last_come_back(
-    managers: Three,
+    managers: QuorumCluster,
 ) -> None:
     if why_no_clock():
         pytest.skip(why_no_clock())

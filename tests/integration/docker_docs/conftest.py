@@ -18,9 +18,9 @@ from swarmd.ctl.main import main
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.server import make_server
 from swarmd.store import MemoryBackend, Store
-from tests.integration.rpc.probe import ME, running
-from tests.support import builders, stored
-from tests.unit.manager.control.calls import OnlyMember
+from tests.integration.rpc.probe import SERVER_CERTIFICATES, run_server
+from tests.support import builders, store_helpers
+from tests.unit.manager.control.calls import SingleManager
 from workers.manager.control.pages import PagesServicer
 from workers.manager.control.server import ControlServicer
 
@@ -102,21 +102,21 @@ async def _idle() -> None:
 async def _serve(swarm: Swarm, ready: threading.Event, network_driver: str) -> None:
     clock = SystemClock()
     async with Store(MemoryBackend(), clock) as store:
-        node = builders.node("worker1", id=ME.identity.node_id)
+        node = builders.node("worker1", id=SERVER_CERTIFICATES.identity.node_id)
         if network_driver:
             node.description.engine.plugins.add(type="Network", name=network_driver)
         ingress = builders.network("ingress")
         ingress.spec.ingress = True
-        await stored.add(store, builders.cluster(), node, ingress)
-        control = ControlServicer(store, clock, random.Random("control"), OnlyMember("m"))
+        await store_helpers.add(store, builders.cluster(), node, ingress)
+        control = ControlServicer(store, clock, random.Random("control"), SingleManager("m"))
         server = make_server(
             [control, PagesServicer(control)],
-            Authorizer(ME.identity),
-            certificates=ME,
+            Authorizer(SERVER_CERTIFICATES.identity),
+            certificates=SERVER_CERTIFICATES,
             clock=clock,
-            random=random.Random(1),
+            rng=random.Random(1),
         )
         server.listen_control(swarm.socket)
-        async with running(server):
+        async with run_server(server):
             ready.set()
             await asyncio.Event().wait()

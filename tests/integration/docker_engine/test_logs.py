@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from swarmd import api
-from tests.support.docker_engine import DockerEngine, container_task, output
+from tests.support.docker_engine import DockerEngine, container_task, read_output
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.errors import ExecutorError
 
@@ -18,7 +18,7 @@ STDERR = api.LogStream.LOG_STREAM_STDERR
 
 
 async def ended(engine: DockerEngine, command: str, **fields: object) -> DockerController:
-    controller = await engine.started("sh", "-c", command, **fields)
+    controller = await engine.start_task("sh", "-c", command, **fields)
     await controller.wait()
     return controller
 
@@ -33,13 +33,13 @@ async def test_each_line_has_its_stream_and_its_context(engine: DockerEngine) ->
 
 async def test_one_stream_can_be_had_alone(engine: DockerEngine) -> None:
     controller = await ended(engine, BOTH)
-    assert "err\n" == await output(controller, api.LogSubscriptionOptions(streams=[STDERR]))
+    assert "err\n" == await read_output(controller, api.LogSubscriptionOptions(streams=[STDERR]))
 
 
 @pytest.mark.parametrize(("tail", "wanted"), [(-3, "4\n5\n"), (-1, ""), (3, "4\n5\n"), (0, None)])
 async def test_a_tail_is_the_last_lines_or_all_but_the_first(engine, tail, wanted) -> None:
     controller = await ended(engine, "seq 1 5")
-    said = await output(controller, api.LogSubscriptionOptions(tail=tail))
+    said = await read_output(controller, api.LogSubscriptionOptions(tail=tail))
     assert ("1\n2\n3\n4\n5\n" if wanted is None else wanted) == said
 
 
@@ -47,24 +47,26 @@ async def test_since_leaves_out_what_is_older(engine: DockerEngine) -> None:
     controller = await ended(engine, "echo old; sleep 1; echo new")
     messages = [each async for each in controller.logs(api.LogSubscriptionOptions())]
     since = api.LogSubscriptionOptions(since=messages[1].timestamp)
-    assert "new\n" == await output(controller, since)
+    assert "new\n" == await read_output(controller, since)
 
 
 async def test_following_goes_on_until_the_end(engine: DockerEngine) -> None:
-    controller = await engine.started("sh", "-c", "echo 1; sleep 1; echo 2")
-    assert "1\n2\n" == await output(controller, api.LogSubscriptionOptions(follow=True))
+    controller = await engine.start_task("sh", "-c", "echo 1; sleep 1; echo 2")
+    assert "1\n2\n" == await read_output(controller, api.LogSubscriptionOptions(follow=True))
 
 
 async def test_following_waits_for_the_start(engine: DockerEngine) -> None:
     controller = engine.controller(container_task("echo", "hello"))
-    following = asyncio.create_task(output(controller, api.LogSubscriptionOptions(follow=True)))
+    following = asyncio.create_task(
+        read_output(controller, api.LogSubscriptionOptions(follow=True))
+    )
     await controller.prepare()
     await controller.start()
     assert "hello\n" == await following
 
 
 async def test_a_follower_that_goes_leaves_no_thread(engine: DockerEngine) -> None:
-    controller = await engine.started("sh", "-c", "echo 1; sleep 300")
+    controller = await engine.start_task("sh", "-c", "echo 1; sleep 300")
     before = _reader_threads()
     following = controller.logs(api.LogSubscriptionOptions(follow=True))
     assert b"1\n" == (await anext(following)).data
@@ -76,23 +78,23 @@ async def test_a_follower_that_goes_leaves_no_thread(engine: DockerEngine) -> No
 
 async def test_a_terminals_lines_come_too(engine: DockerEngine) -> None:
     controller = await ended(engine, "echo 1; echo 2", tty=True)
-    assert "1\r\n2\r\n" == await output(controller)
+    assert "1\r\n2\r\n" == await read_output(controller)
 
 
 async def test_a_terminals_last_line_needs_no_end(engine: DockerEngine) -> None:
     controller = await ended(engine, "echo 1; printf 'fatal: no config'", tty=True)
-    assert "1\r\nfatal: no config" == await output(controller)
+    assert "1\r\nfatal: no config" == await read_output(controller)
 
 
 async def test_a_log_that_cannot_be_read_says_why(engine: DockerEngine) -> None:
     controller = await ended(engine, "echo 1", spec={"log_driver": {"name": "none"}})
     with pytest.raises(ExecutorError, match="logging driver does not support reading"):
-        await output(controller)
+        await read_output(controller)
 
 
 async def test_much_output_is_whole(engine: DockerEngine) -> None:
     controller = await ended(engine, "seq 1 100000")
-    said = await output(controller)
+    said = await read_output(controller)
     assert ["1", "100000", 100000] == [*said.split()[:1], *said.split()[-1:], len(said.split())]
 
 

@@ -10,7 +10,7 @@ from swarmd import api
 from swarmd.state.state_dir import StateDir
 from tests.support import builders
 from tests.support.cluster import RealNode, wait
-from tests.support.docker_engine import IMAGE, Dockerd, config_file, forget_files, secret_file
+from tests.support.docker_engine import IMAGE, Dockerd, config_file, remove_task_files, secret_file
 
 pytestmark = pytest.mark.timeout(120)
 
@@ -22,7 +22,7 @@ def started(dockerd: Dockerd) -> Iterator[RealNode]:
     with RealNode("--engine-addr=supervisor://", f"--engine-addr={dockerd.address}") as running:
         running.run()
         yield running
-        forget_files(StateDir(running.state_dir))
+        remove_task_files(StateDir(running.state_dir))
 
 
 @pytest.fixture

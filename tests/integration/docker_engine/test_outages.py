@@ -16,13 +16,13 @@ from tests.support.docker_engine import (
     Dockerd,
     DockerEngine,
     docker_engine,
-    forwarded,
-    having,
-    output,
+    make_dependencies,
+    read_output,
     secret_file,
     state_directory,
+    tcp_proxy,
 )
-from tests.support.host_engine import soon
+from tests.support.host_engine import eventually
 from workers.agent.executors.docker.controller import DockerController
 from workers.agent.executors.docker.executor import DockerExecutor
 from workers.agent.executors.errors import (
@@ -65,17 +65,17 @@ async def test_the_next_agent_adopts_a_running_container(engine, next_engine) ->
 
 async def test_the_next_agent_starts_what_was_only_prepared(engine, next_engine) -> None:
     secret = builders.secret("key")
-    controller = await engine.prepared(
+    controller = await engine.prepare_task(
         "cat",
         "/run/secrets/key",
-        dependencies=having([secret]),
+        dependencies=make_dependencies([secret]),
         secrets=[secret_file(secret)],
     )
     adopted = next_engine.controller(controller._task)
     await adopted.prepare()
     await adopted.start()
     await adopted.wait()
-    assert "hidden" == await output(adopted)
+    assert "hidden" == await read_output(adopted)
 
 
 async def test_the_next_agent_hears_of_an_end_that_it_missed(
@@ -94,7 +94,7 @@ async def test_the_next_agent_hears_of_an_end_that_it_missed(
 async def test_an_engine_that_is_killed_and_comes_back_goes_on(
     engine: DockerEngine, dockerd: Dockerd
 ) -> None:
-    controller = await engine.started("sh", "-c", "while [ ! -e /tmp/end ]; do sleep 0.1; done")
+    controller = await engine.start_task("sh", "-c", "while [ ! -e /tmp/end ]; do sleep 0.1; done")
     pid, waiting = await pid_of(controller), asyncio.create_task(waited(controller))
     await asyncio.to_thread(dockerd.kill)
     with pytest.raises(TemporaryError, match="no answer from the Docker engine unix:"):
@@ -110,7 +110,7 @@ async def test_an_engine_that_is_killed_and_comes_back_goes_on(
 async def test_an_end_while_the_engine_was_away_is_heard(
     engine: DockerEngine, dockerd: Dockerd
 ) -> None:
-    controller = await engine.started("sh", "-c", "while [ ! -e /tmp/end ]; do sleep 0.1; done")
+    controller = await engine.start_task("sh", "-c", "while [ ! -e /tmp/end ]; do sleep 0.1; done")
     pid, waiting = await pid_of(controller), asyncio.create_task(waited(controller))
     await asyncio.to_thread(dockerd.stop)
     Path(f"/proc/{pid}/root/tmp/end").touch()
@@ -151,30 +151,30 @@ async def test_containers_without_a_task_are_removed(dockerd: Dockerd, state_dir
     secret = builders.secret("key")
     async with docker_engine(dockerd, state_dir) as engine:
         orphan = await engine.started(
-            "sleep", "60", dependencies=having([secret]), secrets=[secret_file(secret)]
+            "sleep", "60", dependencies=make_dependencies([secret]), secrets=[secret_file(secret)]
         )
         kept = await engine.started("sleep", "60")
         file = Path((await engine.inspect(orphan))["Mounts"][0]["Source"])
-    async with docker_engine(dockerd, state_dir, adopting=[kept._task.id]) as engine:
+    async with docker_engine(dockerd, state_dir, adopt=[kept._task.id]) as engine:
         await gone(engine, orphan_of(engine, orphan))
         assert await pid_of(engine.controller(kept._task))
-        assert await soon(lambda: not file.exists(), seconds=20)
+        assert await eventually(lambda: not file.exists(), seconds=20)
 
 
 def orphan_of(engine: DockerEngine, orphan: DockerController) -> DockerController:
     """The same container, seen by the next agent, without a task of its own."""
     return DockerController(
-        orphan._task, having(), engine.state_dir.tasks / "none", engine.executor._around
+        orphan._task, make_dependencies(), engine.state_dir.tasks / "none", engine.executor._around
     )
 
 
 async def test_containers_of_others_are_left_alone(dockerd: Dockerd, state_dir) -> None:
     with state_directory() as other_dir:
         async with docker_engine(dockerd, other_dir) as other:
-            theirs = await other.started("sleep", "60")
+            theirs = await other.start_task("sleep", "60")
             async with docker_engine(dockerd, state_dir) as engine:
                 orphan = await engine.started("sleep", "60")
-            async with docker_engine(dockerd, state_dir, adopting=[]) as engine:
+            async with docker_engine(dockerd, state_dir, adopt=[]) as engine:
                 await gone(engine, orphan_of(engine, orphan))
             assert await pid_of(theirs)
 
@@ -200,10 +200,10 @@ async def test_an_engine_that_is_not_there_yet_is_found_later(
 
 
 async def test_an_engine_over_tcp_runs_tasks(dockerd: Dockerd, state_dir: StateDir) -> None:
-    async with forwarded(dockerd) as port:
+    async with tcp_proxy(dockerd) as port:
         address = f"tcp://127.0.0.1:{port}"
         async with docker_engine(dockerd, state_dir, address=address) as engine:
-            assert "hello\n" == await engine.output_of("echo", "hello")
+            assert "hello\n" == await engine.run_task("echo", "hello")
 
 
 @pytest.mark.parametrize("address", ["unix://", "unix://host/path", "tcp://", "ssh://host"])

@@ -51,14 +51,14 @@ async def end_of(controller: DockerController) -> ExecutorError | None:
 def went_along(controller: DockerController, error: ExecutorError | None) -> bool:
     """As managers judge it."""
     status = api.TaskStatus(state=api.TaskState.FAILED, err=str(error))
-    return tasks.went_with_its_engine(api.Task(id=controller._task.id, status=status))
+    return tasks.lost_engine(api.Task(id=controller._task.id, status=status))
 
 
 @pytest.mark.parametrize("end", [Dockerd.stop, Dockerd.kill])
 async def test_what_an_engine_stopped_did_not_complete(
     engine: DockerEngine, dockerd: Dockerd, end: Callable[[Dockerd], None]
 ) -> None:
-    controllers = [await engine.started(*command) for command in (POLITE, RUDE)]
+    controllers = [await engine.start_task(*command) for command in (POLITE, RUDE)]
     waiting = [asyncio.create_task(end_of(one)) for one in controllers]
     await asyncio.to_thread(end, dockerd)
     await asyncio.to_thread(dockerd.start)
@@ -78,7 +78,7 @@ async def test_the_next_agent_knows_it_too(dockerd: Dockerd, state_dir: StateDir
 
 
 async def test_what_ended_by_itself_keeps_its_exit_status(engine: DockerEngine) -> None:
-    assert None is await end_of(await engine.started("true"))
+    assert None is await end_of(await engine.start_task("true"))
 
 
 async def test_a_node_keeps_its_gpus_and_labels_while_its_engine_is_away(
@@ -97,7 +97,7 @@ async def test_a_node_keeps_its_gpus_and_labels_while_its_engine_is_away(
 async def test_a_log_has_its_times_wherever_the_engine_is(engine: DockerEngine) -> None:
     """The driver `local` gives them in the engine's own time zone."""
     driver = {"log_driver": {"name": "local"}}
-    controller = await engine.started("echo", "hello", spec=driver)
+    controller = await engine.start_task("echo", "hello", spec=driver)
     await controller.wait()
     (message,) = [one async for one in controller.logs(api.LogSubscriptionOptions())]
     assert b"hello\n" == message.data

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from swarmd.clock import SystemClock
-from swarmd.security.encryption import Sealer
+from swarmd.security.encryption import RecordCipher
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease
-from tests.support.etcd import Member, Quorum, why_not
+from tests.support.etcd import Member, Quorum, skip_reason
 
 OpenStore = Callable[[Member], Store]
 
@@ -24,11 +24,11 @@ def etcd_root() -> Iterator[Path]:
 
 @pytest.fixture
 async def quorum(etcd_root: Path) -> AsyncIterator[Quorum]:
-    if why_not():
-        pytest.skip(why_not())
+    if skip_reason():
+        pytest.skip(skip_reason())
     quorum = Quorum(etcd_root, 3)
     try:
-        await quorum.ready()
+        await quorum.wait_ready()
         yield quorum
     finally:
         quorum.kill()
@@ -37,17 +37,17 @@ async def quorum(etcd_root: Path) -> AsyncIterator[Quorum]:
 @pytest.fixture
 def alone(etcd_root: Path) -> Iterator[Member]:
     """The only member of one."""
-    if why_not():
-        pytest.skip(why_not())
+    if skip_reason():
+        pytest.skip(skip_reason())
     quorum = Quorum(etcd_root, 1)
     yield quorum.members[0]
     quorum.kill()
 
 
-def store_on(member: Member, seconds: int = 2) -> Store:
+def make_store(member: Member, seconds: int = 2) -> Store:
     """A manager's store over that member, as a manager of that name."""
     clock, chance = SystemClock(), random.Random(0)
     client = EtcdClient(member.socket)
     lease = EtcdLease(client, member.name, seconds, clock, chance)
-    sealer = Sealer(b"k" * 32, Path("the key's file"))
+    sealer = RecordCipher(b"k" * 32, Path("the key's file"))
     return Store(EtcdBackend(client, lease, sealer, clock, chance), clock)

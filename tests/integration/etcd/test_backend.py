@@ -10,7 +10,7 @@ import pytest
 from swarmd import api
 from swarmd.errors import NotLeaderError, SwarmError, UnavailableError
 from swarmd.store import Committed, Created, Deleted, Row, Select, Store, Updated, WriteTx
-from tests.integration.etcd.conftest import store_on
+from tests.integration.etcd.conftest import make_store
 from tests.support.etcd import Quorum
 
 # ruff: noqa: SIM117  one manager's block lies in the other's
@@ -59,7 +59,7 @@ async def following(store: Store) -> AsyncIterator[None]:
 
 
 async def test_what_the_leader_commits_its_followers_see_in_order(quorum: Quorum):
-    async with store_on(quorum.members[0]) as one, store_on(quorum.members[1]) as two:
+    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
         async with one.lead():
             async with following(two), two.watch(Select(api.Config)) as watcher:
                 await one.update(create("a"))
@@ -75,39 +75,39 @@ async def test_what_the_leader_commits_its_followers_see_in_order(quorum: Quorum
 
 
 async def test_a_follower_writes_nothing(quorum: Quorum):
-    async with store_on(quorum.members[0]) as one, store_on(quorum.members[1]) as two:
+    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
         async with one.lead():
             with pytest.raises(NotLeaderError):
                 await two.update(create("a"))
 
 
 async def test_a_new_leader_has_all_that_was_acknowledged(quorum: Quorum):
-    async with store_on(quorum.members[0]) as one, store_on(quorum.members[1]) as two:
+    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
         async with one.lead():
             await one.batch([create(f"n{number}") for number in range(500)])
         async with two.lead():
             assert 500 == len(two.view().configs)
             await two.update(create("after"))
-        async with store_on(quorum.members[2]) as three:
+        async with make_store(quorum.members[2]) as three:
             assert 501 == len(three.view().configs)
 
 
 async def test_what_a_newer_leader_stores_harms_no_older_manager_and_stays(quorum: Quorum):
-    async with store_on(quorum.members[0]) as newer, store_on(quorum.members[1]) as older:
+    async with make_store(quorum.members[0]) as newer, make_store(quorum.members[1]) as older:
         async with newer.lead():
             async with following(older):
                 row = Row("sidecar", "s1", newer.version + 1, b"what only it knows")
                 await newer._backend.commit(row.version, [row])
                 await wait_for(older, row.version)
-                assert [row] == older.newer
+                assert [row] == older.unknown_rows
         async with older.lead():
             await older.update(create("after"))
-        async with store_on(quorum.members[2]) as three:
-            assert [row] == three.newer
+        async with make_store(quorum.members[2]) as three:
+            assert [row] == three.unknown_rows
 
 
 async def test_a_deposed_leader_that_wakes_writes_nothing(quorum: Quorum):
-    async with store_on(quorum.members[0]) as one, store_on(quorum.members[1]) as two:
+    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
         async with one.lead():
             await one.update(create("before"))
             # As after a long stop: it still takes itself for the leader, while another leads.
@@ -132,7 +132,7 @@ def names(store: Store) -> list[str]:
 
 
 async def test_writes_wait_while_etcd_chooses_a_leader(quorum: Quorum):
-    async with store_on(quorum.members[0], seconds=10) as store, store.lead():
+    async with make_store(quorum.members[0], seconds=10) as store, store.lead():
         for member in quorum.members[1:]:
             member.signal(signal.SIGSTOP)
         writing = asyncio.create_task(store.update(create("a")))
@@ -145,7 +145,7 @@ async def test_writes_wait_while_etcd_chooses_a_leader(quorum: Quorum):
 
 
 async def test_an_answer_that_was_lost_is_no_second_write(quorum: Quorum):
-    async with store_on(quorum.members[0]) as store, store.lead():
+    async with make_store(quorum.members[0]) as store, store.lead():
         client = store._backend._client  # type: ignore[attr-defined]
         txn, lost = client.txn, []
 
@@ -163,7 +163,7 @@ async def test_an_answer_that_was_lost_is_no_second_write(quorum: Quorum):
 
 
 async def test_a_write_that_got_lost_is_sent_again_long_before_the_lease_is_over(quorum: Quorum):
-    async with store_on(quorum.members[0], seconds=60) as store, store.lead():
+    async with make_store(quorum.members[0], seconds=60) as store, store.lead():
         client = store._backend._client  # type: ignore[attr-defined]
         txn, lost = client.txn, []
 
@@ -181,7 +181,7 @@ async def test_a_write_that_got_lost_is_sent_again_long_before_the_lease_is_over
 
 
 async def test_a_leader_that_is_cut_off_stops_before_another_leads(quorum: Quorum):
-    async with store_on(quorum.members[0]) as one, store_on(quorum.members[1]) as two:
+    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
         async with one.lead():
             quorum.members[0].signal(signal.SIGSTOP)
             async with asyncio.timeout(30), two.lead():
@@ -190,7 +190,7 @@ async def test_a_leader_that_is_cut_off_stops_before_another_leads(quorum: Quoru
 
 
 async def test_a_follower_that_missed_what_was_compacted_reads_everything_again(quorum: Quorum):
-    async with store_on(quorum.members[0]) as one, store_on(quorum.members[1]) as two:
+    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
         async with one.lead():
             await one.batch([create("a"), create("b")])
             await one.update(remove("a"))
@@ -202,7 +202,7 @@ async def test_a_follower_that_missed_what_was_compacted_reads_everything_again(
 
 
 async def test_what_lies_in_etcd_is_sealed(quorum: Quorum):
-    async with store_on(quorum.members[0]) as store, store.lead():
+    async with make_store(quorum.members[0]) as store, store.lead():
         await store.update(create("a", b"the-secret-payload"))
     data = b"".join(
         path.read_bytes() for path in quorum.members[0].directory.rglob("*") if path.is_file()
@@ -212,7 +212,7 @@ async def test_what_lies_in_etcd_is_sealed(quorum: Quorum):
 
 
 async def test_all_members_killed_keep_what_was_acknowledged(quorum: Quorum):
-    async with store_on(quorum.members[0]) as store, store.lead():
+    async with make_store(quorum.members[0]) as store, store.lead():
         acknowledged = []
         writing = asyncio.create_task(write_on(store, acknowledged))
         await wait_for(store, 50)
@@ -220,8 +220,8 @@ async def test_all_members_killed_keep_what_was_acknowledged(quorum: Quorum):
         writing.cancel()
     for member in quorum.members:
         member.start()
-    await quorum.ready()
-    async with store_on(quorum.members[2]) as store:
+    await quorum.wait_ready()
+    async with make_store(quorum.members[2]) as store:
         assert set() == set(acknowledged) - set(names(store))
 
 

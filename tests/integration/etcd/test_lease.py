@@ -9,8 +9,8 @@ import pytest
 from swarmd.errors import UnavailableError
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdClient
-from swarmd.store.etcd.lease import GUARD
-from tests.integration.etcd.conftest import store_on
+from swarmd.store.etcd.lease import GUARD_SOCKET
+from tests.integration.etcd.conftest import make_store
 from tests.integration.etcd.test_backend import create, lease_of, names
 from tests.support.cluster import wait
 from tests.support.etcd import Member, Quorum
@@ -24,10 +24,10 @@ _LONG = 60  # seconds of a lease: far longer than the test
 @contextlib.asynccontextmanager
 async def guard_at(member: Member) -> AsyncIterator[LeaseGuard]:
     client = EtcdClient(member.socket)
-    guard = LeaseGuard(member.directory / GUARD, client)
+    guard = LeaseGuard(member.directory / GUARD_SOCKET, client)
     running = asyncio.create_task(guard.run())
     try:
-        await asyncio.to_thread(wait, (member.directory / GUARD).exists, "its socket")
+        await asyncio.to_thread(wait, (member.directory / GUARD_SOCKET).exists, "its socket")
         yield guard
     finally:
         running.cancel()
@@ -37,10 +37,14 @@ async def guard_at(member: Member) -> AsyncIterator[LeaseGuard]:
 
 async def test_the_end_of_a_manager_s_connection_ends_its_lead(quorum: Quorum):
     member = quorum.members[0]
-    async with guard_at(member), store_on(member, _LONG) as one, store_on(quorum.members[1]) as two:
+    async with (
+        guard_at(member),
+        make_store(member, _LONG) as one,
+        make_store(quorum.members[1]) as two,
+    ):
         async with one.lead():
             await one.update(create("a"))
-            _, manager = await asyncio.open_unix_connection(member.directory / GUARD)
+            _, manager = await asyncio.open_unix_connection(member.directory / GUARD_SOCKET)
             manager.write(b"%d\n" % await lease_of(one))
             await manager.drain()
             manager.close()  # as the kernel does for a process that was killed
@@ -55,26 +59,26 @@ async def test_a_leader_registers_its_lease_again_with_the_next_etcd_worker(quor
         said.put_nowait(await reader.readline())
         writer.close()  # as the kernel does for an etcd worker that was killed
 
-    server = await asyncio.start_unix_server(take, member.directory / GUARD)
-    async with server, asyncio.timeout(60), store_on(member) as store, store.lead():
+    server = await asyncio.start_unix_server(take, member.directory / GUARD_SOCKET)
+    async with server, asyncio.timeout(60), make_store(member) as store, store.lead():
         lease = await lease_of(store)
         assert [lease, lease] == [int(await said.get()) for _ in range(2)]
 
 
 async def test_a_leader_s_etcd_waits_for_it_to_give_the_lead_back(quorum: Quorum):
     member = quorum.members[0]
-    async with guard_at(member) as guard, store_on(member, _LONG) as store:
+    async with guard_at(member) as guard, make_store(member, _LONG) as store:
         async with store.lead():
             await asyncio.to_thread(wait, lambda: guard._open, "its lease")
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(0.2):
-                    await guard.wait_none()
+                    await guard.wait_released()
         async with asyncio.timeout(60):
-            await guard.wait_none()
+            await guard.wait_released()
 
 
 async def test_who_leads_is_known_to_all_as_soon_as_it_changes(quorum: Quorum):
-    async with store_on(quorum.members[0]) as one, store_on(quorum.members[1]) as two:
+    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
         async with one.lead():
             campaign = asyncio.create_task(lead_until_cancelled(two))
             async with asyncio.timeout(60):
@@ -93,7 +97,7 @@ async def lead_until_cancelled(store: Store) -> None:
 
 
 async def test_a_lease_whose_time_is_over_is_not_held_whatever_else_happens(quorum: Quorum):
-    async with store_on(quorum.members[0]) as store:
+    async with make_store(quorum.members[0]) as store:
         async with store.lead():
             assert store.lease.held
             keeper = store.lease._keeper  # type: ignore[attr-defined]
@@ -103,7 +107,7 @@ async def test_a_lease_whose_time_is_over_is_not_held_whatever_else_happens(quor
 
 
 async def test_a_lead_that_was_won_without_an_answer_is_one(quorum: Quorum):
-    async with store_on(quorum.members[0], _LONG) as store:
+    async with make_store(quorum.members[0], _LONG) as store:
         client = store._backend._client  # type: ignore[attr-defined]
         txn, lost = client.txn, []
 

@@ -13,7 +13,7 @@ from swarmd.store.etcd import EtcdClient
 from tests.fakes.clock import FakeClock
 from tests.support.etcd import Member, Quorum
 from tests.unit.store.backends import LosableLease
-from workers.manager.quorum.addresses import AddressBook, KeepAddresses
+from workers.manager.quorum.addresses import AddressBook, AddressSync
 from workers.manager.quorum.members import Membership
 
 pytestmark = pytest.mark.timeout(120)
@@ -40,9 +40,9 @@ async def test_who_does_not_get_on_gives_way_to_the_next(alone: Member) -> None:
             await membership.add("y")
         clock.advance(seconds=20)
     found = await membership.add("y")
-    assert {"y"} == {one.node_id for one in found.values() if one.learns}
+    assert {"y"} == {one.node_id for one in found.values() if one.is_learner}
     found = await membership.add("z", away={"y"})
-    assert {"z"} == {one.node_id for one in found.values() if one.learns}
+    assert {"z"} == {one.node_id for one in found.values() if one.is_learner}
     await client.close()
 
 
@@ -74,7 +74,7 @@ async def test_who_was_taken_out_is_no_member_also_where_the_quorum_ended_with_t
     client, book = EtcdClient(last.socket), AddressBook(state_dir)
     membership = Membership(client, AlwaysHeld(), FakeClock())
     async with Store(MemoryBackend(), FakeClock()) as store:
-        keeping = KeepAddresses(store, book, membership, FakeClock())
+        keeping = AddressSync(store, book, membership, FakeClock())
         await keeping._look()
         assert 3 == len(book.members)
         away.kill()
@@ -91,7 +91,7 @@ async def test_a_manager_that_does_not_lead_any_more_changes_nothing(alone: Memb
     await client.get(b"any", 30)
     membership = Membership(client, lease, FakeClock())
     before = await membership.add("x")
-    lease.ours = False
+    lease.is_held = False
     for change in (
         membership.add("x"),
         membership.promote(before["x"]),

@@ -8,7 +8,7 @@ import pytest
 
 from swarmd import api
 from swarmd.clock import SystemClock
-from swarmd.security.encryption import Sealer, key_id
+from swarmd.security.encryption import RecordCipher, key_id
 from swarmd.store import Deleted, Select, Store, Updated
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease, keys
 from swarmd.store.etcd.key_record import KeyRecord
@@ -25,7 +25,7 @@ def store_with(member: Member, *held: bytes) -> tuple[Store, EtcdBackend]:
     clock, chance = SystemClock(), random.Random(0)
     client = EtcdClient(member.socket)
     lease = EtcdLease(client, member.name, 2, clock, chance)
-    sealer = Sealer(held[-1], Path("the key's file"), held[:-1])
+    sealer = RecordCipher(held[-1], Path("the key's file"), held[:-1])
     backend = EtcdBackend(client, lease, sealer, clock, chance)
     return Store(backend, clock), backend
 
@@ -33,7 +33,7 @@ def store_with(member: Member, *held: bytes) -> tuple[Store, EtcdBackend]:
 async def reseal_all(backend: EtcdBackend) -> int:
     found, start = 0, keys.OBJECTS
     while start:
-        start, count = await backend.keys.reseal_some(start)
+        start, count = await backend.keys.reencrypt_page(start)
         found += count
     return found
 
@@ -45,19 +45,19 @@ async def test_values_are_sealed_anew_while_others_write_and_follow(quorum: Quor
         async with store.lead():
             await backend.keys.read()
             await backend.keys.write(FIRST)
-            backend.keys.align()
+            backend.keys.select_active_key()
             await store.batch([create(f"n{number}") for number in range(250)])
             async with following(other), other.watch(Select(api.Config)) as watcher:
                 await wait_for(other, store.version)
-                await backend.keys.write(FIRST.with_next(key_id(NEW)).switched())
-                backend.keys.align()
+                await backend.keys.write(FIRST.start_rotation(key_id(NEW)).activate_newest())
+                backend.keys.select_active_key()
                 changes = [relabel(f"n{number}", "1") for number in range(20)]
                 writing = asyncio.gather(*map(store.update, changes))
                 await reseal_all(backend)
                 await writing
                 while await reseal_all(backend):
                     pass
-                await backend.keys.write(backend.keys.record.settled())
+                await backend.keys.write(backend.keys.record.finish_rotation())
                 async with asyncio.timeout(60):
                     while others.keys.record != backend.keys.record:  # noqa: ASYNC110
                         await asyncio.sleep(0.02)
@@ -86,14 +86,14 @@ async def test_a_new_leader_seals_as_the_record_says(quorum: Quorum):
     async with one, two:
         async with one.lead():
             await first.keys.read()
-            await first.keys.write(FIRST.with_next(key_id(NEW)))
+            await first.keys.write(FIRST.start_rotation(key_id(NEW)))
         async with two.lead():
-            assert second.keys.sealer.seals_under(key_id(OLD))
-            await second.keys.write(FIRST.with_next(key_id(NEW)).switched())
+            assert second.keys.cipher.is_active_key(key_id(OLD))
+            await second.keys.write(FIRST.start_rotation(key_id(NEW)).activate_newest())
             with pytest.raises(Exception, match="another manager leads"):
                 await first.keys.write(FIRST)
         async with one.lead():
-            assert first.keys.sealer.seals_under(key_id(NEW))
+            assert first.keys.cipher.is_active_key(key_id(NEW))
             await one.update(create("a"))
     reader, _ = store_with(quorum.members[2], NEW)
     async with reader:

@@ -13,7 +13,7 @@ def net(tmp_path_factory, request):
     """
     with mesh(tmp_path_factory.mktemp("mesh"), nodes=3) as made:
         for node in made.nodes:
-            node.set("bridge/bridge-nf-call-iptables", request.param)
+            node.sysctl("bridge/bridge-nf-call-iptables", request.param)
         _, second, third = made.nodes
         made.publish(8080, made.container(second), made.process(third))
         yield made
@@ -26,30 +26,30 @@ CONTAINER, PROCESS = "10.255.1.1", "10.255.1.2"
 def test_a_client_is_answered_by_every_node_and_seen_as_itself(net: MeshLan, kind: str):
     first, second, third = net.nodes
     client = net.client.address
-    assert {(CONTAINER, client), (PROCESS, client)} == set(net.ask(net.client, first, kind=kind))
-    assert {(CONTAINER, client)} == set(net.ask(net.client, second, kind=kind)), "own tasks first"
-    assert {(PROCESS, client)} == set(net.ask(net.client, third, kind=kind))
+    assert {(CONTAINER, client), (PROCESS, client)} == set(net.probe(net.client, first, kind=kind))
+    assert {(CONTAINER, client)} == set(net.probe(net.client, second, kind=kind)), "own tasks first"
+    assert {(PROCESS, client)} == set(net.probe(net.client, third, kind=kind))
 
 
 @pytest.mark.parametrize("kind", ["tcp", "udp"])
 def test_programs_of_a_node_reach_it_at_localhost_and_at_any_node(net: MeshLan, kind: str):
     first, second, third = net.nodes
     own = first.address
-    assert {(CONTAINER, own), (PROCESS, own)} == set(net.ask(first, "127.0.0.1", kind=kind))
-    assert {(PROCESS, "127.0.0.1")} == set(net.ask(third, "127.0.0.1", kind=kind))
-    assert {(CONTAINER, second.address)} == set(net.ask(second, second, kind=kind))
-    assert {(CONTAINER, first.address)} == set(net.ask(first, second, kind=kind))
-    assert {CONTAINER, PROCESS} == who(net.ask(second, first, kind=kind)), "and back to itself"
-    assert {CONTAINER, PROCESS} == who(net.ask(third, first, kind=kind))
+    assert {(CONTAINER, own), (PROCESS, own)} == set(net.probe(first, "127.0.0.1", kind=kind))
+    assert {(PROCESS, "127.0.0.1")} == set(net.probe(third, "127.0.0.1", kind=kind))
+    assert {(CONTAINER, second.address)} == set(net.probe(second, second, kind=kind))
+    assert {(CONTAINER, first.address)} == set(net.probe(first, second, kind=kind))
+    assert {CONTAINER, PROCESS} == who(net.probe(second, first, kind=kind)), "and back to itself"
+    assert {CONTAINER, PROCESS} == who(net.probe(third, first, kind=kind))
 
 
 @pytest.mark.parametrize("kind", ["tcp", "udp"])
 def test_a_container_reaches_its_own_service_and_even_itself(net: MeshLan, kind: str):
     first, second, third = net.nodes
     server = net.servers[CONTAINER]
-    assert {CONTAINER} == who(net.ask(server, second, kind=kind)), "itself, by way of its node"
-    assert {CONTAINER, PROCESS} == who(net.ask(server, first, kind=kind))
-    assert {(PROCESS, second.address)} == set(net.ask(server, third, kind=kind))
+    assert {CONTAINER} == who(net.probe(server, second, kind=kind)), "itself, by way of its node"
+    assert {CONTAINER, PROCESS} == who(net.probe(server, first, kind=kind))
+    assert {(PROCESS, second.address)} == set(net.probe(server, third, kind=kind))
 
 
 def test_two_nodes_pass_on_connections_that_differ_in_nothing_else(tmp_path):
@@ -58,10 +58,10 @@ def test_two_nodes_pass_on_connections_that_differ_in_nothing_else(tmp_path):
         first, second, third = net.nodes
         server = net.container(third)
         net.publish(8080, server)
-        with net.connect(net.client, first, own=40000) as one:
-            assert f"{server.address} {net.client.address}" == one.hear()
-            with net.connect(net.client, second, own=40000) as other:
-                assert f"{server.address} {net.client.address}" == other.hear()
+        with net.connect(net.client, first, source_port=40000) as one:
+            assert f"{server.address} {net.client.address}" == one.read_line()
+            with net.connect(net.client, second, source_port=40000) as other:
+                assert f"{server.address} {net.client.address}" == other.read_line()
                 assert ["a", "b", "c"] == [one.echo("a"), other.echo("b"), one.echo("c")]
 
 

@@ -6,11 +6,11 @@ from contextlib import closing
 
 import pytest
 
-from tests.support.namespaces import enter
+from tests.support.namespaces import enter_network_namespace
 from tests.support.networks import lan
 from workers.agent.networks.ingress import rules as module
 from workers.agent.networks.ingress.programs import run_known
-from workers.agent.networks.ingress.rules import Rules
+from workers.agent.networks.ingress.rules import ManagedTable
 from workers.agent.networks.ingress.tables import Elements, Table
 
 
@@ -23,17 +23,17 @@ def lost_after(*tables):
 
     async def set_each():
         blamed = []
-        with closing(Rules("ours")) as rules:
-            watching = asyncio.create_task(rules.wait_lost())
+        with closing(ManagedTable("ours")) as rules:
+            watching = asyncio.create_task(rules.wait_modified())
             for one in tables:
-                await rules.set(one)
-                blamed.append(rules.lost)
+                await rules.apply(one)
+                blamed.append(rules.modified_by)
             watching.cancel()
             await asyncio.wait([watching])
         return blamed
 
     with lan() as net, ThreadPoolExecutor(1) as thread:
-        thread.submit(enter, f"/run/netns/{net.host().name}").result()
+        thread.submit(enter_network_namespace, f"/run/netns/{net.host().name}").result()
         return thread.submit(asyncio.run, set_each()).result()
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from swarmd.rpc.server import Server
-from tests.integration.rpc.probe import Probe, make_server_of, running
+from tests.integration.rpc.probe import Probe, make_probe_server, run_server
 
 
 @pytest.fixture
@@ -23,7 +23,7 @@ def probe():
 
 @pytest.fixture
 def make(probe) -> Callable[[], Server]:
-    return lambda: make_server_of(probe)
+    return lambda: make_probe_server(probe)
 
 
 @pytest.fixture
@@ -31,7 +31,7 @@ async def server(make, control):
     server = make()
     server.listen_control(control)
     server.port = server.listen_remote("127.0.0.1:0")
-    async with running(server):
+    async with run_server(server):
         yield server
 
 

@@ -19,26 +19,26 @@ from swarmd.clock import SystemClock
 from swarmd.errors import (
     NotFoundError,
 )
-from swarmd.rpc.authorize import Authorizer, Standing, caller
-from swarmd.rpc.handlers import path, services
+from swarmd.rpc.authorize import Authorizer, NodeStatus, get_caller
+from swarmd.rpc.handlers import iter_services, method_path
 from swarmd.rpc.server import Server, make_server
 from swarmd.security.identity import WORKER, Caller
 from swarmd.security.root_ca import RootCA
-from tests.unit.security.builders import node_of, self_signed
+from tests.unit.security.builders import make_certificates, make_self_signed
 
 NOW = time.time()
 ROOT = RootCA.create(NOW)
 FOREIGN_ROOT = RootCA.create(NOW)
-ME = node_of(ROOT, NOW)
+SERVER_CERTIFICATES = make_certificates(ROOT, NOW)
 CALLERS = {
-    "manager": node_of(ROOT, NOW, node_id="m"),
-    "worker": node_of(ROOT, NOW, node_id="w", role=WORKER),
-    "removed": node_of(ROOT, NOW, node_id="removed"),
-    "other cluster": node_of(ROOT, NOW, cluster_id="c2"),
-    "foreign": node_of(FOREIGN_ROOT, NOW, trusts=ROOT),
-    "expired": node_of(ROOT, NOW - 2161 * 3600),
-    "not valid yet": node_of(ROOT, NOW + 3 * 3600),
-    "self-signed": self_signed(ROOT, NOW),
+    "manager": make_certificates(ROOT, NOW, node_id="m"),
+    "worker": make_certificates(ROOT, NOW, node_id="w", role=WORKER),
+    "removed": make_certificates(ROOT, NOW, node_id="removed"),
+    "other cluster": make_certificates(ROOT, NOW, cluster_id="c2"),
+    "foreign": make_certificates(FOREIGN_ROOT, NOW, trusts=ROOT),
+    "expired": make_certificates(ROOT, NOW - 2161 * 3600),
+    "not valid yet": make_certificates(ROOT, NOW + 3 * 3600),
+    "self-signed": make_self_signed(ROOT, NOW),
 }
 REFUSED_IN_HANDSHAKE = {"foreign", "expired", "not valid yet", "self-signed"}
 
@@ -48,10 +48,10 @@ class Probe(CAServicer, ControlServicer, WatchServicer):
 
     def __init__(self) -> None:
         self.callers: list[Caller] = []
-        self.waits = asyncio.Event()
+        self.call_started = asyncio.Event()
 
     async def GetRootCACertificate(self, request: Any, context: Any) -> Any:  # noqa: N802
-        self.callers.append(caller(context))
+        self.callers.append(get_caller(context))
         return api.GetRootCACertificateResponse(certificate=b"x" * 100)
 
     async def GetUnlockKey(self, request: Any, context: Any) -> Any:  # noqa: N802
@@ -65,7 +65,7 @@ class Probe(CAServicer, ControlServicer, WatchServicer):
         return api.GetConfigResponse(config=api.Config(spec=spec))
 
     async def ListNodes(self, request: Any, context: Any) -> Any:  # noqa: N802
-        self.waits.set()
+        self.call_started.set()
         context.set_trailing_metadata((("last", "word"),))
         if request.filters.names:
             await asyncio.Event().wait()
@@ -76,23 +76,23 @@ class Probe(CAServicer, ControlServicer, WatchServicer):
         raise NotFoundError("event", "2")
 
 
-def standing(node_id: str) -> Standing:
-    return Standing.REMOVED if node_id == "removed" else Standing.AS_CERTIFIED
+def get_node_status(node_id: str) -> NodeStatus:
+    return NodeStatus.REMOVED if node_id == "removed" else NodeStatus.UNCHECKED
 
 
-def make_server_of(probe: Probe) -> Server:
+def make_probe_server(probe: Probe) -> Server:
     """A server of that servicer, not listening yet; the node `removed` was removed."""
     return make_server(
         [probe],
-        Authorizer(ME.identity, standing),
-        certificates=ME,
+        Authorizer(SERVER_CERTIFICATES.identity, get_node_status),
+        certificates=SERVER_CERTIFICATES,
         clock=SystemClock(),
-        random=random.Random(1),
+        rng=random.Random(1),
     )
 
 
 @contextlib.asynccontextmanager
-async def running(server: Server):
+async def run_server(server: Server):
     task = asyncio.create_task(server.run(grace_seconds=0.2))
     try:
         yield task
@@ -101,7 +101,7 @@ async def running(server: Server):
         await asyncio.gather(task, return_exceptions=True)
 
 
-def dial_open(address: str) -> aio.Channel:
+def dial_anonymous(address: str) -> aio.Channel:
     """A client without a certificate that asks for swarm-manager by name, as a joining one may."""
     options = [
         ("grpc.ssl_target_name_override", "swarm-manager"),
@@ -111,19 +111,19 @@ def dial_open(address: str) -> aio.Channel:
     return aio.secure_channel(address, credentials, options=options)
 
 
-async def root_of(channel: aio.Channel, seconds: float = 10) -> bytes:
+async def get_root(channel: aio.Channel, seconds: float = 10) -> bytes:
     answer = await CAStub(channel).GetRootCACertificate(
         api.GetRootCACertificateRequest(), timeout=seconds
     )
     return answer.certificate
 
 
-async def code_of(channel: aio.Channel, method: Any) -> grpc.StatusCode:
+async def call_status(channel: aio.Channel, method: Any) -> grpc.StatusCode:
     """The status of a call of the method with an empty request."""
     kind = f"{'stream' if method.client_streaming else 'unary'}_"
     kind += "stream" if method.server_streaming else "unary"
     make_call = getattr(channel, kind)(
-        path(method),
+        method_path(method),
         request_serializer=GetMessageClass(method.input_type).SerializeToString,
         response_deserializer=GetMessageClass(method.output_type).FromString,
     )
@@ -138,5 +138,5 @@ async def code_of(channel: aio.Channel, method: Any) -> grpc.StatusCode:
     return await call.code()
 
 
-def methods():
-    return [method for service in services() for method in service.methods]
+def all_methods():
+    return [method for service in iter_services() for method in service.methods]

@@ -29,7 +29,7 @@ class RawClient:
         self.write = writer.write
         self.headers = defaultdict(dict)
         self.settings = {}
-        self.windows = defaultdict(lambda: frames.FIRST_WINDOW)
+        self.windows = defaultdict(lambda: frames.DEFAULT_WINDOW)
         self.goaway = None
         self.pings = self._pongs = 0
         self.closed = False
@@ -45,7 +45,7 @@ class RawClient:
         fields |= {"content-type": "application/grpc", **dict(headers)}
         block, kind = frames.header_block(fields.items()), frames.HEADERS
         while block:
-            part, block = block[: frames.LONGEST], block[frames.LONGEST :]
+            part, block = block[: frames.MAX_PAYLOAD_BYTES], block[frames.MAX_PAYLOAD_BYTES :]
             self.write(frames.frame(kind, 0 if block else frames.END_HEADERS, stream_id, part))
             kind = frames.CONTINUATION
         self.send(stream_id, body, end=end)
@@ -83,7 +83,7 @@ class RawClient:
             while not condition():
                 assert not self.closed, self.goaway
                 try:
-                    word, flags, stream_id = frames.HEAD.unpack(await self._reader.readexactly(9))
+                    word, flags, stream_id = frames.HEADER.unpack(await self._reader.readexactly(9))
                     payload = await self._reader.readexactly(word >> 8)
                 except (OSError, EOFError):
                     self.closed = True

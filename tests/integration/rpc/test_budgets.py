@@ -12,21 +12,21 @@ from swarmd.api.protos.dispatcher_pb2_grpc import DispatcherServicer, Dispatcher
 from swarmd.api.protos.logbroker_pb2_grpc import LogBrokerServicer, LogBrokerStub
 from swarmd.clock import SystemClock
 from swarmd.errors import Status
-from swarmd.rpc import calls, ports
-from swarmd.rpc.authorize import Authorizer, Standing
+from swarmd.rpc import acceptor, calls
+from swarmd.rpc.authorize import Authorizer, NodeStatus
 from swarmd.rpc.budgets import BUDGETS, Amounts
 from swarmd.rpc.channel import dial_manager
-from swarmd.rpc.forward import metadata_of
+from swarmd.rpc.forward import encode_caller
 from swarmd.rpc.http2 import frames
 from swarmd.rpc.server import make_server
 from swarmd.security.identity import WORKER, Caller
-from tests.integration.rpc.probe import CALLERS, ME, NOW, ROOT, running
+from tests.integration.rpc.probe import CALLERS, NOW, ROOT, SERVER_CERTIFICATES, run_server
 from tests.integration.rpc.raw_client import connect, encode, prefix
-from tests.unit.security.builders import node_of
+from tests.unit.security.builders import make_certificates
 
 HEARTBEAT, SESSION, PUBLISH = "Dispatcher/Heartbeat", "Dispatcher/Session", "LogBroker/PublishLogs"
 NODE, FOLLOWER = CALLERS["worker"], CALLERS["manager"]
-OTHER_NODE = node_of(ROOT, NOW, node_id="other", role=WORKER)
+OTHER_NODE = make_certificates(ROOT, NOW, node_id="other", role=WORKER)
 LARGE = prefix(4_000_000)
 OK = (Status.OK, "")
 
@@ -55,8 +55,14 @@ def roles():
 @pytest.fixture
 def make(roles):
     def make(**options):
-        authorizer = Authorizer(ME.identity, lambda node: roles.get(node, Standing.AS_CERTIFIED))
-        options |= {"certificates": ME, "clock": SystemClock(), "random": Random(0)}
+        authorizer = Authorizer(
+            SERVER_CERTIFICATES.identity, lambda node: roles.get(node, NodeStatus.UNCHECKED)
+        )
+        options |= {
+            "certificates": SERVER_CERTIFICATES,
+            "clock": SystemClock(),
+            "random": Random(0),
+        }
         return make_server([Service()], authorizer, **options)
 
     return make
@@ -64,7 +70,7 @@ def make(roles):
 
 @pytest.fixture
 def fast_sweeps(monkeypatch):
-    monkeypatch.setattr(ports, "_SWEEP_SECONDS", 0.01)
+    monkeypatch.setattr(acceptor, "_SWEEP_SECONDS", 0.01)
 
 
 @pytest.fixture
@@ -87,7 +93,9 @@ async def admitted(client, count, *args, **options):
 
 
 def on_behalf_of(node_id):
-    return metadata_of(Caller(node_id, WORKER, ME.identity.cluster_id, "127.0.0.1:1", local=False))
+    return encode_caller(
+        Caller(node_id, WORKER, SERVER_CERTIFICATES.identity.cluster_id, "127.0.0.1:1", local=False)
+    )
 
 
 async def test_byte_budget_spans_connections_and_is_refunded(remote, client):
@@ -161,7 +169,7 @@ async def test_follower_forwards_a_thousand_nodes_and_each_is_charged_separately
 
 
 async def test_demoted_manager_cannot_charge_other_nodes(remote, roles):
-    roles["m"] = Standing.WORKER
+    roles["m"] = NodeStatus.WORKER
     async with connect(remote, FOLLOWER) as demoted:
         assert 8 == len(await admitted(demoted, 9, HEARTBEAT, LARGE, on_behalf_of("a")))
         assert [] == await admitted(demoted, 1, HEARTBEAT, LARGE, on_behalf_of("b"))
@@ -170,11 +178,11 @@ async def test_demoted_manager_cannot_charge_other_nodes(remote, roles):
 async def test_limits_follow_role_changes(remote, roles):
     async with connect(remote, FOLLOWER) as client:
         await client.sync()
-        for role, limit in ((Standing.REMOVED, 4), (Standing.MANAGER, 100_000)):
+        for role, limit in ((NodeStatus.REMOVED, 4), (NodeStatus.MANAGER, 100_000)):
             roles["m"] = role
             await client.wait(lambda n=limit: n == client.settings[frames.MAX_CONCURRENT_STREAMS])
         assert 20 == len(await admitted(client, 20, HEARTBEAT, LARGE))
-        roles["m"] = Standing.WORKER
+        roles["m"] = NodeStatus.WORKER
         await client.wait(lambda: client.closed)
         assert "the node exceeds the limits of its new role" == client.goaway
 
@@ -242,5 +250,5 @@ async def test_follower_reports_invalid_stream_messages_like_the_leader(
     async with dial_manager(remote, FOLLOWER) as channel:
         follower = make(leader=RemoteLeader(channel))
         address = f"127.0.0.1:{follower.listen_remote('127.0.0.1:0')}"
-        async with running(follower), connect(address, NODE) as indirect:
+        async with run_server(follower), connect(address, NODE) as indirect:
             assert expected == await indirect.status(indirect.call(PUBLISH, prefix(0) + body))

@@ -7,16 +7,16 @@ from pathlib import Path
 
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.server import Server
-from swarmd.rpc.wakeups import take_all
+from swarmd.rpc.wakeups import batch_grpc_events
 from tests.integration.rpc.probe import (
     CALLERS,
     ROOT,
     Probe,
-    make_server_of,
-    root_of,
-    running,
+    get_root,
+    make_probe_server,
+    run_server,
 )
-from workers.manager.dispatcher.attention import take_arrived_calls
+from workers.manager.dispatcher.serving_clock import drain_pending_calls
 
 CALLS = 200
 CALLER = """
@@ -57,11 +57,11 @@ async def busy_turns_until(done: asyncio.Event) -> int:
 
 async def test_calls_of_many_connections_take_a_turn_for_several() -> None:
     """grpcio by itself takes four turns for each of them."""
-    take_all(asyncio.get_running_loop())
+    batch_grpc_events(asyncio.get_running_loop())
     probe = Probe()
-    server = make_server_of(probe)
+    server = make_probe_server(probe)
     port = server.listen_remote("127.0.0.1:0")
-    async with running(server):
+    async with run_server(server):
         program = await caller(f"127.0.0.1:{port}")
         assert program.stdin is not None
         assert program.stdout is not None
@@ -80,12 +80,12 @@ async def test_every_call_that_came_is_taken_when_the_server_has_heard(
     server: Server, remote: str, probe: Probe
 ) -> None:
     async with dial_manager(remote, CALLERS["worker"]) as channel:
-        await root_of(channel)
+        await get_root(channel)
         before = len(probe.callers)
-        calls = [asyncio.ensure_future(root_of(channel)) for _ in range(CALLS)]
+        calls = [asyncio.ensure_future(get_root(channel)) for _ in range(CALLS)]
         async with asyncio.timeout(30):
             while len(probe.callers) < before + CALLS // 2:  # noqa: ASYNC110 - the rest waits behind
                 await asyncio.sleep(0)
-            await take_arrived_calls()
+            await drain_pending_calls()
         assert before + CALLS == len(probe.callers)
         await asyncio.gather(*calls)

@@ -16,59 +16,62 @@ from swarmd.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
-from swarmd.rpc.authorize import rule_of
+from swarmd.rpc.authorize import get_rule
 from swarmd.rpc.budgets import MAX_MESSAGE_BYTES
 from swarmd.rpc.channel import dial_control, dial_manager, fetch_root
 from swarmd.rpc.errors import from_rpc_error
-from swarmd.rpc.handlers import path
-from swarmd.rpc.limits import ANY_SIZE
+from swarmd.rpc.handlers import method_path
+from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.security.identity import MANAGER, WORKER, Caller
-from swarmd.security.root_ca import LEAST_EXPIRY_SECONDS, RootCA, digest
+from swarmd.security.root_ca import MIN_EXPIRY_SECONDS, RootCA, digest
 from tests.integration.rpc.probe import (
     CALLERS,
-    ME,
     NOW,
     REFUSED_IN_HANDSHAKE,
     ROOT,
-    code_of,
-    dial_open,
-    methods,
-    root_of,
-    running,
+    SERVER_CERTIFICATES,
+    all_methods,
+    call_status,
+    dial_anonymous,
+    get_root,
+    run_server,
 )
-from tests.unit.security.builders import CLUSTER, node_of
+from tests.unit.security.builders import CLUSTER, make_certificates
 
 
 @pytest.mark.parametrize("who", ["nobody", *CALLERS])
 async def test_every_method_answers_each_caller_as_its_option_says(remote, who):
     refused = grpc.StatusCode.PERMISSION_DENIED
     roles = {"manager": MANAGER, "worker": WORKER}
-    dialled = dial_open(remote) if who == "nobody" else dial_manager(remote, CALLERS[who])
+    dialled = dial_anonymous(remote) if who == "nobody" else dial_manager(remote, CALLERS[who])
     wrong = []
     async with dialled as channel:
-        for method in methods():
-            rule, code = rule_of(method), await code_of(channel, method)
+        for method in all_methods():
+            rule, code = get_rule(method), await call_status(channel, method)
             allowed = rule.insecure or roles.get(who) in rule.roles
             if who in REFUSED_IN_HANDSHAKE:
                 fits = code == grpc.StatusCode.UNAVAILABLE
             else:
                 fits = (code != refused) == allowed and code != grpc.StatusCode.UNAVAILABLE
             if not fits:
-                wrong.append((path(method), code))
+                wrong.append((method_path(method), code))
     assert [] == wrong
 
 
 async def test_the_control_socket_lets_a_caller_do_everything(server, control, probe):
     async with await dial_control(control) as channel:
-        codes = {await code_of(channel, m) for m in methods()}
-        await root_of(channel)
+        codes = {await call_status(channel, m) for m in all_methods()}
+        await get_root(channel)
     assert grpc.StatusCode.PERMISSION_DENIED not in codes
-    assert Caller(ME.identity.node_id, MANAGER, CLUSTER, "", local=True) == probe.callers[-1]
+    assert (
+        Caller(SERVER_CERTIFICATES.identity.node_id, MANAGER, CLUSTER, "", local=True)
+        == probe.callers[-1]
+    )
 
 
 async def test_a_caller_is_known_by_its_certificate_and_its_real_address(remote, probe):
     async with dial_manager(remote, CALLERS["worker"]) as channel:
-        await root_of(channel)
+        await get_root(channel)
     (seen,) = probe.callers
     assert ("w", WORKER, CLUSTER, False) == (
         seen.node_id,
@@ -123,7 +126,7 @@ async def test_a_large_reply_arrives_whole_where_the_client_takes_it(remote):
     size = 50 << 20
     async with dial_manager(remote, CALLERS["manager"]) as channel:
         request = api.GetConfigRequest(config_id=str(size))
-        answer = await ControlStub(channel).GetConfig(request, metadata=(ANY_SIZE,))
+        answer = await ControlStub(channel).GetConfig(request, metadata=(NO_RECEIVE_LIMIT,))
     assert size == len(answer.config.spec.data)
 
 
@@ -145,17 +148,19 @@ async def test_a_manager_receives_up_to_four_mebibytes(remote, size, code):
 async def test_new_certificates_are_shown_without_closing_the_port(server, remote):
     new_root = RootCA.create(NOW)
     async with dial_manager(remote, CALLERS["worker"]) as old:
-        await root_of(old)
-        server.use(node_of(new_root, NOW))
-        await root_of(old)  # a connection under way stays
-    async with dial_manager(remote, node_of(new_root, NOW, node_id="n2", role=WORKER)) as new:
-        assert 100 == len(await root_of(new))
+        await get_root(old)
+        server.use(make_certificates(new_root, NOW))
+        await get_root(old)  # a connection under way stays
+    async with dial_manager(
+        remote, make_certificates(new_root, NOW, node_id="n2", role=WORKER)
+    ) as new:
+        assert 100 == len(await get_root(new))
 
 
 async def test_a_stop_ends_calls_within_its_grace(make, control, probe):
     server = make()
     server.listen_control(control)
-    async with running(server) as task:
+    async with run_server(server) as task:
         channel = await dial_control(control)
         call = ControlStub(channel).ListNodes(
             api.ListNodesRequest(filters=api.ListNodesRequest.Filters(names=["wait"]))
@@ -175,14 +180,14 @@ async def test_a_stopped_server_leaves_its_port_and_socket_free(make, control):
         server = make()
         server.listen_control(control)
         port = server.listen_remote(f"127.0.0.1:{port}")
-        async with running(server), await dial_control(control) as channel:
-            await root_of(channel)
+        async with run_server(server), await dial_control(control) as channel:
+            await get_root(channel)
 
 
 async def test_nobody_is_served_on_the_remote_port_without_tls(remote, probe):
     async with aio.insecure_channel(remote) as channel:
         with pytest.raises(aio.AioRpcError) as caught:
-            await root_of(channel)
+            await get_root(channel)
     assert (grpc.StatusCode.UNAVAILABLE, []) == (caught.value.code(), probe.callers)
 
 
@@ -203,9 +208,11 @@ async def test_a_joining_node_is_told_that_nobody_answers(address):
 
 async def test_a_connection_ends_with_its_certificate(remote, probe):
     """And is good until then, however the call began."""
-    short = node_of(ROOT, time.time() + 3 - LEAST_EXPIRY_SECONDS, life=LEAST_EXPIRY_SECONDS)
+    short = make_certificates(
+        ROOT, time.time() + 3 - MIN_EXPIRY_SECONDS, lifetime=MIN_EXPIRY_SECONDS
+    )
     async with dial_manager(remote, short) as channel:
-        await root_of(channel)
+        await get_root(channel)
         waits = ControlStub(channel).ListNodes(
             api.ListNodesRequest(filters=api.ListNodesRequest.Filters(names=["wait"]))
         )

@@ -17,12 +17,12 @@ from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.server import make_server
 from tests.integration.rpc.probe import (
-    ME,
     NOW,
     ROOT,
-    root_of,
+    SERVER_CERTIFICATES,
+    get_root,
 )
-from tests.unit.security.builders import node_of
+from tests.unit.security.builders import make_certificates
 
 
 @pytest.mark.parametrize("kind", ["missing", "stale", "mute", "plain file"])
@@ -51,22 +51,22 @@ def _hang_up(listener: socket.socket) -> None:
 async def test_a_second_server_on_a_live_control_socket_cannot_boot(server, control, make):
     other = make_server(
         [],
-        Authorizer(ME.identity),
-        certificates=ME,
+        Authorizer(SERVER_CERTIFICATES.identity),
+        certificates=SERVER_CERTIFICATES,
         clock=SystemClock(),
-        random=random.Random(1),
+        rng=random.Random(1),
     )
     with pytest.raises(CannotBootError, match="in use"):
         other.listen_control(control)
     await other.close()
     async with await dial_control(control) as channel:
-        assert 100 == len(await root_of(channel))
+        assert 100 == len(await get_root(channel))
 
 
 async def test_a_certificate_that_is_renewed_while_a_client_dials_is_no_error(
     server, control, monkeypatch
 ):
-    look, renewed = control_socket._control, node_of(ROOT, NOW)
+    look, renewed = control_socket._control, make_certificates(ROOT, NOW)
 
     def look_then_renew(path):
         seen = look(path)
@@ -75,4 +75,4 @@ async def test_a_certificate_that_is_renewed_while_a_client_dials_is_no_error(
 
     monkeypatch.setattr(control_socket, "_control", look_then_renew)
     async with await dial_control(control) as channel:
-        assert 100 == len(await root_of(channel))
+        assert 100 == len(await get_root(channel))

@@ -12,15 +12,15 @@ from swarmd import api
 from swarmd.api.protos.control_pb2_grpc import ControlStub
 from swarmd.clock import SystemClock
 from swarmd.ctl.client.connection import Control, Settings
-from swarmd.ctl.client.resolve import list_all, tasks_of
+from swarmd.ctl.client.resolve import list_all, list_tasks
 from swarmd.rpc.authorize import Authorizer
 from swarmd.rpc.channel import dial_control
 from swarmd.rpc.server import make_server
 from swarmd.store import MemoryBackend, Store
-from tests.integration.rpc.probe import ME, running
+from tests.integration.rpc.probe import SERVER_CERTIFICATES, run_server
 from tests.support import builders
-from tests.unit.manager.control.calls import OnlyMember
-from workers.manager.control.pages import PagesServicer, pages
+from tests.unit.manager.control.calls import SingleManager
+from workers.manager.control.pages import PagesServicer, paginate
 from workers.manager.control.server import ControlServicer
 
 TASKS = 20_000
@@ -33,17 +33,17 @@ async def control(directory: Path) -> AsyncIterator[Path]:
     clock = SystemClock()
     async with Store(MemoryBackend(), clock) as store:
         await _fill(store)
-        members = OnlyMember("m")
+        members = SingleManager("m")
         servicer = ControlServicer(store, clock, random.Random(0), members)
         server = make_server(
             [servicer, PagesServicer(servicer)],
-            Authorizer(ME.identity),
-            certificates=ME,
+            Authorizer(SERVER_CERTIFICATES.identity),
+            certificates=SERVER_CERTIFICATES,
             clock=clock,
-            random=random.Random(1),
+            rng=random.Random(1),
         )
         server.listen_control(directory / "c.sock")
-        async with running(server):
+        async with run_server(server):
             yield directory / "c.sock"
 
 
@@ -62,7 +62,7 @@ async def _fill(store: Store) -> None:
 
 async def _stock(path: Path) -> aio.Channel:
     """A channel as gRPC makes it, which takes 4 MiB a message."""
-    credentials = grpc.ssl_channel_credentials(ME.root_pem)
+    credentials = grpc.ssl_channel_credentials(SERVER_CERTIFICATES.root_pem)
     return aio.secure_channel(
         f"unix:{path}", credentials, [("grpc.ssl_target_name_override", "swarm-manager")]
     )
@@ -92,7 +92,7 @@ async def test_our_own_client_reads_all_in_pages(control: Path) -> None:
         (small,) = [
             one for one in await list_all(ours, "service") if one.spec.annotations.name == "small"
         ]
-        one = await tasks_of(ours, service_ids=[small.id])
+        one = await list_tasks(ours, service_ids=[small.id])
     assert TASKS == len({task.id for task in found})
     assert [small.id] == [task.service_id for task in one]
 
@@ -106,10 +106,10 @@ async def test_a_client_that_takes_more_says_so(control: Path) -> None:
 @pytest.mark.parametrize(("most_bytes", "count"), [(1, 5), (10**6, 1)])
 def test_a_page_has_one_object_at_least_and_pages_are_the_list(most_bytes: int, count: int) -> None:
     whole = api.ListTasksResponse(tasks=[api.Task(id=str(number)) for number in range(5)])
-    cut = list(pages(whole, most_bytes))
+    cut = list(paginate(whole, most_bytes))
     assert count == len(cut)
     assert list(whole.tasks) == [task for page in cut for task in page.tasks]
 
 
 def test_an_empty_list_is_one_empty_page() -> None:
-    assert [api.ListTasksResponse()] == list(pages(api.ListTasksResponse()))
+    assert [api.ListTasksResponse()] == list(paginate(api.ListTasksResponse()))

@@ -13,13 +13,13 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api.protos.ca_pb2_grpc import NodeCAStub
-from swarmd.rpc import ports
+from swarmd.rpc import acceptor
 from swarmd.rpc.channel import dial_manager
 from tests.integration.rpc.probe import (
     CALLERS,
     ROOT,
-    dial_open,
-    root_of,
+    dial_anonymous,
+    get_root,
 )
 
 
@@ -43,33 +43,33 @@ async def test_two_hundred_of_them_do_not_keep_a_sound_client_out(server, remote
     async with crowd(server.port, 200, opening):
         async with asyncio.timeout(60):
             async with dial_manager(remote, CALLERS["worker"]) as channel:
-                assert 100 == len(await root_of(channel))
+                assert 100 == len(await get_root(channel))
 
 
 async def test_more_silent_clients_than_places_make_room(server, remote, monkeypatch):
-    monkeypatch.setattr(ports, "MOST_HANDSHAKES", 20)
+    monkeypatch.setattr(acceptor, "MAX_HANDSHAKES", 20)
     async with crowd(server.port, 30):
         async with asyncio.timeout(8):
             async with dial_manager(remote, CALLERS["worker"]) as channel:
-                assert 100 == len(await root_of(channel))
+                assert 100 == len(await get_root(channel))
 
 
 async def test_more_clients_without_a_certificate_than_places_make_room(
     server, remote, monkeypatch
 ):
-    monkeypatch.setattr(ports, "MOST_STRANGERS", 5)
+    monkeypatch.setattr(acceptor, "MAX_ANONYMOUS_CLIENTS", 5)
     async with contextlib.AsyncExitStack() as stack:
-        strangers = [await stack.enter_async_context(dial_open(remote)) for _ in range(12)]
+        strangers = [await stack.enter_async_context(dial_anonymous(remote)) for _ in range(12)]
         for stranger in strangers:
-            assert 100 == len(await root_of(stranger))
+            assert 100 == len(await get_root(stranger))
         assert 5 == len(server._ports._strangers)
         async with dial_manager(remote, CALLERS["worker"]) as channel:
-            assert 100 == len(await root_of(channel))
-        assert 100 == len(await root_of(strangers[0]))  # it comes again, as a joining node does
+            assert 100 == len(await get_root(channel))
+        assert 100 == len(await get_root(strangers[0]))  # it comes again, as a joining node does
 
 
 async def test_who_has_no_certificate_cannot_send_much(remote):
-    async with dial_open(remote) as channel:
+    async with dial_anonymous(remote) as channel:
         for size, code in ((60_000, "UNIMPLEMENTED"), (1 << 20, "RESOURCE_EXHAUSTED")):
             request = api.IssueNodeCertificateRequest(csr=b"x" * size)
             with pytest.raises(aio.AioRpcError) as caught:
@@ -78,7 +78,7 @@ async def test_who_has_no_certificate_cannot_send_much(remote):
 
 
 async def test_a_silent_client_is_dropped_in_time(server, monkeypatch):
-    monkeypatch.setattr(ports, "HANDSHAKE_SECONDS", 0.1)
+    monkeypatch.setattr(acceptor, "HANDSHAKE_TIMEOUT_SECONDS", 0.1)
     reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
     async with asyncio.timeout(60):
         assert b"" == await reader.read()

@@ -12,8 +12,8 @@ from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.tunnel import Tunnels
 from swarmd.security.root_ca import digest
 from swarmd.security.tls import manager_context
-from tests.integration.rpc.probe import CALLERS, FOREIGN_ROOT, ME, NOW, root_of
-from tests.unit.security.builders import node_of
+from tests.integration.rpc.probe import CALLERS, FOREIGN_ROOT, NOW, SERVER_CERTIFICATES, get_root
+from tests.unit.security.builders import make_certificates
 
 WORKER = CALLERS["worker"]
 
@@ -44,7 +44,7 @@ async def opened(tunnels, address, certificates=WORKER):
 
 async def ask(channel):
     try:
-        return await root_of(channel)
+        return await get_root(channel)
     except aio.AioRpcError as error:
         raise from_rpc_error(error) from error
 
@@ -67,7 +67,7 @@ async def test_it_is_found_out_once_and_reached_from_then_on(silent, tunnels, pr
 
 async def test_a_manager_of_another_root_is_not_trusted(server, silent, tunnels, probe):
     await ask_in_vain(tunnels, silent)
-    stranger = node_of(FOREIGN_ROOT, NOW, node_id="w")
+    stranger = make_certificates(FOREIGN_ROOT, NOW, node_id="w")
     error = await ask_in_vain(tunnels, silent, stranger)
     assert isinstance(error, UnavailableError)
     assert "certificate verify failed" in str(error)
@@ -84,7 +84,7 @@ async def test_a_server_that_is_no_manager_is_not_trusted(server, silent, tunnel
 
 async def test_who_answers_alpn_again_is_dialled_as_ever(server, silent, tunnels):
     await ask_in_vain(tunnels, silent)
-    server.use(ME)
+    server.use(SERVER_CERTIFICATES)
     async with opened(tunnels, silent) as channel:
         await ask(channel)
     assert set() == tunnels._needed

@@ -7,8 +7,8 @@ import pytest
 
 from swarmd.state.state_dir import StateDir
 from tests.support.host_engine import HostEngine, host_engine, state_directory
-from tests.support.releases import checked_out
-from workers.agent.executors.supervisor import own_supervisord
+from tests.support.releases import check_out
+from workers.agent.executors.supervisor import private_supervisord
 
 
 @pytest.fixture
@@ -32,8 +32,8 @@ async def any_engine(
 ) -> AsyncIterator[HostEngine]:
     """An engine with the current plugin, and one whose supervisord predates an upgrade."""
     if request.param != "current":
-        source = checked_out("1ac778c", tmp_path / "release")
-        monkeypatch.setattr(own_supervisord, "environment", lambda: {"PYTHONPATH": str(source)})
+        source = check_out("1ac778c", tmp_path / "release")
+        monkeypatch.setattr(private_supervisord, "environment", lambda: {"PYTHONPATH": str(source)})
     async with host_engine(state_dir) as running, running.client() as client:
         assert request.param in ("current", (await client.plugin()).version)
         yield running

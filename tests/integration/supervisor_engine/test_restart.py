@@ -12,7 +12,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import labels, tasks, times
-from tests.support.host_engine import HostEngine, exit_of, first_line, host_task, soon
+from tests.support.host_engine import HostEngine, eventually, first_line, host_task, wait_exit_error
 from workers.agent.executors.errors import GoneError, RejectedError
 
 pytestmark = pytest.mark.timeout(90)
@@ -26,14 +26,14 @@ async def test_restart_keeps_logs_and_port(any_engine: HostEngine) -> None:
         controller = any_engine.controller(task)
         await controller.prepare()
         await controller.start()
-        assert (await exit_of(controller)).code == 3
+        assert (await wait_exit_error(controller)).code == 3
     ports = [int(line.data) async for line in controller.logs(api.LogSubscriptionOptions())]
     assert ports == [ports[0]] * 10
 
 
 async def test_restart_after_supervisord_is_killed(any_engine: HostEngine, tmp_path: Path) -> None:
     script = "test -e ran && exit 7; touch ran; echo up; exec sleep 90"
-    controller = await any_engine.started("sh", "-c", script, dir=str(tmp_path))
+    controller = await any_engine.start_task("sh", "-c", script, dir=str(tmp_path))
     await first_line(controller)
     os.kill(any_engine.pid, signal.SIGKILL)
     with pytest.raises(GoneError):
@@ -41,7 +41,7 @@ async def test_restart_after_supervisord_is_killed(any_engine: HostEngine, tmp_p
     await controller.reset()
     await controller.prepare()
     await controller.start()
-    assert (await exit_of(controller)).code == 7
+    assert (await wait_exit_error(controller)).code == 7
 
 
 @pytest.mark.parametrize("adopted", [True, False])
@@ -67,7 +67,7 @@ async def test_task_stays_healthy_after_its_release_is_deleted(
     shutil.rmtree(release)
     monkeypatch.setattr(pwd, "getpwnam", {}.__getitem__)  # The user is deleted too.
     waiting = asyncio.create_task((engine.controller(task) if adopted else controller).wait())
-    assert await soon(lambda: waiting.done() or checked.stat().st_size > 3, seconds=60)
+    assert await eventually(lambda: waiting.done() or checked.stat().st_size > 3, seconds=60)
     assert not waiting.done(), waiting.exception()
     waiting.cancel()
 

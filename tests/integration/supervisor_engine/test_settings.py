@@ -17,13 +17,13 @@ from swarmd.api import times
 from swarmd.state.state_dir import StateDir
 from tests.support.host_engine import (
     HostEngine,
-    alive,
-    exit_of,
+    eventually,
     first_line,
     host_engine,
     host_task,
-    pid_of,
-    soon,
+    is_alive,
+    task_pid,
+    wait_exit_error,
 )
 from workers.agent.executors.errors import (
     AlreadyStartedError,
@@ -31,7 +31,7 @@ from workers.agent.executors.errors import (
     ExitError,
     RejectedError,
 )
-from workers.agent.executors.supervisor import own_supervisord
+from workers.agent.executors.supervisor import private_supervisord
 
 pytestmark = pytest.mark.timeout(90)
 as_root = pytest.mark.skipif(os.getuid() != 0, reason="needs root")
@@ -46,7 +46,7 @@ def needs(program: str) -> pytest.MarkDecorator:
 
 
 async def capability_sets(engine: HostEngine, **fields: Any) -> dict[str, int]:
-    output = await engine.output_of("grep", "^Cap", "/proc/self/status", **fields)
+    output = await engine.run_task("grep", "^Cap", "/proc/self/status", **fields)
     return {line[3:6]: int(line[7:], 16) for line in output.splitlines()}
 
 
@@ -82,14 +82,14 @@ async def test_capability_sets(engine: HostEngine) -> None:
 async def test_unprivileged_user_binds_a_low_port(engine: HostEngine) -> None:
     bind = 'IO::Socket::INET->new(LocalAddr => "127.0.0.80:981") or die; print "$<\\n"'
     command = ("perl", "-MIO::Socket::INET", "-e", bind)
-    output = await engine.output_of(*command, user="nobody", capability_add=["NET_BIND_SERVICE"])
+    output = await engine.run_task(*command, user="nobody", capability_add=["NET_BIND_SERVICE"])
     assert int(output) == NOBODY
 
 
 @as_root
 async def test_health_check_has_the_same_restrictions(engine: HostEngine, tmp_path: Path) -> None:
     script = f"(nice; id -G; grep -E 'CapBnd|NoNewPrivs' /proc/self/status) >{tmp_path}/out"
-    await engine.started(
+    await engine.start_task(
         *("sleep", "90"),
         healthcheck=api.HealthConfig(test=["CMD-SHELL", script], interval=times.duration(0.05)),
         groups=["4711"],
@@ -114,11 +114,11 @@ async def test_older_plugin_rejects_what_it_cannot_apply(any_engine: HostEngine)
     }
     for name, fields in cases.items():
         with pytest.raises(RejectedError, match=rf"^{name}.* 0\.2\.0.*stop --tasks"):
-            await any_engine.prepared("true", **fields)
+            await any_engine.prepare_task("true", **fields)
 
 
 async def test_nice(engine: HostEngine) -> None:
-    assert await engine.output_of("nice", labels={"swarmd.nice": "19"}) == "19\n"
+    assert await engine.run_task("nice", labels={"swarmd.nice": "19"}) == "19\n"
 
 
 async def test_oom_score_and_notify_socket_are_not_inherited(
@@ -126,12 +126,14 @@ async def test_oom_score_and_notify_socket_are_not_inherited(
 ) -> None:
     if int(Path("/proc/self/oom_score_adj").read_text()) > 0:
         pytest.skip("this session may not be allowed to lower its OOM score")
-    environment = own_supervisord.environment() | {"NOTIFY_SOCKET": str(state_dir.root / "notify")}
-    monkeypatch.setattr(own_supervisord, "environment", lambda: environment)
+    environment = private_supervisord.environment() | {
+        "NOTIFY_SOCKET": str(state_dir.root / "notify")
+    }
+    monkeypatch.setattr(private_supervisord, "environment", lambda: environment)
     async with host_engine(state_dir) as engine:
         Path(f"/proc/{engine.pid}/oom_score_adj").write_text("300")
         script = "cat /proc/self/oom_score_adj; echo ${NOTIFY_SOCKET-unset}"
-        assert await engine.output_of("sh", "-c", script) == "0\nunset\n"
+        assert await engine.run_task("sh", "-c", script) == "0\nunset\n"
 
 
 @as_root
@@ -144,8 +146,8 @@ async def test_runtime_directory_lasts_until_its_last_task_exits(
         "swarmd.runtime-directory-mode": "2750",
     }
     command = ("sh", "-c", "touch pid && echo $RUNTIME_DIRECTORY; exec sleep 90")
-    first = await engine.started(*command, user="nobody", dir=str(path), labels=labels)
-    second = await engine.started(*command, user="nobody", dir=str(path), labels=labels)
+    first = await engine.start_task(*command, user="nobody", dir=str(path), labels=labels)
+    second = await engine.start_task(*command, user="nobody", dir=str(path), labels=labels)
     assert await first_line(first) == f"{path}\n".encode()
     assert (path.stat().st_uid, path.stat().st_mode & 0o7777) == (NOBODY, 0o2750)
     await first.shutdown()
@@ -160,11 +162,11 @@ async def test_runtime_directory_spares_existing_files_and_link_targets(
 ) -> None:
     runtime_directory.mkdir()
     (runtime_directory / "link").symlink_to(tmp_path)
-    await engine.output_of("true", labels={"swarmd.runtime-directory": runtime_directory.name})
+    await engine.run_task("true", labels={"swarmd.runtime-directory": runtime_directory.name})
     for name in ("link", "link/below"):
         labels = {"swarmd.runtime-directory": f"{runtime_directory.name}/{name}"}
         with pytest.raises(ExecutorError, match=f"runtime directory {runtime_directory}/{name}"):
-            await engine.started("true", user="nobody", labels=labels)
+            await engine.start_task("true", user="nobody", labels=labels)
     assert (tmp_path.stat().st_uid, list(tmp_path.iterdir())) == (0, [])
 
 
@@ -172,7 +174,7 @@ async def test_runtime_directory_spares_existing_files_and_link_targets(
 async def test_env_file_is_read_as_root_at_start(any_engine: HostEngine, tmp_path: Path) -> None:
     file = tmp_path / "env"
     file.touch(0o600)
-    controller = await any_engine.prepared(
+    controller = await any_engine.prepare_task(
         *("printenv", "URL"),
         user="nobody",
         env=["URL=overridden"],
@@ -187,8 +189,8 @@ async def test_env_file_is_read_as_root_at_start(any_engine: HostEngine, tmp_pat
 async def test_redis_accepts_clients_once_started(engine: HostEngine) -> None:
     socket = str(engine.state_dir.root / "redis.sock")
     options = ("--supervised", "systemd", "--port", "0", "--save", "", "--unixsocket", socket)
-    await engine.started("redis-server", *options, labels=NOTIFY)
-    assert await engine.output_of("redis-cli", "-s", socket, "ping") == "PONG\n"
+    await engine.start_task("redis-server", *options, labels=NOTIFY)
+    assert await engine.run_task("redis-cli", "-s", socket, "ping") == "PONG\n"
 
 
 @needs("systemd-notify")
@@ -209,22 +211,22 @@ async def test_new_agent_keeps_waiting_for_readiness(state_dir: StateDir, tmp_pa
         with pytest.raises(AlreadyStartedError):
             await engine.controller(task).start()
         assert (tmp_path / "ready").exists()
-        assert await soon((tmp_path / "acknowledged").exists, seconds=30)
+        assert await eventually((tmp_path / "acknowledged").exists, seconds=30)
 
 
 async def test_task_that_never_becomes_ready_fails(engine: HostEngine) -> None:
     with pytest.raises(ExecutorError, match=r"READY=1 within the notify timeout \(1s\)"):
-        await engine.started("sleep", "90", labels=NOTIFY | {"swarmd.notify-timeout": "1s"})
+        await engine.start_task("sleep", "90", labels=NOTIFY | {"swarmd.notify-timeout": "1s"})
     with pytest.raises(ExecutorError, match="READY=1 before it exited"):
-        await engine.started("true", labels=NOTIFY)
+        await engine.start_task("true", labels=NOTIFY)
     with pytest.raises(ExitError, match=r"non-zero exit \(1\)"):
-        await engine.started("false", labels=NOTIFY)
+        await engine.start_task("false", labels=NOTIFY)
 
 
 @as_root
 async def test_other_users_cannot_report_readiness(engine: HostEngine, tmp_path: Path) -> None:
     script = "echo $NOTIFY_SOCKET; until [ -e go ]; do sleep 0.1; done"
-    controller = await engine.prepared("sh", "-c", script, dir=str(tmp_path), labels=NOTIFY)
+    controller = await engine.prepare_task("sh", "-c", script, dir=str(tmp_path), labels=NOTIFY)
     starting = asyncio.create_task(controller.start())
     address = (await first_line(controller)).strip().replace(b"@", b"\0")
     send = (
@@ -239,10 +241,10 @@ async def test_other_users_cannot_report_readiness(engine: HostEngine, tmp_path:
 
 async def test_task_waits_for_its_background_processes(engine: HostEngine, tmp_path: Path) -> None:
     script = "(while kill -0 $$; do sleep 0.1; done; touch done) & exit 3"
-    controller = await engine.started(
+    controller = await engine.start_task(
         "sh", "-c", script, dir=str(tmp_path), labels=WAIT_FOR_CHILDREN
     )
-    assert (await exit_of(controller)).code == 3
+    assert (await wait_exit_error(controller)).code == 3
     assert (tmp_path / "done").exists()
 
 
@@ -266,5 +268,5 @@ async def test_forked_daemon_gets_the_stop_signal_once(
     await engine.executor._link.wait(task.id, lambda status: status.pid == daemon)
     await controller.shutdown()
     assert (tmp_path / "signals").read_text() == "TERM\n"
-    assert not alive(daemon)
-    assert await pid_of(controller) == 0
+    assert not is_alive(daemon)
+    assert await task_pid(controller) == 0

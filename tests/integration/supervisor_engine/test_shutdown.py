@@ -9,16 +9,16 @@ import pytest
 from swarmd.state.state_dir import StateDir
 from tests.support.host_engine import (
     HostEngine,
-    alive,
-    exit_of,
+    eventually,
     first_line,
     host_engine,
-    pid_of,
-    soon,
+    is_alive,
     supervisorctl,
+    task_pid,
+    wait_exit_error,
 )
 from workers.agent.executors.errors import GoneError
-from workers.agent.executors.supervisor import own_supervisord
+from workers.agent.executors.supervisor import private_supervisord
 
 pytestmark = pytest.mark.timeout(90)
 EXITS_CLEANLY = ("sh", "-c", 'trap "exit 0" TERM; echo up; while :; do sleep 0.1; done')
@@ -26,12 +26,12 @@ EXITS_CLEANLY = ("sh", "-c", 'trap "exit 0" TERM; echo up; while :; do sleep 0.1
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 async def test_shutdown_is_not_reported_as_an_exit(any_engine: HostEngine, number: int) -> None:
-    clean = await any_engine.started(*EXITS_CLEANLY)
-    signalled = await any_engine.started("sleep", "90")
-    slow = await any_engine.started("sh", "-c", 'trap "" TERM; echo up; exec sleep 90')
+    clean = await any_engine.start_task(*EXITS_CLEANLY)
+    signalled = await any_engine.start_task("sleep", "90")
+    slow = await any_engine.start_task("sh", "-c", 'trap "" TERM; echo up; exec sleep 90')
     await first_line(clean)
     await first_line(slow)
-    slow_pid = await pid_of(slow)
+    slow_pid = await task_pid(slow)
     os.kill(any_engine.pid, number)
     for controller in (clean, signalled):
         with pytest.raises(GoneError):
@@ -40,10 +40,10 @@ async def test_shutdown_is_not_reported_as_an_exit(any_engine: HostEngine, numbe
 
 
 async def test_task_stopped_with_supervisorctl_is_not_complete(engine: HostEngine) -> None:
-    controller = await engine.started(*EXITS_CLEANLY)
+    controller = await engine.start_task(*EXITS_CLEANLY)
     await first_line(controller)
     supervisorctl(engine.state_dir.supervisor, "stop", "web:*")
-    assert str(await exit_of(controller)) == "task: stopped through supervisord"
+    assert str(await wait_exit_error(controller)) == "task: stopped through supervisord"
 
 
 @pytest.mark.parametrize(("handled", "stopwaitsecs"), [("USR1", 0), ("TERM", 90)])
@@ -59,15 +59,17 @@ async def test_tasks_run_until_the_node_has_exited(
         f"trap 'touch stopping' {handled}; touch up; until [ -e done ]; do sleep 0.1; done"
     )
     node = f"[program:swarmd]\ncommand=sh node\ndirectory={tmp_path}\nstopwaitsecs={stopwaitsecs}\n"
-    monkeypatch.setattr(own_supervisord, "_CONFIG", own_supervisord._CONFIG + node)
+    monkeypatch.setattr(private_supervisord, "_CONFIG", private_supervisord._CONFIG + node)
     async with host_engine(state_dir) as engine:
-        web = await engine.started("sleep", "90")
-        database = await pid_of(await engine.started("sleep", "90", service="db"))
+        web = await engine.start_task("sleep", "90")
+        database = await task_pid(await engine.start_task("sleep", "90", service="db"))
         supervisord = engine.pid
-        assert await soon((tmp_path / "up").exists, seconds=30)
+        assert await eventually((tmp_path / "up").exists, seconds=30)
         os.kill(supervisord, signal.SIGTERM)
-        assert await soon((tmp_path / "stopping").exists, seconds=30)
+        assert await eventually((tmp_path / "stopping").exists, seconds=30)
         await web.shutdown()
-        assert alive(database)
+        assert is_alive(database)
     (tmp_path / "done").touch()
-    assert await soon(lambda: not alive(database) and not alive(supervisord), seconds=30)
+    assert await eventually(
+        lambda: not is_alive(database) and not is_alive(supervisord), seconds=30
+    )

@@ -8,7 +8,7 @@ import pytest
 
 from swarmd import api
 from swarmd.api import times
-from tests.support.host_engine import HostEngine, alive, exit_of, first_line, soon
+from tests.support.host_engine import HostEngine, eventually, first_line, is_alive, wait_exit_error
 from workers.agent.executors.supervisor.controller import SupervisorController
 
 pytestmark = pytest.mark.timeout(60)
@@ -31,16 +31,16 @@ time.sleep(float(sys.argv[2]))
 
 async def test_the_stop_signal_is_the_spec_s(engine: HostEngine) -> None:
     script = "trap 'exit 7' USR1; echo ready; while :; do sleep 0.05; done"
-    controller = await engine.started("sh", "-c", script, stop_signal="SIGUSR1")
+    controller = await engine.start_task("sh", "-c", script, stop_signal="SIGUSR1")
     await first_line(controller)
     await controller.shutdown()
-    assert 7 == (await exit_of(controller)).code
+    assert 7 == (await wait_exit_error(controller)).code
 
 
 async def test_a_task_that_ignores_its_stop_signal_is_killed_after_its_grace_period(
     engine: HostEngine,
 ) -> None:
-    controller = await engine.started(
+    controller = await engine.start_task(
         *("sh", "-c", "trap '' TERM; echo ready; while :; do sleep 0.05; done"),
         stop_grace_period=times.duration(0.5),
     )
@@ -48,11 +48,11 @@ async def test_a_task_that_ignores_its_stop_signal_is_killed_after_its_grace_per
     begun = time.monotonic()
     await controller.shutdown()
     assert 0.5 <= time.monotonic() - begun < 10
-    assert 137 == (await exit_of(controller)).code
+    assert 137 == (await wait_exit_error(controller)).code
 
 
 async def test_terminate_does_not_wait_for_the_grace_period(engine: HostEngine) -> None:
-    controller = await engine.started("sh", "-c", "trap '' TERM; echo ready; sleep 60")
+    controller = await engine.start_task("sh", "-c", "trap '' TERM; echo ready; sleep 60")
     await first_line(controller)
     begun = time.monotonic()
     await controller.terminate()
@@ -61,7 +61,7 @@ async def test_terminate_does_not_wait_for_the_grace_period(engine: HostEngine) 
 
 async def test_a_stop_right_after_the_start_is_not_lost(engine: HostEngine) -> None:
     for _ in range(10):
-        controller = await engine.prepared("sleep", "60")
+        controller = await engine.prepare_task("sleep", "60")
         async with engine.client() as client:
             task_id = controller._task.id
             await client.start(task_id)
@@ -98,7 +98,7 @@ async def log_of(controller: SupervisorController) -> list[bytes]:
 async def test_a_pool_finishes_its_jobs_when_its_parent_is_told_to_stop(
     engine: HostEngine, tmp_path: Path
 ) -> None:
-    controller = await engine.started("python3", "-c", PREFORK, str(tmp_path / "go"))
+    controller = await engine.start_task("python3", "-c", PREFORK, str(tmp_path / "go"))
     await first_line(controller)
     await controller.shutdown()
     await controller.wait()
@@ -108,7 +108,7 @@ async def test_a_pool_finishes_its_jobs_when_its_parent_is_told_to_stop(
 async def test_a_service_can_have_the_stop_signal_go_to_the_whole_group(
     engine: HostEngine, tmp_path: Path
 ) -> None:
-    controller = await engine.started(
+    controller = await engine.start_task(
         *("python3", "-c", PREFORK, str(tmp_path / "go")),
         labels={"swarmd.stopasgroup": "true"},
     )
@@ -123,18 +123,20 @@ WORKER = "trap 'sleep 0.5; echo finished; exit' TERM; echo ready; while :; do sl
 async def test_a_program_behind_a_start_script_has_the_rest_of_the_grace_period(
     engine: HostEngine,
 ) -> None:
-    controller = await engine.started("sh", "-c", f'sh -c "{WORKER}"; exit')
+    controller = await engine.start_task("sh", "-c", f'sh -c "{WORKER}"; exit')
     await first_line(controller)
     await controller.shutdown()
     assert [b"ready\n", b"finished\n"] == await log_of(controller)
-    assert 143 == (await exit_of(controller)).code
+    assert 143 == (await wait_exit_error(controller)).code
 
 
 async def test_a_pool_behind_a_start_script_finishes_its_jobs_too(
     engine: HostEngine, tmp_path: Path
 ) -> None:
     (tmp_path / "pool.py").write_text(PREFORK)
-    controller = await engine.started("sh", "-c", f"python3 {tmp_path}/pool.py {tmp_path}/go; exit")
+    controller = await engine.start_task(
+        "sh", "-c", f"python3 {tmp_path}/pool.py {tmp_path}/go; exit"
+    )
     await first_line(controller)
     await controller.shutdown()
     assert [b"ready\n", b"job done\n", b"job done\n"] == await log_of(controller)
@@ -144,7 +146,7 @@ async def test_what_outlives_the_grace_period_behind_a_start_script_is_killed(
     engine: HostEngine,
 ) -> None:
     deaf = "trap '' TERM; echo ready; while :; do sleep 0.05; done"
-    controller = await engine.started(
+    controller = await engine.start_task(
         "sh", "-c", f'sh -c "{deaf}"; exit', stop_grace_period=times.duration(0.5)
     )
     await first_line(controller)
@@ -160,10 +162,10 @@ async def test_a_daemon_that_a_task_forked_does_not_survive_it(
 ) -> None:
     file = tmp_path / "pid"
     lives = "60" if by == "shutdown" else "0"
-    controller = await engine.started("python3", "-c", DAEMON, str(file), lives)
-    assert await soon(lambda: file.exists() and file.read_text().strip() != "")
+    controller = await engine.start_task("python3", "-c", DAEMON, str(file), lives)
+    assert await eventually(lambda: file.exists() and file.read_text().strip() != "")
     if by == "shutdown":
         await controller.shutdown()
     else:
         await controller.wait()
-    assert not alive(int(file.read_text()))
+    assert not is_alive(int(file.read_text()))

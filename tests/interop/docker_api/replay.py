@@ -18,7 +18,7 @@ from urllib.parse import quote
 
 from swarmd.rpc.unix_http import UnixConnection
 
-SAID = [
+RECORDED_CALLS = [
     json.loads(line) for line in Path(__file__).with_name("said.jsonl").read_text().splitlines()
 ]
 _PLACEHOLDER = re.compile(r"<([^<>]+)>")
@@ -52,7 +52,7 @@ class Replay:
         headers = call.get("request_headers") or {}
         while True:
             path = self._filled(call["path"], self._version(call["path"]))
-            status, reply = self.ask(call["method"], path, body, headers)
+            status, reply = self.request(call["method"], path, body, headers)
             if _CHANGED not in str(reply) or _CHANGED in str(call["reply"]):
                 break
         if status != call["status"]:
@@ -61,7 +61,7 @@ class Replay:
             reply = _parts(reply, call["reply"])
         return list(self._compare(call["reply"], reply, ""))
 
-    def ask(
+    def request(
         self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None
     ) -> tuple[int, Any]:
         """The status, and JSON or text."""
@@ -85,7 +85,7 @@ class Replay:
         if "<version>" not in path:
             return ""
         place = self._filled(path.partition("?")[0].removesuffix("/update"), "")
-        return str(self.ask("GET", place)[1]["Version"]["Index"])
+        return str(self.request("GET", place)[1]["Version"]["Index"])
 
     def _body(self, body: Any) -> Any:
         if body is None or isinstance(body, str):

@@ -120,7 +120,7 @@ def test_unknown_input_produces_warnings(api):
 
 
 def test_docker_cli_causes_no_warnings(node, api, cli):
-    node.forget_log()
+    node.clear_log()
     cli("service create -d --no-resolve-image --name=a --replicas=0 --limit-pids=9 host true")
     cli("service update -d --no-resolve-image --limit-memory=64M a")
     cli(f"node update --label-add=a=b {api.nodes()[0]['ID']}")

@@ -8,7 +8,7 @@ import time
 import grpc
 
 from tests.swarmkit import wirekit as wk
-from tests.swarmkit.probes.answers import P, TaskState, failed, msg, wait
+from tests.swarmkit.probes.responses import PACKAGE, TaskState, error_result, msg, wait
 
 RUN = ((0, "RUNNING"),)
 FAIL = ((0, "RUNNING"), (0.05, "FAILED"))
@@ -68,7 +68,7 @@ class Agent:
     def connect(self, assignments=True, heartbeats=True, session_id=""):
         """Open a session; the first message is left in self.first."""
         self.channel = self.cluster.channel(self.identity)
-        self.stub = wk.stub(self.channel, P + "Dispatcher")
+        self.stub = wk.stub(self.channel, PACKAGE + "Dispatcher")
         self.sessions = queue.Queue()
         self.alive = True
         call = self.stub.Session(
@@ -97,7 +97,7 @@ class Agent:
                 give(message)
         except (grpc.RpcError, ValueError) as error:
             self.ended = (
-                failed(error) if isinstance(error, grpc.RpcError) else {"code": "CANCELLED"}
+                error_result(error) if isinstance(error, grpc.RpcError) else {"code": "CANCELLED"}
             )
             if give == self.sessions.put:
                 give(self.ended)
@@ -198,7 +198,7 @@ class Agent:
         try:
             self.stub.UpdateTaskStatus(request, timeout=10)
         except grpc.RpcError as error:
-            return failed(error)
+            return error_result(error)
         except ValueError:
             return {"code": "CANCELLED"}
         return {"code": "OK"}

@@ -8,7 +8,15 @@ import uuid
 import grpc
 
 from tests.swarmkit import wirekit as wk
-from tests.swarmkit.probes.answers import LateError, P, key_pem, msg, new_csr, new_key, wait
+from tests.swarmkit.probes.responses import (
+    PACKAGE,
+    WaitTimeoutError,
+    key_pem,
+    msg,
+    new_csr,
+    new_key,
+    wait,
+)
 
 LIMIT = 64 << 20
 
@@ -21,14 +29,14 @@ class Cluster:
         creds, options = wk.credentials(control)
         size = [("grpc.max_receive_message_length", LIMIT), ("grpc.max_send_message_length", LIMIT)]
         self.local = grpc.secure_channel(control, creds, options=options + size)
-        self.api = wk.stub(self.local, P + "Control")
-        self.watch = wk.stub(self.local, P + "Watch")
+        self.api = wk.stub(self.local, PACKAGE + "Control")
+        self.watch = wk.stub(self.local, PACKAGE + "Watch")
         creds, options = wk.credentials(remote)
         self.open = grpc.secure_channel(
             remote, creds, options=options + size
         )  # shows no certificate
-        self.ca = wk.stub(self.open, P + "CA")
-        self.node_ca = wk.stub(self.open, P + "NodeCA")
+        self.ca = wk.stub(self.open, PACKAGE + "CA")
+        self.node_ca = wk.stub(self.open, PACKAGE + "NodeCA")
         self.root_pem = self.ca.GetRootCACertificate(
             msg("GetRootCACertificateRequest"), timeout=10
         ).certificate
@@ -79,7 +87,7 @@ class Cluster:
             except grpc.RpcError as error:
                 if "out of sequence" not in (error.details() or ""):
                     raise
-        raise LateError("cluster update")
+        raise WaitTimeoutError("cluster update")
 
     # nodes
 
@@ -104,11 +112,11 @@ class Cluster:
                 if "out of sequence" not in (error.details() or ""):
                     raise
                 time.sleep(0.05)
-        raise LateError("node update")
+        raise WaitTimeoutError("node update")
 
     def availability(self, node_id, value):
         if isinstance(value, str):
-            value = wk.enum(P + "NodeSpec.Availability").Value(value)
+            value = wk.enum(PACKAGE + "NodeSpec.Availability").Value(value)
         self.update_node(node_id, lambda spec: setattr(spec, "availability", value))
 
     def label_node(self, node_id, **labels):
@@ -204,7 +212,7 @@ class Cluster:
                 if "out of sequence" not in (error.details() or ""):
                     raise
                 time.sleep(0.05)
-        raise LateError("service update")
+        raise WaitTimeoutError("service update")
 
     def scale(self, service_id, count):
         self.update(service_id, lambda spec: setattr(spec.replicated, "replicas", count))

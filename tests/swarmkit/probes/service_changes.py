@@ -2,7 +2,7 @@
 
 import time
 
-from tests.swarmkit.probes.answers import attempt, fields, msg, probe, secs, wait
+from tests.swarmkit.probes.responses import attempt, fields, msg, probe, secs, wait
 from tests.swarmkit.probes.service_specs import G, generic, port
 
 # get

@@ -1,7 +1,7 @@
 """control-services: what CreateService, UpdateService and their kin accept, refuse and return."""
 
 from tests.swarmkit import wirekit as wk
-from tests.swarmkit.probes.answers import attempt, fields, msg, probe, secs
+from tests.swarmkit.probes.responses import attempt, fields, msg, probe, secs
 
 G = "control-services"
 BAD_DURATION = {"seconds": 1, "nanos": -1}

@@ -9,7 +9,7 @@ import grpc
 
 from tests.swarmkit import wirekit as wk
 from tests.swarmkit.probes.agent import pool_of
-from tests.swarmkit.probes.answers import P, failed, fields, msg, probe, wait
+from tests.swarmkit.probes.responses import PACKAGE, error_result, fields, msg, probe, wait
 
 G = "watch"
 CREATE, UPDATE, REMOVE = 1, 2, 4
@@ -32,7 +32,7 @@ class Watcher:
             for message in self.call:
                 self.queue.put(message)
         except grpc.RpcError as error:
-            self.ended = failed(error)
+            self.ended = error_result(error)
         self.queue.put(None)
 
     def next(self, timeout=3):
@@ -247,7 +247,7 @@ def task_life(c):
         with c.having(pool=pool) as s:
             c.running(s.id, 1)
         wait(lambda: not c.tasks(s.id), 10)
-        states = wk.enum(P + "TaskState")
+        states = wk.enum(PACKAGE + "TaskState")
         seen = []
         for e in w.events():
             task = e.object.task
@@ -293,7 +293,7 @@ def node_join_events(c):
     with Watcher(c, entry("node")) as w:
         node_id = c.enrol()[2]
         c.drop_node(node_id)
-        states = wk.enum(P + "IssuanceStatus.State")
+        states = wk.enum(PACKAGE + "IssuanceStatus.State")
         return [
             [ACTIONS[e.action], states.Name(e.object.node.certificate.status.state)]
             for e in w.events()

@@ -49,13 +49,13 @@ async def tries(managers: Managers, remotes: Remotes, seconds: float, path) -> l
         dial=managers.dial,
         describe=describe,
         configure=configure,
-        hear=lambda _: None,
+        on_message=lambda _: None,
         tasks=SimpleNamespace(contact=ManagerContact(managers.clock, lambda: None)),
         reporter=Reporter(managers.clock, random.Random(0)),
         remotes=remotes,
         peers=path,
         clock=managers.clock,
-        random=random.Random(0),
+        rng=random.Random(0),
     )
     running = asyncio.create_task(agent.run())
     while True:

@@ -18,7 +18,7 @@ def test_a_label_says_for_whom():
     text = "db=healthy, migrate=completed cache"
     found = dependencies.read(builders.service(labels={"swarmd.depends-on": text}).spec)
     assert {"db": "healthy", "migrate": "completed", "cache": "started"} == found
-    assert "cache=started,db=healthy,migrate=completed" == dependencies.written(found)
+    assert "cache=started,db=healthy,migrate=completed" == dependencies.to_label(found)
 
 
 @pytest.mark.parametrize(("done", "is_met"), [(2, False), (3, True)])

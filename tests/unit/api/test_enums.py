@@ -2,7 +2,7 @@
 
 from swarmd import api
 from swarmd.api.enums import enum_name
-from swarmd.ctl.output.rows import ports_of
+from swarmd.ctl.output.rows import format_task_ports
 
 
 def test_a_value_without_a_name_is_shown_as_its_number():
@@ -15,4 +15,4 @@ def test_a_port_with_an_unknown_protocol_is_listed():
     port.protocol = 77  # type: ignore[assignment]
     task = api.Task()
     task.status.port_status.ports.append(port)
-    assert "*:1->2/77" == ports_of(task)
+    assert "*:1->2/77" == format_task_ports(task)

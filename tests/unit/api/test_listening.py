@@ -71,8 +71,10 @@ def test_an_address_that_no_node_can_have_is_named():
 
     asked = ["10.0.0.9:80:80", "10.9.9.9:81:81", "127.0.0.1:82:82", "eth7:83:83"]
     ours, engine = node(networks.HOST_SUBNET, "10.0.0.0/24"), node("Network", "overlay")
-    (sentence,) = listening.nowhere(spec(publish_add=asked), [ours])
+    (sentence,) = listening.bind_warnings(spec(publish_add=asked), [ours])
     assert "port 81/tcp is open nowhere: no node is on a network with 10.9.9.9" == sentence
-    first, *_ = listening.nowhere(spec(publish_add=asked), [ours, engine])
+    first, *_ = listening.bind_warnings(spec(publish_add=asked), [ours, engine])
     assert "Docker Engine nodes open port 80/tcp on all addresses, not only on 10.0.0.9" == first
-    assert [] == list(listening.nowhere(spec(publish_add=asked), [api.Node()])), "it does not tell"
+    assert [] == list(listening.bind_warnings(spec(publish_add=asked), [api.Node()])), (
+        "it does not tell"
+    )

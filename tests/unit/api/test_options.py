@@ -91,7 +91,7 @@ def test_agents_receive_valid_bind_addresses(stored: str, sent: str):
     for requested, allocated in ((9000, 9000), (0, 30000)):
         service.spec.endpoint.ports.add(published_port=requested)
         service.endpoint.ports.add(published_port=allocated)
-    assert sent == listening.resolved(service)
+    assert sent == listening.effective_label(service)
 
 
 def test_new_process_options_require_a_new_node():

@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd import api
-from swarmd.api.placement_keys import KEYS, doubts, unmet
+from swarmd.api.placement_keys import KEYS, find_mistakes, unmet
 from workers.manager.placement import constraints
 
 
@@ -21,20 +21,22 @@ from workers.manager.placement import constraints
 )
 def test_a_constraint_that_no_node_fits_is_told(expression: str, said: str):
     placement = api.Placement(constraints=["node.role==worker", expression])
-    assert [("constraints", 1, f"no node fits {expression}: {said}")] == list(doubts(placement))
+    assert [("constraints", 1, f"no node fits {expression}: {said}")] == list(
+        find_mistakes(placement)
+    )
 
 
 @pytest.mark.parametrize("key", [*KEYS, "node.labels.a", "Engine.Labels.a"])
 def test_what_the_manager_knows_is_no_cause_for_doubt(key: str):
     assert constraints.value(key, api.Node()) is not None
-    assert [] == list(doubts(api.Placement(constraints=[f"{key}!=worker"])))
+    assert [] == list(find_mistakes(api.Placement(constraints=[f"{key}!=worker"])))
 
 
 def test_to_spread_over_anything_but_a_label_is_told():
     placement = api.Placement()
     for descriptor in ("node.labels.zone", "node.label.zone"):
         placement.preferences.add().spread.spread_descriptor = descriptor
-    (found,) = doubts(placement)
+    (found,) = find_mistakes(placement)
     meant = "node.label.zone spreads over nothing: did you mean node.labels.zone?"
     assert ("preferences", 1, meant) == found
 

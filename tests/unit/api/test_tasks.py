@@ -63,9 +63,9 @@ def test_an_unknown_state_is_named_by_its_number():
 
 def test_a_task_went_with_its_engine_only_where_its_agent_says_so():
     task = builders.task(state=State.FAILED)
-    assert not tasks.went_with_its_engine(task)
+    assert not tasks.lost_engine(task)
     for engine in ("supervisord", "Docker Engine"):
-        task.status.err = tasks.gone(task.id, engine)
-        assert tasks.went_with_its_engine(task)
+        task.status.err = tasks.engine_lost_message(task.id, engine)
+        assert tasks.lost_engine(task)
     task.status.state = State.COMPLETE
-    assert not tasks.went_with_its_engine(task)
+    assert not tasks.lost_engine(task)

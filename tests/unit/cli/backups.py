@@ -4,8 +4,8 @@ from pathlib import Path
 
 from swarmd import api
 from swarmd.clock import SystemClock
+from swarmd.security.backup_format import PartWriter, SecretKind
 from swarmd.security.root_ca import RootCA
-from swarmd.security.sealed_parts import Kind, PartWriter
 from swarmd.store import MemoryBackend, Store, backup
 from tests.support import builders
 
@@ -22,7 +22,7 @@ async def write_backup(
     path: Path,
     *objects: api.Secret,
     cluster: api.Cluster | None = None,
-    kind: Kind = Kind.RECOVERY_KEY,
+    kind: SecretKind = SecretKind.RECOVERY_KEY,
 ) -> None:
     """A cluster with a manager and these secrets, under KEY, or under PASSPHRASE."""
     clock = SystemClock()
@@ -32,9 +32,9 @@ async def write_backup(
         await store.update(lambda tx: tx.clusters.create(cluster or rooted_cluster()))
         await store.update(lambda tx: tx.nodes.create(old))
         await store.batch([lambda tx, one=one: tx.secrets.create(one) for one in objects])
-        parts = list(backup.parts(backup.take(store, clock.now())))
+        parts = list(backup.iter_parts(backup.take_snapshot(store, clock.now())))
     with path.open("wb") as file:
-        secret = KEY if kind is Kind.RECOVERY_KEY else PASSPHRASE.encode()
+        secret = KEY if kind is SecretKind.RECOVERY_KEY else PASSPHRASE.encode()
         writer = PartWriter(file, kind, secret)
         for part in parts:
             writer.write(part.SerializeToString(), last=part is parts[-1])

@@ -110,7 +110,7 @@ def test_join_flags_override_the_configuration_file(parse, tmp_path):
     path = parse('join-addr = "127.0.0.1:1"\njoin-token = "old"').params["config"]
     join = JoinSettings("127.0.0.1:2", "new")
     config = check_start(StateDir(tmp_path), {"SWARMD_CONFIG": str(path)}, join)
-    assert join == JoinSettings.of(config)
+    assert join == JoinSettings.from_config(config)
 
 
 @pytest.mark.parametrize("process", ["swarmd", "manager", "etcd", "web", "names"])

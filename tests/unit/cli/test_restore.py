@@ -10,16 +10,16 @@ from click.testing import CliRunner, Result
 from swarmd.cli.restore import restore
 from swarmd.errors import ExitStatus
 from swarmd.security import data_key, recovery_key
+from swarmd.security.backup_format import SecretKind
 from swarmd.security.certificates import NodeCertificates
 from swarmd.security.identity import MANAGER
-from swarmd.security.sealed_parts import Kind
 from swarmd.state.state_dir import StateDir
-from swarmd.store import Loaded, SqliteBackend
-from swarmd.store.findings import by_kind, findings
+from swarmd.store import Snapshot, SqliteBackend
+from swarmd.store.consistency import decode_objects, find_inconsistencies
 from tests.support import builders
 from tests.unit.cli.backups import KEY, PASSPHRASE, rooted_cluster, write_backup
 
-SHOWN = recovery_key.show(KEY)
+SHOWN = recovery_key.encode(KEY)
 
 
 @pytest.fixture
@@ -39,13 +39,13 @@ def run(place: StateDir, file: Path, *options: str, text: str = SHOWN) -> Result
     return CliRunner().invoke(restore, words, input=text + "\n")
 
 
-def stored(place: StateDir) -> Loaded:
-    async def look() -> Loaded:
+def stored(place: StateDir) -> Snapshot:
+    async def look() -> Snapshot:
         keys = data_key.read_data_keys(place.node_key)
         assert keys is not None
-        backend = SqliteBackend(place.store, keys.sealer(place.node_key))
+        backend = SqliteBackend(place.store, keys.make_cipher(place.node_key))
         try:
-            return await backend.look()
+            return await backend.read_snapshot()
         finally:
             await backend.close()
 
@@ -64,8 +64,8 @@ def test_a_restored_directory_is_that_of_the_clusters_only_manager(
     done = run(place, file)
     assert ExitStatus.CLEAN == done.exit_code, done.output
     loaded = stored(place)
-    assert [] == findings(loaded)
-    objects = by_kind(loaded, "")
+    assert [] == find_inconsistencies(loaded)
+    objects = decode_objects(loaded, "")
     (cluster,) = objects["cluster"].values()
     (node,) = objects["node"].values()
     identity = NodeCertificates.load(place).identity
@@ -93,7 +93,7 @@ def test_a_dry_run_changes_nothing(place: StateDir, file: Path) -> None:
 
 
 def test_a_passphrase_opens_what_it_sealed(place: StateDir, tmp_path: Path) -> None:
-    asyncio.run(write_backup(tmp_path / "b", kind=Kind.PASSPHRASE))
+    asyncio.run(write_backup(tmp_path / "b", kind=SecretKind.PASSPHRASE))
     done = run(place, tmp_path / "b", text="guessed")
     assert (ExitStatus.FAILED, f"Error: wrong passphrase for {tmp_path / 'b'}\n") == (
         done.exit_code,
@@ -109,7 +109,7 @@ def test_a_backup_whose_passphrase_had_a_files_mark_before_it_opens_with_and_wit
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("tests.unit.cli.backups.PASSPHRASE", f"\ufeff{PASSPHRASE}")
-        asyncio.run(write_backup(tmp_path / "b", kind=Kind.PASSPHRASE))
+        asyncio.run(write_backup(tmp_path / "b", kind=SecretKind.PASSPHRASE))
     (tmp_path / "pass").write_text(PASSPHRASE, "utf-8-sig")
     marked = run(place, tmp_path / "b", "--dry-run", "--passphrase-file", str(tmp_path / "pass"))
     typed = run(place, tmp_path / "b", "--dry-run", text=PASSPHRASE)
@@ -140,7 +140,7 @@ def test_what_cannot_be_restored_is_said_in_one_line_and_nothing_changes(
         data[:] = b"something else"
     file.write_bytes(data)
     done = run(
-        place, file, text=recovery_key.show(bytes(32)) if place_of_damage == "key" else SHOWN
+        place, file, text=recovery_key.encode(bytes(32)) if place_of_damage == "key" else SHOWN
     )
     assert status == done.exit_code
     (line,) = done.stderr.splitlines()
@@ -171,7 +171,7 @@ def test_with_force_what_was_there_is_moved_aside_whole(place: StateDir, file: P
     assert {name: before[name] for name in moved} == contents(aside)
     assert "stays" == (place.root / "swarmd.toml").read_text()
     assert not place.remotes.exists()
-    assert [] == findings(stored(place))
+    assert [] == find_inconsistencies(stored(place))
 
 
 def test_a_directory_in_use_is_left_alone(
@@ -205,4 +205,4 @@ def test_what_an_interrupted_restore_left_is_in_nobodys_way(place: StateDir, fil
     (place.root / "restoring" / "store" / "swarm.db").write_text("half")
     assert ExitStatus.CLEAN == run(place, file).exit_code
     assert not (place.root / "restoring").exists()
-    assert [] == findings(stored(place))
+    assert [] == find_inconsistencies(stored(place))

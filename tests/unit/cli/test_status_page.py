@@ -7,8 +7,8 @@ import pytest
 from click.testing import CliRunner
 
 from swarmd.cli import status, status_page
+from swarmd.cli.local_tasks import LocalTask, last_line, summarize_services
 from swarmd.cli.node_report import NodeReport
-from swarmd.cli.tasks_here import TaskHere, by_service, last_line
 from swarmd.state.state_dir import StateDir
 
 NOW = time.time()
@@ -23,7 +23,7 @@ def program(name: str, state: str, pid: int = 0, **more: Any) -> dict[str, Any]:
 
 
 TASKS = [
-    TaskHere.of(info)
+    LocalTask.from_process_info(info)
     for info in (
         program("api:1.aaaaaaaaaaaaaaaaaaaaaaaaa", "RUNNING", 7),
         program("api:2.bbbbbbbbbbbbbbbbbbbbbbbbb", "EXITED", exitstatus=3, stop=NOW - 6),
@@ -36,7 +36,7 @@ MEASURED = {7: (12.0, 36 << 20), 8: (0.5, 1 << 20)}
 
 
 def test_a_service_says_what_runs_of_what_is_wanted_and_how_it_failed_last():
-    other, api = by_service(TASKS, MEASURED)
+    other, api = summarize_services(TASKS, MEASURED)
     assert ("api", 1, 2, 2) == tuple(api[key] for key in ("name", "running", "wanted", "restarts"))
     assert (12.0, 36 << 20) == (api["cpu_percent"], api["memory_bytes"])
     assert {"task": "b" * 25, "exit_code": 3, "at": NOW - 6} == api["last_failure"]
@@ -45,7 +45,7 @@ def test_a_service_says_what_runs_of_what_is_wanted_and_how_it_failed_last():
 
 def page(monkeypatch: pytest.MonkeyPatch, *, ended: bool = False) -> str:
     monkeypatch.setattr(status_page.time, "time", lambda: NOW)
-    services = by_service(TASKS, MEASURED)
+    services = summarize_services(TASKS, MEASURED)
     services[1]["last_failure"]["said"] = "ImportError: no module named payments " + "x" * 100
     facts = {
         "state": "ready",

@@ -26,7 +26,7 @@ def place(tmp_path: Path) -> StateDir:
     place = StateDir(tmp_path / "state")
     asyncio.run(write_backup(tmp_path / "backup", SECRET))
     words = ["--state-dir", str(place.root), str(tmp_path / "backup")]
-    done = CliRunner().invoke(restore, words, input=recovery_key.show(KEY))
+    done = CliRunner().invoke(restore, words, input=recovery_key.encode(KEY))
     assert ExitStatus.CLEAN == done.exit_code, done.output
     return place
 
@@ -60,8 +60,8 @@ def test_what_does_not_fit_is_named(place: StateDir) -> None:
 
 
 async def commit(place: StateDir, row: Row) -> None:
-    keys = data_key.open_data_keys(place.node_key)
-    backend = SqliteBackend(place.store, keys.sealer(place.node_key))
+    keys = data_key.ensure_data_keys(place.node_key)
+    backend = SqliteBackend(place.store, keys.make_cipher(place.node_key))
     version = (await backend.load()).version
     await backend.commit(version + 1, [row])
     await backend.close()
@@ -107,20 +107,20 @@ def test_a_directory_without_a_store_is_told_to_be_none(tmp_path: Path) -> None:
 
 def test_a_locked_store_is_opened_with_its_unlock_key(place: StateDir, tmp_path: Path) -> None:
     key = bytes(range(32))
-    keys = data_key.lock(place.node_key, key, 1 << 40)
+    keys = data_key.set_unlock_key(place.node_key, key, 1 << 40)
     asyncio.run(reseal(place, keys))
-    data_key.finish(place.node_key)
-    unlock_key.remember(place.node_key, b"")
+    data_key.finish_rotation(place.node_key)
+    unlock_key.cache(place.node_key, b"")
     done = run(place, "check")
     assert ExitStatus.CANNOT_BOOT == done.exit_code
     assert "is locked: give --unlock-key-file" in done.stderr
-    (tmp_path / "key").write_text(unlock_key.show(key) + "\n")
+    (tmp_path / "key").write_text(unlock_key.encode(key) + "\n")
     done = run(place, "check", "--unlock-key-file", str(tmp_path / "key"))
     assert ExitStatus.CLEAN == done.exit_code
 
 
 async def reseal(place: StateDir, keys: data_key.DataKeys) -> None:
-    backend = SqliteBackend(place.store, keys.sealer(place.node_key))
+    backend = SqliteBackend(place.store, keys.make_cipher(place.node_key))
     await backend.load()
     await backend.close()
 

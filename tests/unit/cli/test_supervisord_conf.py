@@ -11,7 +11,7 @@ from supervisor.options import ServerOptions
 from swarmd.cli.last_options import PROGRAM, conf_path, last_options, options_before
 from swarmd.cli.supervisord import render, write_conf
 from swarmd.state.state_dir import StateDir
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 SHIPPED = (ROOT / "supervisord.conf").read_text()
 GIVEN = {"SWARMD_LOG_LEVEL": "debug", "SWARMD_HOSTNAME": "50% off, really"}

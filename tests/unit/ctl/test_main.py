@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from swarmd import api
-from swarmd.ctl.client.connection import not_in_a_message
+from swarmd.ctl.client.connection import describe_protobuf_error
 from swarmd.ctl.main import main
 
 
@@ -101,4 +101,4 @@ def test_what_no_service_can_hold_is_refused_in_a_sentence(
 ):
     with pytest.raises(ValueError) as refused:  # noqa: PT011  which one is the question
         change(api.ServiceSpec())
-    assert reason in not_in_a_message(refused.value)
+    assert reason in describe_protobuf_error(refused.value)

@@ -6,17 +6,17 @@ import pytest
 from swarmd.ctl.values import (
     PairStrings,
     Strings,
-    duration,
-    flat,
-    memory_bytes,
-    nano_cpus,
-    options,
-    pairs,
+    flatten,
+    parse_bytes,
+    parse_duration,
+    parse_nano_cpus,
+    parse_options,
+    parse_pairs,
 )
 
 
 def strings(*texts: str) -> list[str]:
-    return flat(Strings().convert(text, None, None) for text in texts)
+    return flatten(Strings().convert(text, None, None) for text in texts)
 
 
 def test_a_list_is_comma_separated_and_repeats():
@@ -62,16 +62,16 @@ def test_that_a_flag_was_parted_is_told_without_its_values(capsys: pytest.Captur
 
 
 def test_labels_are_pairs():
-    assert {"a": "1", "b": "x=y"} == pairs(["a=1", "b=x=y"], "--label")
+    assert {"a": "1", "b": "x=y"} == parse_pairs(["a=1", "b=x=y"], "--label")
 
 
 def test_a_label_without_a_value_is_refused():
     with pytest.raises(click.BadParameter, match="'a' is not KEY=VALUE"):
-        pairs(["a"], "--label")
+        parse_pairs(["a"], "--label")
 
 
 def test_options_may_lack_a_value():
-    assert {"a": "1", "b": ""} == options(["a=1", "b"])
+    assert {"a": "1", "b": ""} == parse_options(["a=1", "b"])
 
 
 @pytest.mark.parametrize(
@@ -79,20 +79,20 @@ def test_options_may_lack_a_value():
     [("512", 512), ("4k", 4096), ("512m", 512 << 20), ("1.5g", 3 << 29), ("2GiB", 2 << 30)],
 )
 def test_sizes_are_powers_of_1024(text: str, expected: int):
-    assert expected == memory_bytes(text, "--memory-limit")
+    assert expected == parse_bytes(text, "--memory-limit")
 
 
 @pytest.mark.parametrize("text", ["", "m", "-1", "1x", "1.5.2g"])
 def test_what_is_no_size_is_refused(text: str):
     with pytest.raises(click.BadParameter, match="is not a size"):
-        memory_bytes(text, "--memory-limit")
+        parse_bytes(text, "--memory-limit")
 
 
 @pytest.mark.parametrize(
     ("text", "seconds"), [("5s", 5), ("1h30m", 5400), ("300ms", 0.3), ("0s", 0), ("-1s", -1)]
 )
 def test_durations_are_gos(text: str, seconds: float):
-    assert seconds == duration(text, "--restart-delay").ToTimedelta().total_seconds()
+    assert seconds == parse_duration(text, "--restart-delay").ToTimedelta().total_seconds()
 
 
 @pytest.mark.parametrize(
@@ -100,14 +100,14 @@ def test_durations_are_gos(text: str, seconds: float):
 )
 def test_what_go_takes_for_no_duration_is_refused(text: str):
     with pytest.raises(click.BadParameter, match="a duration"):
-        duration(text, "--restart-delay")
+        parse_duration(text, "--restart-delay")
 
 
 def test_cpus_are_counted_in_billionths():
-    assert 500_000_000 == nano_cpus("0.5", "--cpu-limit")
+    assert 500_000_000 == parse_nano_cpus("0.5", "--cpu-limit")
 
 
 @pytest.mark.parametrize("text", ["0.0000000001", "many", "nan", "inf", "1e30", "1e9999999"])
 def test_what_is_no_number_of_cores_is_refused(text: str):
     with pytest.raises(click.BadParameter):
-        nano_cpus(text, "--cpu-limit")
+        parse_nano_cpus(text, "--cpu-limit")

@@ -7,7 +7,7 @@ from google.protobuf.descriptor import FieldDescriptor
 _DEEPEST = 10
 
 
-def everything(kind: Any, depth: int = 0) -> Any:
+def populate(kind: Any, depth: int = 0) -> Any:
     """A message with all fields set; of those that exclude each other, the first."""
     made = kind()
     for number, field in enumerate(made.DESCRIPTOR.fields, 1):
@@ -24,9 +24,9 @@ def _set(made: Any, field: FieldDescriptor, number: int, depth: int) -> None:
         if about.fields_by_name["value"].type == field.TYPE_STRING:
             held["key"] = f"value {number}"
     elif about and field.is_repeated:
-        held.add().CopyFrom(everything(about._concrete_class, depth + 1))
+        held.add().CopyFrom(populate(about._concrete_class, depth + 1))
     elif about:
-        held.CopyFrom(everything(about._concrete_class, depth + 1))
+        held.CopyFrom(populate(about._concrete_class, depth + 1))
     elif field.is_repeated:
         held.append(_value(field, number))
     else:

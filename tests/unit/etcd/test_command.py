@@ -3,7 +3,7 @@
 import pytest
 
 from swarmd.config import NodeConfig
-from workers.etcd.command import ticks
+from workers.etcd.command import raft_timeouts
 
 
 @pytest.mark.parametrize(
@@ -19,4 +19,6 @@ from workers.etcd.command import ticks
 def test_etcd_is_told_no_time_at_which_it_would_end(
     heartbeat: float, election: float, milliseconds: tuple[int, int]
 ) -> None:
-    assert milliseconds == ticks(NodeConfig(heartbeat_tick=heartbeat, election_tick=election))
+    assert milliseconds == raft_timeouts(
+        NodeConfig(heartbeat_tick=heartbeat, election_tick=election)
+    )

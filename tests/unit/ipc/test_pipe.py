@@ -77,14 +77,14 @@ async def test_more_than_the_pipe_holds_arrives_later(ends):
     lines = [b"%06d" % number * 100 for number in range(1000)]
     for line in lines:
         writer.write(line + b"\n")
-    assert writer.is_behind
+    assert writer.has_pending
     await heard.wait(lambda h: len(h.lines) == len(lines))
     assert lines == heard.lines
-    assert not writer.is_behind
+    assert not writer.has_pending
 
 
 async def test_a_line_that_is_too_long_is_passed_over(ends, monkeypatch):
-    monkeypatch.setattr(pipe, "LONGEST_LINE", 10)
+    monkeypatch.setattr(pipe, "MAX_LINE_BYTES", 10)
     heard, writer = ends
     for line in (b"short\n", b"x" * 1000, b"y" * 1000, b"\n", b"after\n"):
         writer.write(line)
@@ -93,11 +93,11 @@ async def test_a_line_that_is_too_long_is_passed_over(ends, monkeypatch):
 
 
 async def test_a_reader_that_never_reads_costs_bounded_memory(ends, monkeypatch):
-    monkeypatch.setattr(pipe, "MOST_PENDING", 1 << 18)
+    monkeypatch.setattr(pipe, "MAX_PENDING_BYTES", 1 << 18)
     _, writer = ends
     for _ in range(1000):
         writer.write(b"x" * 1000)
-    assert len(writer._pending) <= pipe.MOST_PENDING
+    assert len(writer._pending) <= pipe.MAX_PENDING_BYTES
 
 
 async def test_a_reader_that_is_gone_is_no_error(ends):
@@ -105,15 +105,15 @@ async def test_a_reader_that_is_gone_is_no_error(ends):
     heard.reader.close()
     writer.write(b"anybody there?\n")
     writer.write(b"no?\n")
-    assert not writer.is_behind
+    assert not writer.has_pending
 
 
 async def test_a_reader_that_goes_while_lines_wait_is_no_error(ends):
     heard, writer = ends
     writer.write(b"x" * 200_000)
-    assert writer.is_behind
+    assert writer.has_pending
     heard.reader.close()
-    await until(lambda: not writer.is_behind)
+    await until(lambda: not writer.has_pending)
 
 
 async def test_descriptors_stay_from_grandchildren(ends):
@@ -123,8 +123,8 @@ async def test_descriptors_stay_from_grandchildren(ends):
 
 
 async def test_what_is_not_sent_or_passed_over_is_in_the_log(ends, monkeypatch, caplog):
-    monkeypatch.setattr(pipe, "LONGEST_LINE", 10)
-    monkeypatch.setattr(pipe, "MOST_PENDING", 1000)
+    monkeypatch.setattr(pipe, "MAX_LINE_BYTES", 10)
+    monkeypatch.setattr(pipe, "MAX_PENDING_BYTES", 1000)
     heard, writer = ends
     writer.write(b"x" * 100 + b"\n")
     heard.reader.drain()

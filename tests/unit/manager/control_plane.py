@@ -43,7 +43,7 @@ class ControlPlane(Cluster):
         self.agents = {}
         self.missing = set()
 
-    async def lead(self):
+    async def start_leader(self):
         """Start a new leader; agents have to `connect` again."""
         await self.stop()
         self.agents.clear()
@@ -88,12 +88,12 @@ class ControlPlane(Cluster):
     async def wait(self, seconds):
         for _ in range(0, seconds, 5):
             for agent in self.agents.values():
-                await agent.beat()
+                await agent.heartbeat()
             await self.advance(5)
 
     async def announce(self, agent, phase):
         agent.context.metadata = (shutdown.to_metadata(phase),)
-        await agent.beat()
+        await agent.heartbeat()
 
     async def shut_down(self, name):
         """Shut the node down, stopping the newest tasks first."""
@@ -122,7 +122,7 @@ class ControlPlane(Cluster):
 
     def nodes_of(self, built):
         """Return the nodes of the service's running tasks, in slot order."""
-        return [task.node_id for task in self.wanted(built) if tasks.is_running(task)]
+        return [task.node_id for task in self.desired(built) if tasks.is_running(task)]
 
     async def _act_as_agent(self):
         self._count_running()

@@ -6,13 +6,13 @@ from swarmd.config import NodeConfig
 from tests.fakes.clock import FakeClock
 from workers.manager import addresses
 from workers.manager.addresses import (
-    OwnAddress,
-    as_seen,
-    best_host,
-    given_address,
-    is_of_another,
+    AdvertiseAddress,
+    choose_host,
+    configured_address,
+    is_peer_address,
+    listen_address,
     listens_everywhere,
-    port_to_open,
+    replace_loopback,
 )
 
 LOOPBACK = "127.0.0.1"
@@ -35,7 +35,7 @@ def config(listen: str, advertise: str = "") -> NodeConfig:
     ],
 )
 def test_an_address_that_was_given_is_told(listen, advertise, told):
-    assert told == given_address(config(listen, advertise), 4242)
+    assert told == configured_address(config(listen, advertise), 4242)
     assert not listens_everywhere(config(listen, advertise))
 
 
@@ -49,13 +49,13 @@ def test_an_address_that_was_given_is_told(listen, advertise, told):
     ],
 )
 def test_who_is_found_at_an_ipv6_address_listens_there(listen, advertise, opened):
-    assert opened == port_to_open(config(listen, advertise))
+    assert opened == listen_address(config(listen, advertise))
 
 
 @pytest.mark.parametrize("listen", ["0.0.0.0:4242", ":4242", "[::]:4242"])
 def test_of_a_port_on_every_address_nothing_is_said(listen):
     assert listens_everywhere(config(listen))
-    assert not given_address(config(listen), 4242)
+    assert not configured_address(config(listen), 4242)
 
 
 @pytest.mark.parametrize(
@@ -73,7 +73,7 @@ def test_of_a_port_on_every_address_nothing_is_said(listen):
     ],
 )
 def test_others_are_told_the_address_by_which_they_are_reached(current, towards, default, told):
-    assert told == best_host(current, towards, default)
+    assert told == choose_host(current, towards, default)
 
 
 @pytest.mark.parametrize(
@@ -89,7 +89,7 @@ def test_others_are_told_the_address_by_which_they_are_reached(current, towards,
     ],
 )
 def test_what_leads_a_manager_to_itself_is_no_other_ones_address(address, own, believed):
-    assert believed == is_of_another(address, own)
+    assert believed == is_peer_address(address, own)
 
 
 @pytest.mark.parametrize(
@@ -103,7 +103,7 @@ def test_what_leads_a_manager_to_itself_is_no_other_ones_address(address, own, b
     ],
 )
 def test_who_says_that_it_is_at_loopback_is_where_it_calls_from(told, caller, found):
-    assert found == as_seen(told, caller)
+    assert found == replace_loopback(told, caller)
 
 
 async def test_a_manager_looks_again_and_keeps_what_others_knew_before(monkeypatch):
@@ -111,7 +111,7 @@ async def test_a_manager_looks_again_and_keeps_what_others_knew_before(monkeypat
     routes = {"10.0.0.2:4242": ""}
     monkeypatch.setattr(addresses, "default_route_host", lambda: "")
     monkeypatch.setattr(addresses, "source_host", routes.__getitem__)
-    own = OwnAddress(config("0.0.0.0:4242"), 4242, "a", lambda: book, FakeClock())
-    assert "10.0.0.1:4242" == await own.look()
+    own = AdvertiseAddress(config("0.0.0.0:4242"), 4242, "a", lambda: book, FakeClock())
+    assert "10.0.0.1:4242" == await own.refresh()
     routes["10.0.0.2:4242"] = "10.0.0.7"
-    assert "10.0.0.7:4242" == await own.look() == own.text
+    assert "10.0.0.7:4242" == await own.refresh() == own.text

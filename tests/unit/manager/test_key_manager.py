@@ -14,8 +14,8 @@ from workers.manager.key_manager import (
     ROTATION_SECONDS,
     SUBSYSTEMS,
     KeyManager,
-    first_keys,
-    newest,
+    initial_keys,
+    latest_lamport_time,
     rotate,
 )
 
@@ -25,29 +25,29 @@ def rings(keys):
 
 
 def test_first_keys_are_three_of_sixteen_bytes_for_each_subsystem():
-    keys = first_keys(Random(1))
+    keys = initial_keys(Random(1))
     assert [3, 3] == [len(ring) for ring in rings(keys).values()]
     assert {16} == {len(key.key) for key in keys}
     assert {api.EncryptionKey.Algorithm.AES_128_GCM} == {key.algorithm for key in keys}
 
 
 def test_lamport_times_differ_and_are_consecutive():
-    times = [key.lamport_time for key in first_keys(Random(1))]
+    times = [key.lamport_time for key in initial_keys(Random(1))]
     assert list(range(times[0], times[0] + 6)) == times
 
 
 def test_rotation_drops_the_oldest_of_each_ring_and_adds_a_newer_one():
-    before = first_keys(Random(1))
-    after = rotate(before, newest(before), Random(2))
+    before = initial_keys(Random(1))
+    after = rotate(before, latest_lamport_time(before), Random(2))
     for subsystem in SUBSYSTEMS:
         old, new = rings(before)[subsystem], rings(after)[subsystem]
         assert old[1:] == new[:2]
-        assert new[2].lamport_time > newest(before)
+        assert new[2].lamport_time > latest_lamport_time(before)
 
 
 def test_a_short_ring_grows_back():
-    before = first_keys(Random(1))[:1]
-    assert 4 >= len(rotate(before, newest(before), Random(2)))
+    before = initial_keys(Random(1))[:1]
+    assert 4 >= len(rotate(before, latest_lamport_time(before), Random(2)))
     again = rotate(rotate(before, 1, Random(2)), 3, Random(2))
     assert 3 == len(rings(again)[SUBSYSTEMS[0]])
 
@@ -66,7 +66,9 @@ async def store(clock):
 
 def keys(store):
     (cluster,) = store.view().clusters.find()
-    assert newest(cluster.network_bootstrap_keys) == cluster.encryption_key_lamport_clock
+    assert (
+        latest_lamport_time(cluster.network_bootstrap_keys) == cluster.encryption_key_lamport_clock
+    )
     return list(cluster.network_bootstrap_keys)
 
 

@@ -17,7 +17,7 @@ from workers.manager.scheduler import explain_api
 @pytest.fixture
 async def plane():
     async with ControlPlane() as plane:
-        await plane.lead()
+        await plane.start_leader()
         await plane.connect("a")
         yield plane
 
@@ -75,7 +75,7 @@ async def test_update_stays_on_the_node_without_overlap(plane, limit):
     assert [(task.node_id, task.spec.container.dir) for task in plane.running(db)] == [
         ("a", "/srv/v2")
     ]
-    assert plane.most_running[db.id, 1, ""] == 1
+    assert plane.max_running[db.id, 1, ""] == 1
 
 
 async def test_replacement_waits_for_its_node_after_a_leader_change(plane):
@@ -114,8 +114,10 @@ async def test_pinned_replica_waits_until_it_is_released(plane, outage):
     (task,) = plane.wanted(db)
     assert task.status.err.startswith("pinned to a (d")
     assert task.status.err.endswith("swarmctl service update --label-rm swarmd.pin db")
-    view = explain_api.View.of(plane.store.view())
-    assert explain_api.of_service(view, plane.tasks(db), 10).waiting[0].reason == task.status.err
+    view = explain_api.Snapshot.capture(plane.store.view())
+    assert (
+        explain_api.explain_service(view, plane.tasks(db), 10).waiting[0].reason == task.status.err
+    )
     await plane.update(db, lambda spec: spec.annotations.labels.clear())
     assert plane.nodes_of(db) == ["b"]
     assert not plane.store.view().pins.find()
@@ -182,7 +184,7 @@ async def test_skipped_node_does_not_fail_an_update(plane):
     await plane.wait(10)
     assert plane.nodes_of(db) == ["b"]
     assert services.update_ended(plane.get(db))
-    assert plane.most_running[db.id, 1, ""] == 1
+    assert plane.max_running[db.id, 1, ""] == 1
 
 
 @pytest.mark.parametrize("action", api.UpdateConfig.FailureAction.values())

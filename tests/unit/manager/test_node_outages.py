@@ -17,7 +17,7 @@ from tests.unit.manager.control_plane import (
 @pytest.fixture
 async def plane():
     async with ControlPlane() as plane:
-        await plane.lead()
+        await plane.start_leader()
         await plane.connect("a")
         yield plane
 
@@ -178,7 +178,7 @@ async def test_node_that_stays_down_does_not_block_the_next_run(plane, overlap):
     backup = await interrupt_scheduled_run(plane, overlap)
     await plane.wait(60)
     assert services.job_iteration(plane.get(backup)) == 2
-    assert runs.is_at_work(plane.get(backup))
+    assert runs.is_running(plane.get(backup))
     assert [task.node_id for task in plane.wanted(backup) if task.job_iteration.index == 2] == ["b"]
 
 

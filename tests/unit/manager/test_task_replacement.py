@@ -10,7 +10,7 @@ from tests.unit.manager.control_plane import Condition, ControlPlane, State, nex
 @pytest.fixture
 async def plane():
     async with ControlPlane() as plane:
-        await plane.lead()
+        await plane.start_leader()
         await plane.connect("a")
         yield plane
 
@@ -40,12 +40,12 @@ async def test_restart_waits_for_every_stopping_task_of_the_slot(plane):
     db = service()
     db.spec.update.order = api.UpdateConfig.UpdateOrder.START_FIRST
     await plane.deploy(db)
-    plane.stubborn.add(plane.running(db)[0].id)
+    plane.ignores_stop.add(plane.running(db)[0].id)
     await plane.update(db, next_release)
     await plane.wait(10)
     await plane.report(plane.wanted(db)[0], State.FAILED)
     assert releases(plane, db) == ["/srv/v1"]
-    plane.stubborn.clear()
+    plane.ignores_stop.clear()
     await plane.settle()
     assert releases(plane, db) == ["/srv/v2"]
 

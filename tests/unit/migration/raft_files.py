@@ -55,11 +55,11 @@ class LogWriter:
 
     def _frame(self, record: LogRecord) -> None:
         with self.path.open("ab") as file:
-            file.write(wal.frame(record))
+            file.write(wal.encode_frame(record))
             self.ends.append(file.tell())
 
 
-def sealed(data: bytes, key: bytes = KEY) -> bytes:
+def encrypt(data: bytes, key: bytes = KEY) -> bytes:
     made = SecretBox(key).encrypt(data)
     return api.MaybeEncryptedRecord(
         algorithm=api.MaybeEncryptedRecord.Algorithm.SECRETBOX_SALSA20_POLY1305,
@@ -68,7 +68,7 @@ def sealed(data: bytes, key: bytes = KEY) -> bytes:
     ).SerializeToString()
 
 
-def change(kind: api.StoreActionKind, *objects: object) -> bytes:
+def encode_actions(kind: api.StoreActionKind, *objects: object) -> bytes:
     """An entry's data, in the clear: the same done to each of these."""
     actions = [api.StoreAction(action=kind, **{type(one).__name__.lower(): one}) for one in objects]
     return api.InternalRaftRequest(id=1, action=actions).SerializeToString()
@@ -76,7 +76,7 @@ def change(kind: api.StoreActionKind, *objects: object) -> bytes:
 
 def write_snapshot(directory: Path, index: int, objects: Iterable[api.Service]) -> Path:
     store = api.StoreSnapshot(services=objects)
-    data = sealed(api.Snapshot(store=store).SerializeToString())
+    data = encrypt(api.Snapshot(store=store).SerializeToString())
     metadata = raftpb.SnapshotMetadata(index=index, term=2)
     inner = raftpb.Snapshot(data=data, metadata=metadata).SerializeToString()
     file = SnapshotFile(crc=crc32c.update(0, inner), data=inner)
@@ -85,5 +85,5 @@ def write_snapshot(directory: Path, index: int, objects: Iterable[api.Service]) 
     return path
 
 
-def names(services: Sequence[api.Service]) -> list[str]:
+def service_names(services: Sequence[api.Service]) -> list[str]:
     return sorted(one.spec.annotations.name for one in services)

@@ -37,7 +37,7 @@ def adapted(swarm):
 
 
 def said(swarm) -> str:
-    return "\n".join(map(str, adapted(swarm).remarks))
+    return "\n".join(map(str, adapted(swarm).notes))
 
 
 def states(swarm) -> dict[str, tuple[int, int]]:

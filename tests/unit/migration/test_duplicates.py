@@ -43,7 +43,7 @@ def with_vip(name: str, network: api.Network, address: str = ADDRESS) -> api.Ser
 
 def settled(**objects) -> tuple[api.StoreSnapshot, str]:
     store = api.StoreSnapshot(**objects)
-    return store, "\n".join(map(str, duplicates.settle(store)))
+    return store, "\n".join(map(str, duplicates.resolve(store)))
 
 
 def test_a_swarm_without_any_stays_as_it_was(front):

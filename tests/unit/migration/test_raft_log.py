@@ -58,7 +58,7 @@ def test_a_checksum_goes_on_from_any_place():
 def test_every_entry_is_read(log):
     found = read_log(log.directory, START)
     assert [1, 2, 3] == indexes(found)
-    assert (2, "") == (found.committed, found.torn)
+    assert (2, "") == (found.committed, found.torn_write)
 
 
 def test_it_begins_behind_the_snapshot(log):
@@ -96,7 +96,7 @@ def test_a_last_record_that_the_file_cuts_off_counts_for_nothing(log):
     found = read_log(log.directory, START)
     assert [1, 2] == indexes(found)
     cut = log.ends[-2] - 100 - log.ends[-3]
-    assert f"{log.path}, at offset {log.ends[-3]} ({cut} bytes)" == found.torn
+    assert f"{log.path}, at offset {log.ends[-3]} ({cut} bytes)" == found.torn_write
 
 
 def test_a_last_record_with_a_sector_that_was_never_written_counts_for_nothing(log):
@@ -104,7 +104,7 @@ def test_a_last_record_with_a_sector_that_was_never_written_counts_for_nothing(l
     blank(log, -(-(begin + 8) // 512) * 512, 16384)
     found = read_log(log.directory, START)
     assert [1, 2] == indexes(found)
-    assert found.torn
+    assert found.torn_write
 
 
 @pytest.mark.parametrize("which", [2, 3, 4])

@@ -7,15 +7,15 @@ import pytest
 
 from swarmd import api
 from swarmd.api.protos.discovery_pb2 import FollowResponse, FoundNode, FoundTask
-from swarmd.state.dns_clients import Asker
-from tests.support.names import NODE, network, service
-from workers.names.answers import answer
+from swarmd.state.dns_clients import DnsClient
+from tests.support.dns_server import NODE, network, service
+from workers.names.answers import answer_query
 from workers.names.messages import Code, Query, Type, read_name
-from workers.names.picture import Picture
+from workers.names.snapshots import Snapshot
 
 HTTP = api.PortConfig(name="web", target_port=80, published_port=8080)
-WEB = Asker("shop", ["front"])
-STRANGER = Asker("", ["other"])
+WEB = DnsClient("shop", ["front"])
+STRANGER = DnsClient("", ["other"])
 
 
 def task(service_id, number, slot=None, *, ports=None, **addresses):
@@ -30,7 +30,7 @@ def task(service_id, number, slot=None, *, ports=None, **addresses):
     )
 
 
-PICTURE = Picture(
+PICTURE = Snapshot(
     FollowResponse(
         networks=[
             network("front", "shop_front"),
@@ -65,8 +65,8 @@ PICTURE = Picture(
 
 
 def asked(name, asker=WEB, kind=Type.A):
-    return answer(
-        Query(1, 0, name, kind, of_internet=True, echo=b""), asker, PICTURE, Random(0).shuffle
+    return answer_query(
+        Query(1, 0, name, kind, is_class_in=True, question=b""), asker, PICTURE, Random(0).shuffle
     )
 
 
@@ -102,14 +102,14 @@ def test_a_name_leads_to_the_tasks_of_a_service(name, expected):
 
 
 def test_a_name_of_the_zone_that_nothing_has_is_no_name():
-    assert Code.NO_SUCH_NAME == asked("nobody.shop.swarm").code
-    assert Code.NO_SUCH_NAME == asked("nobody.swarm").code
+    assert Code.NXDOMAIN == asked("nobody.shop.swarm").code
+    assert Code.NXDOMAIN == asked("nobody.swarm").code
 
 
 def test_each_network_has_its_own_names():
     assert [41] == found("db", STRANGER)
     assert None is found("web", STRANGER)
-    assert [21] == found("db", Asker("", ["back"]))
+    assert [21] == found("db", DnsClient("", ["back"]))
 
 
 def test_who_shares_no_network_finds_the_published_ports_at_this_node():
@@ -120,7 +120,7 @@ def test_who_shares_no_network_finds_the_published_ports_at_this_node():
 
 
 def test_a_program_of_the_host_reaches_what_its_node_is_on():
-    program = Asker()
+    program = DnsClient()
     assert [21] == found("db.shop.swarm", program)
     assert [1] == found("web.shop.swarm", program)  # by its published port, as everybody
     assert None is found("db", program)
@@ -128,7 +128,7 @@ def test_a_program_of_the_host_reaches_what_its_node_is_on():
 
 def test_there_are_no_addresses_of_ipv6_and_no_error_for_those_who_ask():
     known = asked("web", kind=Type.AAAA)
-    assert (Code.OK, []) == (known.code, list(known.records))
+    assert (Code.NOERROR, []) == (known.code, list(known.records))
 
 
 @pytest.mark.parametrize("name", ["_web._tcp.web", "_http._tcp.web.shop.swarm", "_80._tcp.web"])
@@ -153,6 +153,6 @@ def test_an_address_leads_back_to_a_name_that_leads_there():
 
 def test_the_order_changes():
     chance = Random(1)
-    query = Query(1, 0, "web", Type.A, of_internet=True, echo=b"")
-    orders = {answer(query, WEB, PICTURE, chance.shuffle).records[0].data for _ in range(20)}
+    query = Query(1, 0, "web", Type.A, is_class_in=True, question=b"")
+    orders = {answer_query(query, WEB, PICTURE, chance.shuffle).records[0].data for _ in range(20)}
     assert 2 == len(orders)

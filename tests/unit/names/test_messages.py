@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from workers.names import messages
 from workers.names.messages import (
-    LARGEST,
+    MAX_TCP_BYTES,
     Answer,
     BadQueryError,
     Code,
@@ -64,7 +64,7 @@ def test_whatever_comes_is_read_refused_or_dropped(junk):
         except NotAQueryError:
             dropped = True
         except BadQueryError as error:
-            refusal = error.answer
+            refusal = error.response
         assert dropped == (len(each) < 12 or bool(each[2] & 0x80))
         assert not refusal or (each[:2] == refusal[:2] and refusal[2] & 0x80)
 
@@ -80,33 +80,33 @@ def test_a_packet_with_wrong_bytes_does_no_harm(seed):
             query = read_query(bytes(broken[: chance.randint(0, len(broken))]))
         except (NotAQueryError, BadQueryError):
             continue
-        assert len(write_answer(query, Answer(Code.NO_SUCH_NAME), 512)) <= 512
+        assert len(write_answer(query, Answer(Code.NXDOMAIN), 512)) <= 512
 
 
 @pytest.mark.parametrize(
     ("odd", "expected"),
     [
-        (packet(flags=0x2800), Code.NOT_IMPLEMENTED),  # an update
-        (packet(counts=(0, 0, 0, 0)), Code.BAD_FORMAT),
-        (packet(counts=(2, 0, 0, 0)), Code.BAD_FORMAT),
-        (packet()[:-1], Code.BAD_FORMAT),
-        (packet()[:12] + b"\xc0\x0c\0\1\0\1", Code.BAD_FORMAT),  # a name that points to itself
-        (packet(counts=(1, 0, 0, 2), more=OPT * 2), Code.BAD_FORMAT),
-        (packet(counts=(1, 0, 0, 1)), Code.BAD_FORMAT),  # it says more than there is
+        (packet(flags=0x2800), Code.NOTIMP),  # an update
+        (packet(counts=(0, 0, 0, 0)), Code.FORMERR),
+        (packet(counts=(2, 0, 0, 0)), Code.FORMERR),
+        (packet()[:-1], Code.FORMERR),
+        (packet()[:12] + b"\xc0\x0c\0\1\0\1", Code.FORMERR),  # a name that points to itself
+        (packet(counts=(1, 0, 0, 2), more=OPT * 2), Code.FORMERR),
+        (packet(counts=(1, 0, 0, 1)), Code.FORMERR),  # it says more than there is
     ],
 )
 def test_what_cannot_be_answered_is_refused_with_the_reason(odd, expected):
     with pytest.raises(BadQueryError) as refused:
         read_query(odd)
-    assert expected == code(refused.value.answer)
+    assert expected == code(refused.value.response)
 
 
 def test_an_unknown_version_of_edns_is_refused_in_ours():
     later = b"\0" + struct.pack("!HHIH", 41, 4096, 1 << 16, 0)
     with pytest.raises(BadQueryError) as refused:
         read_query(packet(counts=(1, 0, 0, 1), more=later))
-    *_, extended, _ = struct.unpack("!BHHIH", refused.value.answer[-11:])
-    assert Code.BAD_VERSION == (extended >> 24) << 4 | code(refused.value.answer)
+    *_, extended, _ = struct.unpack("!BHHIH", refused.value.response[-11:])
+    assert Code.BADVERS == (extended >> 24) << 4 | code(refused.value.response)
 
 
 @given(st.integers(0, 300), st.integers(64, 5000), st.booleans())
@@ -123,8 +123,8 @@ def test_further_records_are_left_out_without_a_word():
     query = read_query(packet("_http._tcp.db", Type.SRV))
     ports = [Record(Type.SRV, struct.pack("!3H", 0, 0, 80) + write_name("1.db.swarm"))]
     extra = [Record(Type.A, bytes(4), "1.db.swarm")]
-    whole = write_answer(query, Answer(records=ports, extra=extra), LARGEST)
-    small = write_answer(query, Answer(records=ports, extra=extra), len(whole) - 1)
+    whole = write_answer(query, Answer(records=ports, additional=extra), MAX_TCP_BYTES)
+    small = write_answer(query, Answer(records=ports, additional=extra), len(whole) - 1)
     assert ((1, 1, 0, 1), (1, 1, 0, 0)) == (counts(whole), counts(small))
     assert not small[2] & 0x02
 

@@ -31,7 +31,7 @@ async def test_absent_table_is_not_reported_as_modified(
     install_nft(script)
     clock = FakeClock()
     rules = redirect.Redirect(5353, clock)
-    rules.lead(addresses, {})
+    rules.update(addresses, {})
     running = asyncio.create_task(rules.run())
     for _ in range(4):
         clock.advance(seconds=5)
@@ -43,5 +43,5 @@ async def test_absent_table_is_not_reported_as_modified(
 async def test_hanging_nft_times_out(install_nft, monkeypatch):
     install_nft("exec /bin/sleep 600")
     monkeypatch.setattr(redirect, "_NFT_SECONDS", 0.05)
-    with pytest.raises(redirect.RedirectError, match="timed out"):
+    with pytest.raises(redirect.CommandError, match="timed out"):
         await redirect.remove()

@@ -16,11 +16,11 @@ from dns.message import make_query
 from dns.rcode import FORMERR, NOERROR, NOTIMP, NXDOMAIN, REFUSED, SERVFAIL
 
 from swarmd.clock import SystemClock
-from swarmd.state.dns_clients import Asker, Askers
+from swarmd.state.dns_clients import DnsClient, DnsClients
 from tests.fuzz import dns_messages
 from tests.fuzz.run import mutations
-from workers.names import host_servers, server
-from workers.names.desk import Desk
+from workers.names import forwarder, server
+from workers.names.resolver import Resolver
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -54,12 +54,12 @@ class Node:
         self.second = await self._upstream("127.0.0.3", self.first.port)
         conf = directory / "resolv.conf"
         conf.write_text("nameserver 127.0.0.2\nnameserver 127.0.0.3\n")
-        upstreams = host_servers.HostServers(
+        upstreams = forwarder.Forwarder(
             SystemClock(), Random(0), tuple, file=conf, port=self.first.port
         )
-        askers = Askers(directory / "clients")
-        self.task_address = askers.note_process(directory / "task", Asker("", ["front"]))
-        self.desk = Desk(dns_messages.CLUSTER, askers, upstreams)
+        askers = DnsClients(directory / "clients")
+        self.task_address = askers.register_process(directory / "task", DnsClient("", ["front"]))
+        self.desk = Resolver(dns_messages.CLUSTER, askers, upstreams)
         self.port = (await stack.enter_async_context(server.Server(self.desk, 0))).port
 
     async def _upstream(self, *address):
@@ -102,7 +102,7 @@ def test_codec_agrees_with_dnspython():
 
 
 async def test_second_server_is_used_only_if_the_first_fails(node, monkeypatch):
-    monkeypatch.setattr(host_servers, "_NEXT_SERVER_SECONDS", 600)
+    monkeypatch.setattr(forwarder, "_NEXT_SERVER_SECONDS", 600)
     assert node.first.address == await node.resolve("a.test")
     assert node.second.queries.empty()
     node.first.rcode = SERVFAIL
@@ -116,7 +116,7 @@ async def test_unresponsive_server_is_not_waited_for_until_it_recovers(node, mon
     assert node.second.address == await node.resolve("a.test")
     while "loop-" not in str((await node.first.queries.get())[0]):
         pass
-    monkeypatch.setattr(host_servers, "_NEXT_SERVER_SECONDS", 600)
+    monkeypatch.setattr(forwarder, "_NEXT_SERVER_SECONDS", 600)
     lookup = asyncio.create_task(node.resolve("b.test"))
     while "b.test" not in str((await node.second.queries.get())[0]):
         pass
@@ -128,7 +128,7 @@ async def test_unresponsive_server_is_not_waited_for_until_it_recovers(node, mon
 
 
 async def test_slow_private_server_overrules_public_nxdomain(node, monkeypatch):
-    monkeypatch.setattr(host_servers, "_UNRESPONSIVE_SECONDS", 600)
+    monkeypatch.setattr(forwarder, "_UNRESPONSIVE_SECONDS", 600)
     node.first.rcode, node.second.rcode = None, NXDOMAIN
     lookup = asyncio.create_task(node.resolve("intranet.test"))
     await node.second.queries.get()
@@ -216,7 +216,7 @@ async def test_client_over_budget_is_refused_while_others_are_served(node):
     pending = asyncio.gather(
         *(
             node.desk.answer(packet, "127.0.0.1", "127.0.0.1", False)
-            for _ in range(host_servers.FORWARDED_QUERIES.per_client)
+            for _ in range(forwarder.FORWARDED_QUERIES.per_client)
         )
     )
     held = await node.first.queries.get()

@@ -7,7 +7,7 @@ import pytest
 
 from swarmd.config import NodeConfig
 from swarmd.ipc.messages import NodeChanged, Ready
-from swarmd.node.node import Means, Node
+from swarmd.node.node import Dependencies, Node
 from swarmd.supervision.restarts import Limits
 from swarmd.supervision.template import Template
 from tests.fakes.child import FakeSpawn
@@ -28,7 +28,7 @@ class NodeBench:
                 listen_engine_api=listen_engine_api,
                 **config,
             ),
-            Means(
+            Dependencies(
                 clock=self.clock,
                 random=random.Random(3),
                 limits=Limits(failed_starts=1),

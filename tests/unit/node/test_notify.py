@@ -33,7 +33,7 @@ async def test_a_node_that_waits_is_started_and_later_ready(monkeypatch):
     """systemd would end it, and its tasks: a locked one, or one whose manager is down."""
     told: asyncio.Queue[dict[str, str]] = asyncio.Queue()
     monkeypatch.setattr(run, "notify", lambda **words: told.put_nowait(words))
-    monkeypatch.setattr(run, "PATIENCE_SECONDS", 0.01)
+    monkeypatch.setattr(run, "READY_TIMEOUT_SECONDS", 0.01)
     ready = asyncio.Event()
     task = asyncio.create_task(run._notify_ready(SimpleNamespace(ready=ready)))
     waits = await told.get()
@@ -46,7 +46,7 @@ async def test_a_node_that_waits_is_started_and_later_ready(monkeypatch):
 def test_the_unit_gives_it_the_time_for_that():
     unit = Path(__file__).parents[3] / "deploy" / "swarmd.service"
     (line,) = [one for one in unit.read_text().splitlines() if one.startswith("TimeoutStartSec=")]
-    assert run.PATIENCE_SECONDS < int(line.partition("=")[2])
+    assert run.READY_TIMEOUT_SECONDS < int(line.partition("=")[2])
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not here")

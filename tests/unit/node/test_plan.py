@@ -12,12 +12,12 @@ from swarmd.ipc.messages import Configure, Locked, LogLevel, Managers, NodeChang
 from swarmd.node.plan import (
     Need,
     NodeFacts,
-    briefs,
+    config_messages,
     missing,
     role_in_certificate,
     wanted_workers,
+    with_identity,
     with_lock,
-    with_news,
 )
 
 FIRST = NodeFacts()
@@ -53,7 +53,7 @@ def test_a_locked_nodes_agent_waits_for_the_key_with_which_its_files_open():
     assert "LOCKED: …" == missing(locked, {"manager", "agent"})
     opened = with_lock(locked, UnlockKey("SWMKEY-1-x"))
     assert "" == missing(opened, {"manager", "agent"})
-    for told in briefs(opened, CONFIGURE, LEVEL).values():
+    for told in config_messages(opened, CONFIGURE, LEVEL).values():
         assert (UnlockKey("SWMKEY-1-x"), CONFIGURE) == told[:2]
 
 
@@ -67,27 +67,27 @@ def test_a_manager_is_started_before_its_agent():
 
 
 def test_the_first_managers_word_gives_the_node_its_certificate():
-    facts = with_news(FIRST, "manager", NodeChanged("n", "c", "manager", "10.0.0.1:4242"))
+    facts = with_identity(FIRST, "manager", NodeChanged("n", "c", "manager", "10.0.0.1:4242"))
     assert facts == MANAGER
 
 
 def test_a_joining_agents_word_gives_the_node_its_role():
-    facts = with_news(JOINING, "agent", NodeChanged("n", "c", "manager"))
+    facts = with_identity(JOINING, "agent", NodeChanged("n", "c", "manager"))
     assert {"manager", "agent"} == set(wanted_workers(facts))
 
 
 def test_a_demotion_takes_the_manager_and_leaves_the_agent():
-    facts = with_news(MANAGER, "agent", NodeChanged("n", "c", "worker"))
+    facts = with_identity(MANAGER, "agent", NodeChanged("n", "c", "worker"))
     assert facts == WORKER
     assert {"agent": Need.RUN} == wanted_workers(facts)
 
 
 def test_a_drained_managers_word_does_not_undo_a_demotion():
-    assert with_news(WORKER, "manager", NodeChanged("n", "c", "manager", "a:1")) == WORKER
+    assert with_identity(WORKER, "manager", NodeChanged("n", "c", "manager", "a:1")) == WORKER
 
 
 def test_the_agents_word_leaves_the_managers_address():
-    assert with_news(MANAGER, "agent", NodeChanged("n", "c", "manager")) == MANAGER
+    assert with_identity(MANAGER, "agent", NodeChanged("n", "c", "manager")) == MANAGER
 
 
 @pytest.mark.parametrize(
@@ -106,11 +106,11 @@ def test_a_node_is_ready_when_all_that_should_run_does(facts, running, reason):
 
 
 def test_a_first_nodes_agent_is_told_nothing_yet():
-    assert {"manager": (CONFIGURE, LEVEL), "agent": ()} == briefs(FIRST, CONFIGURE, LEVEL)
+    assert {"manager": (CONFIGURE, LEVEL), "agent": ()} == config_messages(FIRST, CONFIGURE, LEVEL)
 
 
 def test_an_agent_is_told_where_the_manager_beside_it_listens():
-    told = briefs(MANAGER, CONFIGURE, LEVEL)
+    told = config_messages(MANAGER, CONFIGURE, LEVEL)
     assert (CONFIGURE, LEVEL, Managers(("10.0.0.1:4242",))) == told["agent"]
 
 

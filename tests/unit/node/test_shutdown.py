@@ -8,7 +8,7 @@ from swarmd.ipc.messages import Status, StopTasks, TasksStopped
 from swarmd.ipc.shutdown import request_shutdown
 from swarmd.node import run
 from swarmd.node.report import ReportWriter
-from swarmd.node.signals import Wish, Wishes
+from swarmd.node.signals import Request, RequestQueue
 from tests.fakes.child import until
 
 
@@ -46,11 +46,11 @@ async def test_shutdown_does_not_wait_for_an_agent_that_is_still_joining(joining
 
 
 async def test_first_sigterm_does_not_interrupt_a_shutdown():
-    requests = Wishes(iter([0.0, 5.0]).__next__)
+    requests = RequestQueue(iter([0.0, 5.0]).__next__)
     requests.shut_down()
     requests.stop()
     requests.stop()
-    assert [Wish.SHUT_DOWN, Wish.KILL] == [await requests.next(), await requests.next()]
+    assert [Request.SHUT_DOWN, Request.KILL] == [await requests.next(), await requests.next()]
 
 
 def test_process_without_a_handler_is_not_signalled():
@@ -73,8 +73,8 @@ async def test_failed_report_writer_stops_the_node(bench, monkeypatch):
 
 
 async def test_failed_signal_consumer_stops_the_node(bench, monkeypatch, caplog):
-    monkeypatch.setattr(Wishes, "next", fail)
-    monkeypatch.setattr(run, "settle_in", lambda: None)
+    monkeypatch.setattr(RequestQueue, "next", fail)
+    monkeypatch.setattr(run, "configure_process", lambda: None)
     monkeypatch.setattr(run.logs, "set_up", lambda *_: None)
     monkeypatch.setattr(run, "listen_for_signals", contextlib.nullcontext)
     async with asyncio.timeout(60):

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from swarmd.node.signals import Wish, Wishes, listen_for_signals, watch_supervisord
+from swarmd.node.signals import Request, RequestQueue, listen_for_signals, watch_supervisord
 
 NUMBERS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -23,9 +23,9 @@ def handlers():
 @pytest.mark.parametrize("second", [signal.SIGINT, signal.SIGTERM])
 async def test_the_first_signal_stops_and_the_second_kills(handlers, first, second):
     now = itertools.count()
-    wishes = Wishes(lambda: next(now))
+    wishes = RequestQueue(lambda: next(now))
     with listen_for_signals(wishes):
-        for number, wish in ((first, Wish.STOP), (second, Wish.KILL)):
+        for number, wish in ((first, Request.STOP), (second, Request.KILL)):
             os.kill(os.getpid(), number)
             assert wish is await wishes.next()
 
@@ -33,34 +33,34 @@ async def test_the_first_signal_stops_and_the_second_kills(handlers, first, seco
 async def test_a_signal_that_comes_twice_at_once_is_one_wish():
     """As `timeout` sends it: to the program, and to its group."""
     times = iter((0.0, 0.01, 0.02, 1.0))
-    wishes = Wishes(lambda: next(times))
+    wishes = RequestQueue(lambda: next(times))
     for _ in range(4):
         wishes.stop()
     wishes.reload()
-    assert [Wish.STOP, Wish.KILL, Wish.RELOAD] == [await wishes.next() for _ in range(3)]
+    assert [Request.STOP, Request.KILL, Request.RELOAD] == [await wishes.next() for _ in range(3)]
 
 
 async def test_a_hang_up_reloads(handlers):
-    wishes = Wishes()
+    wishes = RequestQueue()
     with listen_for_signals(wishes):
         for _ in range(2):
             os.kill(os.getpid(), signal.SIGHUP)
-            assert Wish.RELOAD is await wishes.next()
+            assert Request.RELOAD is await wishes.next()
 
 
 async def test_a_signal_after_the_end_does_not_tear_the_last_words(handlers):
-    with listen_for_signals(Wishes()):
+    with listen_for_signals(RequestQueue()):
         pass
     os.kill(os.getpid(), signal.SIGINT)
 
 
 async def test_a_lost_supervisord_stops_and_never_kills():
-    wishes = Wishes()
+    wishes = RequestQueue()
     wishes.stop()
     wishes.lose_supervisord()
-    assert [Wish.STOP, Wish.STOP] == [await wishes.next() for _ in range(2)]
+    assert [Request.STOP, Request.STOP] == [await wishes.next() for _ in range(2)]
 
 
 async def test_without_a_supervisord_nothing_is_watched():
     async with asyncio.timeout(60):
-        await watch_supervisord(Wishes(), {})
+        await watch_supervisord(RequestQueue(), {})

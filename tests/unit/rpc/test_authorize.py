@@ -3,9 +3,9 @@
 import pytest
 
 from swarmd.errors import NotFoundError, PermissionDeniedError, UnavailableError
-from swarmd.rpc.authorize import Authorizer, Rule, Standing, rule_of
-from swarmd.rpc.forward import metadata_of
-from swarmd.rpc.handlers import path, services
+from swarmd.rpc.authorize import Authorizer, NodeStatus, Rule, get_rule
+from swarmd.rpc.forward import encode_caller
+from swarmd.rpc.handlers import iter_services, method_path
 from swarmd.security.identity import MANAGER, WORKER, Caller, Identity, Peer
 
 NODE = Identity("me", MANAGER, "c1")
@@ -18,8 +18,8 @@ ADDR = "10.0.0.9:777"
 
 
 def now(node_id):
-    known = {"m": Standing.MANAGER, "w": Standing.WORKER, "removed": Standing.REMOVED}
-    return known.get(node_id, Standing.UNKNOWN)
+    known = {"m": NodeStatus.MANAGER, "w": NodeStatus.WORKER, "removed": NodeStatus.REMOVED}
+    return known.get(node_id, NodeStatus.UNKNOWN)
 
 
 @pytest.fixture
@@ -67,13 +67,13 @@ def test_where_no_certificate_is_needed_one_that_does_not_count_is_as_none(autho
 
 
 def test_every_method_of_the_wire_says_who_may_call_it():
-    silent = [path(m) for s in services() for m in s.methods if rule_of(m) == NOBODY]
+    silent = [method_path(m) for s in iter_services() for m in s.methods if get_rule(m) == NOBODY]
     assert ["/swarmd.v1.Autolock/Unlock"] == silent  # for the control socket alone
 
 
 def test_only_the_three_calls_of_a_joining_node_need_no_certificate():
-    open_to_all = {path(m).rpartition("/")[2] for s in services() for m in s.methods
-                   if rule_of(m).insecure}  # fmt: skip
+    open_to_all = {method_path(m).rpartition("/")[2] for s in iter_services() for m in s.methods
+                   if get_rule(m).insecure}  # fmt: skip
     assert {
         "GetRootCACertificate",
         "IssueNodeCertificate",
@@ -84,13 +84,13 @@ def test_only_the_three_calls_of_a_joining_node_need_no_certificate():
 def test_a_node_removed_during_its_call_hears_no_more(authorizer):
     gone = Caller("removed", WORKER, "c1", ADDR, local=False)
     with pytest.raises(PermissionDeniedError, match="node removed was removed"):
-        authorizer.check_still_there(gone)
-    authorizer.check_still_there(Caller("n1", WORKER, "c1", ADDR, local=False))
-    authorizer.check_still_there(Caller("removed", MANAGER, "c1", "", local=True))
+        authorizer.check_not_removed(gone)
+    authorizer.check_not_removed(Caller("n1", WORKER, "c1", ADDR, local=False))
+    authorizer.check_not_removed(Caller("removed", MANAGER, "c1", "", local=True))
 
 
 def called(node_id, role=MANAGER, sender=""):
-    return Caller(node_id, role, "c1", ADDR, local=False, passed_on_by=sender)
+    return Caller(node_id, role, "c1", ADDR, local=False, forwarded_by=sender)
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ def called(node_id, role=MANAGER, sender=""):
     ],
 )
 def test_a_node_may_do_what_it_is_now(authorizer, rule, caller):
-    authorizer.check_standing(rule, caller)
+    authorizer.check_node_status(rule, caller)
 
 
 @pytest.mark.parametrize(
@@ -122,19 +122,19 @@ def test_a_node_may_do_what_it_is_now(authorizer, rule, caller):
 )
 def test_a_certificate_gives_no_right_that_its_node_has_lost(authorizer, rule, caller, error, why):
     with pytest.raises(error, match=why):
-        authorizer.check_standing(rule, caller)
+        authorizer.check_node_status(rule, caller)
 
 
 @pytest.mark.parametrize("node_id", ["w", "never there"])
 def test_a_follower_that_may_lag_behind_refuses_nobody_for_good(node_id):
-    follower = Authorizer(NODE, now, is_sure=lambda: False)
+    follower = Authorizer(NODE, now, is_authoritative=lambda: False)
     with pytest.raises(UnavailableError, match="may not have heard of it yet"):
-        follower.check_standing(MANAGERS, called(node_id))
+        follower.check_node_status(MANAGERS, called(node_id))
     with pytest.raises(PermissionDeniedError, match="was removed"):
-        follower.check_standing(MANAGERS, called("removed"))
+        follower.check_node_status(MANAGERS, called("removed"))
 
 
 def test_a_manager_speaks_in_the_name_of_who_called_it(authorizer):
     behind = Caller("w", WORKER, "c1", "10.0.0.1:1", local=False)
-    caller = authorizer.authorize(NODES, peer("m", MANAGER), metadata_of(behind))
-    assert ("w", WORKER, "m") == (caller.node_id, caller.role, caller.passed_on_by)
+    caller = authorizer.authorize(NODES, peer("m", MANAGER), encode_caller(behind))
+    assert ("w", WORKER, "m") == (caller.node_id, caller.role, caller.forwarded_by)

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from swarmd.errors import UnavailableError
-from swarmd.rpc.control_socket import no_entry, node_behind
+from swarmd.rpc.control_socket import describe_permission_error, fetch_node_id
 
 
 @pytest.fixture
@@ -22,8 +22,8 @@ def path(tmp_path: Path) -> Path:
 
 def test_the_socket_of_another_user_says_whose_it_is(path: Path):
     path.chmod(0o600)
-    assert f"{path} belongs to" in no_entry(str(path))
-    assert "usermod" not in no_entry(str(path))
+    assert f"{path} belongs to" in describe_permission_error(str(path))
+    assert "usermod" not in describe_permission_error(str(path))
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
@@ -31,15 +31,15 @@ def test_a_group_that_may_use_the_socket_can_be_joined(path: Path):
     group = grp.getgrgid(1).gr_name
     os.chown(path, 0, 1)
     path.chmod(0o660)
-    assert f"sudo usermod -aG {group} " in no_entry(str(path))
+    assert f"sudo usermod -aG {group} " in describe_permission_error(str(path))
 
 
 def test_a_worker_names_its_manager(path: Path):
     with pytest.raises(UnavailableError, match="is it running"):
-        node_behind(path)
+        fetch_node_id(path)
     processes = [{"name": "agent", "facts": {"manager": "10.0.0.1:4242"}}]
     report = {"control_api": str(path), "role": "worker", "processes": processes}
     (path.parent / "state/run").mkdir(parents=True)
     (path.parent / "state/run/node.json").write_text(json.dumps(report))
     with pytest.raises(UnavailableError, match=r"is a worker: ask a manager.*10\.0\.0\.1:4242"):
-        node_behind(path)
+        fetch_node_id(path)

@@ -89,7 +89,7 @@ async def test_bodies_of_any_size_come_back_whole_however_they_are_cut_and_padde
         while not echoes.done():
             for key in [key for key, body in left.items() if body]:
                 size = random.randrange(1, 16_000)
-                if pair.client.local_flow_control_window(key) >= frames.LONGEST:
+                if pair.client.local_flow_control_window(key) >= frames.MAX_PAYLOAD_BYTES:
                     part, left[key] = left[key][:size], left[key][size:]
                     pair.client.send_data(key, part, not left[key], random.choice((None, 0, 255)))
             await asyncio.sleep(0)
@@ -109,7 +109,7 @@ def test_a_stream_that_is_not_read_holds_up_no_other_and_goes_on_with_a_larger_w
     stuck.send(HEADERS, bytes(100_000), TRAILERS)
     other.send(HEADERS, b"beat", TRAILERS)
     pair.exchange(reading=False)
-    assert (frames.FIRST_WINDOW, b"beat") == (len(pair.bodies[stuck.id]), pair.bodies[other.id])
+    assert (frames.DEFAULT_WINDOW, b"beat") == (len(pair.bodies[stuck.id]), pair.bodies[other.id])
     pair.client.update_settings({frames.INITIAL_WINDOW_SIZE: 1 << 20})
     pair.exchange(reading=False)
     assert 100_000 == len(pair.bodies[stuck.id])
@@ -193,9 +193,9 @@ BREACHES = {
     "a push": (frame(frames.PUSH_PROMISE, 0, 1), frames.PROTOCOL_ERROR),
     "only padding": (frame(frames.HEADERS, frames.PADDED, 1, b"\x09"), frames.PROTOCOL_ERROR),
     "interrupted headers": (UNFINISHED + opening(3), frames.PROTOCOL_ERROR),
-    "a huge window": (frames.window_update(0, frames.LARGEST), frames.FLOW_CONTROL_ERROR),
+    "a huge window": (frames.window_update(0, frames.MAX_UINT31), frames.FLOW_CONTROL_ERROR),
     "endless headers": (
-        UNFINISHED + frame(frames.CONTINUATION, 0, 1, bytes(frames.LONGEST)) * 9,
+        UNFINISHED + frame(frames.CONTINUATION, 0, 1, bytes(frames.MAX_PAYLOAD_BYTES)) * 9,
         frames.ENHANCE_YOUR_CALM,
     ),
     "headers that inflate": (
@@ -231,7 +231,7 @@ def test_first_frame_must_be_settings():
 def test_trailers_are_sent_while_the_connection_window_is_empty():
     pair = Pair()
     large, waiting, rejected = (pair.open(end_stream=True) for _ in range(3))
-    large.send(HEADERS, bytes(frames.FIRST_WINDOW), TRAILERS)
+    large.send(HEADERS, bytes(frames.DEFAULT_WINDOW), TRAILERS)
     waiting.send(HEADERS, b"later", TRAILERS)
     rejected.send(b"", b"", HEADERS + TRAILERS)
     assert (False, True) == (waiting.response_ended, rejected.response_ended)

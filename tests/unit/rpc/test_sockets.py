@@ -14,9 +14,9 @@ from swarmd.rpc import sockets
 from swarmd.rpc.sockets import (
     bind_control,
     bind_remote,
-    plain_host,
     remove_control,
     source_host,
+    unmap_ipv4,
 )
 
 
@@ -162,6 +162,6 @@ def test_a_client_over_ipv4_is_known_by_it_at_a_port_for_both_kinds():
         with socket.create_connection(("127.0.0.1", listener.getsockname()[1])):
             client, address = listener.accept()
             client.close()
-    assert "127.0.0.1" == plain_host(address[0])
+    assert "127.0.0.1" == unmap_ipv4(address[0])
     assert "127.0.0.1" == source_host("[::ffff:127.0.0.1]:9")
-    assert "fd00::1" == plain_host("fd00::1")
+    assert "fd00::1" == unmap_ipv4("fd00::1")

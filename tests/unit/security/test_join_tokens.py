@@ -12,7 +12,7 @@ DIGEST = "sha256:" + "0a" * 32
 
 
 def test_token_is_version_1_with_digest_and_secret_in_base_36_at_fixed_length():
-    head, version, digest, secret = join_tokens.mint(DIGEST, Random(1)).split("-")
+    head, version, digest, secret = join_tokens.generate(DIGEST, Random(1)).split("-")
     assert ("SWMTKN", "1") == (head, version)
     assert (50, 25) == (len(digest), len(secret))
     assert int("0a" * 32, 16) == int(digest, 36)
@@ -20,17 +20,17 @@ def test_token_is_version_1_with_digest_and_secret_in_base_36_at_fixed_length():
 
 def test_each_token_has_a_secret_of_its_own():
     random = Random(1)
-    assert join_tokens.mint(DIGEST, random) != join_tokens.mint(DIGEST, random)
+    assert join_tokens.generate(DIGEST, random) != join_tokens.generate(DIGEST, random)
 
 
 def test_parse_gives_back_what_was_minted():
-    token = join_tokens.mint(DIGEST, Random(1))
+    token = join_tokens.generate(DIGEST, Random(1))
     assert JoinToken(DIGEST, token[-25:], fips=False) == join_tokens.parse(token)
 
 
 @pytest.mark.parametrize("fips", [False, True])
 def test_version_2_says_whether_the_cluster_demands_fips(fips):
-    token = join_tokens.mint(DIGEST, Random(1)).replace("SWMTKN-1", f"SWMTKN-2-{int(fips)}")
+    token = join_tokens.generate(DIGEST, Random(1)).replace("SWMTKN-1", f"SWMTKN-2-{int(fips)}")
     assert fips == join_tokens.parse(token).fips
 
 
@@ -57,8 +57,8 @@ def test_anything_else_is_refused_without_repeating_it(token):
 
 
 def test_an_empty_expectation_is_met_by_nothing():
-    assert not join_tokens.same("", "")
+    assert not join_tokens.matches("", "")
 
 
 def test_a_token_beyond_ascii_is_no_match_and_no_crash():
-    assert not join_tokens.same("ü", "SWMTKN")
+    assert not join_tokens.matches("ü", "SWMTKN")

@@ -49,7 +49,7 @@ def test_the_file_is_readable_by_its_owner_alone(path):
 
 
 def test_a_first_key_has_swarmkits_first_header(path):
-    assert {"kek-version": "0"} == key_file.headers(path)
+    assert {"kek-version": "0"} == key_file.read_headers(path)
 
 
 def test_a_sealed_key_asks_for_its_unlock_key(path):

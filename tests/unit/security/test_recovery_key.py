@@ -10,11 +10,11 @@ from swarmd.security import recovery_key
 
 @given(st.binary(min_size=32, max_size=32))
 def test_a_key_that_was_shown_is_read_back(key: bytes) -> None:
-    assert key == recovery_key.parse(f"  {recovery_key.show(key)}\n")
+    assert key == recovery_key.parse(f"  {recovery_key.encode(key)}\n")
 
 
 def test_no_two_keys_are_alike() -> None:
-    assert recovery_key.mint() != recovery_key.mint()
+    assert recovery_key.generate() != recovery_key.generate()
 
 
 @pytest.mark.parametrize(

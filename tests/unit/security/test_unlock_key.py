@@ -12,7 +12,7 @@ TEXT = "SWMKEY-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8"
 
 
 def test_a_key_is_shown_as_swarmkit_shows_it():
-    assert TEXT == unlock_key.show(KEY)
+    assert TEXT == unlock_key.encode(KEY)
 
 
 @pytest.mark.parametrize("text", [TEXT, f"  {TEXT}\n", f"{TEXT}=", f"\ufeff{TEXT}\r\n"])
@@ -21,8 +21,8 @@ def test_a_key_is_read_with_what_a_terminal_adds(text):
 
 
 def test_a_minted_key_survives_people():
-    key = unlock_key.mint(Random(1))
-    assert key == unlock_key.parse(unlock_key.show(key))
+    key = unlock_key.generate(Random(1))
+    assert key == unlock_key.parse(unlock_key.encode(key))
 
 
 @pytest.mark.parametrize(

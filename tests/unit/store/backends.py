@@ -29,11 +29,11 @@ class GatedBackend(MemoryBackend):
     def __init__(self) -> None:
         super().__init__()
         self.open = asyncio.Event()
-        self.waits = asyncio.Event()
+        self.commit_started = asyncio.Event()
         self.sizes: list[int] = []
 
     async def commit(self, version: int, rows: Sequence[Row]) -> None:
-        self.waits.set()
+        self.commit_started.set()
         await self.open.wait()
         self.sizes.append(len(rows))
         await super().commit(version, rows)
@@ -42,27 +42,27 @@ class GatedBackend(MemoryBackend):
 class LosableLease(AlwaysHeld):
     """Held as long as it is `ours`."""
 
-    ours = True
+    is_held = True
 
     @property
     def held(self) -> bool:
-        return self.ours
+        return self.is_held
 
 
 class PowerCutError(Exception):
     """No SwarmError: the process would be gone."""
 
 
-class MortalBackend(MemoryBackend):
+class CrashingBackend(MemoryBackend):
     """Keeps so many commits and no more: the one after them is lost, as is all that follows."""
 
     def __init__(self, commits: int) -> None:
         super().__init__()
-        self.left = commits
+        self.commits_left = commits
 
     async def commit(self, version: int, rows: Sequence[Row]) -> None:
         await asyncio.sleep(0)
-        if self.left == 0:
+        if self.commits_left == 0:
             raise PowerCutError
-        self.left -= 1
+        self.commits_left -= 1
         await super().commit(version, rows)

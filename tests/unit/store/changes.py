@@ -45,7 +45,7 @@ plans = st.builds(
 )
 
 
-class RefusedError(SwarmError):
+class RejectedError(SwarmError):
     """By the model or by the plan itself."""
 
 
@@ -61,15 +61,15 @@ class Model:
         for step in plan.steps:
             key = (step.kind, step.object_id)
             if (key in objects) == (step.verb == "create"):
-                raise RefusedError
+                raise RejectedError
             if step.verb == "delete":
                 del objects[key]
                 continue
             if step.kind == "services" and self._taken(objects, step):
-                raise RefusedError
+                raise RejectedError
             objects[key] = (step.name, step.number)
         if plan.fails:
-            raise RefusedError
+            raise RejectedError
         return Model(objects)
 
     @staticmethod
@@ -80,7 +80,7 @@ class Model:
         )
 
 
-def change(plan: Plan, tx: WriteTx) -> int:
+def apply_plan(plan: Plan, tx: WriteTx) -> int:
     """The same on a store; returns the version of its transaction."""
     for step in plan.steps:
         table: Any = getattr(tx, step.kind)
@@ -91,7 +91,7 @@ def change(plan: Plan, tx: WriteTx) -> int:
         write(new, step)
         getattr(table, step.verb)(new)
     if plan.fails:
-        raise RefusedError
+        raise RejectedError
     return tx.version
 
 
@@ -110,7 +110,7 @@ def write(one: Any, step: Step) -> None:
         one.node_id = f"n{step.number % 2}"
 
 
-def seen(tx: Any) -> Model:
+def to_model(tx: Any) -> Model:
     """What a view shows, in the model's terms."""
     objects = {
         ("services", one.id): (one.spec.annotations.name, one.spec.replicated.replicas)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from swarmd.security.encryption import Sealer
+from swarmd.security.encryption import RecordCipher
 from swarmd.store import Backend, MemoryBackend, SqliteBackend, Store
 from tests.fakes.clock import FakeClock
 
@@ -21,7 +21,7 @@ def clock() -> FakeClock:
 def reopen(request: pytest.FixtureRequest, tmp_path: Path) -> Reopen:
     """Gives a backend over the same data each time, as a restarted process would have it."""
     if request.param == "sealed sqlite":
-        sealer = Sealer(bytes(32), tmp_path / "swarm-node.key")
+        sealer = RecordCipher(bytes(32), tmp_path / "swarm-node.key")
         return lambda: SqliteBackend(tmp_path / "swarm.db", sealer)
     if request.param == "sqlite":
         return lambda: SqliteBackend(tmp_path / "swarm.db")

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from swarmd.errors import SwarmError
 from swarmd.store import Backend, Committed, Select, SqliteBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.unit.store.backends import MortalBackend, PowerCutError
-from tests.unit.store.changes import Model, Plan, change, plans, seen
+from tests.unit.store.backends import CrashingBackend, PowerCutError
+from tests.unit.store.changes import Model, Plan, apply_plan, plans, to_model
 
 # Rounds of what is in flight together; a list within a round is one batch.
 Round = list[Plan | list[Plan]]
@@ -35,7 +35,7 @@ async def play(backend: Backend, history: Sequence[Round]) -> list[Model]:
             for version in range(1, store.version + 1):
                 known.append(functools.reduce(Model.apply, log.get(version, []), known[-1]))
             states = known
-            assert states[-1] == seen(store.view())
+            assert states[-1] == to_model(store.view())
     return states
 
 
@@ -50,21 +50,21 @@ async def submit(store: Store, log: dict[int, list[Plan]], part: Plan | list[Pla
 async def results(store: Store, part: Plan | list[Plan]) -> list[int | SwarmError | PowerCutError]:
     try:
         if isinstance(part, list):
-            return list(await store.batch([functools.partial(change, plan) for plan in part]))
-        return [await store.update(functools.partial(change, part))]
+            return list(await store.batch([functools.partial(apply_plan, plan) for plan in part]))
+        return [await store.update(functools.partial(apply_plan, part))]
     except (SwarmError, PowerCutError) as error:
         return [error] * (len(part) if isinstance(part, list) else 1)
 
 
 async def state_of(backend: Backend) -> tuple[int, Model]:
     async with Store(backend, FakeClock()) as store:
-        return store.version, seen(store.view())
+        return store.version, to_model(store.view())
 
 
 @settings(max_examples=100, deadline=None)
 @given(history=rounds)
 def test_any_interleaving_is_some_order_of_whole_transactions(history: list[Round]) -> None:
-    backend = MortalBackend(commits=1_000_000)
+    backend = CrashingBackend(commits=1_000_000)
     states = asyncio.run(play(backend, history))
     assert (len(states) - 1, states[-1]) == asyncio.run(state_of(backend))
 
@@ -74,8 +74,8 @@ def test_any_interleaving_is_some_order_of_whole_transactions(history: list[Roun
 def test_a_power_cut_at_any_commit_leaves_what_was_committed_before(
     history: list[Round], commits: int
 ) -> None:
-    whole = asyncio.run(play(MortalBackend(commits=1_000_000), history))
-    backend = MortalBackend(commits)
+    whole = asyncio.run(play(CrashingBackend(commits=1_000_000), history))
+    backend = CrashingBackend(commits)
     cut = asyncio.run(play(backend, history))
     assert whole[: len(cut)] == cut, "the same work is done until the cut"
     version, state = asyncio.run(state_of(backend))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from swarmd.store.etcd.backend import next_page
+from swarmd.store.etcd.backend import next_page_size
 
 MIB = 1 << 20
 
@@ -19,4 +19,4 @@ MIB = 1 << 20
     ],
 )
 def test_a_page_has_so_many_rows_that_it_has_a_few_megabytes(rows, size, following):
-    assert following == next_page(rows, size)
+    assert following == next_page_size(rows, size)

@@ -23,13 +23,13 @@ def test_a_record_is_read_as_it_was_written(record: KeyRecord):
     ("record", "locked", "expected"),
     [
         (SETTLED, True, Step.NOTHING),
-        (SETTLED, False, Step.NOTE_EXPOSED),
+        (SETTLED, False, Step.MARK_EXPOSED),
         (EXPOSED, False, Step.NOTHING),
-        (EXPOSED, True, Step.HAND_OUT),
-        (HANDED_OUT, True, Step.SWITCH),
-        (HANDED_OUT, False, Step.GIVE_UP),
-        (RESEALING, True, Step.RESEAL),
-        (RESEALING, False, Step.NOTE_EXPOSED),
+        (EXPOSED, True, Step.DISTRIBUTE),
+        (HANDED_OUT, True, Step.ACTIVATE),
+        (HANDED_OUT, False, Step.ABORT),
+        (RESEALING, True, Step.REENCRYPT),
+        (RESEALING, False, Step.MARK_EXPOSED),
     ],
 )
 def test_what_is_due(record: KeyRecord, locked: bool, expected: Step):
@@ -41,11 +41,13 @@ def test_a_member_without_the_new_key_is_waited_for():
 
 
 def test_a_key_that_went_with_the_leader_that_made_it_is_given_up():
-    assert Step.GIVE_UP is next_step(HANDED_OUT, {"a"}, ALL, locked=True)
+    assert Step.ABORT is next_step(HANDED_OUT, {"a"}, ALL, locked=True)
 
 
 def test_what_is_under_which_key():
-    assert [{"a"}, {"a"}, {"a", "b"}] == [one.used for one in (SETTLED, HANDED_OUT, RESEALING)]
+    assert [{"a"}, {"a"}, {"a", "b"}] == [
+        one.ids_in_use for one in (SETTLED, HANDED_OUT, RESEALING)
+    ]
 
 
 @dataclass
@@ -109,7 +111,9 @@ class World:
             one.knows = len(self.history) - 1
         wanted = self.history[one.knows][0].ids
         have = {*one.holds}
-        if not set(wanted) <= have and (self.locked or not self.history[one.knows][0].handed_out):
+        if not set(wanted) <= have and (
+            self.locked or not self.history[one.knows][0].is_distributing
+        ):
             have |= {*self.members[self.leader].holds}
         if set(wanted) <= have:
             one.holds = list(wanted)
@@ -122,25 +126,25 @@ class World:
         record, values = self.history[-1]
         held = {number: self.held.get(number, set()) for number in self.members}
         step = next_step(record, one.holds, held, locked=self.locked)
-        if step is Step.NOTE_EXPOSED:
-            self.write(record.noted_exposed())
-        elif step is Step.HAND_OUT:
+        if step is Step.MARK_EXPOSED:
+            self.write(record.mark_exposed())
+        elif step is Step.DISTRIBUTE:
             self.made += 1
-            self.write(record.with_next(f"k{self.made}"))
+            self.write(record.start_rotation(f"k{self.made}"))
             if self.random.random() < 0.8:  # else it dies between the two
                 one.holds = [record.seals, f"k{self.made}"]
-        elif step is Step.GIVE_UP:
-            self.write(record.given_up())
-        elif step is Step.SWITCH:
-            self.write(record.switched())
-        elif step is Step.RESEAL:
+        elif step is Step.ABORT:
+            self.write(record.abort_rotation())
+        elif step is Step.ACTIVATE:
+            self.write(record.activate_newest())
+        elif step is Step.REENCRYPT:
             old = [at for at, key in enumerate(values) if key != record.seals]
             if old:
                 resealed = list(values)
                 resealed[old[0]] = record.seals
                 self.write(record, tuple(resealed))
             else:
-                self.write(record.settled())
+                self.write(record.finish_rotation())
 
     def change_leader(self) -> None:
         self.leader = self.random.choice(
@@ -156,7 +160,7 @@ class World:
         """Given what some manager has that takes itself for the leader; or it gets its vote."""
         for one in self.members.values():
             if one.learns:
-                if self.record.used <= self.held[one.number]:
+                if self.record.ids_in_use <= self.held[one.number]:
                     one.learns, one.knows = False, len(self.history) - 1
                 else:
                     del self.members[one.number]

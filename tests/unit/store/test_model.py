@@ -24,7 +24,16 @@ from swarmd.store import (
 )
 from tests.fakes.clock import FakeClock
 from tests.unit.store.backends import FailingBackend
-from tests.unit.store.changes import IDS, NAMES, Model, Plan, RefusedError, change, plans, seen
+from tests.unit.store.changes import (
+    IDS,
+    NAMES,
+    Model,
+    Plan,
+    RejectedError,
+    apply_plan,
+    plans,
+    to_model,
+)
 
 
 class StoreLife(RuleBasedStateMachine):
@@ -58,7 +67,7 @@ class StoreLife(RuleBasedStateMachine):
     @rule(together=st.lists(plans, max_size=5))
     def batch(self, together: list[Plan]) -> None:
         expected = [self.expected(plan) for plan in together]
-        changes = [functools.partial(change, plan) for plan in together]
+        changes = [functools.partial(apply_plan, plan) for plan in together]
         results = self.run(self.store.batch(changes))
         assert expected == [not isinstance(one, SwarmError) for one in results]
 
@@ -72,14 +81,14 @@ class StoreLife(RuleBasedStateMachine):
     def a_transaction_sees_itself(self, plan: Plan) -> None:
         try:
             model = self.model.apply(plan)
-        except RefusedError:
+        except RejectedError:
             return
 
         def look(tx: WriteTx) -> None:
-            change(plan, tx)
-            assert model == seen(tx)
+            apply_plan(plan, tx)
+            assert model == to_model(tx)
             check_indexes(tx, model)
-            raise RefusedError
+            raise RejectedError
 
         assert not self.run(self.succeeds(look))
 
@@ -91,7 +100,7 @@ class StoreLife(RuleBasedStateMachine):
 
     @invariant()
     def the_view_is_the_models(self) -> None:
-        assert self.model == seen(self.store.view())
+        assert self.model == to_model(self.store.view())
         check_indexes(self.store.view(), self.model)
 
     @invariant()
@@ -102,12 +111,12 @@ class StoreLife(RuleBasedStateMachine):
     def expected(self, plan: Plan) -> bool:
         try:
             self.model = self.model.apply(plan)
-        except RefusedError:
+        except RejectedError:
             return False
         return True
 
     async def succeeds(self, what: Any) -> bool:
-        run = functools.partial(change, what) if isinstance(what, Plan) else what
+        run = functools.partial(apply_plan, what) if isinstance(what, Plan) else what
         try:
             await self.store.update(run)
         except SwarmError:

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from swarmd import api
-from swarmd.store.redaction import redacted
+from swarmd.store.redaction import redact
 from tests.support import builders
 
 SECRET = b"s3cr3t"
@@ -45,14 +45,14 @@ def with_secrets() -> list[Any]:
 def test_nothing_of_it_is_left_and_the_object_itself_stays_as_it_was(one: Any) -> None:
     before = one.SerializeToString()
     assert SECRET in before
-    assert SECRET not in redacted(one).SerializeToString()
+    assert SECRET not in redact(one).SerializeToString()
     assert before == one.SerializeToString()
 
 
 def test_what_is_no_secret_stays() -> None:
     service = builders.service("web", container_spec=container())
-    shown = redacted(service)
+    shown = redact(service)
     assert "web" == shown.spec.annotations.name
     assert ["TOKEN=REDACTED", "EMPTY=REDACTED"] == list(shown.spec.task.container.env)
     node = builders.node()
-    assert redacted(node) is node
+    assert redact(node) is node

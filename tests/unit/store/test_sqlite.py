@@ -18,7 +18,7 @@ from swarmd.errors import CannotBootError, CorruptStateError, ResourceExhaustedE
 from swarmd.store import SqliteBackend, Store, WriteTx, by
 from swarmd.store.backend import Row
 from tests.fakes.clock import FakeClock
-from tests.support import builders, stored
+from tests.support import builders, store_helpers
 
 TASKS = 60
 
@@ -37,12 +37,12 @@ async def fill(path: Path, count: int = TASKS) -> api.StoreSnapshot:
     async with Store(SqliteBackend(path), FakeClock()) as store:
         for _ in range(count // 20):
             await store.batch([create(builders.task()) for _ in range(20)])
-        return stored.whole(store)
+        return store_helpers.dump_store(store)
 
 
 async def read(path: Path) -> api.StoreSnapshot:
     async with Store(SqliteBackend(path), FakeClock()) as store:
-        return stored.whole(store)
+        return store_helpers.dump_store(store)
 
 
 async def test_the_file_is_private_to_its_owner(path: Path) -> None:
@@ -206,7 +206,7 @@ async def test_a_full_disk_fails_the_writer_and_later_writes_try_again(path: Pat
         assert 0 == len(store.view().configs)
         backend._connection.execute("PRAGMA max_page_count = 100000")
         await store.update(lambda tx: tx.configs.create(large))
-        whole = stored.whole(store)
+        whole = store_helpers.dump_store(store)
     assert whole == await read(path)
 
 

@@ -195,7 +195,7 @@ async def test_writers_that_wait_together_share_one_commit(clock: FakeClock) -> 
     backend = GatedBackend()
     async with Store(backend, clock) as store, asyncio.TaskGroup() as group:
         group.create_task(store.update(create(builders.task())))
-        await backend.waits.wait()
+        await backend.commit_started.wait()
         for _ in range(50):
             group.create_task(store.update(create(builders.task())))
         await asyncio.sleep(0)
@@ -209,7 +209,7 @@ async def test_a_long_batch_lets_others_in_between(clock: FakeClock) -> None:
     async with Store(backend, clock) as store, asyncio.TaskGroup() as group:
         batch = group.create_task(store.batch([create(builders.task()) for _ in range(900)]))
         batch.add_done_callback(lambda _: done.append("batch"))
-        await backend.waits.wait()
+        await backend.commit_started.wait()
         single = group.create_task(store.update(create(builders.task())))
         single.add_done_callback(lambda _: done.append("single"))
         backend.open.set()
@@ -221,8 +221,8 @@ async def test_what_waits_when_the_lead_is_lost_is_refused_untried(clock: FakeCl
     backend.lease = lease = LosableLease()
     async with Store(backend, clock) as store, asyncio.TaskGroup() as group:
         batch = group.create_task(store.batch([create(builders.task()) for _ in range(900)]))
-        await backend.waits.wait()
-        lease.ours = False
+        await backend.commit_started.wait()
+        lease.is_held = False
         backend.open.set()
     assert [200] == backend.sizes
     assert [NotLeaderError] * 700 == [type(one) for one in batch.result()[200:]]
@@ -230,7 +230,7 @@ async def test_what_waits_when_the_lead_is_lost_is_refused_untried(clock: FakeCl
 
 async def test_what_is_kept_elsewhere_takes_no_change_ever_again(clock: FakeClock) -> None:
     async with Store(MemoryBackend(), clock) as store:
-        async with store.lead(), store.frozen() as loaded:
+        async with store.lead(), store.freeze() as loaded:
             waits = asyncio.ensure_future(store.update(create(builders.task())))
             await asyncio.sleep(0)
             store.retire()
@@ -240,7 +240,7 @@ async def test_what_is_kept_elsewhere_takes_no_change_ever_again(clock: FakeCloc
         with pytest.raises(NotLeaderError):
             await store.update(create(builders.task()))
         with pytest.raises(NotLeaderError):
-            async with store.still():
+            async with store.pause_writes():
                 raise AssertionError("a data key could change")
 
 
@@ -249,7 +249,7 @@ async def test_nothing_is_visible_before_it_is_durable(clock: FakeClock) -> None
     task = builders.task()
     async with Store(backend, clock) as store:
         update = asyncio.create_task(store.update(create(task)))
-        await backend.waits.wait()
+        await backend.commit_started.wait()
         assert store.view().tasks.get(task.id) is None
         assert 0 == store.version
         backend.open.set()
@@ -275,7 +275,7 @@ async def test_a_cancelled_caller_leaves_the_write_whole(clock: FakeClock) -> No
 
     async with Store(backend, clock) as store:
         update = asyncio.create_task(store.update(both))
-        await backend.waits.wait()
+        await backend.commit_started.wait()
         update.cancel()
         await asyncio.wait([update])
         backend.open.set()
@@ -289,7 +289,7 @@ async def test_a_caller_cancelled_while_it_queues_changes_nothing(clock: FakeClo
     task = builders.task()
     async with Store(backend, clock) as store:
         first = asyncio.create_task(store.update(create(builders.task())))
-        await backend.waits.wait()
+        await backend.commit_started.wait()
         second = asyncio.create_task(store.update(create(task)))
         await asyncio.sleep(0)
         second.cancel()
@@ -349,7 +349,7 @@ async def test_a_cancelled_writer_leaves_nobody_waiting(clock: FakeClock) -> Non
     async def use() -> None:
         async with store, asyncio.TaskGroup() as group:
             group.create_task(asyncio.wait_for(store.update(create(builders.task())), 60))
-            await backend.waits.wait()
+            await backend.commit_started.wait()
             assert store._writer is not None
             store._writer.cancel()
 

@@ -6,8 +6,8 @@ import pytest
 
 from swarmd import api
 from swarmd.errors import CorruptStateError
-from swarmd.store import Loaded, Row
-from swarmd.store.takeover import FURTHER, Takeover, take_over
+from swarmd.store import Row, Snapshot
+from swarmd.store.takeover import VERSION_GAP, Takeover, take_over
 from tests.support import builders
 
 NOW = 1_800_000_000.0
@@ -16,12 +16,12 @@ KINDS = {api.Cluster: "cluster", api.Node: "node", api.Task: "task", api.Secret:
 State = api.TaskState
 
 
-def backed_up(*objects: Any) -> Loaded:
+def backed_up(*objects: Any) -> Snapshot:
     rows = []
     for version, one in enumerate(objects, 1):
         one.meta.version.index = version
         rows.append(Row(KINDS[type(one)], one.id, version, one.SerializeToString()))
-    return Loaded(len(rows), rows)
+    return Snapshot(len(rows), rows)
 
 
 def manager(name: str, *, leader: bool = False, **fields: Any) -> api.Node:
@@ -87,7 +87,7 @@ def test_a_promotion_that_had_begun_is_taken_back() -> None:
 def test_versions_go_on_far_above_all_that_may_have_been_given() -> None:
     secret = builders.secret()
     after = taken_over(builders.cluster(), manager("old"), secret)
-    assert 3 + FURTHER == after.store.version
+    assert 3 + VERSION_GAP == after.store.version
     versions = {(row.kind, row.id): row.version for row in after.store.rows}
     assert 3 == versions["secret", secret.id]
     assert after.store.version == versions["node", "own"]

@@ -129,7 +129,7 @@ async def test_nothing_is_heard_before_it_is_durable(clock: FakeClock) -> None:
     async with Store(backend, clock) as store, store.watch(Select(api.Task)) as watcher:
         hearing = asyncio.create_task(watcher.next())
         writing = asyncio.create_task(make(store))
-        await backend.waits.wait()
+        await backend.commit_started.wait()
         await asyncio.sleep(0)
         assert not hearing.done()
         backend.open.set()
@@ -151,7 +151,7 @@ async def test_what_the_backend_refused_is_not_heard(clock: FakeClock) -> None:
 async def test_an_overrun_watcher_is_told_once_and_goes_on(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(watch, "QUEUE_EVENTS", 10)
+    monkeypatch.setattr(watch, "MAX_QUEUE_EVENTS", 10)
     async with store.watch(Select(api.Task)) as watcher:
         for _ in range(10):
             await make(store)
@@ -165,7 +165,7 @@ async def test_an_overrun_watcher_is_told_once_and_goes_on(
 async def test_a_follower_that_was_overrun_reads_the_store_again(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(watch, "QUEUE_EVENTS", 10)
+    monkeypatch.setattr(watch, "MAX_QUEUE_EVENTS", 10)
     seen: list[int] = []
     overrun, again = asyncio.Event(), asyncio.Event()
 
@@ -189,7 +189,7 @@ async def test_a_follower_that_was_overrun_reads_the_store_again(
 async def test_a_watcher_that_does_not_read_holds_no_more_than_some_large_objects(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(watch, "QUEUE_BYTES", 1_000_000)
+    monkeypatch.setattr(watch, "MAX_QUEUE_BYTES", 1_000_000)
     async with store.watch(Select(api.Config)) as silent, store.watch(Select(api.Task)) as other:
         for _ in range(9):
             await store.update(lambda tx: tx.configs.create(builders.config(data=bytes(100_000))))

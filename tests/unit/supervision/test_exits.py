@@ -1,6 +1,6 @@
 import pytest
 
-from swarmd.supervision.exits import exit_text, last_error
+from swarmd.supervision.exits import describe_exit, last_error
 
 
 @pytest.mark.parametrize(
@@ -14,7 +14,7 @@ from swarmd.supervision.exits import exit_text, last_error
     ],
 )
 def test_an_end_is_named_for_people(status, text):
-    assert text == exit_text(status)
+    assert text == describe_exit(status)
 
 
 TRACEBACK = """\

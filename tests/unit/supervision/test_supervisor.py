@@ -24,7 +24,7 @@ from tests.fakes.child import FakeSpawn
 from tests.fakes.clock import FakeClock
 
 GRACE = 10.0
-LIMITS = Limits(start_seconds=30, alive_seconds=5, failed_starts=3, short_lives=4)
+LIMITS = Limits(start_seconds=30, alive_seconds=5, failed_starts=3, early_exits=4)
 BRIEF = (Configure("{}"), LogLevel("info"))
 
 
@@ -41,11 +41,13 @@ class Bench:
         self.supervisor = Supervisor(
             "agent",
             self.spawn,
-            Observers(changed=self._changed, said=lambda name, message: self.said.append(message)),
+            Observers(
+                on_change=self._changed, on_message=lambda name, message: self.said.append(message)
+            ),
             limits=LIMITS,
             grace_seconds=GRACE,
             clock=self.clock,
-            random=random.Random(7),
+            rng=random.Random(7),
             may_wait=lambda: self.node_was_ready,
         )
         self.task = asyncio.create_task(self.supervisor.run())
@@ -67,7 +69,7 @@ class Bench:
     async def child(self, number=1, *, ready=True):
         child = await self.spawn.wait_child(number)
         if ready:
-            child.say(Ready())
+            child.emit(Ready())
         return child
 
     async def pass_seconds(self, seconds):
@@ -84,7 +86,7 @@ class Bench:
     async def pass_backoff(self):
         await self.wait_phase(Phase.BACKOFF)
         await self.clock.wait_sleepers()
-        self.clock.advance(seconds=LIMITS.longest_backoff_seconds)
+        self.clock.advance(seconds=LIMITS.max_backoff_seconds)
 
 
 @pytest.fixture
@@ -296,14 +298,14 @@ async def test_a_child_does_not_outlive_a_cancelled_supervisor():
 
 async def test_a_child_is_told_its_brief_and_later_only_what_is_new(bench):
     child = await bench.child()
-    bench.supervisor.brief(BRIEF)
-    bench.supervisor.brief((*BRIEF, Managers(("a:1",))))
-    bench.supervisor.brief((BRIEF[0], LogLevel("debug"), Managers(("a:1",))))
+    bench.supervisor.configure(BRIEF)
+    bench.supervisor.configure((*BRIEF, Managers(("a:1",))))
+    bench.supervisor.configure((BRIEF[0], LogLevel("debug"), Managers(("a:1",))))
     assert [*BRIEF, Managers(("a:1",)), LogLevel("debug")] == child.sent
 
 
 async def test_the_next_child_is_told_everything(bench):
-    bench.supervisor.brief(BRIEF)
+    bench.supervisor.configure(BRIEF)
     (await bench.child()).exit(1)
     assert [*BRIEF] == (await bench.child(2)).sent
 
@@ -312,7 +314,7 @@ async def test_a_child_without_a_brief_hears_no_news(bench):
     child = await bench.child(ready=False)
     bench.supervisor.send(LogLevel("debug"))
     assert [] == child.sent
-    bench.supervisor.brief(BRIEF)
+    bench.supervisor.configure(BRIEF)
     bench.supervisor.send(LogLevel("debug"))
     assert [*BRIEF, LogLevel("debug")] == child.sent
 

@@ -5,9 +5,9 @@ import json
 
 import pytest
 
-from workers.web.http.connection import LONGEST_HEAD
+from workers.web.http.connection import MAX_HEAD_BYTES
 from workers.web.http.limits import RESPONSE_BYTES, ListenerBudgets
-from workers.web.http.messages import HttpError, Response, TakenOver, error_response, json_response
+from workers.web.http.messages import Hijack, HttpError, Response, error_response, json_response
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -78,7 +78,7 @@ async def test_a_connection_that_is_taken_over_begins_with_what_came_behind_the_
         wire.end()
 
     async def attach(_):
-        return TakenOver(talk)
+        return Hijack(talk)
 
     async with client(attach) as docker:
         await docker.say("POST /attach HTTP/1.1\r\nHost: x\r\nUpgrade: tcp\r\n\r\nearly ")
@@ -93,7 +93,7 @@ async def test_a_connection_that_is_taken_over_begins_with_what_came_behind_the_
         ("no request\r\n\r\n", 400),
         ("GET / HTTP/1.1\r\n\r\n", 400),  # without a host
         ("GET / HTTP/1.1\r\nHost: x\r\nContent-Length: many\r\n\r\n", 400),
-        (f"GET /{'x' * LONGEST_HEAD}", 431),
+        (f"GET /{'x' * MAX_HEAD_BYTES}", 431),
     ],
 )
 async def test_what_is_no_request_is_refused_with_a_sentence(client, sent, status):

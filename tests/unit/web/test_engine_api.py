@@ -11,7 +11,7 @@ from workers.web.engine_api import app
 from workers.web.engine_api.app import EngineApi, split_version
 from workers.web.host import Host
 from workers.web.http.messages import HttpError, Request, Response, json_response
-from workers.web.http.routes import NEWEST, Route, Routes
+from workers.web.http.routes import MAX_VERSION, Route, Router
 
 
 async def _bytes(*parts):
@@ -45,8 +45,8 @@ def refusal(error):
     [
         ("/v1.41/services", ((1, 41), "/services")),
         ("/v1.24/_ping", ((1, 24), "/_ping")),
-        ("/services", (NEWEST, "/services")),
-        ("/version", (NEWEST, "/version")),
+        ("/services", (MAX_VERSION, "/services")),
+        ("/version", (MAX_VERSION, "/version")),
     ],
 )
 def test_a_path_may_begin_with_a_version(path, found):
@@ -142,7 +142,7 @@ def test_the_route_with_more_fixed_words_answers():
     async def other(_):
         return Response()
 
-    routes = Routes([Route("GET", "/x/{id}", one), Route("GET", "/x/create", other)])
+    routes = Router([Route("GET", "/x/{id}", one), Route("GET", "/x/create", other)])
     assert (other, {}) == routes.find("GET", "/x/create")
     assert (one, {"id": "created"}) == routes.find("HEAD", "/x/created/")
     assert None is routes.find("POST", "/x/create")

@@ -10,23 +10,23 @@ from workers.web.http.messages import HttpError
     "text", ['{"name":{"web":true}}', '{"name":{"web":false}}', '{"name":["web"]}']
 )
 def test_filters_come_in_two_forms(text):
-    assert {"name": ["web"]} == queries.filters({"filters": text}, ["name"])
+    assert {"name": ["web"]} == queries.parse_filters({"filters": text}, ["name"])
 
 
 @pytest.mark.parametrize("text", ["", "{}", "null", '{"name":{}}'])
 def test_no_filter_is_none(text):
-    assert {} == queries.filters({"filters": text}, ["name"])
+    assert {} == queries.parse_filters({"filters": text}, ["name"])
 
 
 @pytest.mark.parametrize("text", ["{", "[]", '"x"', '{"name":1}', '{"name":[1]}', "[" * 100_000])
 def test_what_is_no_filter_is_refused(text):
     with pytest.raises(HttpError, match="invalid filter"):
-        queries.filters({"filters": text}, ["name"])
+        queries.parse_filters({"filters": text}, ["name"])
 
 
 def test_an_unknown_filter_is_named():
     with pytest.raises(HttpError, match="invalid filter 'colour'"):
-        queries.filters({"filters": '{"colour":["red"]}'}, ["name"])
+        queries.parse_filters({"filters": '{"colour":["red"]}'}, ["name"])
 
 
 @pytest.mark.parametrize(("text", "yes"), [("1", True), ("True", True), ("no", False), ("", False)])
@@ -43,5 +43,5 @@ def test_a_strict_switch_takes_gos_words_alone():
 @pytest.mark.parametrize("text", ["", "x", "-1", "1.0", "²"])
 def test_a_version_is_a_whole_number(text):
     with pytest.raises(HttpError, match=f"invalid node version '{text}'"):
-        queries.version({"version": text}, "node")
-    assert 7 == queries.version({"version": "7"}, "node")
+        queries.parse_version({"version": text}, "node")
+    assert 7 == queries.parse_version({"version": "7"}, "node")

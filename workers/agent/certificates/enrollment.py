@@ -33,7 +33,7 @@ from swarmd.errors import (
     UnavailableError,
 )
 from swarmd.logs import fields, get_logger
-from swarmd.rpc.channel import DialToJoin, dial_to_join, fetch_root
+from swarmd.rpc.channel import JoinDialer, dial_to_join, fetch_root
 from swarmd.rpc.errors import from_rpc_error
 from swarmd.rpc.tunnel import Tunnels
 from swarmd.security import join_tokens
@@ -44,16 +44,16 @@ from swarmd.security.certificates import (
 )
 from swarmd.security.identity import MANAGER
 from swarmd.security.join_tokens import JoinToken
-from swarmd.security.reentry import (
+from swarmd.security.rejoin import (
     ETCD_HEADER,
-    FORMER_HEADER,
-    FORMS_QUORUM,
+    PREVIOUS_CERTIFICATE_HEADER,
     QUORUM_HEADER,
-    request_again,
+    SUPPORTS_QUORUM,
+    make_rejoin_request,
 )
 from swarmd.security.tls import manager_context
 from swarmd.state.state_dir import StateDir
-from swarmd.system.etcd_program import find_etcd, why_no_manager
+from swarmd.system.etcd_program import etcd_unavailable_reason, find_etcd
 
 log = get_logger(__name__)
 
@@ -66,7 +66,7 @@ _TRANSIENT: Final = frozenset({Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED, Sta
 _State = api.IssuanceStatus.State
 _T = TypeVar("_T")
 
-NO_MANAGER: Final = (
+INCOMPATIBLE_MANAGERS: Final = (
     "this node cannot be a manager: the managers of this cluster are of another kind, and form no"
     " quorum with swarmd's"
 )
@@ -80,11 +80,11 @@ class Request:
     key_pem: bytes = field(repr=False)
     token: str = field(default="", repr=False)
     availability: str = "active"
-    former: bytes = b""
+    expired_certificate: bytes = b""
     """The expired certificate of a node that comes back."""
-    why_no_manager: str = ""
+    manager_error: str = ""
     """Why this node cannot be a manager; empty where it can."""
-    etcd: str = ""
+    etcd_version: str = ""
     """The version of this host's, where the node can be one."""
 
 
@@ -100,16 +100,16 @@ async def enroll(
     log.info("joining", extra=fields(manager=address))
     dial = _dial(Tunnels())
     root = await _persist(lambda: fetch_root(address, token.root_digest, dial), address, clock)
-    why_not = await asyncio.to_thread(why_no_manager, config.store)
+    why_not = await asyncio.to_thread(etcd_unavailable_reason, config.store)
     etcd = "" if why_not else (await asyncio.to_thread(find_etcd)).version
-    request = replace(_request(config, before), why_no_manager=why_not, etcd=etcd)
+    request = replace(_request(config, before), manager_error=why_not, etcd_version=etcd)
     try:
         async with dial(address, root) as channel:
             node_id = await _persist(lambda: issue(channel, request), address, clock)
             chain = await wait_issued(channel, node_id, request.csr, clock, random)
-            certificates = NodeCertificates.of(root, chain, request.key_pem)
+            certificates = NodeCertificates.from_pem(root, chain, request.key_pem)
             suits = certificates.identity.role != MANAGER or await _persist(
-                lambda: takes_managers(channel), address, clock
+                lambda: accepts_swarmd_managers(channel), address, clock
             )
     except CannotBootError:
         raise
@@ -118,7 +118,9 @@ async def enroll(
     if not suits:
         # That cluster waits for its new node at its next change of root.
         remove = f"docker node rm --force {certificates.identity.node_id}"
-        raise CannotBootError(f"{NO_MANAGER}. Join with the worker token; on a manager: `{remove}`")
+        raise CannotBootError(
+            f"{INCOMPATIBLE_MANAGERS}. Join with the worker token; on a manager: `{remove}`"
+        )
     _check(certificates, before)
     await _save(certificates, state_dir)
     identity = certificates.identity
@@ -131,7 +133,7 @@ async def enroll(
     return certificates
 
 
-def _dial(tunnels: Tunnels) -> DialToJoin:
+def _dial(tunnels: Tunnels) -> JoinDialer:
     return lambda address, root: tunnels.channel(
         address, lambda: dial_to_join(address, root), lambda: manager_context(root)
     )
@@ -143,12 +145,12 @@ async def issue(channel: aio.Channel, request: Request) -> str:
     message = api.IssueNodeCertificateRequest(
         csr=request.csr, token=request.token, availability=availability
     )
-    said = request.why_no_manager.encode("ascii", "backslashreplace").decode() or FORMS_QUORUM
+    said = request.manager_error.encode("ascii", "backslashreplace").decode() or SUPPORTS_QUORUM
     sent: list[tuple[str, str | bytes]] = [(QUORUM_HEADER, said)]
-    if request.etcd:
-        sent.append((ETCD_HEADER, request.etcd))
-    if request.former:
-        sent.append((FORMER_HEADER, request.former))
+    if request.etcd_version:
+        sent.append((ETCD_HEADER, request.etcd_version))
+    if request.expired_certificate:
+        sent.append((PREVIOUS_CERTIFICATE_HEADER, request.expired_certificate))
     try:
         answer = await NodeCAStub(channel).IssueNodeCertificate(
             message, timeout=_RPC_SECONDS, metadata=sent
@@ -158,7 +160,7 @@ async def issue(channel: aio.Channel, request: Request) -> str:
     return str(answer.node_id)
 
 
-async def takes_managers(channel: aio.Channel) -> bool:
+async def accepts_swarmd_managers(channel: aio.Channel) -> bool:
     """Whether the manager there can have one like us beside it: Go's cannot.
 
     Raises SwarmError where it does not say.
@@ -223,7 +225,7 @@ def _earlier(state_dir: StateDir) -> NodeCertificates | None:
 def _request(config: NodeConfig, before: NodeCertificates | None) -> Request:
     if before is None:
         return Request(*new_request(), config.join_token, config.availability)
-    csr = request_again(before.identity.node_id, before.key_pem)
+    csr = make_rejoin_request(before.identity.node_id, before.key_pem)
     return Request(
         csr, before.key_pem, config.join_token, config.availability, before.certificate_pem
     )

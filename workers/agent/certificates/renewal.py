@@ -22,10 +22,10 @@ from swarmd.security.certificates import BadCertificateError, NodeCertificates, 
 from swarmd.security.identity import WORKER
 from swarmd.security.root_ca import BACKDATE_SECONDS
 from workers.agent.certificates.enrollment import (
-    NO_MANAGER,
+    INCOMPATIBLE_MANAGERS,
     Request,
+    accepts_swarmd_managers,
     issue,
-    takes_managers,
     wait_issued,
 )
 from workers.agent.session.dialer import Dialer
@@ -65,27 +65,27 @@ class Renewal:
         *,
         dialer: Dialer,
         remotes: Remotes,
-        current: Callable[[], aio.Channel | None],
+        session_channel: Callable[[], aio.Channel | None],
         rejoin: Callable[[], Awaitable[NodeCertificates]] | None,
-        renewed: Callable[[], None],
-        why_no_manager: Callable[[], str] = lambda: "",
+        on_renewed: Callable[[], None],
+        manager_error: Callable[[], str] = lambda: "",
         clock: Clock,
-        random: Random,
+        rng: Random,
     ) -> None:
         self._dialer = dialer
         self._remotes = remotes
-        self._current = current
+        self._current = session_channel
         self._rejoin = rejoin
-        self._renewed = renewed
-        self._why_no_manager = why_no_manager
+        self._renewed = on_renewed
+        self._why_no_manager = manager_error
         self._clock = clock
-        self._random = random
+        self._random = rng
         self._asked = asyncio.Event()
         self._told_root = b""
         self._rotate = False
         self._complained = False
 
-    def hear(self, message: api.SessionMessage) -> None:
+    def handle_message(self, message: api.SessionMessage) -> None:
         """Take what a manager says of certificates."""
         if self._dialer.role != WORKER:
             return
@@ -156,8 +156,8 @@ class Renewal:
     async def _adopt_root(self) -> bool:
         have = self._dialer.certificates
         try:
-            found = NodeCertificates.of(self._told_root, have.certificate_pem, have.key_pem)
-            await self._use(found, self._dialer.why_worker)
+            found = NodeCertificates.from_pem(self._told_root, have.certificate_pem, have.key_pem)
+            await self._use(found, self._dialer.worker_reason)
         except BadCertificateError:
             return False
         log.info("trusts a new root CA")
@@ -202,17 +202,17 @@ class Renewal:
         """Under the root that managers announce, or else under the one trusted before."""
         have = self._dialer.certificates
         try:
-            made = NodeCertificates.of(self._told_root or have.root_pem, chain, key)
+            made = NodeCertificates.from_pem(self._told_root or have.root_pem, chain, key)
         except BadCertificateError:
-            made = NodeCertificates.of(have.root_pem, chain, key)
+            made = NodeCertificates.from_pem(have.root_pem, chain, key)
         if made.identity.node_id != have.identity.node_id:
             raise FailedPreconditionError("the manager certified another node than this one")
         return made
 
     async def _why_not(self, channel: aio.Channel) -> str:
         """What keeps this node from being a manager there; empty where nothing does."""
-        if not await takes_managers(channel):
-            return NO_MANAGER
+        if not await accepts_swarmd_managers(channel):
+            return INCOMPATIBLE_MANAGERS
         return await asyncio.to_thread(self._why_no_manager)
 
     def _complain(self, why: str) -> None:

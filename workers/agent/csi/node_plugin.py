@@ -33,8 +33,8 @@ class NodePlugin:
     async def info(self) -> api.NodeCSIInfo:
         """What the plugin calls this node, how many volumes fit, and where the node is."""
         request = csi.NodeGetInfoRequest()
-        return convert.node_info(
-            self.name, await self._driver.node("NodeGetInfo", request, _INFO_SECONDS)
+        return convert.to_node_info(
+            self.name, await self._driver.call_node("NodeGetInfo", request, _INFO_SECONDS)
         )
 
     async def publish(self, volume: api.VolumeAssignment, secrets: Mapping[str, str]) -> None:
@@ -47,12 +47,12 @@ class NodePlugin:
             publish_context=volume.publish_context,
             staging_target_path=staged,
             target_path=str(target),
-            volume_capability=convert.capability(volume.access_mode),
+            volume_capability=convert.to_capability(volume.access_mode),
             readonly=volume.access_mode.sharing == api.VolumeAccessMode.Sharing.READ_ONLY,
             secrets=secrets,
             volume_context=volume.volume_context,
         )
-        await self._driver.node("NodePublishVolume", request)
+        await self._driver.call_node("NodePublishVolume", request)
 
     async def unpublish(self, volume: api.VolumeAssignment) -> None:
         """Unmount it; not being mounted is fine."""
@@ -60,19 +60,19 @@ class NodePlugin:
         request = csi.NodeUnpublishVolumeRequest(
             volume_id=volume.volume_id, target_path=str(target)
         )
-        await self._driver.node("NodeUnpublishVolume", request)
+        await self._driver.call_node("NodeUnpublishVolume", request)
         await asyncio.to_thread(_remove_empty, target)
-        if await self._driver.stages():
+        if await self._driver.supports_staging():
             staged = self._staged(volume)
             unstage = csi.NodeUnstageVolumeRequest(
                 volume_id=volume.volume_id, staging_target_path=str(staged)
             )
-            await self._driver.node("NodeUnstageVolume", unstage)
+            await self._driver.call_node("NodeUnstageVolume", unstage)
             await asyncio.to_thread(_remove_empty, staged)
 
     async def _stage(self, volume: api.VolumeAssignment, secrets: Mapping[str, str]) -> str:
         """Where it is staged; nothing where the plugin has no such step."""
-        if not await self._driver.stages():
+        if not await self._driver.supports_staging():
             return ""
         staged = self._staged(volume)
         await asyncio.to_thread(staged.mkdir, _PRIVATE, parents=True, exist_ok=True)
@@ -80,11 +80,11 @@ class NodePlugin:
             volume_id=volume.volume_id,
             publish_context=volume.publish_context,
             staging_target_path=str(staged),
-            volume_capability=convert.capability(volume.access_mode),
+            volume_capability=convert.to_capability(volume.access_mode),
             secrets=secrets,
             volume_context=volume.volume_context,
         )
-        await self._driver.node("NodeStageVolume", request)
+        await self._driver.call_node("NodeStageVolume", request)
         return str(staged)
 
     def _staged(self, volume: api.VolumeAssignment) -> Path:

@@ -34,5 +34,5 @@ def save(directory: Path, volume: api.VolumeAssignment) -> None:
     replace_file(directory / volume.id, volume.SerializeToString())
 
 
-def forget(directory: Path, volume_id: str) -> None:
+def delete(directory: Path, volume_id: str) -> None:
     (directory / volume_id).unlink(missing_ok=True)

@@ -81,7 +81,7 @@ class VolumeSet:
         group: asyncio.TaskGroup,
         *,
         in_use: Callable[[str], bool],
-        changed: Callable[[str], None],
+        on_change: Callable[[str], None],
         secret: Callable[[str], api.Secret | None],
     ) -> None:
         """Begin, in this group.
@@ -89,11 +89,11 @@ class VolumeSet:
         `in_use` tells whether a task of this node still uses a volume, `changed` hears of each that
         was mounted, or could not be.
         """
-        self._group, self._in_use, self._changed, self._secret = group, in_use, changed, secret
+        self._group, self._in_use, self._changed, self._secret = group, in_use, on_change, secret
         for volume in self._volumes.values():
             group.create_task(self._keep(volume))
 
-    def take(self, found: VolumeChanges) -> None:
+    def apply(self, found: VolumeChanges) -> None:
         """Do what a dispatcher's message says; after a complete one, nothing else is wanted."""
         for volume in found.changed.values():
             self._want(volume, wanted=True)
@@ -103,7 +103,7 @@ class VolumeSet:
         for volume_id in self._volumes.keys() - named if found.complete else ():
             self._want(self._volumes[volume_id].assignment, wanted=False)
 
-    def of(self, task: api.Task) -> list[MountedVolume]:
+    def for_task(self, task: api.Task) -> list[MountedVolume]:
         """The task's volumes, by its mounts; raises TemporaryError until they are mounted."""
         return [self._mounted(each) for each in task.volumes]
 
@@ -158,7 +158,7 @@ class VolumeSet:
     async def _publish(self, volume: _Volume) -> None:
         assignment = volume.assignment
         plugin = self._plugin(assignment)
-        secrets = convert.secrets(assignment.secrets, self._secret)
+        secrets = convert.resolve_secrets(assignment.secrets, self._secret)
         self.reports.drop(assignment.id)
         await asyncio.to_thread(records.save, self._records, assignment)
         volume.may_be_mounted = True
@@ -175,7 +175,7 @@ class VolumeSet:
             log.info("volume unmounted", extra=fields(volume=assignment.id))
         if volume.wanted:
             return  # it is wanted again
-        await asyncio.to_thread(records.forget, self._records, assignment.id)
+        await asyncio.to_thread(records.delete, self._records, assignment.id)
         if not volume.wanted:
             del self._volumes[assignment.id]
             self.reports.add(assignment.id)
@@ -205,7 +205,7 @@ class VolumeSet:
         return info
 
 
-def uses(tasks: Iterable[api.Task], volume_id: str) -> list[api.Task]:
+def tasks_using(tasks: Iterable[api.Task], volume_id: str) -> list[api.Task]:
     """The tasks that use the volume."""
     return [task for task in tasks if any(each.id == volume_id for each in task.volumes)]
 

@@ -33,7 +33,7 @@ class MountedVolume:
 
 
 @dataclass(frozen=True, slots=True)
-class JoinedNetwork:
+class AttachedNetwork:
     """A network between nodes that a task is on, as it stands on this host."""
 
     id: str
@@ -58,7 +58,7 @@ class Dependencies:
     secrets: dict[str, api.Secret] = field(default_factory=dict)
     configs: dict[str, api.Config] = field(default_factory=dict)
     volumes: Sequence[MountedVolume] = ()
-    networks: Sequence[JoinedNetwork] = ()
+    networks: Sequence[AttachedNetwork] = ()
 
 
 class Controller(Protocol):

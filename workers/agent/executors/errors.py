@@ -24,7 +24,7 @@ class TemporaryError(ExecutorError):
     """SwarmKit tries such a step again after a second; so do we, with back-off."""
 
 
-class NotYetError(TemporaryError):
+class NotReadyError(TemporaryError):
     """The log is spared of it."""
 
 

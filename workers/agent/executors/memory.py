@@ -19,7 +19,7 @@ _IN_MEMORY: Final = frozenset({"tmpfs", "ramfs"})
 _PRIVATE: Final = 0o700
 
 
-class NoMemoryError(Exception):
+class NoTmpfsError(Exception):
     """The text says what was looked for."""
 
 
@@ -38,16 +38,16 @@ class MemoryDirectory:
             found += [path for path in (place / self._name, *also) if _is_ours(path)]
         return found
 
-    def opened(self) -> Path:
+    def create(self) -> Path:
         """The private directory, made if needed. Raises NoMemoryError, or OSError."""
         existing = self.existing()
         if existing:
             return existing[0]
         for place in self._places:
-            if is_memory(place) and os.access(place, os.W_OK):
+            if is_memory_backed(place) and os.access(place, os.W_OK):
                 return self._make(place)
         places = ", ".join(map(str, self._places))
-        raise NoMemoryError(f"none of {places} is a tmpfs that swarmd can write to")
+        raise NoTmpfsError(f"none of {places} is a tmpfs that swarmd can write to")
 
     def close(self) -> None:
         """Remove it where it is empty."""
@@ -64,7 +64,7 @@ class MemoryDirectory:
         return path
 
 
-def is_memory(place: Path) -> bool:
+def is_memory_backed(place: Path) -> bool:
     """Whether files there are in memory, by the mount that the directory is on."""
     try:
         device = place.stat().st_dev

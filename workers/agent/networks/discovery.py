@@ -48,11 +48,11 @@ class Discovery:
         self,
         path: Path,
         clock: Clock,
-        random: Random,
-        manager_at: Callable[[str], str] = lambda _: "",
+        rng: Random,
+        manager_address: Callable[[str], str] = lambda _: "",
     ) -> None:
         """`manager_at` has the address by which this node finds a manager, by node id."""
-        self._manager_at = manager_at
+        self._manager_at = manager_address
         self.networks: dict[str, FoundNetwork] = {}
         self.nodes: dict[str, FoundNode] = {}
         self.services: dict[str, FoundService] = {}
@@ -60,12 +60,12 @@ class Discovery:
         self._of_services: dict[str, dict[str, FoundTask]] = defaultdict(dict)
         self._path = path
         self._clock = clock
-        self._random = random
+        self._random = rng
         self._changed = asyncio.Event()
         self._save_lock = asyncio.Lock()
         self._take([_read(path)])
 
-    def tasks_of(self, service_id: str) -> Sequence[FoundTask]:
+    def service_tasks(self, service_id: str) -> Sequence[FoundTask]:
         """Those that take connections, by slot."""
         found = self._of_services.get(service_id, {})
         return sorted(found.values(), key=lambda one: (one.slot, one.id))
@@ -142,7 +142,7 @@ class Discovery:
             self.services |= {one.id: one for one in message.services}
             for task in message.tasks:
                 self.tasks[task.id] = self._of_services[task.service_id][task.id] = task
-        node_addresses.place(self.nodes.values(), self._manager_at)
+        node_addresses.replace_loopback_hosts(self.nodes.values(), self._manager_at)
 
     def _forget(self, key: str) -> None:
         for kind in (self.networks, self.nodes, self.services):

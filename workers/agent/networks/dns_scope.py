@@ -2,10 +2,10 @@
 
 from swarmd import api
 from swarmd.api import labels, networks
-from swarmd.state.dns_clients import Asker
+from swarmd.state.dns_clients import DnsClient
 
 
-def asker_of(task: api.Task) -> Asker | None:
+def dns_client_for(task: api.Task) -> DnsClient | None:
     """None for a task that is on no such network; that of published ports has no names."""
     found = [
         one.network.id
@@ -13,4 +13,4 @@ def asker_of(task: api.Task) -> Asker | None:
         if one.network.driver_state.name == networks.NODES and not networks.is_ingress(one.network)
     ]
     stack = task.service_annotations.labels.get(labels.STACK, "")
-    return Asker(stack, found) if found else None
+    return DnsClient(stack, found) if found else None

@@ -28,8 +28,8 @@ async def main(state_dir: StateDir) -> int:
         return 0
     kernel = Kernel()
     try:
-        await routes.take_up()
-        await kernel.change_links(plan.removal(await kernel.look(), node.id, ()))
+        await routes.remove()
+        await kernel.change_links(plan.plan_removal(await kernel.inspect(), node.id, ()))
         await redirect.remove()
     except SwarmError as error:
         sys.stderr.write(f"{error}\n")

@@ -12,7 +12,7 @@ from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.clock import Clock
 from workers.agent.agent import Agent
 from workers.agent.networks.discovery import Discovery
-from workers.agent.networks.overlay.driver import Carrier
+from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.tasks.task_manager import TaskManager
 from workers.agent.tasks.task_set import TaskSet
 
@@ -20,7 +20,7 @@ _BATCH_SECONDS: Final = 0.1
 
 
 async def publish(
-    agent: Agent, tasks: TaskSet, networks: Carrier, discovery: Discovery, clock: Clock
+    agent: Agent, tasks: TaskSet, networks: OverlayDriver, discovery: Discovery, clock: Clock
 ) -> None:
     """Update the local discovery data until cancelled."""
     async for _ in tasks.changes():

@@ -13,7 +13,7 @@ from swarmd.rpc.sockets import join_host_port, source_host, split_host_port
 _ANY_PORT = 1
 
 
-def place(nodes: Iterable[FoundNode], manager_at: Callable[[str], str]) -> None:
+def replace_loopback_hosts(nodes: Iterable[FoundNode], manager_at: Callable[[str], str]) -> None:
     """Set their hosts: `manager_at` has the HOST:PORT by which this node finds a manager, by id.
 
     Where that is loopback too, it is this host: others find it at the address from which it calls.

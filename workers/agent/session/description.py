@@ -13,7 +13,7 @@ from swarmd.api import kinds, resources
 from swarmd.api.nodes import QUORUM_PLUGIN
 from swarmd.config import NodeConfig
 from swarmd.errors import CannotBootError, InvalidArgumentError
-from swarmd.system.etcd_program import shared_etcd
+from swarmd.system.etcd_program import require_etcd
 
 _NANO: Final = 1_000_000_000
 
@@ -33,7 +33,7 @@ class Describer:
 
     async def describe(self) -> api.NodeDescription:
         """The node as it is now."""
-        description = of_host(self._hostname)
+        description = describe_host(self._hostname)
         description.resources.generic.extend(self._generic)
         await self._add_engines(description)
         if version := await asyncio.to_thread(_etcd_version, self._store):
@@ -43,7 +43,7 @@ class Describer:
         return description
 
 
-def of_host(hostname: str) -> api.NodeDescription:
+def describe_host(hostname: str) -> api.NodeDescription:
     """What the host itself tells, without its engines."""
     uname = os.uname()
     return api.NodeDescription(
@@ -60,7 +60,7 @@ def of_host(hostname: str) -> api.NodeDescription:
 def _etcd_version(store: str) -> str:
     """The version of the etcd with which this node could be one of several managers, or empty."""
     try:
-        return shared_etcd(store).version
+        return require_etcd(store).version
     except CannotBootError:
         return ""
 

@@ -28,19 +28,19 @@ class Dialer:
         self._state_dir = state_dir
         self._tunnels = Tunnels()
         self.certificates = NodeCertificates.load(state_dir)
-        self.why_worker = _read(state_dir.stays_worker)
+        self.worker_reason = _read(state_dir.stays_worker)
         """Why this node stays a worker, though its certificate is a manager's; else empty."""
 
     @property
     def role(self) -> str:
         """This node's role; a manager's certificate alone does not make it a manager."""
-        return WORKER if self.why_worker else self.certificates.identity.role
+        return WORKER if self.worker_reason else self.certificates.identity.role
 
     @property
     def expired(self) -> bool:
-        return self.certificates.expired(self._clock.now())
+        return self.certificates.is_expired(self._clock.now())
 
-    def certified_until(self) -> float:
+    def certificate_expiry(self) -> float:
         """When the present certificate ends, in seconds since the epoch."""
         return self.certificates.not_after.timestamp()
 
@@ -67,13 +67,13 @@ class Dialer:
         `why_worker` is given with a manager's, where this node stays a worker all the same.
         """
         await asyncio.to_thread(self._save, certificates, why_worker)
-        self.certificates, self.why_worker = certificates, why_worker
+        self.certificates, self.worker_reason = certificates, why_worker
 
     async def reload(self) -> None:
         """Use the new files; a pair that does not match is ignored, as one file is half written."""
         try:
             self.certificates = await asyncio.to_thread(NodeCertificates.load, self._state_dir)
-            self.why_worker = _read(self._state_dir.stays_worker)
+            self.worker_reason = _read(self._state_dir.stays_worker)
         except CorruptStateError as error:
             log.warning(
                 "cannot load the new certificates: keeping the current ones",

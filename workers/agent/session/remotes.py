@@ -67,14 +67,14 @@ class Remotes:
         if remote in self._weights:
             self.observe(remote, weight)
 
-    def keep(self, remotes: Iterable[Remote]) -> None:
+    def retain(self, remotes: Iterable[Remote]) -> None:
         """Forget every other one; those that are preferred stay."""
         kept = {*remotes, *self._near}
         self._weights = {
             remote: weight for remote, weight in self._weights.items() if remote in kept
         }
 
-    async def wait_some(self) -> None:
+    async def wait_any(self) -> None:
         """Return once at least one manager is known."""
         while not self._weights:
             self._some.clear()

@@ -28,7 +28,7 @@ log = get_logger(__name__)
 Update = api.UpdateTaskStatusRequest.TaskStatusUpdate
 Send = Callable[[Sequence[Update]], Awaitable[None]]
 
-MOST_IN_A_REPORT: Final = 1024
+MAX_BATCH_SIZE: Final = 1024
 _FIRST_RETRY_SECONDS: Final = 0.1
 _LAST_RETRY_SECONDS: Final = 8.0
 # The session itself is not known any more: no use in trying again within it.
@@ -46,7 +46,7 @@ class Reporter:
         self._unacknowledged: set[str] = set()
         self._progress = asyncio.Event()
         self._wake = asyncio.Event()
-        self._most = MOST_IN_A_REPORT
+        self._most = MAX_BATCH_SIZE
 
     def update(self, task_id: str, status: api.TaskStatus) -> None:
         """Report this status; one older than what is known is ignored."""
@@ -58,7 +58,7 @@ class Reporter:
         self._unacknowledged.add(task_id)
         self._wake.set()
 
-    def forget(self, task_id: str) -> None:
+    def discard(self, task_id: str) -> None:
         """Discard the status of a task that was unassigned or is about to be restarted."""
         self._newest.pop(task_id, None)
         self._unsent.pop(task_id, None)
@@ -85,7 +85,7 @@ class Reporter:
         """
         backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, self._random)
         self._unsent = dict.fromkeys(self._newest)
-        self._most = MOST_IN_A_REPORT
+        self._most = MAX_BATCH_SIZE
         while True:
             while not self._unsent:
                 self._wake.clear()
@@ -111,7 +111,7 @@ class Reporter:
             self._put_back(batch)
             return False
         self._acknowledge(batch)
-        self._most = min(MOST_IN_A_REPORT, 2 * self._most)
+        self._most = min(MAX_BATCH_SIZE, 2 * self._most)
         return True
 
     def _shrink(self, batch: list[str], error: SwarmError) -> bool:

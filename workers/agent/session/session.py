@@ -25,7 +25,7 @@ from workers.agent.session.assignments import continues
 from workers.agent.session.reporter import Reporter, Update
 
 log = get_logger(__name__)
-Said = Callable[[], Sequence[tuple[str, str]]]
+MetadataSource = Callable[[], Sequence[tuple[str, str]]]
 
 RPC_SECONDS: Final = 5.0
 _DEFAULT_PERIOD_SECONDS: Final = 5.0
@@ -35,7 +35,7 @@ _T = TypeVar("_T")
 class Session:
     """Speaks to the dispatcher behind a channel; the caller closes the channel."""
 
-    def __init__(self, channel: aio.Channel, clock: Clock, vitals: Said = tuple) -> None:
+    def __init__(self, channel: aio.Channel, clock: Clock, vitals: MetadataSource = tuple) -> None:
         """`vitals` gives the metadata by which each heartbeat says how the node fares."""
         self._vitals = vitals
         self._dispatcher = DispatcherStub(channel)

@@ -8,14 +8,14 @@ from swarmd.api import vitals
 from swarmd.security.certificates import NodeCertificates
 
 
-class OwnVitals:
+class VitalsSampler:
     """Two short reads of /proc each time; psutil counts CPU time since the call before."""
 
     def __init__(self, certificates: Callable[[], NodeCertificates]) -> None:
         self._certificates = certificates
         psutil.cpu_percent()
 
-    def said(self) -> Sequence[tuple[str, str]]:
+    def sample(self) -> Sequence[tuple[str, str]]:
         """The metadata of the next heartbeat; none on a host that does not tell."""
         shown = self._certificates()
         try:
@@ -24,4 +24,4 @@ class OwnVitals:
             return ()
         used = memory.total - memory.available
         life = int(shown.not_before.timestamp()), int(shown.not_after.timestamp())
-        return (vitals.said(vitals.Vitals(min(percent, 100), used, *life)),)
+        return (vitals.to_metadata(vitals.Vitals(min(percent, 100), used, *life)),)

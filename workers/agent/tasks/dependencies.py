@@ -30,7 +30,7 @@ class DependencySet:
         _take(self.configs, changes.configs)
         self.is_complete = self.is_complete or changes.complete
 
-    def of(self, task: api.Task) -> Dependencies:
+    def for_task(self, task: api.Task) -> Dependencies:
         """What the task may read; raises when something is missing.
 
         TemporaryError before the first complete assignment, RejectedError after it.

@@ -117,7 +117,7 @@ class LocalRestarts:
         restart_at = now + delay - self._seconds_in_state(manager)
         self._exits[task.id] = _Exit(now, restart_at, is_interruption)
 
-    def forget(self, task_id: str) -> None:
+    def discard(self, task_id: str) -> None:
         self._exits.pop(task_id, None)
         self._histories.pop(task_id, None)
         self._from_previous_boot.discard(task_id)

@@ -30,10 +30,10 @@ class Statuses:
         """Return when all that was recorded until now is on disk."""
         await self._db.flush()
 
-    def forget(self, task_id: str) -> None:
+    def discard(self, task_id: str) -> None:
         """Stop reporting the task's current status."""
         self._unsaid.pop(task_id, None)
-        self._reporter.forget(task_id)
+        self._reporter.discard(task_id)
 
     async def run(self) -> None:
         """Hand on what is on disk, until cancelled."""

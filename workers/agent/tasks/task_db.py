@@ -72,7 +72,7 @@ class TaskDb:
         bare.CopyFrom(task)
         bare.ClearField("status")
         change = self._change(task.id)
-        change.task, change.assigned, change.forget = bare.SerializeToString(), True, False
+        change.task, change.assigned, change.delete = bare.SerializeToString(), True, False
 
     def put_status(self, task_id: str, status: api.TaskStatus) -> None:
         """Remember how far a known task came."""
@@ -82,9 +82,9 @@ class TaskDb:
         """Remember that a known task is to be removed from this host."""
         self._change(task_id).assigned = False
 
-    def forget(self, task_id: str) -> None:
+    def delete(self, task_id: str) -> None:
         """The task is gone from this host."""
-        self._waiting[task_id] = Write(forget=True)
+        self._waiting[task_id] = Write(delete=True)
         self._wake.set()
 
     async def flush(self) -> None:
@@ -146,7 +146,7 @@ class TaskDb:
 
 
 def _joined(older: Write | None, newer: Write) -> Write:
-    if older is None or older.forget or newer.forget:
+    if older is None or older.delete or newer.delete:
         return newer
     return Write(
         newer.task if newer.task is not None else older.task,

@@ -47,7 +47,7 @@ class Write:
     task: bytes | None = None
     status: bytes | None = None
     assigned: bool | None = None
-    forget: bool = False
+    delete: bool = False
 
 
 def open_file(path: Path) -> tuple[sqlite3.Connection, list[Record]]:
@@ -163,7 +163,7 @@ def _write_one(connection: sqlite3.Connection, task_id: str, change: Write) -> N
         "status": change.status,
         "assigned": change.assigned,
     }
-    if change.forget:
+    if change.delete:
         connection.execute("DELETE FROM tasks WHERE id = :id", values)
     elif change.task is not None:
         connection.execute(

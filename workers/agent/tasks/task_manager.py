@@ -11,7 +11,7 @@ from random import Random
 from typing import Final
 
 from swarmd import api
-from swarmd.api import restarts, said, tasks, times
+from swarmd.api import equality, restarts, tasks, times
 from swarmd.backoff import Backoff
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
@@ -21,7 +21,7 @@ from workers.agent.executors.errors import (
     ExecutorError,
     ExitError,
     GoneError,
-    NotYetError,
+    NotReadyError,
     RejectedError,
     TemporaryError,
 )
@@ -36,13 +36,13 @@ Resolve = Callable[[api.Task, Call], Controller]
 """The controller of a task, for this call first. Raises as a controller's calls do."""
 
 
-class Door:
+class TrafficRouter:
     """How others come to the tasks here; this one leads nobody to them."""
 
-    async def close(self, task: api.Task) -> None:
+    async def drain(self, task: api.Task) -> None:
         """Return when nobody asks anything new of the task: then it may stop."""
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """A task has exited or was restarted."""
 
 
@@ -65,8 +65,8 @@ class TaskManager:
         statuses: Statuses,
         starts: StartLimit,
         clock: Clock,
-        random: Random,
-        door: Door | None = None,
+        rng: Random,
+        router: TrafficRouter | None = None,
         on_status: Callable[["TaskManager"], None] = lambda _: None,
         before_start: Callable[[api.Task], Awaitable[None]] | None = None,
     ) -> None:
@@ -75,11 +75,11 @@ class TaskManager:
         self._resolve = resolve
         self._statuses = statuses
         self._starts = starts
-        self._door = door or Door()
+        self._door = router or TrafficRouter()
         self._on_status = on_status
         self._before_start = before_start
         self._clock = clock
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, random)
+        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, rng)
         self._controller: Controller | None = None
         self._changed = asyncio.Event()
         self._step: Step | None = None
@@ -128,7 +128,7 @@ class TaskManager:
 
     @property
     def has_exited(self) -> bool:
-        return task_steps.has_ended(self._status.state)
+        return task_steps.is_terminal(self._status.state)
 
     @property
     def is_starting(self) -> bool:
@@ -175,7 +175,7 @@ class TaskManager:
         if task.desired_state < self._task.desired_state:
             log.warning("ignored an assignment with an earlier desired state", extra=self._fields())
             return
-        if said.is_same(task, self._task):
+        if equality.is_same(task, self._task):
             return
         self._task = task
         self._controller_is_behind = True
@@ -188,7 +188,7 @@ class TaskManager:
         if self._pausing:
             self._interrupt()
 
-    def leave(self) -> None:
+    def unassign(self) -> None:
         """The task is not assigned any more: shut it down, remove it, and let `run` end."""
         self._leaving = True
         self._prepared.set()
@@ -298,7 +298,7 @@ class TaskManager:
         self._controller = None  # the next one is created with the task's secrets
         self._restart_requested = False
         self._restart_count += self._restart_is_attempt
-        self._statuses.forget(self._task.id)
+        self._statuses.discard(self._task.id)
         self._status = api.TaskStatus()
         self._enter(step.state, step.message)
 
@@ -337,7 +337,7 @@ class TaskManager:
                 await controller.wait()
             case Call.SHUTDOWN:
                 if self._status.state == api.TaskState.RUNNING:
-                    await self._door.close(self._task)
+                    await self._door.drain(self._task)
                 try:
                     await controller.shutdown()
                 except GoneError:
@@ -359,7 +359,7 @@ class TaskManager:
         """Say what went wrong, and wait before the next try."""
         delay = self._backoff.next()
         reason = str(error) or "the engine gave up"
-        level = logging.DEBUG if isinstance(error, NotYetError) else logging.INFO
+        level = logging.DEBUG if isinstance(error, NotReadyError) else logging.INFO
         told = self._fields(reason=reason, retry_seconds=delay)
         log.log(level, "task step failed: retrying", extra=told)
         self._enter(self._status.state, self._status.message, err=reason)
@@ -429,7 +429,7 @@ class TaskManager:
             status.container.CopyFrom(container)
         if ports is not None:
             status.port_status.CopyFrom(ports)
-        if self.is_stopping_for_shutdown and task_steps.has_ended(state):
+        if self.is_stopping_for_shutdown and task_steps.is_terminal(state):
             self.is_stopping_for_shutdown = False
             tasks.mark_stopped_by_shutdown(status, self._task.id)
         elif self.is_stopping_for_shutdown:
@@ -438,7 +438,7 @@ class TaskManager:
             restarts.set_local_restarts(status, self._restart_count)
         if status == self._status:
             return
-        if task_steps.has_ended(state):
+        if task_steps.is_terminal(state):
             elapsed = self._clock.now() - times.seconds(self._status.timestamp)
             self.uptime = max(0.0, elapsed) if self._status.state in _STARTED else 0.0
         status.timestamp.CopyFrom(times.timestamp(self._clock.now()))
@@ -460,7 +460,7 @@ class TaskManager:
         while True:
             try:
                 controller = await self._current_controller(Call.SHUTDOWN)
-                if not task_steps.has_ended(self._status.state):
+                if not task_steps.is_terminal(self._status.state):
                     await self._call_controller(Call.SHUTDOWN)
                     self._enter(api.TaskState.SHUTDOWN, "shutdown")
                 await controller.remove()

@@ -17,11 +17,11 @@ from swarmd.api import restarts, tasks
 from swarmd.clock import Clock, wait_event
 from swarmd.csi.driver import Drivers
 from swarmd.logs import fields, get_logger
-from workers.agent.csi.volume_set import VolumeSet, uses
+from workers.agent.csi.volume_set import VolumeSet, tasks_using
 from workers.agent.executors import Controller, Dependencies
 from workers.agent.executors.choose import Engines
 from workers.agent.executors.errors import TemporaryError
-from workers.agent.networks.overlay.driver import Carrier
+from workers.agent.networks.overlay.driver import OverlayDriver
 from workers.agent.session.assignments import changes
 from workers.agent.session.manager_contact import ManagerContact
 from workers.agent.session.reporter import Reporter
@@ -32,7 +32,7 @@ from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.statuses import Statuses
 from workers.agent.tasks.task_db import TaskDb
 from workers.agent.tasks.task_file import Record
-from workers.agent.tasks.task_manager import Door, TaskManager
+from workers.agent.tasks.task_manager import TaskManager, TrafficRouter
 from workers.agent.tasks.task_steps import Call
 
 log = get_logger(__name__)
@@ -55,10 +55,10 @@ class TaskSet:
         reporter: Reporter,
         directory: Path,
         clock: Clock,
-        random: Random,
+        rng: Random,
         volumes: VolumeSet | None = None,
-        networks: Carrier | None = None,
-        door: Door | None = None,
+        networks: OverlayDriver | None = None,
+        router: TrafficRouter | None = None,
         config_cache: ConfigCache | None = None,
         boot_time: float = 0.0,
     ) -> None:
@@ -71,12 +71,12 @@ class TaskSet:
         self._reporter = reporter
         self._directory = directory
         self._clock = clock
-        self._random = random
-        self._door = door or Door()
+        self._random = rng
+        self._door = router or TrafficRouter()
         self._statuses = Statuses(db, reporter)
         self._starts = StartLimit(_MOST_BEGINNINGS, _START_SECONDS, clock)
         self._dependencies = DependencySet()
-        no_plugins = VolumeSet(Drivers(()), directory.parent / "csi", clock, random)
+        no_plugins = VolumeSet(Drivers(()), directory.parent / "csi", clock, rng)
         self.volumes = no_plugins if volumes is None else volumes
         self._managers: dict[str, TaskManager] = {}
         self._leaving: dict[str, TaskManager] = {}
@@ -96,7 +96,7 @@ class TaskSet:
             missing=self._missing,
             boot_time=boot_time,
             clock=clock,
-            rng=random,
+            rng=rng,
         )
 
     async def run(self) -> None:
@@ -106,7 +106,7 @@ class TaskSet:
             self.volumes.start(
                 self._group,
                 in_use=self._use_volume,
-                changed=self._retry_with_volume,
+                on_change=self._retry_with_volume,
                 secret=self._dependencies.secrets.get,
             )
             if self._config_cache is not None:
@@ -119,7 +119,7 @@ class TaskSet:
                 seconds = None if self.is_shutting_down else self.restarts.reconcile()
                 await wait_event(self._changed, self._clock, seconds)
 
-    def take(self, message: api.AssignmentsMessage) -> None:
+    def apply(self, message: api.AssignmentsMessage) -> None:
         """Do what a dispatcher's message says; call while `run` runs."""
         if self.is_shutting_down:
             # The manager retires each task as it stops. Saving that would keep pinned tasks from
@@ -133,7 +133,7 @@ class TaskSet:
         )
         first = found.complete and not self._dependencies.is_complete
         self._dependencies.apply(found)
-        self.volumes.take(found.volumes)
+        self.volumes.apply(found.volumes)
         for task in found.tasks.changed.values():
             self._assign(task)
         for task_id in found.tasks.dropped:
@@ -188,7 +188,7 @@ class TaskSet:
         """Those that have not ended, assigned or not any more."""
         return [manager.task for manager in self._active()]
 
-    def seen(self) -> Iterator[tuple[api.Task, api.TaskStatus]]:
+    def task_statuses(self) -> Iterator[tuple[api.Task, api.TaskStatus]]:
         """All that may still run here, with what was last seen of each."""
         for manager in (*self._managers.values(), *self._leaving.values()):
             yield manager.task, manager.status
@@ -248,13 +248,13 @@ class TaskSet:
         manager = self._managers.pop(task_id, None)
         if manager is not None:
             self._db.unassign(task_id)
-            self._statuses.forget(task_id)
-            self.restarts.forget(task_id)
+            self._statuses.discard(task_id)
+            self.restarts.discard(task_id)
             self._leave(manager)
 
     def _leave(self, manager: TaskManager) -> None:
         self._leaving[manager.task.id] = manager
-        manager.leave()
+        manager.unassign()
 
     def _start(self, task: api.Task) -> TaskManager:
         manager = TaskManager(
@@ -262,11 +262,11 @@ class TaskSet:
             resolve=self._controller,
             statuses=self._statuses,
             starts=self._starts,
-            door=self._door,
+            router=self._door,
             on_status=self._on_status,
             before_start=self._wait_until_startable,
             clock=self._clock,
-            random=self._random,
+            rng=self._random,
         )
         self._group.create_task(self._look_after(manager))
         self._one_more.set()
@@ -279,7 +279,7 @@ class TaskSet:
         del self._leaving[task_id]
         self._unsupervised.pop(task_id, None)
         self._notify()
-        self._db.forget(task_id)
+        self._db.delete(task_id)
         again = self._again.pop(task_id, None)
         if again is not None:
             self._assign(again)
@@ -299,7 +299,7 @@ class TaskSet:
             self._look_around()
         elif manager.started_locally:
             self._unsupervised[manager.task.id] = manager
-            self._door.look()
+            self._door.refresh()
         self._notify()
 
     async def _wait_until_startable(self, task: api.Task) -> None:
@@ -314,7 +314,7 @@ class TaskSet:
         """Describe what the task needs to start that only a manager can provide."""
         missing = self._dependencies.missing(task)
         try:
-            self.volumes.of(task)
+            self.volumes.for_task(task)
         except TemporaryError:
             missing += [f"volume {volume.source}" for volume in task.volumes]
         return ", ".join(missing)
@@ -332,17 +332,17 @@ class TaskSet:
 
     def _use_volume(self, volume_id: str) -> bool:
         """Whether a task of this node has it and has not ended, assigned or not any more."""
-        return bool(uses(self.live(), volume_id))
+        return bool(tasks_using(self.live(), volume_id))
 
     def _retry_with_volume(self, volume_id: str) -> None:
-        for task in uses(self.assigned(), volume_id):
+        for task in tasks_using(self.assigned(), volume_id):
             self._managers[task.id].retry()
 
     def _look_around(self) -> None:
         """A task has ended: perhaps its ports and networks are not needed any more."""
-        self._door.look()
+        self._door.refresh()
         if self._networks is not None:
-            self._networks.look()
+            self._networks.wake()
 
     def _retry_on_networks(self) -> None:
         for manager in self._managers.values():
@@ -355,8 +355,8 @@ class TaskSet:
         dependencies = Dependencies()
         if needed:
             dependencies = replace(
-                self._dependencies.of(task),
-                volumes=self.volumes.of(task),
-                networks=self._networks.of(task) if self._networks else (),
+                self._dependencies.for_task(task),
+                volumes=self.volumes.for_task(task),
+                networks=self._networks.task_networks(task) if self._networks else (),
             )
         return self._engines.controller(task, dependencies, self._directory / task.id)

@@ -60,7 +60,7 @@ STEPS: Final[Mapping[State, Step]] = {
 def next_step(observed: State, desired: State) -> Step | None:
     """What to do now; None when there is nothing until the desired state changes."""
     if desired >= api.TaskState.SHUTDOWN:
-        return None if has_ended(observed) else _SHUTDOWN
+        return None if is_terminal(observed) else _SHUTDOWN
     step = STEPS.get(observed)
     if step is None or observed > desired:
         return None
@@ -69,14 +69,14 @@ def next_step(observed: State, desired: State) -> Step | None:
     return step
 
 
-def has_ended(observed: State) -> bool:
+def is_terminal(observed: State) -> bool:
     """The task will not run (again) here."""
     return observed >= api.TaskState.COMPLETE
 
 
 def after_failure(observed: State) -> State:
     """Where a task ends whose step failed in this state."""
-    if has_ended(observed):
+    if is_terminal(observed):
         return observed
     if observed < api.TaskState.STARTING:
         return api.TaskState.REJECTED

@@ -27,15 +27,15 @@ from swarmd.store import (
     WriteTx,
     by,
 )
-from workers.manager.allocator import networks, news
+from workers.manager.allocator import event_filters, networks
 from workers.manager.allocator.ports import (
-    PortBook,
+    PortPool,
     PortUnavailableError,
     allocate,
     is_allocated,
 )
 from workers.manager.ipam import drivers, subnets
-from workers.manager.ipam.address_pool import AddressBook, NoAddressError
+from workers.manager.ipam.address_pool import AddressPool, NoAddressError
 
 log = get_logger(__name__)
 
@@ -50,13 +50,13 @@ class Allocator:
     """Gives services their endpoints, networks their subnets, nodes and tasks their addresses."""
 
     def __init__(
-        self, store: Store, clock: Clock, random: Random, addresses: AddressBook | None = None
+        self, store: Store, clock: Clock, random: Random, addresses: AddressPool | None = None
     ) -> None:
         self._store = store
         self._clock = clock
         self._random = random
-        self._addresses = addresses or AddressBook()
-        self._ports: PortBook = PortBook()
+        self._addresses = addresses or AddressPool()
+        self._ports: PortPool = PortPool()
         self._waiting: dict[str, str] = {}
         """Why a service's tasks wait, by service id."""
 
@@ -65,22 +65,22 @@ class Allocator:
         await self._store.follow(
             self._follow,
             Select(api.Service),
-            Select(api.Task, where=news.of_task),
+            Select(api.Task, where=event_filters.is_relevant_task_event),
             Select(api.Network),
-            Select(api.Node, where=news.of_node),
+            Select(api.Node, where=event_filters.is_relevant_node_event),
         )
 
     async def _follow(self, watcher: Watcher) -> None:
-        self._ports, self._waiting = PortBook(), {}
-        self._addresses.begin()
+        self._ports, self._waiting = PortPool(), {}
+        self._addresses.reset()
         await self._prepare()
         tx = self._store.view()
         services = tx.services.find()
         for service in services:
-            self._ports.hold(service)
+            self._ports.restore(service)
         await self._drop_left_behind()
         await self._give_subnets()
-        nodes = filter(networks.concerns_node, tx.nodes.find())
+        nodes = filter(networks.uses_networks, tx.nodes.find())
         await self._settle_nodes(node.id for node in nodes)
         await self._allocate({service.id for service in services}, None)
         async for events in watcher:
@@ -89,11 +89,11 @@ class Allocator:
     async def _prepare(self) -> None:
         """The nodes' own networks are there to be named; what an earlier version left is mended."""
         tx = self._store.view()
-        for name in networks.OF_NODES:
+        for name in networks.PREDEFINED_DRIVERS:
             if any(map(questions.is_predefined, tx.networks.find(by.name(name)))):
                 continue
             try:
-                one = networks.of_node(new_id(self._random), name)
+                one = networks.build_predefined(new_id(self._random), name)
                 await self._store.update(partial(_create, network=one))
             except NameConflictError:
                 log.warning(
@@ -113,21 +113,23 @@ class Allocator:
 
     async def _observe(self, events: Sequence[Event]) -> None:
         found: list[Any] = [one for one in events if isinstance(one, Created | Updated | Deleted)]
-        changed = {one.object.id for one in found if news.is_service(one)}
-        gone = [e.object.id for e in found if news.is_service(e) and isinstance(e, Deleted)]
+        changed = {one.object.id for one in found if event_filters.is_service(one)}
+        gone = [
+            e.object.id for e in found if event_filters.is_service(e) and isinstance(e, Deleted)
+        ]
         for one in gone:
             self._ports.release(one)
             self._waiting.pop(one, None)
-        released = [key for one in found for key in news.released(one)]
-        self._addresses.released(released)
-        self._addresses.check_full(self._store.view())
+        released = [key for one in found for key in event_filters.released_addresses(one)]
+        self._addresses.release(released)
+        self._addresses.recheck_full(self._store.view())
         of_networks = any(isinstance(one.object, api.Network) for one in found)
         if of_networks:
-            self._addresses.keep({one.id for one in self._store.view().networks.find()})
+            self._addresses.retain({one.id for one in self._store.view().networks.find()})
         if any(isinstance(one.object, api.Node) for one in found if isinstance(one, Deleted)):
             await self._drop_left_behind()
         allocated = False
-        if of_networks or any(map(news.is_carrier, found)):
+        if of_networks or any(map(event_filters.adds_network_support, found)):
             allocated = await self._give_subnets()
         await self._settle_nodes(self._unsettled(found, every=of_networks))
         if allocated:
@@ -141,16 +143,24 @@ class Allocator:
     def _unsettled(self, found: Iterable[Any], *, every: bool) -> set[str]:
         """The nodes that may need other addresses."""
         if every:  # ingress may be a new one
-            return {one.id for one in self._store.view().nodes.find() if questions.carried_by(one)}
-        ids = {one.object.node_id for one in found if news.has_ended(one)}
-        return (ids | {one.object.id for one in found if news.is_carrier(one)}) - {""}
+            return {
+                one.id for one in self._store.view().nodes.find() if questions.overlay_drivers(one)
+            }
+        ids = {one.object.node_id for one in found if event_filters.is_task_detached(one)}
+        return (
+            ids | {one.object.id for one in found if event_filters.adds_network_support(one)}
+        ) - {""}
 
     # --- networks and nodes
 
     async def _give_subnets(self) -> bool:
         """Whether any network got its subnet: none does while no node would carry it."""
         tx = self._store.view()
-        waiting = [one for one in networks.unallocated(tx) if not drivers.why_none(tx, one.spec)]
+        waiting = [
+            one
+            for one in networks.find_unallocated(tx)
+            if not drivers.unavailable_reason(tx, one.spec)
+        ]
         results = await self._store.batch([partial(_give_subnet, network_id=n.id) for n in waiting])
         for network, result in zip(waiting, results, strict=True):
             if isinstance(result, SwarmError):
@@ -167,11 +177,11 @@ class Allocator:
 
     async def _drop_left_behind(self) -> None:
         """Containers that were attached by hand are gone with their node: nobody else says so."""
-        left = networks.left_behind(self._store.view())
+        left = networks.find_orphaned_attachments(self._store.view())
         await self._commit([partial(_drop_task, task_id=one.id) for one in left])
 
     async def _settle_nodes(self, node_ids: Iterable[str]) -> None:
-        settle = partial(networks.settle_node, book=self._addresses)
+        settle = partial(networks.reconcile_node, pool=self._addresses)
         await self._commit([partial(settle, node_id=one) for one in node_ids])
 
     # --- services and tasks
@@ -249,7 +259,7 @@ class Allocator:
             try:
                 if tasks.is_wanted_job(new):  # else it is on its way to its end, and needs nothing
                     self._check_endpoint(tx, service)
-                    attached = networks.attachments(tx, new, service, self._addresses)
+                    attached = networks.allocate_attachments(tx, new, service, self._addresses)
             except SwarmError as reason:
                 if new.status.err != str(reason):
                     new.status.err = str(reason)
@@ -280,7 +290,7 @@ def _is_settled(tx: ReadTx, service: api.Service) -> bool:
 
 
 def _give_endpoint(
-    tx: WriteTx, service: api.Service, ports: Sequence[api.PortConfig], book: AddressBook
+    tx: WriteTx, service: api.Service, ports: Sequence[api.PortConfig], book: AddressPool
 ) -> None:
     """What it has stays as it is: only what is missing is given, and what is too much taken."""
     now = tx.services.copy(service.id)
@@ -289,10 +299,10 @@ def _give_endpoint(
     if service.spec.HasField("endpoint"):
         now.endpoint.spec.CopyFrom(service.spec.endpoint)
         now.endpoint.ports.extend(ports)
-    for network in networks.of_service(tx, service):
+    for network in networks.endpoint_networks(tx, service):
         address = kept.get(network.id, "")
         if not address and questions.gives_virtual_addresses(network):
-            address = book.give(tx, network)
+            address = book.allocate(tx, network)
         now.endpoint.virtual_ips.add(network_id=network.id, addr=address)
     tx.services.update(now)
 

@@ -16,9 +16,9 @@ from swarmd.api import networks, tasks
 from swarmd.errors import SwarmError
 from swarmd.store import ReadTx, WriteTx, by
 from workers.manager.ipam import drivers, subnets
-from workers.manager.ipam.address_pool import AddressBook
+from workers.manager.ipam.address_pool import AddressPool
 
-OF_NODES: Final[Mapping[str, str]] = {"bridge": "bridge", "host": "host", "none": "null"}
+PREDEFINED_DRIVERS: Final[Mapping[str, str]] = {"bridge": "bridge", "host": "host", "none": "null"}
 """The networks that each node has by itself, with their drivers."""
 
 
@@ -29,10 +29,10 @@ class NetworkUnavailableError(SwarmError):
         super().__init__(f"{networks.UNAVAILABLE}: {reason}")
 
 
-def of_node(network_id: str, name: str) -> api.Network:
+def build_predefined(network_id: str, name: str) -> api.Network:
     """The object by which services name that network of their node."""
     annotations = api.Annotations(name=name, labels={networks.PREDEFINED: "true"})
-    driver = api.Driver(name=OF_NODES[name])
+    driver = api.Driver(name=PREDEFINED_DRIVERS[name])
     return api.Network(
         id=network_id,
         spec=api.NetworkSpec(annotations=annotations, driver_config=driver),
@@ -41,13 +41,13 @@ def of_node(network_id: str, name: str) -> api.Network:
     )
 
 
-def unallocated(tx: ReadTx) -> Sequence[api.Network]:
+def find_unallocated(tx: ReadTx) -> Sequence[api.Network]:
     """Those that are to span nodes and have no subnet: ingress first, then by age."""
     found = [one for one in tx.networks.find() if _has_no_subnet(one)]
     return sorted(found, key=lambda one: (not networks.is_ingress(one), one.meta.version.index))
 
 
-def of_service(tx: ReadTx, service: api.Service) -> Sequence[api.Network]:
+def endpoint_networks(tx: ReadTx, service: api.Service) -> Sequence[api.Network]:
     """Those of its endpoint: ingress for its ports, then those of its tasks.
 
     On each that engines carry it has a virtual address. On others it has none, but is named there.
@@ -55,7 +55,7 @@ def of_service(tx: ReadTx, service: api.Service) -> Sequence[api.Network]:
     spec = service.spec
     if spec.endpoint.mode != api.EndpointSpec.ResolutionMode.VIP:
         return ()
-    ingress = drivers.ingress_of(tx, service) if networks.has_ingress_port(spec) else None
+    ingress = drivers.choose_ingress(tx, service) if networks.has_ingress_port(spec) else None
     asked = (tx.networks.get(one.target) for one in spec.task.networks or spec.networks)
     return [*([ingress] if ingress else []), *(one for one in asked if one and _is_had(one))]
 
@@ -65,12 +65,12 @@ def has_addresses(tx: ReadTx, service: api.Service) -> bool:
     if not (networks.needs_address(service.spec) or service.endpoint.virtual_ips):
         return True
     has = {one.network_id: bool(one.addr) for one in service.endpoint.virtual_ips}
-    wanted = of_service(tx, service)
+    wanted = endpoint_networks(tx, service)
     return has == {one.id: networks.gives_virtual_addresses(one) for one in wanted}
 
 
-def attachments(
-    tx: ReadTx, task: api.Task, service: api.Service | None, book: AddressBook
+def allocate_attachments(
+    tx: ReadTx, task: api.Task, service: api.Service | None, book: AddressPool
 ) -> list[api.NetworkAttachment]:
     """The ingress network first, then those of the spec, each with a free address.
 
@@ -82,22 +82,22 @@ def attachments(
             wish = one.addresses[0] if one.addresses else ""
             # Without an address for any node, no task could run.
             for_node = not tx.nodes.has(by.referenced_network(one.network.id))
-            one.addresses[:] = [book.give(tx, one.network, wish, leave_one=for_node)]
+            one.addresses[:] = [book.allocate(tx, one.network, wish, leave_one=for_node)]
     return wanted
 
 
-def left_behind(tx: ReadTx) -> Sequence[api.Task]:
+def find_orphaned_attachments(tx: ReadTx) -> Sequence[api.Task]:
     """Attachments by hand of nodes that were removed."""
     found = tx.tasks.find(by.runtime("attachment"))
     return [one for one in found if tx.nodes.get(one.node_id) is None]
 
 
-def concerns_node(node: api.Node) -> bool:
+def uses_networks(node: api.Node) -> bool:
     """It is on networks, or may be."""
-    return bool(node.attachments or networks.carried_by(node))
+    return bool(node.attachments or networks.overlay_drivers(node))
 
 
-def settle_node(tx: WriteTx, node_id: str, book: AddressBook) -> None:
+def reconcile_node(tx: WriteTx, node_id: str, pool: AddressPool) -> None:
     """It is on the networks of its tasks, and on ingress where it carries that; on no others.
 
     Raises NoAddressError.
@@ -111,16 +111,16 @@ def settle_node(tx: WriteTx, node_id: str, book: AddressBook) -> None:
         if tasks.is_assigned(task)
         for one in task.networks
     }
-    if networks.carried_by(node):
+    if networks.overlay_drivers(node):
         ingress = filter(networks.is_ingress, tx.networks.find())
-        wanted |= {one.id: one for one in ingress if networks.can_carry(node, one)}
+        wanted |= {one.id: one for one in ingress if networks.can_attach(node, one)}
     kept = [one for one in node.attachments if one.network.id in wanted]
     if len(kept) < len(node.attachments):
         changed = tx.nodes.copy(node_id)
         del changed.attachments[:]
         changed.attachments.extend(kept)
         tx.nodes.update(changed)
-    book.attach(tx, node_id, wanted.values())
+    pool.attach(tx, node_id, wanted.values())
 
 
 def is_stranded(task: api.Task) -> bool:
@@ -182,7 +182,7 @@ def _asked(
 
 def _reason(tx: ReadTx, network: api.Network, consequence: str = "") -> SwarmError:
     """Why it has no subnet; the `consequence` is told where that is because nobody carries it."""
-    if uncarried := drivers.why_none(tx, network.spec):
+    if uncarried := drivers.unavailable_reason(tx, network.spec):
         return NetworkUnavailableError(": ".join(filter(None, (consequence, uncarried))))
     tried = api.Network()
     tried.CopyFrom(network)

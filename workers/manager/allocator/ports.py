@@ -23,13 +23,13 @@ class PortUnavailableError(SwarmError):
     """The service waits until the port is free again."""
 
 
-class PortBook:
+class PortPool:
     """The ingress ports that services hold, by protocol."""
 
     def __init__(self) -> None:
         self._taken: dict[int, dict[int, str]] = defaultdict(dict)
 
-    def hold(self, service: api.Service) -> None:
+    def restore(self, service: api.Service) -> None:
         """Note the ports of an endpoint that stands."""
         for port in service.endpoint.ports:
             if port.publish_mode == INGRESS and port.published_port:
@@ -41,7 +41,7 @@ class PortBook:
             for number in [number for number, owner in ports.items() if owner == service_id]:
                 del ports[number]
 
-    def take(self, service_id: str, protocol: int, wanted: int) -> int:
+    def reserve(self, service_id: str, protocol: int, wanted: int) -> int:
         """The port, or any dynamic one for 0; raises PortUnavailableError."""
         taken = self._taken[protocol]
         choices: Iterable[int] = (wanted,) if wanted else DYNAMIC_PORTS
@@ -77,7 +77,7 @@ def _serves(wanted: api.PortConfig, given: api.PortConfig) -> bool:
     return wanted == given
 
 
-def allocate(service: api.Service, book: PortBook) -> list[api.PortConfig]:
+def allocate(service: api.Service, book: PortPool) -> list[api.PortConfig]:
     """The ports of its endpoint, taken in the book; raises PortUnavailableError, taking none."""
     kept = {
         _key(port): port.published_port
@@ -102,14 +102,14 @@ def allocate(service: api.Service, book: PortBook) -> list[api.PortConfig]:
     return [port for _, port in sorted(ports, key=lambda pair: pair[0])]
 
 
-def _take(service_id: str, port: api.PortConfig, kept: dict[_Key, int], book: PortBook) -> int:
+def _take(service_id: str, port: api.PortConfig, kept: dict[_Key, int], book: PortPool) -> int:
     before = kept.pop(_key(port), 0)
     if port.published_port or not before:
-        return book.take(service_id, port.protocol, port.published_port)
+        return book.reserve(service_id, port.protocol, port.published_port)
     try:
-        return book.take(service_id, port.protocol, before)
+        return book.reserve(service_id, port.protocol, before)
     except PortUnavailableError:
-        return book.take(service_id, port.protocol, 0)
+        return book.reserve(service_id, port.protocol, 0)
 
 
 def _key(port: api.PortConfig) -> _Key:

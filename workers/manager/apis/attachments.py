@@ -12,7 +12,7 @@ from swarmd.api import networks, times
 from swarmd.api.protos import resource_pb2_grpc
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
-from swarmd.rpc.authorize import caller
+from swarmd.rpc.authorize import get_caller
 from swarmd.store import ReadTx, Store, WriteTx, by
 from workers.manager.ipam import address_pool
 
@@ -20,10 +20,10 @@ from workers.manager.ipam import address_pool
 class Attachments(resource_pb2_grpc.ResourceAllocatorServicer):
     """Serves ResourceAllocator; codes and sentences are SwarmKit's."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
         self._clock = clock
-        self._random = random
+        self._random = rng
 
     async def AttachNetwork(
         self, request: api.AttachNetworkRequest, context: Any
@@ -33,13 +33,13 @@ class Attachments(resource_pb2_grpc.ResourceAllocatorServicer):
         """
         if not request.config.target:
             raise InvalidArgumentError("invalid argument: config.target names no network")
-        node_id, now = caller(context).node_id, self._clock.now()
+        node_id, now = get_caller(context).node_id, self._clock.now()
 
         def attach(tx: WriteTx) -> api.Task:
             network = _network(tx, request.config.target)
             if networks.spans_nodes(network):
                 # The allocator gives it one. Whoever asked hears only from here that none is free.
-                address_pool.check_room(tx, network, node_id, *request.config.addresses[:1])
+                address_pool.check_capacity(tx, network, node_id, *request.config.addresses[:1])
             task = _attachment(request, network, node_id, now)
             task.id = ids.new_id(self._random)
             return tx.tasks.create(task)
@@ -53,7 +53,7 @@ class Attachments(resource_pb2_grpc.ResourceAllocatorServicer):
         """Raises NotFoundError, and PermissionDeniedError for one of another node."""
         if not request.attachment_id:
             raise InvalidArgumentError("invalid argument")
-        node_id = caller(context).node_id
+        node_id = get_caller(context).node_id
 
         def detach(tx: WriteTx) -> None:
             task = tx.tasks.get(request.attachment_id)

@@ -10,8 +10,8 @@ from swarmd.api.protos.condition_pb2 import LastBackup
 from swarmd.clock import Clock
 from swarmd.errors import NotLeaderError, SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.rpc.authorize import caller
-from swarmd.store import Store, WriteTx, backup, the_cluster
+from swarmd.rpc.authorize import get_caller
+from swarmd.store import Store, WriteTx, backup, get_cluster
 
 log = get_logger(__name__)
 
@@ -27,8 +27,8 @@ class BackupApi(BackupServicer):
         """The parts; raises NotLeaderError where another manager may have written since."""
         if not self._store.lease.held:
             raise NotLeaderError
-        taken = backup.take(self._store, self._clock.now())
-        by = caller(context)
+        taken = backup.take_snapshot(self._store, self._clock.now())
+        by = get_caller(context)
         log.info(
             "taking a backup",
             extra=fields(
@@ -37,7 +37,7 @@ class BackupApi(BackupServicer):
                 by="the control socket" if by.local else by.node_id,
             ),
         )
-        parts = backup.parts(taken)
+        parts = backup.iter_parts(taken)
         while (part := await asyncio.to_thread(next, parts, None)) is not None:
             yield part
         await self._remember(LastBackup(taken_at=taken.info.taken_at, node_id=by.node_id))
@@ -46,7 +46,7 @@ class BackupApi(BackupServicer):
         """It is for those who look whether there is one: the backup is whole without."""
 
         def change(tx: WriteTx) -> None:
-            cluster = the_cluster(tx)
+            cluster = get_cluster(tx)
             if cluster is None:
                 return
             last.id = cluster.id

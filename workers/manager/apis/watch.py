@@ -18,7 +18,7 @@ from swarmd import api
 from swarmd.api import times
 from swarmd.api.protos import watch_pb2_grpc
 from swarmd.errors import InvalidArgumentError
-from swarmd.rpc.lists import KEPT
+from swarmd.rpc.lists import REPLAY_HISTORY
 from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Updated
 from swarmd.store.events import AnyChange
 
@@ -58,15 +58,17 @@ class WatchServicer(watch_pb2_grpc.WatchServicer):
     ) -> AsyncIterator[api.WatchMessage]:
         selects = [_select(entry) for entry in request.entries]
         resume_from = request.resume_from.index if request.HasField("resume_from") else None
-        all_kept = context is not None and KEPT in map(tuple, context.invocation_metadata() or ())
+        all_kept = context is not None and REPLAY_HISTORY in map(
+            tuple, context.invocation_metadata() or ()
+        )
         if all_kept:
-            resume_from = self._store.oldest_kept
+            resume_from = self._store.oldest_resumable_version
         messages = partial(_messages, with_old=request.include_old_object)
         async with self._store.watch(*selects, resume_from=resume_from) as watcher:
             yield api.WatchMessage()
             if all_kept:
                 for message in messages(
-                    await watcher.next() if watcher.has_news else (), stamp=True
+                    await watcher.next() if watcher.has_pending else (), stamp=True
                 ):
                     yield message
                 yield api.WatchMessage()

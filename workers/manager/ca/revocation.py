@@ -3,21 +3,21 @@
 from typing import Protocol
 
 from swarmd import api
-from swarmd.rpc.authorize import Standing
-from swarmd.store import Committed, Deleted, Select, Store, Updated, Watcher, the_cluster
+from swarmd.rpc.authorize import NodeStatus
+from swarmd.store import Committed, Deleted, Select, Store, Updated, Watcher, get_cluster
 from swarmd.store.events import Change
 
 
-def standing(store: Store, node_id: str) -> Standing:
+def current_role(store: Store, node_id: str) -> NodeStatus:
     """The node's standing in this manager's copy of the store; a removed node stays removed."""
     view = store.view()
-    cluster = the_cluster(view)
+    cluster = get_cluster(view)
     if cluster is not None and node_id in cluster.blacklisted_certificates:
-        return Standing.REMOVED
+        return NodeStatus.REMOVED
     node = view.nodes.get(node_id)
     if node is None:
-        return Standing.UNKNOWN
-    return Standing.MANAGER if node.role == api.NodeRole.MANAGER else Standing.WORKER
+        return NodeStatus.UNKNOWN
+    return NodeStatus.MANAGER if node.role == api.NodeRole.MANAGER else NodeStatus.WORKER
 
 
 class OpenCalls(Protocol):

@@ -21,44 +21,46 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.security import join_tokens
-from swarmd.security.certificates import issuer_of, parse_chain
+from swarmd.security.certificates import encode_issuer, parse_chain
 from swarmd.security.root_ca import digest
-from swarmd.store import Select, Store, WatchOverflowError, WriteTx, the_cluster
+from swarmd.store import Select, Store, WatchOverflowError, WriteTx, get_cluster
 
 log = get_logger(__name__)
 
 PERIOD_SECONDS: Final = 3.0
-BATCH: Final = 30
-PATIENCE_SECONDS: Final = 60.0  # agents look whether they changed every 20 s
+BATCH_SIZE: Final = 30
+ADOPTION_TIMEOUT_SECONDS: Final = 60.0  # agents look whether they changed every 20 s
 _State = api.IssuanceStatus.State
 _ASKS: Final = frozenset({_State.PENDING, _State.RENEW, _State.ROTATE})
 
 
-def nodes_behind(nodes: Iterable[api.Node], root_pem: bytes) -> list[api.Node]:
+def find_unrotated(nodes: Iterable[api.Node], root_pem: bytes) -> list[api.Node]:
     """The nodes that have not reported a certificate of this root yet (pure)."""
-    wanted = issuer_of(parse_chain(root_pem)[0])
+    wanted = encode_issuer(parse_chain(root_pem)[0])
     return [node for node in nodes if _issuer(node) != wanted]
 
 
-def to_mark(behind: Iterable[api.Node], hopeful: Collection[str]) -> list[str]:
+def next_batch(behind: Iterable[api.Node], hopeful: Collection[str]) -> list[str]:
     """The next of them to be asked for a renewal, without those who have just got one (pure)."""
     waits = {node.id for node in behind if node.certificate.status.state not in _ASKS}
-    return sorted(waits.difference(hopeful))[:BATCH]
+    return sorted(waits.difference(hopeful))[:BATCH_SIZE]
 
 
-def just_issued(behind: Iterable[api.Node], root: api.RootCA) -> dict[str, bytes]:
+def find_unreported(behind: Iterable[api.Node], root: api.RootCA) -> dict[str, bytes]:
     """The certificates of the next root that their nodes have not reported yet, by node (pure)."""
     found = {node.id: node.certificate.certificate for node in behind}
-    return {node_id: issued for node_id, issued in found.items() if is_of_next(issued, root)}
+    return {
+        node_id: issued for node_id, issued in found.items() if is_signed_by_next_root(issued, root)
+    }
 
 
-def is_of_next(certificate_pem: bytes, root: api.RootCA) -> bool:
+def is_signed_by_next_root(certificate_pem: bytes, root: api.RootCA) -> bool:
     """Whether that was signed for the root that is to come (pure)."""
     intermediate = root.root_rotation.cross_signed_ca_cert
     return bool(intermediate) and intermediate in certificate_pem
 
 
-def finished(root: api.RootCA, random: Random) -> api.RootCA:
+def complete_rotation(root: api.RootCA, rng: Random) -> api.RootCA:
     """What follows once all nodes moved: new tokens, as the old ones name the old root (pure)."""
     following = root.root_rotation
     known_by = digest(following.ca_cert)
@@ -67,8 +69,8 @@ def finished(root: api.RootCA, random: Random) -> api.RootCA:
         ca_key=following.ca_key,
         ca_cert_hash=known_by,
         join_tokens=api.JoinTokens(
-            worker=join_tokens.mint(known_by, random),
-            manager=join_tokens.mint(known_by, random),
+            worker=join_tokens.generate(known_by, rng),
+            manager=join_tokens.generate(known_by, rng),
         ),
         last_forced_rotation=root.last_forced_rotation,
     )
@@ -77,10 +79,10 @@ def finished(root: api.RootCA, random: Random) -> api.RootCA:
 class RootRotation:
     """The leader's part: watches the cluster, and works while a rotation is under way."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
         self._clock = clock
-        self._random = random
+        self._random = rng
         self._left = -1
         self._issued_at: dict[tuple[str, bytes], float] = {}
 
@@ -109,7 +111,7 @@ class RootRotation:
 
     async def _step(self) -> None:
         root = self._root()
-        behind = nodes_behind(self._store.view().nodes.find(), root.root_rotation.ca_cert)
+        behind = find_unrotated(self._store.view().nodes.find(), root.root_rotation.ca_cert)
         if not behind:
             await self._store.update(lambda tx: self._finish(tx, root))
             log.info("root CA rotation finished", extra=fields(digest=self._root().ca_cert_hash))
@@ -117,7 +119,7 @@ class RootRotation:
         if len(behind) != self._left:
             self._left = len(behind)
             log.info("root CA rotation in progress", extra=fields(nodes_left=len(behind)))
-        marked = to_mark(behind, self._hopeful(just_issued(behind, root)))
+        marked = next_batch(behind, self._hopeful(find_unreported(behind, root)))
         await self._store.batch([_mark(node_id) for node_id in marked])
         await self._clock.sleep(PERIOD_SECONDS)
 
@@ -126,18 +128,18 @@ class RootRotation:
         now = self._clock.monotonic()
         self._issued_at = {one: self._issued_at.get(one, now) for one in issued.items()}
         since = self._issued_at.items()
-        return {node_id for (node_id, _), at in since if now - at < PATIENCE_SECONDS}
+        return {node_id for (node_id, _), at in since if now - at < ADOPTION_TIMEOUT_SECONDS}
 
     def _finish(self, tx: WriteTx, seen: api.RootCA) -> None:
         """Unless another rotation took its place meanwhile."""
-        current = the_cluster(tx)
+        current = get_cluster(tx)
         if current is not None and current.root_ca == seen:
             cluster = tx.clusters.copy(current.id)
-            cluster.root_ca.CopyFrom(finished(seen, self._random))
+            cluster.root_ca.CopyFrom(complete_rotation(seen, self._random))
             tx.clusters.update(cluster)
 
     def _root(self) -> api.RootCA:
-        cluster = the_cluster(self._store.view())
+        cluster = get_cluster(self._store.view())
         return cluster.root_ca if cluster is not None else api.RootCA()
 
 

@@ -18,18 +18,18 @@ from swarmd.errors import (
 )
 from swarmd.ids import new_id
 from swarmd.logs import fields, get_logger
-from swarmd.rpc.authorize import caller
+from swarmd.rpc.authorize import get_caller
 from swarmd.security import join_tokens
 from swarmd.security.identity import MANAGER
-from swarmd.security.reentry import (
+from swarmd.security.rejoin import (
     ETCD_HEADER,
-    FORMER_HEADER,
-    FORMS_QUORUM,
+    PREVIOUS_CERTIFICATE_HEADER,
     QUORUM_HEADER,
-    is_proven,
-    named_in_request,
+    SUPPORTS_QUORUM,
+    get_requested_node_id,
+    verify_rejoin_request,
 )
-from swarmd.store import Store, WriteTx, by, the_cluster
+from swarmd.store import Store, WriteTx, by, get_cluster
 from workers.manager.ca.requests import request_renewal
 from workers.manager.ca.signer import Signer
 
@@ -41,11 +41,11 @@ _TRIES: Final = 3  # for an id that nobody has
 _State = api.IssuanceStatus.State
 
 
-def role_of(token: str, tokens: api.JoinTokens) -> api.NodeRole.ValueType:
+def role_for_token(token: str, tokens: api.JoinTokens) -> api.NodeRole.ValueType:
     """The role that a join token gives; raises InvalidArgumentError for any other text."""
-    if join_tokens.same(token, tokens.manager):
+    if join_tokens.matches(token, tokens.manager):
         return api.NodeRole.MANAGER
-    if join_tokens.same(token, tokens.worker):
+    if join_tokens.matches(token, tokens.worker):
         return api.NodeRole.WORKER
     raise InvalidArgumentError("A valid join token is necessary to join this cluster")
 
@@ -61,14 +61,14 @@ class CAServer(CAServicer, NodeCAServicer):
         self,
         store: Store,
         signer: Signer,
-        random: Random,
-        refusal: Callable[[], str] = _no_refusal,
+        rng: Random,
+        why_single_manager: Callable[[], str] = _no_refusal,
     ) -> None:
         """`refusal` says why there can be no other manager; empty where there can."""
-        self._refusal = refusal
+        self._refusal = why_single_manager
         self._store = store
         self._signer = signer
-        self._random = random
+        self._random = rng
 
     async def GetRootCACertificate(
         self, request: api.GetRootCACertificateRequest, context: Any
@@ -92,7 +92,7 @@ class CAServer(CAServicer, NodeCAServicer):
     ) -> api.IssueNodeCertificateResponse:
         """Take a request: to renew, if the caller has a certificate, else to join with a token."""
         _check(request)
-        if node_id := caller(context).node_id:
+        if node_id := get_caller(context).node_id:
             node = await self._renew(node_id, request.csr)
         else:
             node = await self._join(request, dict(context.invocation_metadata() or ()))
@@ -112,7 +112,7 @@ class CAServer(CAServicer, NodeCAServicer):
         )
 
     def _cluster(self) -> api.Cluster:
-        cluster = the_cluster(self._store.view())
+        cluster = get_cluster(self._store.view())
         if cluster is None:
             raise UnavailableError("the cluster is not ready yet")
         return cluster
@@ -130,10 +130,10 @@ class CAServer(CAServicer, NodeCAServicer):
         self, request: api.IssueNodeCertificateRequest, sent: Mapping[str, Any]
     ) -> api.Node:
         cluster = self._cluster()
-        role = role_of(request.token, cluster.root_ca.join_tokens)
+        role = role_for_token(request.token, cluster.root_ca.join_tokens)
         if role == api.NodeRole.MANAGER:
             await self._check_manager(sent)
-        known = self._known(request.csr, role, sent.get(FORMER_HEADER, b""))
+        known = self._known(request.csr, role, sent.get(PREVIOUS_CERTIFICATE_HEADER, b""))
         if known is not None:
             log.info("node rejoined under its former ID", extra=fields(node=known.id))
             return await self._renew(known.id, request.csr)
@@ -151,7 +151,7 @@ class CAServer(CAServicer, NodeCAServicer):
                 "a manager of another kind than swarmd's cannot join: they would form no quorum."
                 " Join with the worker token"
             )
-        if said != FORMS_QUORUM:
+        if said != SUPPORTS_QUORUM:
             raise FailedPreconditionError(
                 f"this node cannot be a manager: {str(said)[:_LONGEST_REASON]}. Mend that, or join"
                 " with the worker token"
@@ -165,7 +165,7 @@ class CAServer(CAServicer, NodeCAServicer):
 
         Raises FailedPreconditionError where it does not prove that it comes from there.
         """
-        named = named_in_request(csr)
+        named = get_requested_node_id(csr)
         node = self._store.view().nodes.get(named) if named else None
         if node is None:
             return None
@@ -174,7 +174,7 @@ class CAServer(CAServicer, NodeCAServicer):
             raise FailedPreconditionError(f"node {named} is a {word}: join with the {word} token")
         root = self._cluster().root_ca
         roots = root.ca_cert + root.root_rotation.ca_cert
-        if not is_proven(csr, node.certificate.certificate, former, roots):
+        if not verify_rejoin_request(csr, node.certificate.certificate, former, roots):
             raise FailedPreconditionError(
                 f"node {named} has had a newer certificate than this one. To join as another node,"
                 " `swarmd leave` first"

@@ -12,10 +12,15 @@ from swarmd.backoff import Backoff
 from swarmd.clock import Clock
 from swarmd.errors import CorruptStateError, NotFoundError, SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
-from swarmd.security.certificates import BadCertificateError, check_chain, identity_of, parse_chain
+from swarmd.security.certificates import (
+    BadCertificateError,
+    check_chain,
+    parse_chain,
+    parse_identity,
+)
 from swarmd.security.external_ca import ExternalCA, ExternalCAError
 from swarmd.security.identity import MANAGER, WORKER, Identity
-from swarmd.security.root_ca import DEFAULT_EXPIRY_SECONDS, requested_key, signer_of
+from swarmd.security.root_ca import DEFAULT_EXPIRY_SECONDS, get_signer, parse_request_key
 from swarmd.security.root_ca import Signer as RootSigner
 from swarmd.store import (
     Committed,
@@ -25,22 +30,22 @@ from swarmd.store import (
     Store,
     WatchOverflowError,
     WriteTx,
-    the_cluster,
+    get_cluster,
 )
 from swarmd.store.events import Change
-from workers.manager.ca.outside import Outside
+from workers.manager.ca.external_queue import ExternalSigningQueue
 
 log = get_logger(__name__)
 
 _State = api.IssuanceStatus.State
 _TO_SIGN: Final = frozenset({_State.PENDING, _State.RENEW})
 _FINAL: Final = frozenset({_State.ISSUED, _State.FAILED, _State.ROTATE})
-External = Callable[[api.Cluster], ExternalCA | None]
+FindExternalCA = Callable[[api.Cluster], ExternalCA | None]
 _OU: Final = {api.NodeRole.MANAGER: MANAGER, api.NodeRole.WORKER: WORKER}
 
 
 @dataclass(frozen=True, slots=True)
-class Signed:
+class SigningResult:
     """The outcome of one request: a certificate, or why there is none."""
 
     node_id: str
@@ -59,7 +64,7 @@ class Signed:
         node.certificate.status.err = self.failure
         tx.nodes.update(node)
 
-    def note(self, tx: WriteTx) -> None:
+    def record_error(self, tx: WriteTx) -> None:
         """Say why it waits, where that is to be seen: in the node's own status."""
         node = tx.nodes.copy(self.node_id)
         if node.certificate.csr == self.csr and node.certificate.status.err != self.failure:
@@ -67,7 +72,7 @@ class Signed:
             tx.nodes.update(node)
 
 
-def to_sign(node: api.Node) -> bool:
+def needs_signing(node: api.Node) -> bool:
     """An accepted node's request waits; a renewal was accepted once already."""
     state = node.certificate.status.state
     accepted = node.spec.membership == api.NodeSpec.Membership.ACCEPTED
@@ -82,13 +87,13 @@ class Signer:
     """Signs while it runs, and wakes callers that wait for a node's certificate."""
 
     def __init__(
-        self, store: Store, clock: Clock, random: Random, external: External = lambda _: None
+        self, store: Store, clock: Clock, rng: Random, external: FindExternalCA = lambda _: None
     ) -> None:
         self._store = store
         self._external = external
         self._clock = clock
-        self._random = random
-        self._outside = Outside(self._ask_outside, clock, random)
+        self._random = rng
+        self._outside = ExternalSigningQueue(self._ask_outside, clock, rng)
         self._root = api.RootCA()
         self._signer: RootSigner | None = None
         self._waiters: dict[str, set[asyncio.Future[api.Node]]] = {}
@@ -144,13 +149,13 @@ class Signer:
             view = self._store.view()
             for node_id in list(self._waiters):
                 self._wake(node_id, view.nodes.get(node_id))
-            await self._sign([node for node in view.nodes.find() if to_sign(node)])
+            await self._sign([node for node in view.nodes.find() if needs_signing(node)])
             while True:
                 await self._take(await watcher.next())
                 backoff.reset()
 
     def _concerns(self, event: Change[api.Node]) -> bool:
-        return to_sign(event.object) or event.object.id in self._waiters
+        return needs_signing(event.object) or event.object.id in self._waiters
 
     async def _take(self, events: Iterable[Event]) -> None:
         changed: dict[str, api.Node | None] = {}
@@ -160,17 +165,19 @@ class Signer:
             changed[event.object.id] = None if isinstance(event, Deleted) else event.object
         for node_id, node in changed.items():
             self._wake(node_id, node)
-        await self._sign([node for node in changed.values() if node is not None and to_sign(node)])
+        await self._sign(
+            [node for node in changed.values() if node is not None and needs_signing(node)]
+        )
 
     async def _sign(self, nodes: list[api.Node]) -> None:
         if not nodes:
             return
         view = self._store.view()
-        cluster = the_cluster(view)
+        cluster = get_cluster(view)
         assert cluster is not None  # no node asks before there is one
         if await asyncio.to_thread(self._external, cluster) is not None:
             for node in nodes:
-                self._outside.take(node.id)
+                self._outside.submit(node.id)
             return
         signer, now = self._signer_of(cluster), self._clock.now()
         expiry = expiry_seconds(cluster)
@@ -187,9 +194,9 @@ class Signer:
         """
         view = self._store.view()
         node = view.nodes.get(node_id)
-        if node is None or not to_sign(node):
+        if node is None or not needs_signing(node):
             return True
-        cluster = the_cluster(view)
+        cluster = get_cluster(view)
         assert cluster is not None  # no node asks before there is one
         external = await asyncio.to_thread(self._external, cluster)
         if external is None:  # the cluster signs its own certificates again
@@ -197,20 +204,20 @@ class Signer:
             await self._commit([sign(signer, node, cluster.id, expiry, self._clock.now())])
             return False
         try:
-            signed = await asyncio.to_thread(sign_outside, external, node, cluster)
+            signed = await asyncio.to_thread(sign_externally, external, node, cluster)
         except ExternalCAError as error:
-            waits = Signed(node.id, node.certificate.csr, b"", str(error))
-            await self._store.batch([waits.note])
+            waits = SigningResult(node.id, node.certificate.csr, b"", str(error))
+            await self._store.batch([waits.record_error])
             raise
         await self._commit([signed])
         return False  # the node may have sent another request meanwhile
 
-    async def _commit(self, signed: list[Signed]) -> None:
+    async def _commit(self, signed: list[SigningResult]) -> None:
         outcomes = await self._store.batch([one.apply for one in signed])
         for one, outcome in zip(signed, outcomes, strict=True):
             self._tell(one, outcome)
 
-    def _tell(self, one: Signed, outcome: SwarmError | None) -> None:
+    def _tell(self, one: SigningResult, outcome: SwarmError | None) -> None:
         if isinstance(outcome, NotFoundError):
             return  # removed meanwhile
         if isinstance(outcome, SwarmError):
@@ -224,7 +231,7 @@ class Signer:
     def _signer_of(self, cluster: api.Cluster) -> RootSigner:
         if self._signer is None or self._root != cluster.root_ca:
             try:
-                self._signer, self._root = signer_of(cluster.root_ca), cluster.root_ca
+                self._signer, self._root = get_signer(cluster.root_ca), cluster.root_ca
             except BadCertificateError as error:
                 text = f"the cluster's root CA in the store cannot sign: {error}"
                 raise CorruptStateError(text) from error
@@ -252,7 +259,7 @@ def expiry_seconds(cluster: api.Cluster) -> float:
     return times.seconds(cluster.spec.ca_config.node_cert_expiry)
 
 
-def sign_outside(external: ExternalCA, node: api.Node, cluster: api.Cluster) -> Signed:
+def sign_externally(external: ExternalCA, node: api.Node, cluster: api.Cluster) -> SigningResult:
     """Like `sign`, by an external CA; its certificate is checked against the request.
 
     A malformed request is not sent: its refusal would look like a failure of the CA.
@@ -260,14 +267,14 @@ def sign_outside(external: ExternalCA, node: api.Node, cluster: api.Cluster) -> 
     request = node.certificate
     identity = _identity(node, cluster.id)
     try:
-        requested_key(request.csr)
+        parse_request_key(request.csr)
         chain = parse_chain(pem := external.sign(request.csr, identity))
         check_chain(chain, parse_chain(external.roots_pem))
-        shown = identity_of(chain[0])
+        shown = parse_identity(chain[0])
     except BadCertificateError as error:
-        return Signed(node.id, request.csr, b"", str(error))
+        return SigningResult(node.id, request.csr, b"", str(error))
     failure = "" if shown == identity else "the external CA certified another node than this one"
-    return Signed(node.id, request.csr, b"" if failure else pem, failure)
+    return SigningResult(node.id, request.csr, b"" if failure else pem, failure)
 
 
 def _identity(node: api.Node, cluster_id: str) -> Identity:
@@ -275,12 +282,14 @@ def _identity(node: api.Node, cluster_id: str) -> Identity:
     return Identity(request.cn or node.id, _OU.get(request.role, WORKER), cluster_id)
 
 
-def sign(signer: RootSigner, node: api.Node, cluster_id: str, expiry: float, now: float) -> Signed:
+def sign(
+    signer: RootSigner, node: api.Node, cluster_id: str, expiry: float, now: float
+) -> SigningResult:
     """The outcome of a node's request."""
     request = node.certificate
     identity = _identity(node, cluster_id)
     try:
         certificate = signer.sign(request.csr, identity, expiry, now)
     except BadCertificateError as error:
-        return Signed(node.id, request.csr, b"", str(error))
-    return Signed(node.id, request.csr, certificate, "")
+        return SigningResult(node.id, request.csr, b"", str(error))
+    return SigningResult(node.id, request.csr, certificate, "")

@@ -16,8 +16,8 @@ from swarmd.api.protos.condition_pb2_grpc import ConditionServicer
 from swarmd.api.vitals import Vitals
 from swarmd.clock import Clock
 from swarmd.security.certificates import BadCertificateError, parse_chain
-from swarmd.store import Store, the_cluster
-from workers.manager.condition.warnings import Facts, Life, warnings
+from swarmd.store import Store, get_cluster
+from workers.manager.condition.warnings import ClusterState, Validity, build_warnings
 from workers.manager.monitoring.lag import Lag
 
 _MOST_CERTIFICATES: Final = 20_000  # whose dates are kept: reading one takes as long as 50 nodes
@@ -42,13 +42,13 @@ class ConditionApi(ConditionServicer):
         self, request: GetConditionRequest, context: Any
     ) -> GetConditionResponse:
         view, now = self._store.view(), self._clock.now()
-        cluster, found = the_cluster(view) or api.Cluster(), view.nodes.find()
+        cluster, found = get_cluster(view) or api.Cluster(), view.nodes.find()
         last = view.backups.get(cluster.id)
         vitals, lags = self._vitals(), self._lags()
-        root = life(cluster.root_ca.ca_cert)
+        root = parse_validity(cluster.root_ca.ca_cert)
         names = _names(found)
         lives = {one.id: _life_of(one, vitals.get(one.id)) for one in found}
-        facts = Facts(
+        facts = ClusterState(
             managers=sum(map(nodes.is_manager, found)),
             created=times.seconds(cluster.meta.created_at),
             last_backup=times.seconds(last.taken_at) if last is not None else None,
@@ -57,7 +57,8 @@ class ConditionApi(ConditionServicer):
             certificates={
                 names[one.id]: known
                 for one in found
-                if (known := lives[one.id]) and not (nodes.is_manager(one) and known.ends < now)
+                if (known := lives[one.id])
+                and not (nodes.is_manager(one) and known.not_after < now)
             },  # a manager that comes back after its end gets another by itself
         )
         asked = set(request.node_ids)
@@ -67,12 +68,12 @@ class ConditionApi(ConditionServicer):
                 for one in names
                 if not asked or one in asked
             ],
-            warnings=warnings(facts, now),
+            warnings=build_warnings(facts, now),
         )
         if last is not None:
             reply.last_backup_at.CopyFrom(last.taken_at)
         if root is not None:
-            reply.root_ca_ends_at.CopyFrom(times.timestamp(root.ends))
+            reply.root_ca_ends_at.CopyFrom(times.timestamp(root.not_after))
         return reply
 
 
@@ -84,7 +85,7 @@ def _names(found: Iterable[api.Node]) -> dict[str, str]:
 
 
 def _condition(
-    node_id: str, vitals: Vitals | None, lag: Lag | None, certificate: Life | None
+    node_id: str, vitals: Vitals | None, lag: Lag | None, certificate: Validity | None
 ) -> NodeCondition:
     told = NodeCondition(node_id=node_id)
     if vitals is not None:
@@ -92,19 +93,19 @@ def _condition(
     if lag is not None:
         told.lag_seconds = lag.seconds
     if certificate is not None:
-        told.certificate_ends_at.CopyFrom(times.timestamp(certificate.ends))
+        told.certificate_ends_at.CopyFrom(times.timestamp(certificate.not_after))
     return told
 
 
-def _life_of(node: api.Node, vitals: Vitals | None) -> Life | None:
+def _life_of(node: api.Node, vitals: Vitals | None) -> Validity | None:
     """Of its certificate, by the node itself; else by the one that was last issued to it."""
     if vitals is not None:
-        return Life(vitals.certified_from, vitals.certified_until)
-    return life(node.certificate.certificate)
+        return Validity(vitals.certified_from, vitals.certified_until)
+    return parse_validity(node.certificate.certificate)
 
 
 @lru_cache(_MOST_CERTIFICATES)
-def life(pem: bytes) -> Life | None:
+def parse_validity(pem: bytes) -> Validity | None:
     """Of the first certificate there; None where there is none that can be read."""
     try:
         first = parse_chain(pem)[0] if pem else None
@@ -112,4 +113,4 @@ def life(pem: bytes) -> Life | None:
         return None
     if first is None:
         return None
-    return Life(first.not_valid_before_utc.timestamp(), first.not_valid_after_utc.timestamp())
+    return Validity(first.not_valid_before_utc.timestamp(), first.not_valid_after_utc.timestamp())

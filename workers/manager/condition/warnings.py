@@ -12,7 +12,7 @@ from swarmd.api.words import counted
 
 LAG_SECONDS: Final = 5.0
 """From here on a manager counts as behind. It is some milliseconds as a rule."""
-LATE: Final = 0.9
+OVERDUE_FRACTION: Final = 0.9
 """Nodes renew within 80 % of their certificate's life: after this part, something keeps them."""
 BACKUP_SECONDS: Final = 7 * 86400.0
 ROOT_SECONDS: Final = 180 * 86400.0
@@ -20,36 +20,36 @@ _MOST_NAMED: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Life:
+class Validity:
     """From when to when a certificate is valid."""
 
-    begins: float
-    ends: float
+    not_before: float
+    not_after: float
 
-    def is_late(self, now: float) -> bool:
-        return now > self.begins + LATE * (self.ends - self.begins)
+    def is_overdue(self, now: float) -> bool:
+        return now > self.not_before + OVERDUE_FRACTION * (self.not_after - self.not_before)
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class ClusterState:
     """What the warnings are drawn from; nodes are named by their hosts."""
 
     managers: int
     created: float
     """When the cluster began."""
     last_backup: float | None
-    root: Life | None
+    root: Validity | None
     lags: Mapping[str, float] = field(default_factory=dict)
-    certificates: Mapping[str, Life] = field(default_factory=dict)
+    certificates: Mapping[str, Validity] = field(default_factory=dict)
 
 
-def warnings(facts: Facts, now: float) -> Sequence[Told]:
+def build_warnings(facts: ClusterState, now: float) -> Sequence[Told]:
     """The most urgent first."""
     return [Told(sentence=sentence, command=command) for sentence, command in _found(facts, now)]
 
 
-def _found(facts: Facts, now: float) -> Iterator[tuple[str, str]]:
-    late = {name: one.ends for name, one in facts.certificates.items() if one.is_late(now)}
+def _found(facts: ClusterState, now: float) -> Iterator[tuple[str, str]]:
+    late = {name: one.not_after for name, one in facts.certificates.items() if one.is_overdue(now)}
     for name in sorted(late, key=lambda name: late[name])[:_MOST_NAMED]:
         yield _certificate(name, late[name] - now)
     if len(late) > _MOST_NAMED:
@@ -61,8 +61,8 @@ def _found(facts: Facts, now: float) -> Iterator[tuple[str, str]]:
                 f"manager {name} is {seconds:.0f} s behind the leader; to see why, on its host"
             )
             yield sentence, "swarmd status"
-    if facts.root is not None and facts.root.ends - now < ROOT_SECONDS:
-        yield f"the root CA's certificate {_end(facts.root.ends - now)}", "swarmctl ca rotate"
+    if facts.root is not None and facts.root.not_after - now < ROOT_SECONDS:
+        yield f"the root CA's certificate {_end(facts.root.not_after - now)}", "swarmctl ca rotate"
     since = facts.created if facts.last_backup is None else facts.last_backup
     if facts.managers > 1 and now - since > BACKUP_SECONDS:
         days = int((now - since) // 86400)

@@ -12,9 +12,9 @@ from workers.manager.control import filters
 from workers.manager.control.durations import InvalidDurationError, nanos
 from workers.manager.control.handlers import Context, Handlers, invalid_argument
 from workers.manager.control.root_rotation import (
+    desired_root,
     endpoints,
-    is_cross_signed_outside,
-    wanted_root,
+    needs_external_cross_signing,
 )
 
 _SHORTEST_CERTIFICATE_NANOS: Final = 3600 * 1_000_000_000
@@ -34,19 +34,19 @@ class Clusters(Handlers):
         cluster = self._store.view().clusters.get(request.cluster_id)
         if cluster is None:
             raise NotFoundError("cluster", request.cluster_id)
-        return api.GetClusterResponse(cluster=redacted(cluster))
+        return api.GetClusterResponse(cluster=redact(cluster))
 
     async def ListClusters(
         self, request: api.ListClustersRequest, context: Context
     ) -> api.ListClustersResponse:
         wanted = request.filters
-        query = filters.first_given(
+        query = filters.query_first(
             (by.name, wanted.names),
             (by.name_prefix, wanted.name_prefixes),
             (by.id_prefix, wanted.id_prefixes),
         )
         found = self._store.view().clusters.find(query)
-        clusters = [redacted(one) for one in found if _selected(one, wanted)]
+        clusters = [redact(one) for one in found if _selected(one, wanted)]
         return api.ListClustersResponse(clusters=clusters)
 
     async def UpdateCluster(
@@ -70,19 +70,19 @@ class Clusters(Handlers):
             cluster.meta.version.CopyFrom(request.cluster_version)
             cluster.spec.CopyFrom(request.spec)
             cluster.root_ca.CopyFrom(root)
-            forget_expired(cluster, self._clock.now())
+            prune_blacklist(cluster, self._clock.now())
             self._rotate_tokens(cluster, request.rotation)
             self._rotate_unlock_key(cluster, request.rotation)
             return tx.clusters.update(cluster)
 
         cluster = await self._store.update(update)
-        return api.UpdateClusterResponse(cluster=redacted(cluster))
+        return api.UpdateClusterResponse(cluster=redact(cluster))
 
     async def _root(self, present: api.Cluster, wanted: api.CAConfig) -> api.RootCA:
         """The root after this change; whom the change needs outside is asked here."""
         reachable = await self._probe(endpoints(wanted.external_cas, present.root_ca.ca_cert))
-        root = wanted_root(present, wanted, reachable, self._clock.now())
-        if is_cross_signed_outside(root):
+        root = desired_root(present, wanted, reachable, self._clock.now())
+        if needs_external_cross_signing(root):
             urls = [url for url, signs_for in reachable if signs_for == root.ca_cert]
             root.root_rotation.cross_signed_ca_cert = await self._cross_sign(urls, root)
         return root
@@ -92,9 +92,9 @@ class Clusters(Handlers):
         digest = root_ca.digest(cluster.root_ca.ca_cert)
         tokens = cluster.root_ca.join_tokens
         if rotation.worker_join_token:
-            tokens.worker = join_tokens.mint(digest, self._random)
+            tokens.worker = join_tokens.generate(digest, self._random)
         if rotation.manager_join_token:
-            tokens.manager = join_tokens.mint(digest, self._random)
+            tokens.manager = join_tokens.generate(digest, self._random)
 
     def _rotate_unlock_key(self, cluster: api.Cluster, rotation: api.KeyRotation) -> None:
         """Managers have one while they lock; each seals its files under it when it sees it here.
@@ -106,12 +106,12 @@ class Clusters(Handlers):
         kept = [key for key in keys if key.subsystem != MANAGER]
         present = [key for key in keys if key.subsystem == MANAGER] if locked else []
         if locked and (not present or rotation.manager_unlock_key):
-            present = [api.EncryptionKey(subsystem=MANAGER, key=unlock_key.mint(self._random))]
+            present = [api.EncryptionKey(subsystem=MANAGER, key=unlock_key.generate(self._random))]
         del keys[:]
         keys.extend([*kept, *present])
 
 
-def redacted(cluster: api.Cluster) -> api.Cluster:
+def redact(cluster: api.Cluster) -> api.Cluster:
     """What anyone may see: named field by field, so that a new one is hidden until thought of.
 
     The signing certificate is no secret. But a spec that is read and sent back with it, and
@@ -135,7 +135,7 @@ def redacted(cluster: api.Cluster) -> api.Cluster:
     return shown
 
 
-def forget_expired(cluster: api.Cluster, now: float) -> None:
+def prune_blacklist(cluster: api.Cluster, now: float) -> None:
     """Drop the removed nodes whose certificates are long over."""
     refused = cluster.blacklisted_certificates
     for node_id, entry in list(refused.items()):

@@ -42,7 +42,7 @@ class Configs(Handlers):
         self, request: api.ListConfigsRequest, context: Context
     ) -> api.ListConfigsResponse:
         wanted = request.filters
-        query = filters.any_given(
+        query = filters.query_any(
             (by.name, wanted.names),
             (by.name_prefix, wanted.name_prefixes),
             (by.id_prefix, wanted.id_prefixes),

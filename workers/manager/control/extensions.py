@@ -105,7 +105,7 @@ class Resources(Handlers):
         self, request: api.ListResourcesRequest, context: Context
     ) -> api.ListResourcesResponse:
         wanted = request.filters
-        query = filters.any_given(
+        query = filters.query_any(
             (by.name, wanted.names),
             (by.name_prefix, wanted.name_prefixes),
             (by.id_prefix, wanted.id_prefixes),

@@ -17,7 +17,7 @@ from swarmd.store.queries import Query
 Choice = tuple[Callable[[Any], Query], Collection[Any]]
 
 
-def first_given(*choices: Choice) -> Query | None:
+def query_first(*choices: Choice) -> Query | None:
     """The query for the first kind that has values; None, for everything, if none has."""
     for make, values in choices:
         if values:
@@ -25,7 +25,7 @@ def first_given(*choices: Choice) -> Query | None:
     return None
 
 
-def any_given(*choices: Choice) -> Query | None:
+def query_any(*choices: Choice) -> Query | None:
     """The query for one value of any kind; None, for everything, if there is none."""
     queries = [make(value) for make, values in choices for value in values]
     return by.any_of(*queries) if queries else None

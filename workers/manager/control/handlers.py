@@ -18,7 +18,7 @@ class Members(Protocol):
     def status(self, node_id: str) -> api.ManagerStatus | None:
         """How that node does as a manager; None for one that is not a member of the group."""
 
-    def refusal(self) -> str:
+    def why_single_manager(self) -> str:
         """Why there can be no other manager; empty where there can."""
 
 
@@ -29,12 +29,12 @@ Probe = Callable[[Sequence[Endpoint]], Awaitable[list[Endpoint]]]
 CrossSign = Callable[[Sequence[str], api.RootCA], Awaitable[bytes]]
 
 
-async def nobody_signs(urls: Sequence[str], root: api.RootCA) -> bytes:  # noqa: ARG001
+async def no_cross_signer(urls: Sequence[str], root: api.RootCA) -> bytes:  # noqa: ARG001
     """The cross-signing of a manager that knows no external CA."""
     raise AssertionError("without an answer from one, none is asked")
 
 
-async def nobody_answers(endpoints: Sequence[Endpoint]) -> list[Endpoint]:  # noqa: ARG001
+async def no_external_cas(endpoints: Sequence[Endpoint]) -> list[Endpoint]:  # noqa: ARG001
     """The probe of a manager that knows no external CA."""
     return []
 
@@ -50,15 +50,15 @@ class Handlers:
         self,
         store: Store,
         clock: Clock,
-        random: Random,
+        rng: Random,
         members: Members,
         *,
-        probe: Probe = nobody_answers,
-        cross_sign: CrossSign = nobody_signs,
+        probe: Probe = no_external_cas,
+        cross_sign: CrossSign = no_cross_signer,
     ) -> None:
         self._store = store
         self._clock = clock
-        self._random = random
+        self._random = rng
         self._members = members
         self._probe = probe
         self._cross_sign = cross_sign
@@ -70,7 +70,7 @@ class MissingError(SwarmError):
     status = Status.NOT_FOUND
 
 
-class UnsoundStateError(SwarmError):
+class InconsistentStateError(SwarmError):
     """What every cluster has is not there: nothing that the caller could mend."""
 
     status = Status.INTERNAL

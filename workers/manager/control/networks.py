@@ -16,9 +16,9 @@ from swarmd.api import addresses
 from swarmd.api.networks import (
     OVERLAY,
     PREDEFINED,
-    carries_overlay,
     driver,
     drivers,
+    has_docker_overlay,
     is_ingress,
     is_predefined,
     spans_nodes,
@@ -63,12 +63,12 @@ class Networks(Handlers):
             raise invalid_argument()
         tx = self._store.view()
         there = set[str]().union(
-            *(drivers(node) for node in tx.nodes.find() if carries_overlay(node)),
-            {OVERLAY} if carriers.offered(tx) else (),
+            *(drivers(node) for node in tx.nodes.find() if has_docker_overlay(node)),
+            {OVERLAY} if carriers.available_drivers(tx) else (),
         )
         _check_spec(request.spec, there)
         is_own = request.spec.driver_config.name not in ("", OVERLAY)
-        carried = bool(there) and (is_own or not carriers.why_none(tx, request.spec))
+        carried = bool(there) and (is_own or not carriers.unavailable_reason(tx, request.spec))
         network = api.Network(id=ids.new_id(self._random), spec=request.spec)
         network.driver_state.name = driver(network)
         now = self._clock.now()
@@ -97,7 +97,7 @@ class Networks(Handlers):
         self, request: api.ListNetworksRequest, context: Context
     ) -> api.ListNetworksResponse:
         wanted = request.filters
-        query = filters.first_given(
+        query = filters.query_first(
             (by.name, wanted.names),
             (by.name_prefix, wanted.name_prefixes),
             (by.id_prefix, wanted.id_prefixes),
@@ -126,7 +126,7 @@ def _create(tx: WriteTx, network: api.Network) -> api.Network:
 def _same_ingress(tx: WriteTx, spec: api.NetworkSpec) -> list[str]:
     """Those in whose place it would stand: each carrier has one."""
     found = [one for one in tx.networks.find() if is_ingress(one)]
-    wanted = carriers.choose(spec, carriers.offered(tx))
+    wanted = carriers.choose(spec, carriers.available_drivers(tx))
     return [one.id for one in found if not spans_nodes(one) or driver(one) == wanted]
 
 

@@ -10,10 +10,15 @@ from swarmd import api
 from swarmd.api import nodes, times
 from swarmd.errors import FailedPreconditionError, NotFoundError
 from swarmd.rpc.forward import FORCE
-from swarmd.store import ReadTx, WriteTx, by, the_cluster
+from swarmd.store import ReadTx, WriteTx, by, get_cluster
 from workers.manager.control import filters
-from workers.manager.control.clusters import forget_expired
-from workers.manager.control.handlers import Context, Handlers, UnsoundStateError, invalid_argument
+from workers.manager.control.clusters import prune_blacklist
+from workers.manager.control.handlers import (
+    Context,
+    Handlers,
+    InconsistentStateError,
+    invalid_argument,
+)
 
 _REACHABLE: Final = api.RaftMemberStatus.Reachability.REACHABLE
 
@@ -33,7 +38,7 @@ class Nodes(Handlers):
         self, request: api.ListNodesRequest, context: Context
     ) -> api.ListNodesResponse:
         wanted = request.filters
-        query = filters.first_given(
+        query = filters.query_first(
             (by.name, wanted.names),
             (by.name_prefix, wanted.name_prefixes),
             (by.id_prefix, wanted.id_prefixes),
@@ -53,7 +58,7 @@ class Nodes(Handlers):
             raise invalid_argument()
         role = request.spec.desired_role
         wanted = role == api.NodeRole.MANAGER
-        alone = await asyncio.to_thread(self._members.refusal) if wanted else ""
+        alone = await asyncio.to_thread(self._members.why_single_manager) if wanted else ""
 
         def update(tx: WriteTx) -> api.Node:
             node = tx.nodes.copy(request.node_id)
@@ -146,7 +151,7 @@ def _why_no_manager(tx: WriteTx, node: api.Node) -> str:
     if not nodes.is_described(node) or nodes.forms_quorum(node):
         managers = tx.nodes.find(by.role(api.NodeRole.MANAGER))
         return nodes.why_too_old(nodes.etcd_version(node), managers)
-    if nodes.is_of_another_kind(node):
+    if nodes.is_foreign(node):
         return (
             "it is of another kind, as Docker Engine's are, and those form no quorum with swarmd's."
             " Run swarmd on that host, and join it with the manager token"
@@ -159,16 +164,16 @@ def _why_no_manager(tx: WriteTx, node: api.Node) -> str:
 
 def _refuse_certificate(tx: WriteTx, node: api.Node, now: float) -> None:
     """Revoke the certificate that a removed node still has."""
-    current = the_cluster(tx)
+    current = get_cluster(tx)
     if current is None:
-        raise UnsoundStateError("could not fetch cluster object")
+        raise InconsistentStateError("could not fetch cluster object")
     cluster = tx.clusters.copy(current.id)
     entry = cluster.blacklisted_certificates[node.id]
     entry.Clear()
     expiry = _expiry(node.certificate.certificate)
     if expiry is not None:
         entry.expiry.CopyFrom(times.timestamp(expiry))
-    forget_expired(cluster, now)
+    prune_blacklist(cluster, now)
     tx.clusters.update(cluster)
 
 

@@ -13,7 +13,7 @@ _PAGE_BYTES: Final = 1 << 20
 
 def _paged(name: str) -> Any:
     async def call(self: Any, request: Any, context: Context) -> AsyncIterator[Any]:
-        for page in pages(await getattr(self.control, name)(request, context)):
+        for page in paginate(await getattr(self.control, name)(request, context)):
             yield page
 
     call.__name__ = name
@@ -37,13 +37,13 @@ class PagesServicer(pages_pb2_grpc.PagesServicer):
     ListVolumes = _paged("ListVolumes")
 
 
-def pages(reply: Message, most_bytes: int = _PAGE_BYTES) -> Iterator[Message]:
+def paginate(reply: Message, max_bytes: int = _PAGE_BYTES) -> Iterator[Message]:
     """The reply's one list in messages of limited size; a single object may exceed it."""
     (field,) = reply.DESCRIPTOR.fields
     page, size = type(reply)(), 0
     for one in getattr(reply, field.name):
         more = one.ByteSize()
-        if size and size + more > most_bytes:
+        if size and size + more > max_bytes:
             yield page
             page, size = type(reply)(), 0
         getattr(page, field.name).append(one)

@@ -19,7 +19,7 @@ def check_configs_exist(tx: ReadTx, container: api.ContainerSpec) -> None:
     _check_exist("config", tx.configs, references)
 
 
-def check_networks_open(tx: ReadTx, spec: api.TaskSpec) -> None:
+def check_no_ingress_attachment(tx: ReadTx, spec: api.TaskSpec) -> None:
     """The ingress network is for published ports alone."""
     for attachment in spec.networks:
         network = tx.networks.get(attachment.target)

@@ -16,7 +16,7 @@ from collections.abc import Collection, Iterable
 from swarmd import api
 from swarmd.errors import InvalidArgumentError
 from swarmd.security.certificates import BadCertificateError
-from swarmd.security.root_ca import RootCA, check_root, normalized
+from swarmd.security.root_ca import RootCA, check_root, normalize_pem
 from workers.manager.control.handlers import Endpoint
 
 
@@ -29,7 +29,7 @@ def endpoints(external_cas: Iterable[api.ExternalCA], present_root: bytes) -> li
     ]
 
 
-def wanted_root(
+def desired_root(
     cluster: api.Cluster, wanted: api.CAConfig, reachable: Collection[Endpoint], now: float
 ) -> api.RootCA:
     """The cluster's root after this request; raises InvalidArgumentError.
@@ -103,7 +103,7 @@ def _cross_signed(present: api.RootCA, certificate: bytes) -> bytes:
         raise InvalidArgumentError(f"the current root CA cannot sign the next: {error}") from error
 
 
-def is_cross_signed_outside(root: api.RootCA) -> bool:
+def needs_external_cross_signing(root: api.RootCA) -> bool:
     """The present root's key is not known here: an external CA has to make the intermediate."""
     changes = root.HasField("root_rotation")
     return changes and not (root.ca_key or root.root_rotation.cross_signed_ca_cert)
@@ -132,4 +132,4 @@ def _copy(root: api.RootCA, version: int) -> api.RootCA:
 
 def _normalized(pem: bytes, absent: bytes) -> bytes:
     """SwarmKit's clients send a certificate that is empty but for white space, too."""
-    return normalized(pem) if pem.strip() else absent
+    return normalize_pem(pem) if pem.strip() else absent

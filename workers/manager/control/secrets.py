@@ -27,7 +27,7 @@ class Secrets(Handlers):
         except NameConflictError as error:
             name = request.spec.annotations.name
             raise AlreadyExistsError(f"secret {name} already exists") from error
-        return api.CreateSecretResponse(secret=without_data(secret))
+        return api.CreateSecretResponse(secret=redact(secret))
 
     async def GetSecret(
         self, request: api.GetSecretRequest, context: Context
@@ -37,19 +37,19 @@ class Secrets(Handlers):
         secret = self._store.view().secrets.get(request.secret_id)
         if secret is None:
             raise NotFoundError("secret", request.secret_id)
-        return api.GetSecretResponse(secret=without_data(secret))
+        return api.GetSecretResponse(secret=redact(secret))
 
     async def ListSecrets(
         self, request: api.ListSecretsRequest, context: Context
     ) -> api.ListSecretsResponse:
         wanted = request.filters
-        query = filters.any_given(
+        query = filters.query_any(
             (by.name, wanted.names),
             (by.name_prefix, wanted.name_prefixes),
             (by.id_prefix, wanted.id_prefixes),
         )
         secrets = [
-            without_data(secret)
+            redact(secret)
             for secret in self._store.view().secrets.find(query)
             if not secret.internal
             and filters.has_labels(secret.spec.annotations.labels, wanted.labels)
@@ -70,7 +70,7 @@ class Secrets(Handlers):
             secret.meta.version.CopyFrom(request.secret_version)
             return tx.secrets.update(secret)
 
-        return api.UpdateSecretResponse(secret=without_data(await self._store.update(update)))
+        return api.UpdateSecretResponse(secret=redact(await self._store.update(update)))
 
     async def RemoveSecret(
         self, request: api.RemoveSecretRequest, context: Context
@@ -92,7 +92,7 @@ class Secrets(Handlers):
         return api.RemoveSecretResponse()
 
 
-def without_data(secret: api.Secret) -> api.Secret:
+def redact(secret: api.Secret) -> api.Secret:
     """A copy that can be shown."""
     shown = api.Secret()
     shown.CopyFrom(secret)

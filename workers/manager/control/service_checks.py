@@ -56,9 +56,9 @@ def check_size(spec: api.ServiceSpec, old: api.ServiceSpec | None = None) -> Non
         )
     for what, count_of in _COUNTS.items():
         count = count_of(spec)
-        if count > max(services.MOST_TASKS, count_of(old) if old is not None else 0):
+        if count > max(services.MAX_TASKS, count_of(old) if old is not None else 0):
             raise InvalidArgumentError(
-                f"{count} {what} are more than a cluster can hold: {services.MOST_TASKS} is the"
+                f"{count} {what} are more than a cluster can hold: {services.MAX_TASKS} is the"
                 " most for one service"
             )
 

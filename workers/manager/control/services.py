@@ -42,7 +42,7 @@ class Services(Handlers):
 
         def create(tx: WriteTx) -> api.Service:
             check_host_process(service.spec, networked=_has_networks(tx, service.spec))
-            references.check_networks_open(tx, service.spec.task)
+            references.check_no_ingress_attachment(tx, service.spec.task)
             port_checks.check_conflicts(tx, service.spec.endpoint)
             _check_ingress(tx, service.spec)
             references.check_secrets_exist(tx, service.spec.task.container)
@@ -68,7 +68,7 @@ class Services(Handlers):
         self, request: api.ListServicesRequest, context: Context
     ) -> api.ListServicesResponse:
         wanted = request.filters
-        query = filters.first_given(
+        query = filters.query_first(
             (by.name, wanted.names),
             (by.name_prefix, wanted.name_prefixes),
             (by.id_prefix, wanted.id_prefixes),
@@ -87,7 +87,7 @@ class Services(Handlers):
         check_service_spec(request.spec)
 
         def update(tx: WriteTx) -> api.Service:
-            references.check_networks_open(tx, request.spec.task)
+            references.check_no_ingress_attachment(tx, request.spec.task)
             old = _existing(tx, request.service_id)
             _check_change(tx, old, request.spec)
             check_schedule(request.spec, self._clock.now(), old.spec)
@@ -166,7 +166,9 @@ def _create(tx: WriteTx, service: api.Service) -> api.Service:
 
 def _has_networks(tx: ReadTx, spec: api.ServiceSpec) -> bool:
     """Whether its tasks could be on networks between nodes; asked of host processes alone."""
-    return not images.is_host(spec.task.container.image) or networks.NODES in drivers.offered(tx)
+    return not images.is_host(
+        spec.task.container.image
+    ) or networks.NODES in drivers.available_drivers(tx)
 
 
 def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> None:
@@ -295,7 +297,7 @@ def _status(
 
 
 def _is_of_iteration(task: api.Task, iteration: int) -> bool:
-    is_of_run = task.HasField("job_iteration") and not runs.is_aftermath(task)
+    is_of_run = task.HasField("job_iteration") and not runs.is_failure_hook(task)
     return is_of_run and task.job_iteration.index == iteration
 
 

@@ -21,7 +21,7 @@ class Tasks(Handlers):
         self, request: api.ListTasksRequest, context: Context
     ) -> api.ListTasksResponse:
         wanted, view = request.filters, self._store.view()
-        query = filters.first_given(
+        query = filters.query_first(
             (by.name, wanted.names),
             (by.name_prefix, wanted.name_prefixes),
             (by.id_prefix, wanted.id_prefixes),

@@ -42,7 +42,7 @@ class Volumes(Handlers):
         self, request: api.ListVolumesRequest, context: Context
     ) -> api.ListVolumesResponse:
         wanted = request.filters
-        query = filters.first_given(
+        query = filters.query_first(
             (by.name, wanted.names),
             (by.id_prefix, wanted.id_prefixes),
             (by.group, wanted.groups),

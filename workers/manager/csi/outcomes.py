@@ -5,27 +5,27 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api.volumes import FAILURE
-from workers.manager.csi.plan import Act, State, Step
+from workers.manager.csi.plan import Action, State, Step
 
 _DOING: Final = {
-    Act.CREATE: "creating",
-    Act.PUBLISH: "publishing",
-    Act.UNPUBLISH: "unpublishing",
-    Act.DELETE: "deleting",
+    Action.CREATE: "creating",
+    Action.PUBLISH: "publishing",
+    Action.UNPUBLISH: "unpublishing",
+    Action.DELETE: "deleting",
 }
 
 
-def settled(volume: api.Volume, statuses: Sequence[api.VolumePublishStatus]) -> None:
+def set_statuses(volume: api.Volume, statuses: Sequence[api.VolumePublishStatus]) -> None:
     """Where it is to be."""
     _replace(volume, statuses)
 
 
-def created(volume: api.Volume, info: api.VolumeInfo) -> None:
+def mark_created(volume: api.Volume, info: api.VolumeInfo) -> None:
     volume.volume_info.CopyFrom(info)
     _clear_failure(volume)
 
 
-def published(volume: api.Volume, node_id: str, context: Mapping[str, str]) -> None:
+def mark_published(volume: api.Volume, node_id: str, context: Mapping[str, str]) -> None:
     for status in volume.publish_status:
         if status.node_id == node_id and status.state == State.PENDING_PUBLISH:
             status.state, status.message = State.PUBLISHED, ""
@@ -33,13 +33,13 @@ def published(volume: api.Volume, node_id: str, context: Mapping[str, str]) -> N
             status.publish_context.update(context)
 
 
-def unpublished(volume: api.Volume, node_id: str) -> None:
+def mark_unpublished(volume: api.Volume, node_id: str) -> None:
     _replace(volume, [one for one in volume.publish_status if one.node_id != node_id])
 
 
-def failed(volume: api.Volume, step: Step, error: str) -> None:
+def record_failure(volume: api.Volume, step: Step, error: str) -> None:
     """Say so: for a node in its publish status, else in the volume's indices."""
-    sentence = f"error {_DOING[step.act]} volume: {error}"
+    sentence = f"error {_DOING[step.action]} volume: {error}"
     if step.node_id:
         for status in volume.publish_status:
             if status.node_id == step.node_id:

@@ -11,7 +11,7 @@ State: Final = api.VolumePublishStatus.State
 _SINGLE_NODE: Final = api.VolumeAccessMode.Scope.SINGLE_NODE
 
 
-class Act(Enum):
+class Action(Enum):
     """A call to the volume's plugin."""
 
     CREATE = "create"
@@ -24,11 +24,11 @@ class Act(Enum):
 class Step:
     """One call, and for which node, if for one."""
 
-    act: Act
+    action: Action
     node_id: str = ""
 
 
-def users(tasks: Iterable[api.Task]) -> frozenset[str]:
+def nodes_in_use(tasks: Iterable[api.Task]) -> frozenset[str]:
     """The nodes that have tasks, of those that were given a volume, which may still touch it."""
     return frozenset(
         task.node_id
@@ -37,7 +37,7 @@ def users(tasks: Iterable[api.Task]) -> frozenset[str]:
     )
 
 
-def idle(volume: api.Volume, needed: Collection[str]) -> frozenset[str]:
+def idle_nodes(volume: api.Volume, needed: Collection[str]) -> frozenset[str]:
     """The nodes where it is published, and no task needs it."""
     return frozenset(
         status.node_id
@@ -90,19 +90,19 @@ def _next(
 def steps(volume: api.Volume) -> list[Step]:
     """The calls that are due, the first of them first; they do not depend on each other."""
     if not volume.HasField("volume_info"):
-        return [Step(Act.CREATE)]
+        return [Step(Action.CREATE)]
     if volume.pending_delete and not volume.publish_status:
-        return [Step(Act.DELETE)]
+        return [Step(Action.DELETE)]
     waiting = {status.node_id: status.state for status in volume.publish_status}
     found = [
-        Step(Act.UNPUBLISH, node_id)
+        Step(Action.UNPUBLISH, node_id)
         for node_id, state in waiting.items()
         if state == State.PENDING_UNPUBLISH
     ]
     if volume.spec.access_mode.scope == _SINGLE_NODE and len(waiting) > 1:
         return found  # it cannot be in two places: first the others let go
     return found + [
-        Step(Act.PUBLISH, node_id)
+        Step(Action.PUBLISH, node_id)
         for node_id, state in waiting.items()
         if state == State.PENDING_PUBLISH
     ]

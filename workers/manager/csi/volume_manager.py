@@ -26,8 +26,8 @@ from swarmd.store import (
 )
 from swarmd.store.events import AnyChange
 from workers.manager.csi import outcomes, plan
-from workers.manager.csi.controller import Controller, made_nothing
-from workers.manager.csi.plan import Act, Step
+from workers.manager.csi.controller import Controller, is_definite_failure
+from workers.manager.csi.plan import Action, Step
 
 _FIRST_RETRY_SECONDS: Final = 0.1
 _LAST_RETRY_SECONDS: Final = 600.0
@@ -45,7 +45,7 @@ class VolumeManager:
         store: Store,
         drivers: Drivers,
         clock: Clock,
-        random: Random,
+        rng: Random,
         *,
         linger_seconds: float = LINGER_SECONDS,
     ) -> None:
@@ -54,7 +54,7 @@ class VolumeManager:
         self._store = store
         self._controller = Controller(drivers, store)
         self._clock = clock
-        self._random = random
+        self._random = rng
         self._keepers: dict[str, _Keeper] = {}
 
     async def run(self) -> None:
@@ -85,7 +85,7 @@ class VolumeManager:
     def _look_at_all(self, group: asyncio.TaskGroup) -> None:
         view = self._store.view()
         for node in view.nodes.find():
-            self._controller.learn(node)
+            self._controller.record_node(node)
         for volume in view.volumes.find():
             self._look_at(volume.id, group)
         for keeper in self._keepers.values():
@@ -102,7 +102,7 @@ class VolumeManager:
             case Deleted(api.Node()):
                 self._try_all_again()
             case Created(api.Node() as node) | Updated(api.Node() as node):
-                if self._controller.learn(node):
+                if self._controller.record_node(node):
                     self._try_all_again()
             case (
                 Created(api.Task() as task)
@@ -226,8 +226,8 @@ class _Keeper:
         volume = view.volumes.get(self.volume_id)
         if volume is None:
             return []
-        needed = plan.users(view.tasks.find(by.attached_volume(volume.id)))
-        idle = () if plan.is_urgent(volume, needed) else plan.idle(volume, needed)
+        needed = plan.nodes_in_use(view.tasks.find(by.attached_volume(volume.id)))
+        idle = () if plan.is_urgent(volume, needed) else plan.idle_nodes(volume, needed)
         self._idle_since = {node_id: self._idle_since.get(node_id, now) for node_id in idle}
         ends = {
             node_id: since + self._linger_seconds for node_id, since in self._idle_since.items()
@@ -237,11 +237,15 @@ class _Keeper:
             volume, needed | lingering, lambda node_id: view.nodes.get(node_id) is not None
         )
         if wanted != list(volume.publish_status):
-            await self._write(partial(outcomes.settled, statuses=wanted), since=volume)
+            await self._write(partial(outcomes.set_statuses, statuses=wanted), since=volume)
         return [ends[node_id] for node_id in lingering]
 
     async def _take(self, step: Step, volume: api.Volume) -> None:
-        about = {"name": volume.spec.annotations.name, "act": step.act.value, "node": step.node_id}
+        about = {
+            "name": volume.spec.annotations.name,
+            "act": step.action.value,
+            "node": step.node_id,
+        }
         try:
             edit = await self._call(step, volume)
         except SwarmError as error:
@@ -249,10 +253,14 @@ class _Keeper:
             delay = retry.postpone(error, self._clock.monotonic())
             details = fields(**about, reason=error, retry_seconds=round(delay, 1))
             log.warning("volume plugin call failed", extra=details)
-            if step.act is Act.CREATE and volume.pending_delete and made_nothing(error):
+            if (
+                step.action is Action.CREATE
+                and volume.pending_delete
+                and is_definite_failure(error)
+            ):
                 edit = None
             else:
-                edit = partial(outcomes.failed, step=step, error=str(error))
+                edit = partial(outcomes.record_failure, step=step, error=str(error))
         else:
             self._retries.pop(step, None)
             log.info("volume plugin call succeeded", extra=fields(**about))
@@ -260,16 +268,16 @@ class _Keeper:
 
     async def _call(self, step: Step, volume: api.Volume) -> "Edit | None":
         """Make the call; gives what it changes about the volume, or None where it is gone."""
-        match step.act:
-            case Act.CREATE:
-                return partial(outcomes.created, info=await self._controller.create(volume))
-            case Act.PUBLISH:
+        match step.action:
+            case Action.CREATE:
+                return partial(outcomes.mark_created, info=await self._controller.create(volume))
+            case Action.PUBLISH:
                 context = await self._controller.publish(volume, step.node_id)
-                return partial(outcomes.published, node_id=step.node_id, context=context)
-            case Act.UNPUBLISH:
+                return partial(outcomes.mark_published, node_id=step.node_id, context=context)
+            case Action.UNPUBLISH:
                 await self._controller.unpublish(volume, step.node_id)
-                return partial(outcomes.unpublished, node_id=step.node_id)
-            case Act.DELETE:
+                return partial(outcomes.mark_unpublished, node_id=step.node_id)
+            case Action.DELETE:
                 await self._controller.delete(volume)
                 return None
 

@@ -16,8 +16,8 @@ from swarmd.api.protos.discovery_pb2 import (
 from swarmd.api.protos.discovery_pb2_grpc import DiscoveryServicer
 from swarmd.clock import Clock
 from swarmd.store import Committed, Deleted, Event, Select, Store, Watcher
-from workers.manager.discovery import found
-from workers.manager.discovery.found import Found
+from workers.manager.discovery import records
+from workers.manager.discovery.records import Record
 
 _BATCH_SECONDS: Final = 0.1
 _KEPT_BATCHES: Final = 100  # whoever is further behind is told everything anew
@@ -30,7 +30,7 @@ class DiscoveryApi(DiscoveryServicer):
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
         self._clock = clock
-        self._known: dict[str, Found] = {}
+        self._known: dict[str, Record] = {}
         self._batches: deque[Sequence[FollowResponse]] = deque(maxlen=_KEPT_BATCHES)
         self._count = 0  # of all batches so far; the newest are kept
         self._news = asyncio.Event()
@@ -56,16 +56,16 @@ class DiscoveryApi(DiscoveryServicer):
         await self._store.follow(
             self._follow,
             Select(api.Network),
-            Select(api.Node, where=found.concerns_node),
+            Select(api.Node, where=records.node_changed),
             Select(api.Service),
-            Select(api.Task, where=found.concerns_task),
+            Select(api.Task, where=records.task_changed),
         )
 
     async def _follow(self, watcher: Watcher) -> None:
         tx = self._store.view()
         everything: list[Any] = [*tx.networks.find(), *tx.nodes.find()]
         everything += [*tx.services.find(), *tx.tasks.find()]
-        told = ((one.id, found.of(tx, one)) for one in everything)
+        told = ((one.id, records.from_object(tx, one)) for one in everything)
         self._known = {key: one for key, one in told if one is not None}
         self._forget_batches()
         self._begun.set()
@@ -76,13 +76,15 @@ class DiscoveryApi(DiscoveryServicer):
     def _take(self, events: Iterable[Event]) -> None:
         tx = self._store.view()
         changes = [event for event in events if not isinstance(event, Committed)]
-        now: dict[str, Found | None] = {
-            event.object.id: None if isinstance(event, Deleted) else found.of(tx, event.object)
+        now: dict[str, Record | None] = {
+            event.object.id: None
+            if isinstance(event, Deleted)
+            else records.from_object(tx, event.object)
             for event in changes
         }
         if any(isinstance(event.object, api.Network) for event in changes):
             # Services that asked for it before it was there are on it now.
-            now |= {one.id: found.service(tx, one) for one in tx.services.find()}
+            now |= {one.id: records.from_service(tx, one) for one in tx.services.find()}
         news = {key: one for key, one in now.items() if one != self._known.get(key)}
         if not news:
             return
@@ -109,7 +111,7 @@ class DiscoveryApi(DiscoveryServicer):
 
 
 def _messages(
-    told: Sequence[Found], removed: Sequence[str] = (), *, complete: bool = False
+    told: Sequence[Record], removed: Sequence[str] = (), *, complete: bool = False
 ) -> Iterator[FollowResponse]:
     """One, or several that belong together: clients take no message of any size."""
     size = _MOST_IN_A_MESSAGE
@@ -124,7 +126,7 @@ def _messages(
         yield message
 
 
-def _list(message: FollowResponse, one: Found) -> Any:
+def _list(message: FollowResponse, one: Record) -> Any:
     match one:
         case FoundNetwork():
             return message.networks

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from swarmd import api
-from swarmd.api import labels, said
-from swarmd.api.nodes import is_of_another_kind
+from swarmd.api import equality, labels
+from swarmd.api.nodes import is_foreign
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, by
-from workers.manager.dispatcher.messages import whole
+from workers.manager.dispatcher.messages import prepare_task
 
 _Key = tuple[api.ResourceType.ValueType, str]
 # Enum members looked up once: hot paths compare them for each task.
@@ -72,10 +72,10 @@ class AssignmentSet:
             self._release(task)
         elif known is None:
             self._use(tx, task)
-        if known is None or not same_to_agent(known, task):
+        if known is None or not equal_ignoring_status(known, task):
             is_restart = labels.RESTART_ATTEMPT in task.annotations.labels
             node = tx.nodes.get(self._node_id) if is_restart else None
-            sent = whole(task, restarts_locally=node is not None and not is_of_another_kind(node))
+            sent = prepare_task(task, restarts_locally=node is not None and not is_foreign(node))
             self._changes[_TASK, task.id] = _change(api.Assignment(task=sent), _UPDATE)
 
     def _remove(self, task_id: str) -> None:
@@ -125,18 +125,18 @@ class AssignmentSet:
                 self._changes[key] = _change(_bare(key), _REMOVE)
 
 
-def same_to_agent(one: api.Task, other: api.Task) -> bool:
+def equal_ignoring_status(one: api.Task, other: api.Task) -> bool:
     """Whether the tasks differ in nothing but status and version."""
     if one.desired_state != other.desired_state:  # nearly always the difference, if there is one
         return False
-    return said.is_same(one, other)
+    return equality.is_same(one, other)
 
 
-def is_news(before: api.Task, after: api.Task) -> bool:
+def affects_agent(before: api.Task, after: api.Task) -> bool:
     """Whether an agent that knows the task as it was has to hear of this change."""
     assigned = before.status.state < _ASSIGNED <= after.status.state
     ended = before.status.state <= _RUNNING < after.status.state
-    return assigned or ended or not same_to_agent(before, after)
+    return assigned or ended or not equal_ignoring_status(before, after)
 
 
 def dependencies(task: api.Task) -> Iterator[_Key]:
@@ -183,7 +183,7 @@ def publish_status(volume: api.Volume, node_id: str) -> api.VolumePublishStatus 
     return next((one for one in volume.publish_status if one.node_id == node_id), None)
 
 
-def concerned(before: api.Volume, after: api.Volume) -> set[str]:
+def affected_nodes(before: api.Volume, after: api.Volume) -> set[str]:
     """The nodes that have to hear of this change."""
     nodes = {one.node_id for one in (*before.publish_status, *after.publish_status)}
     return {
@@ -221,7 +221,7 @@ def _order(change: api.AssignmentChange) -> tuple[int, bool]:
     return change.action, change.assignment.HasField("task") == (change.action == _UPDATE)
 
 
-def ids_of(view: ReadTx, node_id: str) -> list[str]:
+def assigned_ids(view: ReadTx, node_id: str) -> list[str]:
     """The IDs of the node's tasks and volumes; volumes are few, and not indexed by node."""
     tasks = [task.id for task in view.tasks.find(by.node(node_id))]
     volumes = view.volumes.find()

@@ -7,13 +7,13 @@ So when a thousand nodes ask for work at once, most of them wait for a later pas
 import asyncio
 from typing import Final
 
-A_PASS: Final = 4  # pieces of work, each about a millisecond long
+MAX_PER_ITERATION: Final = 4  # pieces of work, each about a millisecond long
 
 
 class ConcurrencyLimit:
     """Put `async with limit:` around one piece of work that awaits nothing itself."""
 
-    def __init__(self, most: int = A_PASS) -> None:
+    def __init__(self, most: int = MAX_PER_ITERATION) -> None:
         self._places = asyncio.Semaphore(most)
 
     async def __aenter__(self) -> None:

@@ -8,10 +8,10 @@ from typing import Final
 from swarmd import api
 from swarmd.api import times
 from swarmd.clock import Clock, wait_event
-from workers.manager.dispatcher.attention import Attention
+from workers.manager.dispatcher.serving_clock import ServingClock
 
 DEFAULT_PERIOD_SECONDS: Final = 5.0
-LEAST_PERIOD_SECONDS: Final = 0.25  # of a shorter one all nodes would be down, and all busy
+MIN_PERIOD_SECONDS: Final = 0.25  # of a shorter one all nodes would be down, and all busy
 _JITTER_SECONDS: Final = 0.5
 _TICK_SECONDS: Final = 0.1
 GRACE_PERIODS: Final = 3
@@ -19,14 +19,14 @@ _TURN_SECONDS: Final = 0.5
 UNKNOWN_GRACE_PERIODS: Final = 6  # after a change of leader agents have to find the new one first
 
 
-def period(cluster: api.Cluster, random: Random, now: float) -> float:
+def period(cluster: api.Cluster, rng: Random, now: float) -> float:
     """Within which a node is to send its next heartbeat, as the cluster has it now."""
     asked = times.seconds(cluster.spec.dispatcher.heartbeat_period)
-    seconds = max(asked, LEAST_PERIOD_SECONDS) if asked > 0 else DEFAULT_PERIOD_SECONDS
-    return jittered(seconds, random, now)
+    seconds = max(asked, MIN_PERIOD_SECONDS) if asked > 0 else DEFAULT_PERIOD_SECONDS
+    return add_jitter(seconds, rng, now)
 
 
-def jittered(period_seconds: float, random: Random, now: float) -> float:
+def add_jitter(period_seconds: float, rng: Random, now: float) -> float:
     """A period for one node: a little off, so that nodes spread out, and ending on a tick.
 
     Waking up costs an idle manager more than the heartbeat that wakes it. Those that arrive on the
@@ -34,7 +34,7 @@ def jittered(period_seconds: float, random: Random, now: float) -> float:
     """
     jitter = min(_JITTER_SECONDS, period_seconds / 2)
     tick = min(_TICK_SECONDS, jitter)
-    seconds = period_seconds + random.uniform(tick - jitter, jitter)
+    seconds = period_seconds + rng.uniform(tick - jitter, jitter)
     return seconds - (now + seconds) % tick
 
 
@@ -45,9 +45,9 @@ class Deadlines:
     old time for it, and finds out when that comes. Times are those of the `attention`.
     """
 
-    def __init__(self, clock: Clock, attention: Attention | None = None) -> None:
+    def __init__(self, clock: Clock, attention: ServingClock | None = None) -> None:
         self._clock = clock
-        self._attention = attention or Attention(clock)
+        self._attention = attention or ServingClock(clock)
         self._at: dict[str, float] = {}
         self._queue: list[tuple[float, str]] = []
         self._queued: dict[str, float] = {}  # each key's earliest time in the queue

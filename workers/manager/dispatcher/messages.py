@@ -39,11 +39,11 @@ def session_message(
 def tasks_message(view: ReadTx, node_id: str) -> api.TasksMessage:
     """All that the node is to run."""
     tasks = view.tasks.find(by.node(node_id))
-    assigned = [whole(task) for task in tasks if task.status.state >= api.TaskState.ASSIGNED]
+    assigned = [prepare_task(task) for task in tasks if task.status.state >= api.TaskState.ASSIGNED]
     return api.TasksMessage(tasks=assigned)
 
 
-def whole(task: api.Task, *, restarts_locally: bool = False) -> api.Task:
+def prepare_task(task: api.Task, *, restarts_locally: bool = False) -> api.Task:
     """The task, with every part that an engine reads, and without what managers noted on it.
 
     An agent that `restarts_locally` also receives the restart counters.
@@ -53,7 +53,7 @@ def whole(task: api.Task, *, restarts_locally: bool = False) -> api.Task:
         return task
     own = api.Task()
     own.CopyFrom(task)
-    labels.drop_ours(own)
+    labels.strip_internal(own)
     if restarts_locally:
         for name in (labels.RESTART_ATTEMPT, labels.RESTART_FAILURES, labels.RESTART_DELAY):
             if name in task.annotations.labels:
@@ -77,12 +77,14 @@ def _whole_node(node: api.Node | None) -> api.Node | None:
     return own
 
 
-def told(cluster: api.Cluster) -> tuple[bytes, list[api.EncryptionKey]]:
+def session_fields(cluster: api.Cluster) -> tuple[bytes, list[api.EncryptionKey]]:
     """The part of the cluster that sessions tell."""
     return cluster.root_ca.ca_cert, list(cluster.network_bootstrap_keys)
 
 
-def difference(changes: list[api.AssignmentChange], sequence: int) -> api.AssignmentsMessage:
+def incremental_message(
+    changes: list[api.AssignmentChange], sequence: int
+) -> api.AssignmentsMessage:
     """The next in the chain, after the message of that number."""
     return api.AssignmentsMessage(
         type=api.AssignmentsMessage.Type.INCREMENTAL,
@@ -98,8 +100,8 @@ def _managers(
     found = view.nodes.find(by.role(api.NodeRole.MANAGER))
     addresses = {node.id: node.manager_status.addr for node in found}
     host, port = split_host_port(addresses.get(own_id, ""))
-    if agent.reached_host and own_id in addresses and (reached_port or is_loopback(host)):
-        addresses[own_id] = join_host_port(agent.reached_host, reached_port or int(port))
+    if agent.server_host and own_id in addresses and (reached_port or is_loopback(host)):
+        addresses[own_id] = join_host_port(agent.server_host, reached_port or int(port))
     is_here = is_loopback(split_host_port(agent.remote_addr)[0])
     return [
         api.WeightedPeer(peer=api.Peer(node_id=node_id, addr=addr), weight=_WEIGHT)

@@ -21,10 +21,10 @@ class Orphans:
         self._store = store
         self._deadlines = Deadlines(clock)
 
-    def node_lost(self, node_id: str) -> None:
+    def start_timer(self, node_id: str) -> None:
         self._deadlines.set(node_id, ORPHANED_AFTER_SECONDS)
 
-    def node_back(self, node_id: str) -> None:
+    def cancel_timer(self, node_id: str) -> None:
         """Forget the deadline of a node that is back, or was removed."""
         self._deadlines.drop(node_id)
 

@@ -11,7 +11,7 @@ _MOST_STATUS: Final = 64 << 10
 _MOST_DESCRIPTION: Final = 512 << 10
 
 
-def shortened(status: api.TaskStatus) -> api.TaskStatus:
+def truncate_status(status: api.TaskStatus) -> api.TaskStatus:
     """The status, without what is too long in it; itself, where nothing is."""
     if status.ByteSize() <= _MOST_TEXT:
         return status

@@ -12,7 +12,7 @@ from swarmd.api.protos import dispatcher_pb2_grpc
 from swarmd.clock import Clock
 from swarmd.errors import PermissionDeniedError, Status, SwarmError
 from swarmd.logs import fields, get_logger
-from swarmd.rpc.authorize import caller
+from swarmd.rpc.authorize import get_caller
 from swarmd.rpc.sockets import split_host_port
 from swarmd.store import (
     Created,
@@ -25,9 +25,13 @@ from swarmd.store import (
     WatchOverflowError,
     by,
 )
-from workers.manager.dispatcher import copies
-from workers.manager.dispatcher.assignments import AssignmentSet, concerned, ids_of, is_news
-from workers.manager.dispatcher.attention import Attention, Hear, no_calls_wait
+from workers.manager.dispatcher import clones
+from workers.manager.dispatcher.assignments import (
+    AssignmentSet,
+    affected_nodes,
+    affects_agent,
+    assigned_ids,
+)
 from workers.manager.dispatcher.concurrency import ConcurrencyLimit
 from workers.manager.dispatcher.heartbeats import (
     DEFAULT_PERIOD_SECONDS,
@@ -36,9 +40,15 @@ from workers.manager.dispatcher.heartbeats import (
     Deadlines,
     period,
 )
-from workers.manager.dispatcher.messages import difference, session_message, tasks_message, told
+from workers.manager.dispatcher.messages import (
+    incremental_message,
+    session_fields,
+    session_message,
+    tasks_message,
+)
 from workers.manager.dispatcher.orphans import Orphans
-from workers.manager.dispatcher.report_sizes import check_description, shortened
+from workers.manager.dispatcher.report_sizes import check_description, truncate_status
+from workers.manager.dispatcher.serving_clock import DrainCalls, ServingClock, no_pending_calls
 from workers.manager.dispatcher.sessions import Feed, Feeds, NodeNotFoundError, Sessions
 from workers.manager.dispatcher.status_updates import NodeReport, StatusUpdates
 
@@ -74,26 +84,26 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self,
         store: Store,
         clock: Clock,
-        random: Random,
+        rng: Random,
         node_id: str = "",
         *,
-        reached_port: int = 0,
-        hear: Hear = no_calls_wait,
+        wildcard_port: int = 0,
+        drain_calls: DrainCalls = no_pending_calls,
     ) -> None:
-        self._reached_port = reached_port
+        self._reached_port = wildcard_port
         self._node_id = node_id
         self._store = store
         self._clock = clock
-        self._random = random
-        self._sessions = Sessions(clock, random)
+        self._random = rng
+        self._sessions = Sessions(clock, rng)
         self.vitals = self._sessions.vitals
-        self._copies = copies.Copies(self._sessions, self._wake, clock, random)
-        self.attention = Attention(clock, hear)
+        self._copies = clones.CloneDetector(self._sessions, self._wake, clock, rng)
+        self.serving_clock = ServingClock(clock, drain_calls)
         """Its `run` is not ours: a manager that serves real agents runs it beside."""
-        self._heartbeats = Deadlines(clock, self.attention)
+        self._heartbeats = Deadlines(clock, self.serving_clock)
         self._limit = ConcurrencyLimit()
         self._orphans = Orphans(store, clock)
-        self._updates = StatusUpdates(store, clock, random, node_id)
+        self._updates = StatusUpdates(store, clock, rng, node_id)
         self._session_feeds = Feeds()
         self._task_feeds = Feeds()
         self._running = asyncio.Event()
@@ -127,10 +137,13 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self, request: api.SessionRequest, context: Any
     ) -> AsyncIterator[api.SessionMessage]:
         """Register the node, then tell it of itself, the managers, the keys and the root CA."""
-        node_id, host = caller(context).node_id, split_host_port(caller(context).remote_addr)[0]
-        if first := await self._copies.first(node_id, request.session_id, host):
-            self._updates.report_node(node_id, NodeReport(_State.READY, copies.warning(host)))
-            async for session_id in self._copies.dismiss(node_id, host, first):
+        node_id, host = (
+            get_caller(context).node_id,
+            split_host_port(get_caller(context).remote_addr)[0],
+        )
+        if first := await self._copies.find_original(node_id, request.session_id, host):
+            self._updates.report_node(node_id, NodeReport(_State.READY, clones.warning(host)))
+            async for session_id in self._copies.reject(node_id, host, first):
                 yield self._message(context, session_id)
         phase = shutdown.from_metadata(context.invocation_metadata())
         session_id = await self._register(node_id, request, host, phase)
@@ -145,12 +158,12 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
 
     async def Heartbeat(self, request: api.HeartbeatRequest, context: Any) -> api.HeartbeatResponse:
         """The node lives; it is to say so again within the period."""
-        node_id = caller(context).node_id
-        if copies.is_copys(request.session_id):
+        node_id = get_caller(context).node_id
+        if clones.is_clone_session(request.session_id):
             return api.HeartbeatResponse(period=times.duration(DEFAULT_PERIOD_SECONDS))
         within = self._period()
         self._hear(node_id, request.session_id, within)
-        self._sessions.note_vitals(node_id, vitals.heard(context.invocation_metadata()))
+        self._sessions.record_vitals(node_id, vitals.from_metadata(context.invocation_metadata()))
         if phase := shutdown.from_metadata(context.invocation_metadata()):
             await self._shut_down(node_id, phase)
         return api.HeartbeatResponse(period=times.duration(within))
@@ -159,35 +172,35 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self, request: api.AssignmentsRequest, context: Any
     ) -> AsyncIterator[api.AssignmentsMessage]:
         """What the node should know, as a full set and then as a chain of differences."""
-        if copies.is_copys(request.session_id):
+        if clones.is_clone_session(request.session_id):
             async for nothing in self._copies.no_assignments():
                 yield nothing
             return
-        node_id = caller(context).node_id
+        node_id = get_caller(context).node_id
         self._hear(node_id, request.session_id)
         known = AssignmentSet(node_id)
         sent_at = self._clock.monotonic()
         with self._task_feeds.open(node_id) as feed:
             async with self._limit:
                 view = self._store.view()
-                changes = known.update(view, ids_of(view, node_id))
+                changes = known.update(view, assigned_ids(view, node_id))
             yield api.AssignmentsMessage(results_in="1", changes=changes)
             sequence = 1
             async for ids in self._changes(feed, node_id, request.session_id, sent_at):
                 async with self._limit:
                     view = self._store.view()
-                    everything = {*known.ids, *ids_of(view, node_id)} if feed.lost else ()
+                    everything = {*known.ids, *assigned_ids(view, node_id)} if feed.lost else ()
                     feed.lost = False
                     changes = known.update(view, everything or ids)
                 if changes:
-                    yield difference(changes, sequence)
+                    yield incremental_message(changes, sequence)
                     sequence += 1
 
     async def Tasks(
         self, request: api.TasksRequest, context: Any
     ) -> AsyncIterator[api.TasksMessage]:
         """All tasks of the node, anew at each change; agents that know Assignments do not ask."""
-        node_id = caller(context).node_id
+        node_id = get_caller(context).node_id
         self._hear(node_id, request.session_id)
         sent_at = self._clock.monotonic()
         with self._task_feeds.open(node_id) as feed:
@@ -200,9 +213,9 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self, request: api.UpdateTaskStatusRequest, context: Any
     ) -> api.UpdateTaskStatusResponse:
         """What became of the node's tasks; one task that is not its own refuses all."""
-        if copies.is_copys(request.session_id):
+        if clones.is_clone_session(request.session_id):
             return api.UpdateTaskStatusResponse()
-        node_id = caller(context).node_id
+        node_id = get_caller(context).node_id
         self._hear(node_id, request.session_id)
         view = self._store.view()
         known = []
@@ -214,14 +227,14 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
             if task is not None and update.HasField("status"):
                 known.append(update)
         for update in known:
-            self._updates.report_task(update.task_id, shortened(update.status))
+            self._updates.report_task(update.task_id, truncate_status(update.status))
         return api.UpdateTaskStatusResponse()
 
     async def UpdateVolumeStatus(
         self, request: api.UpdateVolumeStatusRequest, context: Any
     ) -> api.UpdateVolumeStatusResponse:
         """Which volumes the node no longer uses."""
-        node_id = caller(context).node_id
+        node_id = get_caller(context).node_id
         self._hear(node_id, request.session_id)
         for update in request.updates:
             if update.unpublished:
@@ -231,7 +244,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
     # --- sessions
 
     def _message(self, context: Any, session_id: str) -> api.SessionMessage:
-        view, agent = self._store.view(), caller(context)
+        view, agent = self._store.view(), get_caller(context)
         return session_message(view, agent, session_id, self._node_id, self._reached_port)
 
     async def _register(
@@ -249,15 +262,15 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
             raise NodeNotFoundError
         # So that it is not taken for lost while this is written.
         self._heartbeats.set(node_id, GRACE_PERIODS * self._period())
-        self._orphans.node_back(node_id)
+        self._orphans.cancel_timer(node_id)
         await self._updates.report_node(node_id, report).wait()
         self._check_running()
         if known:
             self._sessions.resume(node_id, addr)
-            self._sessions.note_shutdown(node_id, phase)
+            self._sessions.record_shutdown(node_id, phase)
             return request.session_id
         session_id = self._sessions.register(node_id, addr)
-        self._sessions.note_shutdown(node_id, phase)
+        self._sessions.record_shutdown(node_id, phase)
         self._wake(node_id)  # streams of the session before end
         log.info("agent registered", extra=fields(node=node_id, addr=addr))
         if description is not None:
@@ -286,8 +299,8 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
     def _hear(self, node_id: str, session_id: str, within: float = 0.0) -> None:
         """Any call of a session counts as a heartbeat; only to one is it told the next's period."""
         self._check(node_id, session_id)
-        told_period = self._sessions.hear(node_id, within) or self._period()
-        if self._sessions.forget_copies(node_id) and not self._sessions.shutdown_phase(node_id):
+        told_period = self._sessions.touch(node_id, within) or self._period()
+        if self._sessions.expire_clones(node_id) and not self._sessions.shutdown_phase(node_id):
             self._updates.report_node(node_id, NodeReport(_State.READY))
         self._heartbeats.set(node_id, GRACE_PERIODS * told_period)
 
@@ -324,7 +337,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         written = None
         for node in self._store.view().nodes.find():
             if node.status.state == _State.DOWN:
-                self._orphans.node_lost(node.id)
+                self._orphans.start_timer(node.id)
                 continue
             self._sessions.expect(node.id, node.status.addr)
             self._heartbeats.set(node.id, UNKNOWN_GRACE_PERIODS * self._period())
@@ -336,7 +349,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         """Store the phase, after the task statuses that the node has reported."""
         if self._sessions.shutdown_phase(node_id) is shutdown.Phase.STOPPED:
             phase = shutdown.Phase.STOPPED  # heartbeats can overtake each other
-        self._sessions.note_shutdown(node_id, phase)
+        self._sessions.record_shutdown(node_id, phase)
         if phase is shutdown.Phase.STOPPED:
             await self._updates.flush()
             self._check_running()
@@ -369,14 +382,14 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         else:
             log.warning("node is down", extra=fields(node=node_id, reason=message))
         self._updates.report_node(node_id, NodeReport(_State.DOWN, message))
-        self._orphans.node_lost(node_id)
+        self._orphans.start_timer(node_id)
         self._wake(node_id)
 
     def _forget(self, node_id: str) -> None:
         """The node was removed from the cluster: its session ends."""
         self._sessions.remove(node_id)
         self._heartbeats.drop(node_id)
-        self._orphans.node_back(node_id)
+        self._orphans.cancel_timer(node_id)
         self._wake(node_id)
 
     def _wake(self, node_id: str) -> None:
@@ -404,7 +417,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
     def _observe(self, event: Event) -> None:
         match event:
             case Updated(api.Task() as task, old):
-                if task.node_id in self._task_feeds and is_news(old, task):
+                if task.node_id in self._task_feeds and affects_agent(old, task):
                     self._task_feeds.wake(task.node_id, task.id)
             case Created(api.Task() as task) | Deleted(api.Task() as task):
                 self._task_feeds.wake(task.node_id, task.id)
@@ -415,7 +428,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
                 if node.manager_status != old.manager_status:
                     self._session_feeds.wake_all()
             case Updated(api.Cluster() as cluster, old):
-                if told(cluster) != told(old):
+                if session_fields(cluster) != session_fields(old):
                     self._session_feeds.wake_all()
             case _:
                 self._observe_volume(event)
@@ -423,10 +436,10 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
     def _observe_volume(self, event: Event) -> None:
         match event:
             case Updated(api.Volume() as volume, old):
-                for node_id in concerned(old, volume):
+                for node_id in affected_nodes(old, volume):
                     self._task_feeds.wake(node_id, volume.id)
             case Deleted(api.Volume() as volume):
-                for node_id in concerned(volume, api.Volume()):
+                for node_id in affected_nodes(volume, api.Volume()):
                     self._task_feeds.wake(node_id, volume.id)
             case _:
                 pass

@@ -55,12 +55,12 @@ class Registration:
     registered_at: float
     attempts: int = 0
     host: str = ""
-    home: str = ""  # the host that had the node before several took turns
+    original_host: str = ""  # the host that had the node before several took turns
     moved_at: float = _NEVER
-    heard: bool = False  # the agent knows of this session, as it used it
-    copies: frozenset[str] = frozenset()  # hosts that are refused
+    used: bool = False  # the agent knows of this session, as it used it
+    clones: frozenset[str] = frozenset()  # hosts that are refused
     refused_at: float = _NEVER
-    proof: asyncio.Event | None = None  # set when the agent comes back with this very session
+    resumed: asyncio.Event | None = None  # set when the agent comes back with this very session
     vitals: Vitals | None = None  # by its last heartbeat
     period: float = 0.0  # within which it is to send the next, as it was told; 0 before the first
     shutdown: Phase | None = None
@@ -69,9 +69,9 @@ class Registration:
 class Sessions:
     """The registrations, by node."""
 
-    def __init__(self, clock: Clock, random: Random) -> None:
+    def __init__(self, clock: Clock, rng: Random) -> None:
         self._clock = clock
-        self._random = random
+        self._random = rng
         self._nodes: dict[str, Registration] = {}
 
     def __len__(self) -> int:
@@ -79,9 +79,11 @@ class Sessions:
 
     def expect(self, node_id: str, host: str = "") -> None:
         """The node had a session with the leader before us, from that host."""
-        self._nodes[node_id] = Registration("", self._clock.monotonic(), host=host, home=host)
+        self._nodes[node_id] = Registration(
+            "", self._clock.monotonic(), host=host, original_host=host
+        )
 
-    def at_home(self, node_id: str, session_id: str, host: str) -> str:
+    def find_original(self, node_id: str, session_id: str, host: str) -> str:
         """Where the node runs, if the caller from `host` with that session is another host.
 
         Empty where it may register: it is alone, or it was there first, and the other is the copy.
@@ -89,31 +91,31 @@ class Sessions:
         found = self._nodes.get(node_id)
         if found is None or host in {"", found.host} or session_id == found.session_id:
             return ""
-        if host not in found.copies and not (session_id and found.heard):
+        if host not in found.clones and not (session_id and found.used):
             return ""
-        if host == found.home:
-            found.copies = frozenset({*found.copies, found.host}) - {host}
+        if host == found.original_host:
+            found.clones = frozenset({*found.clones, found.host}) - {host}
             return ""
         return self.refuse(found, host)
 
     def refuse(self, found: Registration, host: str) -> str:
         """Refuse that host as a copy; returns the host that has the node."""
-        found.copies |= {host}
+        found.clones |= {host}
         found.refused_at = self._clock.monotonic()
         return found.host
 
-    def rival(self, node_id: str, session_id: str, host: str) -> Registration | None:
+    def find_conflict(self, node_id: str, session_id: str, host: str) -> Registration | None:
         """The live session of another host that the caller from `host` would end."""
         found = self._nodes.get(node_id)
         if found is None or host in {"", found.host} or session_id == found.session_id:
             return None
-        return found if found.heard and found.proof is None else None
+        return found if found.used and found.resumed is None else None
 
-    def forget_copies(self, node_id: str) -> bool:
+    def expire_clones(self, node_id: str) -> bool:
         """Whether there were some, of which nothing was heard for long."""
         found = self._nodes[node_id]
         gone = self._clock.monotonic() - found.refused_at > _GONE_SECONDS
-        had, found.copies = found.copies, frozenset() if gone else found.copies
+        had, found.clones = found.clones, frozenset() if gone else found.clones
         return gone and bool(had)
 
     def count_attempt(self, node_id: str) -> None:
@@ -133,12 +135,12 @@ class Sessions:
     def register(self, node_id: str, host: str = "") -> str:
         """A new session for the node; the one before is invalid from here on."""
         before, now = self._nodes.get(node_id), self._clock.monotonic()
-        fresh = Registration(ids.new_id(self._random), now, host=host, home=host)
+        fresh = Registration(ids.new_id(self._random), now, host=host, original_host=host)
         if before is not None:
             fresh.registered_at, fresh.attempts = before.registered_at, before.attempts
-            fresh.copies = before.copies
+            fresh.clones = before.clones
             contested = now - before.moved_at < _SETTLED_SECONDS
-            fresh.home = before.home if contested else before.host or host
+            fresh.original_host = before.original_host if contested else before.host or host
             fresh.moved_at = before.moved_at if before.host == host else now
         self._nodes[node_id] = fresh
         return fresh.session_id
@@ -147,26 +149,26 @@ class Sessions:
         """Continue a session; its host may have another address now."""
         found = self._nodes[node_id]
         found.host = host
-        if found.proof is not None:
-            found.proof.set()
+        if found.resumed is not None:
+            found.resumed.set()
 
-    def hear(self, node_id: str, period: float = 0.0) -> float:
+    def touch(self, node_id: str, period: float = 0.0) -> float:
         """The agent used its session. Returns the period that it was told last, which is the one
         given, if any: whatever the cluster's is by now, its next heartbeat comes within that.
         """
         found = self._nodes[node_id]
-        found.heard = True
+        found.used = True
         found.period = period or found.period
         return found.period
 
-    def note_vitals(self, node_id: str, vitals: Vitals | None) -> None:
+    def record_vitals(self, node_id: str, vitals: Vitals | None) -> None:
         self._nodes[node_id].vitals = vitals
 
     def shutdown_phase(self, node_id: str) -> Phase | None:
         """Return the last shutdown phase that the node announced in its session."""
         return self._nodes[node_id].shutdown
 
-    def note_shutdown(self, node_id: str, phase: Phase | None) -> None:
+    def record_shutdown(self, node_id: str, phase: Phase | None) -> None:
         self._nodes[node_id].shutdown = phase
 
     def vitals(self) -> dict[str, Vitals]:
@@ -181,7 +183,7 @@ class Sessions:
         """Raises NodeNotRegisteredError or SessionInvalidError, unless this is its session."""
         if node_id not in self._nodes:
             raise NodeNotRegisteredError
-        proof = self._nodes[node_id].proof
+        proof = self._nodes[node_id].resumed
         if not self.is_valid(node_id, session_id) or (proof is not None and not proof.is_set()):
             raise SessionInvalidError
 

@@ -50,10 +50,10 @@ class StatusUpdates:
     `manager_id` is the node that the statuses name as the one that applied them.
     """
 
-    def __init__(self, store: Store, clock: Clock, random: Random, manager_id: str) -> None:
+    def __init__(self, store: Store, clock: Clock, rng: Random, manager_id: str) -> None:
         self._store = store
         self._clock = clock
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, random)
+        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, rng)
         self._manager_id = manager_id
         self._batch = _Batch()
         self._reported = asyncio.Event()
@@ -175,7 +175,7 @@ def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: f
     return True
 
 
-def is_told(node: api.Node, report: NodeReport) -> bool:
+def is_applied(node: api.Node, report: NodeReport) -> bool:
     """Whether the node says all of the report already."""
     same_addr = report.addr in ("", node.status.addr)
     same_description = report.description is None or report.description == node.description
@@ -202,7 +202,7 @@ def _task_change(
 def _node_change(node_id: str, report: NodeReport) -> Callable[[WriteTx], None]:
     def change(tx: WriteTx) -> None:
         found = tx.nodes.get(node_id)
-        if found is None or is_told(found, report):
+        if found is None or is_applied(found, report):
             return
         node = tx.nodes.copy(node_id)
         node.status.state, node.status.message = report.state, report.message

@@ -10,10 +10,10 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, resources, tasks
-from swarmd.clock import Clock, in_turns
+from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher, by
-from workers.manager.enforcers.rejections import Rejections, is_to_run
+from workers.manager.enforcers.rejections import Rejections, should_run
 from workers.manager.placement import fit
 
 log = get_logger(__name__)
@@ -24,9 +24,9 @@ REASON: Final = "assigned node no longer meets constraints"
 class ConstraintEnforcer:
     """Checks a node's tasks whenever the node's spec, role or description changed."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
-        self._rejections = Rejections(store, clock, random, message=MESSAGE, reason=REASON)
+        self._rejections = Rejections(store, clock, rng, message=MESSAGE, reason=REASON)
 
     async def run(self) -> None:
         """Keep every node free of tasks that do not fit, until cancelled."""
@@ -42,7 +42,7 @@ class ConstraintEnforcer:
 
     async def _find(self, node_ids: set[str]) -> list[str]:
         tx, found = self._store.view(), list[str]()
-        async for node_id in in_turns(node_ids, 1):
+        async for node_id in iter_cooperatively(node_ids, 1):
             node = tx.nodes.get(node_id)
             unfit = unfit_tasks(tx, node) if node is not None else []
             if unfit:
@@ -60,7 +60,7 @@ def unfit_tasks(tx: ReadTx, node: api.Node) -> list[api.Task]:
     if not nodes.is_active(node):
         return []
     room = _Room(node.description.resources)
-    there = [task for task in tx.tasks.find(by.node(node.id)) if is_to_run(task)]
+    there = [task for task in tx.tasks.find(by.node(node.id)) if should_run(task)]
     return [
         task
         for task in sorted(there, key=tasks.created)

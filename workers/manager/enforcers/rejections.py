@@ -23,11 +23,11 @@ class Rejections:
     """Rejects tasks for one reason, which their status then gives."""
 
     def __init__(
-        self, store: Store, clock: Clock, random: Random, *, message: str, reason: str
+        self, store: Store, clock: Clock, rng: Random, *, message: str, reason: str
     ) -> None:
         self._store = store
         self._clock = clock
-        self._backoff = Backoff(0.1, 10.0, random)
+        self._backoff = Backoff(0.1, 10.0, rng)
         self._message = message
         self._reason = reason
 
@@ -48,7 +48,7 @@ class Rejections:
 
     def _reject(self, tx: WriteTx, task_id: str, now: float) -> None:
         task = tx.tasks.get(task_id)
-        if task is None or not is_to_run(task):
+        if task is None or not should_run(task):
             return
         own = tx.tasks.copy(task_id)
         own.status.state = api.TaskState.REJECTED
@@ -59,7 +59,7 @@ class Rejections:
         tx.tasks.update(own)
 
 
-def is_to_run(task: api.Task) -> bool:
+def should_run(task: api.Task) -> bool:
     """Whether the task has neither ended nor been told to end."""
     wanted = api.TaskState.ASSIGNED <= task.desired_state <= api.TaskState.COMPLETE
     return wanted and task.status.state < api.TaskState.COMPLETE

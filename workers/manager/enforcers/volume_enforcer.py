@@ -7,7 +7,7 @@ from swarmd import api
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher, by
-from workers.manager.enforcers.rejections import Rejections, is_to_run
+from workers.manager.enforcers.rejections import Rejections, should_run
 
 log = get_logger(__name__)
 MESSAGE: Final = "task rejected by volume enforcer"
@@ -17,9 +17,9 @@ REASON: Final = "attached to volume which is being drained"
 class VolumeEnforcer:
     """Rejects the tasks of each volume that is drained."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
-        self._rejections = Rejections(store, clock, random, message=MESSAGE, reason=REASON)
+        self._rejections = Rejections(store, clock, rng, message=MESSAGE, reason=REASON)
 
     async def run(self) -> None:
         """Keep drained volumes free of tasks, until cancelled."""
@@ -33,18 +33,18 @@ class VolumeEnforcer:
             await self._rejections.reject(self._find)
 
     async def _find(self) -> list[str]:
-        found = on_drained(self._store.view())
+        found = tasks_on_drained_volumes(self._store.view())
         if found:
             log.info("rejecting tasks of drained volumes", extra=fields(tasks=len(found)))
         return found
 
 
-def on_drained(tx: ReadTx) -> list[str]:
+def tasks_on_drained_volumes(tx: ReadTx) -> list[str]:
     """The IDs of tasks that use a drained volume and are still to run."""
     drain = api.VolumeSpec.VolumeAvailability.DRAIN
     drained = [one for one in tx.volumes.find() if one.spec.availability == drain]
     tasks = [task for one in drained for task in tx.tasks.find(by.attached_volume(one.id))]
-    return list(dict.fromkeys(task.id for task in tasks if is_to_run(task)))
+    return list(dict.fromkeys(task.id for task in tasks if should_run(task)))
 
 
 def _was_attached(event: Any) -> bool:

@@ -24,12 +24,12 @@ _CALM: Final = 0.2  # of one processor
 _MEBIBYTE: Final = 1 << 20
 
 
-def is_worth_it(resident: int, least: int, busy: float) -> bool:
+def should_trim(resident: int, least: int, busy: float) -> bool:
     """Much more is in use than was before, and little goes on (pure)."""
     return resident - least > _WORTH_IT and busy < _CALM
 
 
-class SpareMemory:
+class MemoryTrimmer:
     """Looks after this process; with a C library that has no such call, it does nothing."""
 
     def __init__(self, clock: Clock) -> None:
@@ -42,7 +42,7 @@ class SpareMemory:
             await self._clock.sleep(_LOOK_SECONDS)
             resident, before, worked = _resident(), worked, time.process_time()
             least = min(least, resident)
-            if is_worth_it(resident, least, (worked - before) / _LOOK_SECONDS):
+            if should_trim(resident, least, (worked - before) / _LOOK_SECONDS):
                 await asyncio.to_thread(trim)
                 given = resident - _resident()
                 log.debug(

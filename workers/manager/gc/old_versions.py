@@ -18,30 +18,30 @@ from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Store, WriteTx, by
 
 log = get_logger(__name__)
-LOOK_SECONDS: Final = 600.0
-REST_SECONDS: Final = 3600.0
+POLL_SECONDS: Final = 600.0
+MIN_AGE_SECONDS: Final = 3600.0
 _BATCH_SIZE: Final = 100
 _KINDS: Final = ("secret", "config")
 
 
-class OldVersions:
+class VersionCollector:
     """Looks now and then: there is no hurry."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
         self._clock = clock
-        self._random = random
+        self._random = rng
 
     async def run(self) -> None:
         """Until cancelled."""
         while True:
-            await self._clock.sleep(LOOK_SECONDS * self._random.uniform(0.9, 1.1))
+            await self._clock.sleep(POLL_SECONDS * self._random.uniform(0.9, 1.1))
             for kind in _KINDS:
                 await self._collect(kind)
 
     async def _collect(self, kind: str) -> None:
         now = self._clock.now()
-        ids = [version.id for version in unread(self._store.view(), kind, now)]
+        ids = [version.id for version in find_unused(self._store.view(), kind, now)]
         for start in range(0, len(ids), _BATCH_SIZE):
             batch = set(ids[start : start + _BATCH_SIZE])
             try:
@@ -55,7 +55,7 @@ class OldVersions:
                 log.info("removed unused versions", extra=fields(**{kind: ", ".join(names)}))
 
 
-def unread(tx: ReadTx, kind: str, now: float) -> list[Any]:
+def find_unused(tx: ReadTx, kind: str, now: float) -> list[Any]:
     """The versions of that kind that are to go (pure)."""
     table: Any = getattr(tx, f"{kind}s")
     newest: dict[str, int] = {}
@@ -66,7 +66,7 @@ def unread(tx: ReadTx, kind: str, now: float) -> list[Any]:
         for one in table.find()
         if VERSION_OF in one.spec.annotations.labels
         and number(one) < newest[family(one)]
-        and now - times.seconds(one.meta.created_at) > REST_SECONDS
+        and now - times.seconds(one.meta.created_at) > MIN_AGE_SECONDS
     ]
     referenced = set(_service_references(tx, kind)) if old else set()
     users = by.referenced_secret if kind == "secret" else by.referenced_config
@@ -88,7 +88,7 @@ def _service_references(tx: ReadTx, kind: str) -> Iterator[str]:
 
 def _drop(tx: WriteTx, kind: str, ids: set[str], now: float) -> list[str]:
     """Delete those versions that are still unused, and return their names."""
-    unused = [version for version in unread(tx, kind, now) if version.id in ids]
+    unused = [version for version in find_unused(tx, kind, now) if version.id in ids]
     for version in unused:
         getattr(tx, f"{kind}s").delete(version.id)
     return [version.spec.annotations.name for version in unused]

@@ -14,7 +14,7 @@ from typing import Any, Final
 from swarmd import api
 from swarmd.api import defaults, runs, services, tasks
 from swarmd.backoff import Backoff
-from swarmd.clock import Clock, in_turns, wait_event
+from swarmd.clock import Clock, iter_cooperatively, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import (
@@ -28,11 +28,11 @@ from swarmd.store import (
     Watcher,
     WriteTx,
     by,
-    the_cluster,
+    get_cluster,
 )
 
 log = get_logger(__name__)
-MOST_DIRTY: Final = 1000
+MAX_DIRTY: Final = 1000
 SWEEP_SECONDS: Final = 0.25
 
 Slot = tuple[str, int, str]  # service, number, and for one task on each node, the node
@@ -41,10 +41,10 @@ Slot = tuple[str, int, str]  # service, number, and for one task on each node, t
 class Reaper:
     """Gathers for a moment what may be forgotten, then forgets all of it together."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
         self._clock = clock
-        self._backoff = Backoff(SWEEP_SECONDS, 10.0, random)
+        self._backoff = Backoff(SWEEP_SECONDS, 10.0, rng)
         self._dirty: dict[Slot, None] = {}
         self._dead: dict[str, None] = {}
         self._some = asyncio.Event()
@@ -71,7 +71,7 @@ class Reaper:
     async def _look(self) -> None:
         """A slot with one task, which has not ended, has no history."""
         seen: set[Slot] = set()
-        async for task in in_turns(self._store.view().tasks.find()):
+        async for task in iter_cooperatively(self._store.view().tasks.find()):
             slot = _slot(self._store.view(), task)
             self._note_task(
                 task, new=slot in seen or tasks.is_terminal(task) or not tasks.is_wanted(task)
@@ -100,7 +100,7 @@ class Reaper:
         count = len(self._dirty) + len(self._dead)
         if count:
             self._some.set()
-        if count > MOST_DIRTY:
+        if count > MAX_DIRTY:
             self._many.set()
 
     async def _sweep_for_ever(self) -> None:
@@ -115,12 +115,12 @@ class Reaper:
         dirty, self._dirty = self._dirty, {}
         dead, self._dead = self._dead, {}
         tx = self._store.view()
-        async for slot in in_turns(dirty):
-            surplus, unsettled = outlived(tx, slot)
+        async for slot in iter_cooperatively(dirty):
+            surplus, unsettled = find_expired(tx, slot)
             dead.update(dict.fromkeys(task.id for task in surplus))
             if unsettled:
                 self._dirty[slot] = None  # looked at again with the next sweep
-        results = await self._store.batch([partial(forget, task_id=one) for one in dead])
+        results = await self._store.batch([partial(delete_task, task_id=one) for one in dead])
         await self._retry(dead, results)
 
     async def _retry(self, dead: Iterable[str], results: Sequence[SwarmError | None]) -> None:
@@ -137,7 +137,7 @@ class Reaper:
         self._wake()
 
 
-def outlived(tx: ReadTx, slot: Slot) -> tuple[list[api.Task], bool]:
+def find_expired(tx: ReadTx, slot: Slot) -> tuple[list[api.Task], bool]:
     """The slot's tasks beyond what its history keeps, the oldest; and: does more than one run?
 
     In that case it is to be looked at again, once some of them have stopped.
@@ -172,7 +172,7 @@ def history_limit(tx: ReadTx, service: api.Service | None) -> int:
     attempts = service.spec.task.restart.max_attempts if service is not None else 0
     if attempts:
         return int(attempts) + 1  # restarts are counted in the history
-    cluster = the_cluster(tx)
+    cluster = get_cluster(tx)
     if cluster is None:
         return defaults.TASK_HISTORY
     limit = int(cluster.spec.orchestration.task_history_retention_limit)
@@ -186,7 +186,7 @@ def is_dead(task: api.Task) -> bool:
     return orphan or tasks.is_removable(task)
 
 
-def forget(tx: WriteTx, task_id: str) -> None:
+def delete_task(tx: WriteTx, task_id: str) -> None:
     """Delete it; it may be gone already."""
     if tx.tasks.get(task_id) is not None:
         tx.tasks.delete(task_id)

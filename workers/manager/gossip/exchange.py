@@ -8,7 +8,7 @@ from typing import Final
 
 from swarmd.clock import time_limit
 from workers.manager.gossip import messages
-from workers.manager.gossip.messages import HEAD, NONCE_BYTES, Members
+from workers.manager.gossip.messages import HEADER, NONCE_BYTES, Members
 
 PORT: Final = 7946
 _SECONDS: Final = 3.0
@@ -22,12 +22,14 @@ async def exchange(host: str, message: bytes, keys: Sequence[bytes]) -> Members:
     async with time_limit(_SECONDS):
         reader, writer = await asyncio.open_connection(host, PORT)
         with contextlib.closing(writer):
-            writer.write(messages.seal(message, keys[0], secrets.token_bytes(NONCE_BYTES)))
+            writer.write(messages.encrypt(message, keys[0], secrets.token_bytes(NONCE_BYTES)))
             await writer.drain()
             try:
-                head = await reader.readexactly(HEAD.size)
-                sealed = await reader.readexactly(messages.length(head))
+                head = await reader.readexactly(HEADER.size)
+                sealed = await reader.readexactly(messages.body_length(head))
             except asyncio.IncompleteReadError as error:
                 raise ConnectionError("it closed the connection without an answer") from error
     # A thousand members take some milliseconds, in which the loop has other things to do.
-    return await asyncio.to_thread(lambda: messages.read(messages.unseal(head, sealed, keys)))
+    return await asyncio.to_thread(
+        lambda: messages.parse_members(messages.decrypt(head, sealed, keys))
+    )

@@ -14,8 +14,8 @@ from swarmd.logs import fields, get_logger
 from swarmd.store import ReadTx, Select, Store, Updated, Watcher
 from swarmd.store.events import CHANGES, Change
 from workers.manager.gossip.exchange import PORT, exchange
-from workers.manager.gossip.meeting import meet
-from workers.manager.gossip.messages import Members, ring
+from workers.manager.gossip.messages import Members, keyring
+from workers.manager.gossip.sync import sync_members
 
 log = get_logger(__name__)
 _AGAIN_SECONDS: Final = 15.0
@@ -26,12 +26,12 @@ _FAILING_ASKED: Final = 4  # in one meeting: each may take seconds, while others
 Exchange = Callable[[str, bytes, Sequence[bytes]], Awaitable[Members]]
 
 
-def engine_at(node: api.Node) -> str:
+def engine_address(node: api.Node) -> str:
     """The address of an engine that is there and has overlay networks; empty for other nodes.
 
     One on loopback has no address at which another could find it.
     """
-    if not (nodes.is_ready(node) and networks.carries_overlay(node)):
+    if not (nodes.is_ready(node) and networks.has_docker_overlay(node)):
         return ""
     found = addresses.parse(node.status.addr)
     return "" if found is None or found.is_loopback else str(found)
@@ -41,13 +41,13 @@ class Introducer:
     """Keeps the engines of the cluster in one gossip."""
 
     def __init__(
-        self, store: Store, clock: Clock, random: Random, exchange: Exchange = exchange
+        self, store: Store, clock: Clock, rng: Random, exchange: Exchange = exchange
     ) -> None:
         self._store = store
         self._clock = clock
-        self._random = random
+        self._random = rng
         self._exchange = exchange
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _AGAIN_SECONDS, random)
+        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _AGAIN_SECONDS, rng)
         self._news = asyncio.Event()
         self._failures: dict[str, int] = {}  # by address, in a row
 
@@ -79,7 +79,7 @@ class Introducer:
         self._failures = {one: self._failures[one] for one in hosts if one in self._failures}
         well = [one for one in hosts if one not in self._failures]
         failing = [one for one in hosts if one in self._failures]
-        if await meet([*well, *failing[:_FAILING_ASKED]], partial(self._tell, keys)):
+        if await sync_members([*well, *failing[:_FAILING_ASKED]], partial(self._tell, keys)):
             return self._backoff.next()
         self._backoff.reset()
         return _AGAIN_SECONDS
@@ -102,13 +102,15 @@ class Introducer:
 
 
 def _engines(view: ReadTx) -> list[str]:
-    return sorted({host for node in view.nodes.find() if (host := engine_at(node))})
+    return sorted({host for node in view.nodes.find() if (host := engine_address(node))})
 
 
 def _keys(view: ReadTx) -> list[bytes]:
-    return [key for cluster in view.clusters.find() for key in ring(cluster.network_bootstrap_keys)]
+    return [
+        key for cluster in view.clusters.find() for key in keyring(cluster.network_bootstrap_keys)
+    ]
 
 
 def _concerns_engines(change: Change[api.Node]) -> bool:
-    now = engine_at(change.object)
-    return now != (engine_at(change.old) if isinstance(change, Updated) else "")
+    now = engine_address(change.object)
+    return now != (engine_address(change.old) if isinstance(change, Updated) else "")

@@ -7,7 +7,7 @@ _CLEAR, _END = 256, 257
 _FIRST_BITS, _MOST_BITS = 9, 12
 
 
-def expand(packed: bytes, most: int) -> bytes:
+def decompress(packed: bytes, max_bytes: int) -> bytes:
     """What was packed; raises ValueError for no LZW, and for more than `most` bytes."""
     found = bytearray()
     table, before, width = _fresh(), b"", _FIRST_BITS
@@ -32,8 +32,8 @@ def expand(packed: bytes, most: int) -> bytes:
             width += 1
         found += entry
         before = entry
-        if len(found) > most:
-            raise ValueError(f"more than {most} bytes, once they are unpacked")
+        if len(found) > max_bytes:
+            raise ValueError(f"more than {max_bytes} bytes, once they are unpacked")
     raise ValueError("LZW without an end")
 
 

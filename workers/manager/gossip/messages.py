@@ -16,11 +16,11 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from swarmd import api
 from swarmd.api import addresses
-from workers.manager.gossip.lzw import expand
+from workers.manager.gossip.lzw import decompress
 from workers.manager.gossip.msgpack import Reader
 
-HEAD: Final = Struct(">BI")
-MOST_BYTES: Final = 10 << 20  # as engines have it
+HEADER: Final = Struct(">BI")
+MAX_BYTES: Final = 10 << 20  # as engines have it
 NONCE_BYTES: Final = 12
 _TAG_BYTES: Final = 16
 _SEALED, _COMPRESSED, _MEMBERS = 10, 9, 6
@@ -28,7 +28,7 @@ _VERSION: Final = 1
 _LZW, _ALIVE = 0, 0
 _SUBSYSTEM: Final = "networking:gossip"
 
-ASK: Final = bytes([_MEMBERS]) + b"\x83\xa5Nodes\x00\xacUserStateLen\x00\xa4Join\xc2"
+EMPTY_MEMBER_LIST: Final = bytes([_MEMBERS]) + b"\x83\xa5Nodes\x00\xacUserStateLen\x00\xa4Join\xc2"
 """The list of someone who knows nobody; the answer to it is a whole one."""
 
 
@@ -41,7 +41,7 @@ class Members:
     hosts: frozenset[str]
 
 
-def ring(keys: Iterable[api.EncryptionKey]) -> list[bytes]:
+def keyring(keys: Iterable[api.EncryptionKey]) -> list[bytes]:
     """The gossip's, the one in use first: that is the second oldest."""
     own = sorted(
         (one for one in keys if one.subsystem == _SUBSYSTEM), key=lambda one: one.lamport_time
@@ -49,22 +49,22 @@ def ring(keys: Iterable[api.EncryptionKey]) -> list[bytes]:
     return [one.key for one in [*own[1:2], *own[:1], *own[2:]]]
 
 
-def seal(message: bytes, key: bytes, nonce: bytes) -> bytes:
-    head = HEAD.pack(_SEALED, 1 + NONCE_BYTES + len(message) + _TAG_BYTES)
+def encrypt(message: bytes, key: bytes, nonce: bytes) -> bytes:
+    head = HEADER.pack(_SEALED, 1 + NONCE_BYTES + len(message) + _TAG_BYTES)
     return head + bytes([_VERSION]) + nonce + AESGCM(key).encrypt(nonce, message, head)
 
 
-def length(head: bytes) -> int:
+def body_length(head: bytes) -> int:
     """How many bytes follow that head; raises ValueError where it is none, or they are too many."""
-    kind, following = HEAD.unpack(head)
+    kind, following = HEADER.unpack(head)
     if kind != _SEALED:
         raise ValueError(f"not encrypted: its first byte is {kind}")
-    if following > MOST_BYTES:
+    if following > MAX_BYTES:
         raise ValueError(f"{following} bytes are too many")
     return int(following)
 
 
-def unseal(head: bytes, sealed: bytes, keys: Sequence[bytes]) -> bytes:
+def decrypt(head: bytes, sealed: bytes, keys: Sequence[bytes]) -> bytes:
     """The message; raises ValueError where none of the keys fits."""
     nonce, text = sealed[1 : 1 + NONCE_BYTES], sealed[1 + NONCE_BYTES :]
     if sealed[:1] != bytes([_VERSION]) or len(text) < _TAG_BYTES:
@@ -77,14 +77,14 @@ def unseal(head: bytes, sealed: bytes, keys: Sequence[bytes]) -> bytes:
     raise ValueError("encrypted with another key")
 
 
-def read(message: bytes) -> Members:
+def parse_members(message: bytes) -> Members:
     """Who is in it; raises ValueError for another message."""
     if message[:1] == bytes([_COMPRESSED]):
         packed = Reader(message, 1).map()
         buffer = packed.get(b"Buf")
         if packed.get(b"Algo") != _LZW or not isinstance(buffer, bytes):
             raise ValueError("compressed in a way that is not known")
-        message = expand(buffer, MOST_BYTES)
+        message = decompress(buffer, MAX_BYTES)
     if message[:1] != bytes([_MEMBERS]):
         raise ValueError(f"no list of members, but {message[:1].hex() or 'nothing'}")
     reader = Reader(message, 1)

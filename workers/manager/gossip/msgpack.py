@@ -20,7 +20,7 @@ class Reader:
 
     def __init__(self, data: bytes, at: int = 0) -> None:
         self._data = data
-        self.at = at
+        self.offset = at
 
     def map(self) -> dict[Value, Value]:
         kind = self._number(1)
@@ -38,10 +38,10 @@ class Reader:
 
     def take(self, length: int) -> bytes:
         """So many bytes as they are."""
-        end = self.at + length
+        end = self.offset + length
         if length < 0 or end > len(self._data):
             raise ValueError("the message ends too early")
-        taken, self.at = self._data[self.at : end], end
+        taken, self.offset = self._data[self.offset : end], end
         return taken
 
     def _value(self) -> Value:

@@ -44,7 +44,7 @@ class _Search:
     """Those given back, the longest ago first."""
 
 
-class AddressBook:
+class AddressPool:
     """Gives addresses, each to one; shared by all who write them into the store."""
 
     def __init__(self) -> None:
@@ -54,21 +54,21 @@ class AddressBook:
         self._told: set[str] = set()
         """Networks of which it was said that they are nearly full."""
 
-    def begin(self) -> None:
+    def reset(self) -> None:
         """Start as a new leader does: what was given back meanwhile is not known."""
         self._searches.clear()
         self.full.clear()
         self._told.clear()
 
-    def give(
-        self, tx: ReadTx, network: api.Network, wish: str = "", *, leave_one: bool = False
+    def allocate(
+        self, tx: ReadTx, network: api.Network, requested: str = "", *, leave_one: bool = False
     ) -> str:
         """One that is free, with the length of its subnet's prefix; raises NoAddressError.
 
         With `leave_one` it is not the last.
         """
-        if wish:
-            return wished(tx, network, wish)
+        if requested:
+            return check_requested(tx, network, requested)
         if network.id not in self.full:
             search = self._searches.setdefault(network.id, _Search())
             free = _free(tx, network, search)
@@ -80,11 +80,11 @@ class AddressBook:
                 search.place = found.place or search.place
                 search.returned.pop(str(found.address), None)
                 return f"{found.address}/{found.prefix}"
-        raise none_left(network, kept=leave_one)
+        raise exhausted_error(network, kept=leave_one)
 
     def _tell(self, tx: ReadTx, network: api.Network) -> None:
         """Warn once, while there is time to make a larger one."""
-        used, size = taken(tx, network.id), network_addresses.size(network)
+        used, size = count_used(tx, network.id), network_addresses.size(network)
         if used < NEARLY_FULL * size:
             self._told.discard(network.id)
         elif network.id not in self._told:
@@ -92,7 +92,7 @@ class AddressBook:
             told = fields(network=network.spec.annotations.name, taken=used, addresses=size)
             log.warning("a network is nearly full: make a larger one for new services", extra=told)
 
-    def released(self, keys: Iterable[str]) -> None:
+    def release(self, keys: Iterable[str]) -> None:
         """These addresses were given back: they rest while another is free."""
         for network_id, address in map(network_addresses.parts, keys):
             self.full.discard(network_id)
@@ -100,14 +100,14 @@ class AddressBook:
             returned.pop(address, None)
             returned[address] = None
 
-    def check_full(self, tx: ReadTx) -> None:
+    def recheck_full(self, tx: ReadTx) -> None:
         """Have those looked at again that are not: what took the last address was not written."""
         for network_id in list(self.full):
             network = tx.networks.get(network_id)
-            if network is None or taken(tx, network_id) < network_addresses.size(network):
+            if network is None or count_used(tx, network_id) < network_addresses.size(network):
                 self.full.discard(network_id)
 
-    def keep(self, network_ids: Container[str]) -> None:
+    def retain(self, network_ids: Container[str]) -> None:
         """Forget all other networks: they are gone."""
         for one in [one for one in self._searches if one not in network_ids]:
             del self._searches[one]
@@ -126,51 +126,51 @@ class AddressBook:
             return
         changed = tx.nodes.copy(node_id)
         for network in missing:
-            changed.attachments.add(network=network, addresses=[self.give(tx, network)])
+            changed.attachments.add(network=network, addresses=[self.allocate(tx, network)])
         tx.nodes.update(changed)
 
 
-def taken(tx: ReadTx, network_id: str) -> int:
+def count_used(tx: ReadTx, network_id: str) -> int:
     """How many of its addresses services, tasks and nodes have, by what is committed."""
-    return sum(one.addresses(network_id) for one in (tx.services, tx.tasks, tx.nodes))
+    return sum(one.count_addresses(network_id) for one in (tx.services, tx.tasks, tx.nodes))
 
 
-def is_taken(tx: ReadTx, network_id: str, address: str) -> bool:
+def is_in_use(tx: ReadTx, network_id: str, address: str) -> bool:
     """Whether a service, a task that has not ended, or a node has it, or a task goes by it."""
     query = by.address(network_id, address)
     return (
         tx.tasks.has(query)
         or tx.services.has(query)
         or tx.nodes.has(query)
-        or tx.tasks.has(by.told_address(network_id, address))
+        or tx.tasks.has(by.referenced_vip(network_id, address))
     )
 
 
-def wished(tx: ReadTx, network: api.Network, wish: str) -> str:
+def check_requested(tx: ReadTx, network: api.Network, wish: str) -> str:
     """That very address, where it is free; raises NoAddressError."""
     name, text = network.spec.annotations.name, wish.partition("/")[0]
     address = addresses.parse(text)
-    for room in network_addresses.rooms(network):
+    for room in network_addresses.ranges(network):
         if not isinstance(address, IPv4Address) or address not in room.subnet:
             continue
         outside = (int(room.subnet[0]), int(room.subnet[-1]), *room.kept)
-        if int(address) in outside or is_taken(tx, network.id, str(address)):
+        if int(address) in outside or is_in_use(tx, network.id, str(address)):
             raise NoAddressError(f"address {text} of network {name} is taken")
         return f"{address}/{room.subnet.prefixlen}"
     raise NoAddressError(f"{text} is no address of network {name}")
 
 
-def check_room(tx: ReadTx, network: api.Network, node_id: str, wish: str = "") -> None:
+def check_capacity(tx: ReadTx, network: api.Network, node_id: str, requested: str = "") -> None:
     """Raises NoAddressError where a container on that node could not have one, or that one."""
-    if wish:
-        wished(tx, network, wish)
+    if requested:
+        check_requested(tx, network, requested)
     node = tx.nodes.get(node_id)
     is_on = node is not None and any(one.network.id == network.id for one in node.attachments)
-    if taken(tx, network.id) + (not is_on) >= network_addresses.size(network):
-        raise none_left(network, kept=not is_on)
+    if count_used(tx, network.id) + (not is_on) >= network_addresses.size(network):
+        raise exhausted_error(network, kept=not is_on)
 
 
-def none_left(network: api.Network, *, kept: bool = False) -> NoAddressError:
+def exhausted_error(network: api.Network, *, kept: bool = False) -> NoAddressError:
     """What to tell of a full network; a last address may be `kept` for a node."""
     return NoAddressError(
         f"network {network.spec.annotations.name} has no free address"
@@ -182,11 +182,11 @@ def none_left(network: api.Network, *, kept: bool = False) -> NoAddressError:
 def _free(tx: ReadTx, network: api.Network, search: _Search) -> Iterator[_Free]:
     yield from _ahead(tx, network, search)
     for address in search.returned:
-        for room in network_addresses.rooms(network):
+        for room in network_addresses.ranges(network):
             number = IPv4Address(address)
-            if int(number) in room.numbers and not is_taken(tx, network.id, address):
+            if int(number) in room.numbers and not is_in_use(tx, network.id, address):
                 yield _Free(number, room.subnet.prefixlen)
-    if search.place and taken(tx, network.id) < network_addresses.size(network):
+    if search.place and count_used(tx, network.id) < network_addresses.size(network):
         # It was given in a change that came to nothing.
         search.place = 0
         search.returned.clear()
@@ -196,12 +196,12 @@ def _free(tx: ReadTx, network: api.Network, search: _Search) -> Iterator[_Free]:
 def _ahead(tx: ReadTx, network: api.Network, search: _Search) -> Iterator[_Free]:
     """Those that the search has not come to, but for those that were given back."""
     place = 0
-    for room in network_addresses.rooms(network):
+    for room in network_addresses.ranges(network):
         ahead = room.numbers[max(0, search.place - place) :]
         for index, number in enumerate(ahead, place + len(room.numbers) - len(ahead) + 1):
             address = IPv4Address(number)
             if number in room.kept or str(address) in search.returned:
                 continue
-            if not is_taken(tx, network.id, str(address)):
+            if not is_in_use(tx, network.id, str(address)):
                 yield _Free(address, room.subnet.prefixlen, index)
         place += len(room.numbers)

@@ -26,19 +26,19 @@ _KIND: Final = "network.carrier"
 _ENCRYPTED: Final = "network.encrypted"
 
 
-def held_back(node: api.Node) -> frozenset[str]:
+def unsupported_features(node: api.Node) -> frozenset[str]:
     """The kinds of networks of our nodes that it does not know, as a manager."""
     if node.role != api.NodeRole.MANAGER:
         return frozenset()
     return frozenset(kind for kind in (_KIND, _ENCRYPTED) if not kinds.reads(node, kind))
 
 
-def offered(tx: ReadTx) -> frozenset[str]:
+def available_drivers(tx: ReadTx) -> frozenset[str]:
     """The drivers that nodes of the cluster have for networks between nodes."""
     found: set[str] = set()
     for node in tx.nodes.find():
-        found |= networks.carried_by(node)
-        if found == networks.CARRIED:
+        found |= networks.overlay_drivers(node)
+        if found == networks.OVERLAY_DRIVERS:
             break
     if networks.NODES in found and kinds.unaware(_KIND, _managers(tx)):
         found.remove(networks.NODES)
@@ -55,9 +55,9 @@ def choose(spec: api.NetworkSpec, there: AbstractSet[str]) -> str:
     return networks.NODES if there == {networks.NODES} else networks.OVERLAY
 
 
-def why_none(tx: ReadTx, spec: api.NetworkSpec) -> str:
+def unavailable_reason(tx: ReadTx, spec: api.NetworkSpec) -> str:
     """Why nobody carries it; empty where somebody would."""
-    there = offered(tx)
+    there = available_drivers(tx)
     try:
         wanted = choose(spec, there)
     except InvalidArgumentError as error:  # an older manager let it pass
@@ -69,7 +69,7 @@ def why_none(tx: ReadTx, spec: api.NetworkSpec) -> str:
         return ""
     if there:
         return f"network {name} is to be carried by {_WHO[wanted]}, and none of them can"
-    if any(networks.NODES in networks.carried_by(one) for one in tx.nodes.find()):
+    if any(networks.NODES in networks.overlay_drivers(one) for one in tx.nodes.find()):
         return _unknown_to(tx, _KIND, f"network {name}", "networks of nodes")
     return (
         f"no node can carry network {name}: `swarmd status` on a node says why. Services can be on"
@@ -96,7 +96,7 @@ def missing_ingress(tx: ReadTx) -> Iterator[api.Network]:
     taken = {one.spec.annotations.name for one in tx.networks.find()}
     for word, driver in CHOICES.items():
         name = f"ingress-{word}"
-        if driver in offered(tx) - there and name not in taken:
+        if driver in available_drivers(tx) - there and name not in taken:
             options = api.Driver(options={networks.CARRIER: word})
             spec = api.NetworkSpec(
                 annotations=api.Annotations(name=name), ingress=True, driver_config=options
@@ -104,7 +104,7 @@ def missing_ingress(tx: ReadTx) -> Iterator[api.Network]:
             yield api.Network(spec=spec, driver_state=api.Driver(name=networks.OVERLAY))
 
 
-def ingress_of(tx: ReadTx, service: api.Service) -> api.Network | None:
+def choose_ingress(tx: ReadTx, service: api.Service) -> api.Network | None:
     """The ingress network for its ports: that which it has, unless its tasks cannot be there."""
     found = [one for one in tx.networks.find() if networks.is_ingress(one)]
     if len(found) <= 1:

@@ -18,16 +18,18 @@ from swarmd.store import ReadTx
 from workers.manager.ipam import drivers
 
 VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"
-POOL: Final = "10.0.0.0/8"
-SIZE: Final = 24
+DEFAULT_POOL: Final = "10.0.0.0/8"
+DEFAULT_PREFIX_LENGTH: Final = 24
 _ANY: Final = IPv4Network("0.0.0.0/0")  # with another length: any free one of that size
-SMALLEST: Final = 29  # gateway, node, service and three tasks
+MAX_PREFIX_LENGTH: Final = 29  # gateway, node, service and three tasks
 _SIZE_OF_INGRESS: Final = 20  # all nodes are in it, and all that publish a port
 _FIRST_VXLAN_ID: Final = 4096  # Windows refuses those below
 _LAST_VXLAN_ID: Final = (1 << 24) - 1
 
 
-def allocate(tx: ReadTx, network: api.Network, resting: Collection[api.Network] = ()) -> None:
+def allocate(
+    tx: ReadTx, network: api.Network, recently_removed: Collection[api.Network] = ()
+) -> None:
     """Give it all that an engine needs to make it, as its spec wishes.
 
     Without a wish it gets nothing that the `resting` ones had, while anything else is free.
@@ -39,7 +41,7 @@ def allocate(tx: ReadTx, network: api.Network, resting: Collection[api.Network] 
     others = [one for one in tx.networks.find() if one.id != network.id]
     spec = network.spec
     options = spec.ipam.driver.options
-    carrier = drivers.choose(spec, drivers.offered(tx))
+    carrier = drivers.choose(spec, drivers.available_drivers(tx))
     if carrier == networks.NODES:
         _check_ours(spec)
     ipam = api.IPAMOptions(driver=api.Driver(name="default", options=options))
@@ -47,7 +49,7 @@ def allocate(tx: ReadTx, network: api.Network, resting: Collection[api.Network] 
         subnet = parse(wanted.subnet) if wanted.subnet else _ANY
         if subnet is not None and subnet.network_address == _ANY.network_address:
             known = [*others, api.Network(ipam=ipam)]
-            subnet = _free(tx, spec, known, subnet.prefixlen, resting)
+            subnet = _free(tx, spec, known, subnet.prefixlen, recently_removed)
         else:
             subnet = _checked(wanted.subnet, subnet, others, ipam.configs)
         config = ipam.configs.add(
@@ -64,7 +66,7 @@ def allocate(tx: ReadTx, network: api.Network, resting: Collection[api.Network] 
         config.gateway = str(gateway)
     driver = api.Driver(name=carrier, options=spec.driver_config.options)
     driver.options[VXLAN_IDS] = ",".join(
-        map(str, _vxlan_ids(spec, others, len(ipam.configs), resting))
+        map(str, _vxlan_ids(spec, others, len(ipam.configs), recently_removed))
     )
     network.driver_state.CopyFrom(driver)
     network.ipam.CopyFrom(ipam)
@@ -119,9 +121,9 @@ def _checked(
         raise InvalidArgumentError(
             f"subnet {text}: networks between nodes have no IPv6. Name an IPv4 subnet, or none"
         )
-    if subnet.prefixlen > SMALLEST:
+    if subnet.prefixlen > MAX_PREFIX_LENGTH:
         raise InvalidArgumentError(
-            f"subnet {text} is too small for a network: /{SMALLEST} is the smallest"
+            f"subnet {text} is too small for a network: /{MAX_PREFIX_LENGTH} is the smallest"
         )
     for other, name in [*_given(others), *((one, "this network") for one in _subnets(own))]:
         if subnet.overlaps(other):
@@ -141,8 +143,8 @@ def _free(
 ) -> IPv4Network:
     """A free block of that size, or for 0 of the cluster's."""
     cluster = next(iter(tx.clusters.find()), api.Cluster())
-    pools = [IPv4Network(one) for one in cluster.defaultAddressPool or [POOL]]
-    size = wanted or cluster.subnetSize or SIZE
+    pools = [IPv4Network(one) for one in cluster.defaultAddressPool or [DEFAULT_POOL]]
+    size = wanted or cluster.subnetSize or DEFAULT_PREFIX_LENGTH
     # What a user wishes that has not been given yet is left alone too.
     wishes = (_subnets(one.spec.ipam.configs) for one in others if not one.ipam.configs)
     taken = [subnet for subnet, _ in _given(others)]

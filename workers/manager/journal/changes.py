@@ -11,7 +11,7 @@ from swarmd.api.words import counted
 _INNER = {"container", "restart", "placement", "resources"}
 
 
-def changed(new: api.ServiceSpec, old: api.ServiceSpec) -> str:
+def describe_changes(new: api.ServiceSpec, old: api.ServiceSpec) -> str:
     """image nginx:1 to nginx:2, env, from 2 to 3 replicas; nothing where the specs are alike."""
     return ", ".join(dict.fromkeys(_changes(new, old)))
 

@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 from swarmd.api import times
 from swarmd.api.protos.journal_pb2 import JournalEntry
 
-MOST_NAMED: Final = 50  # tasks of an entry; of more, the count is kept
-MOST_KINDS: Final = 100  # entries of one owner in one go; what is beyond shares one
-WHY_LENGTH: Final = 300
+MAX_LISTED_TASKS: Final = 50  # tasks of an entry; of more, the count is kept
+MAX_ENTRIES_PER_OWNER: Final = 100  # entries of one owner in one go; what is beyond shares one
+MAX_REASON_LENGTH: Final = 300
 VARIOUS: Final = "for various reasons"
 
 
@@ -37,7 +37,7 @@ class Note(NamedTuple):
 Key = tuple[str, str, str, str]
 
 
-class Gathering:
+class EntryBuffer:
     """What was noted since the last time it was taken; of bounded size, whatever happens."""
 
     def __init__(self) -> None:
@@ -50,7 +50,7 @@ class Gathering:
         for note in notes:
             self._add(note, now)
 
-    def take(self) -> dict[str, list[JournalEntry]]:
+    def drain(self) -> dict[str, list[JournalEntry]]:
         """The entries by owner, in the order of their first notes; it is empty then."""
         taken, self._entries = self._entries, {}
         return {owner: list(entries.values()) for owner, entries in taken.items()}
@@ -58,14 +58,14 @@ class Gathering:
     def _add(self, note: Note, now: float) -> None:
         mine = self._entries.setdefault(note.owner_id, {})
         key = (note.what, note.why, note.service_id, note.node_id)
-        if key not in mine and len(mine) >= MOST_KINDS:
+        if key not in mine and len(mine) >= MAX_ENTRIES_PER_OWNER:
             key = (note.what, VARIOUS, note.service_id, "")
         entry = mine.get(key)
         if entry is None:
             entry = mine[key] = _entry(note, key, now)
         if note.task_id:
             entry.task_count += 1
-            if entry.task_count <= MOST_NAMED:
+            if entry.task_count <= MAX_LISTED_TASKS:
                 entry.tasks.add(
                     id=note.task_id,
                     slot=note.slot,
@@ -79,7 +79,7 @@ def _entry(note: Note, key: Key, now: float) -> JournalEntry:
     return JournalEntry(
         at=times.timestamp(now),
         what=what,
-        why=why[:WHY_LENGTH],
+        why=why[:MAX_REASON_LENGTH],
         service_id=service_id,
         service_name=note.service_name,
         node_id=node_id,

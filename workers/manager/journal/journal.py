@@ -15,12 +15,12 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Committed, Event, ReadTx, Select, Store, WatchOverflowError, WriteTx
-from workers.manager.journal import other_notes, task_notes
-from workers.manager.journal.entries import Gathering, Note
-from workers.manager.journal.pages import Ledger, split
+from workers.manager.journal import cluster_notes, task_notes
+from workers.manager.journal.entries import EntryBuffer, Note
+from workers.manager.journal.pages import PageIndex, split
 
 log = get_logger(__name__)
-GATHER_SECONDS: Final = 0.1
+FLUSH_SECONDS: Final = 0.1
 LOST: Final = Note("lost track", "too many changes at once: some decisions are missing here")
 Change = Callable[[WriteTx], JournalPage]
 
@@ -32,14 +32,14 @@ class Journal:
         self._store = store
         self._clock = clock
         self._random = random
-        self._backoff = Backoff(GATHER_SECONDS, 10.0, random)
-        self._gathering = Gathering()
+        self._backoff = Backoff(FLUSH_SECONDS, 10.0, random)
+        self._gathering = EntryBuffer()
         self._some = asyncio.Event()
-        self._ledger = Ledger(())
+        self._ledger = PageIndex(())
 
     async def run(self) -> None:
         """Write down what is decided, until cancelled."""
-        self._ledger = Ledger(self._store.view().journal.find())
+        self._ledger = PageIndex(self._store.view().journal.find())
         async with asyncio.TaskGroup() as group:
             group.create_task(self._write_for_ever())
             while True:
@@ -51,14 +51,14 @@ class Journal:
 
     async def _follow(self) -> None:
         async with self._store.watch(
-            Select(api.Task, where=task_notes.matters),
-            Select(api.Node, where=other_notes.node_matters),
+            Select(api.Task, where=task_notes.is_relevant),
+            Select(api.Node, where=cluster_notes.is_relevant_node_event),
             Select(api.Service),
             Select(Breaker),
             Select(LastBackup),
         ) as watcher:
             async for events in watcher:
-                self._note(told(events, self._store.view()))
+                self._note(derive_notes(events, self._store.view()))
 
     def _note(self, notes: Iterable[Note]) -> None:
         self._gathering.add(notes, self._clock.now())
@@ -68,9 +68,9 @@ class Journal:
     async def _write_for_ever(self) -> None:
         while True:
             await self._some.wait()
-            await self._clock.sleep(GATHER_SECONDS)
+            await self._clock.sleep(FLUSH_SECONDS)
             self._some.clear()
-            await self._write(self._gathering.take())
+            await self._write(self._gathering.drain())
 
     async def _write(self, gathered: dict[str, list[JournalEntry]]) -> None:
         """Add these entries; what is refused is tried again until it is written."""
@@ -90,7 +90,7 @@ class Journal:
             if left:
                 await self._wait(results)
         self._backoff.reset()
-        await self._forget(self._ledger.surplus(gathered))
+        await self._forget(self._ledger.evict(gathered))
 
     def _count(self, results: Iterable[JournalPage | SwarmError]) -> None:
         for result in results:
@@ -99,7 +99,7 @@ class Journal:
 
     def _added(self, owner_id: str, entries: Sequence[JournalEntry], goes_on: bool) -> Change:
         """A new page with these entries, or the owner's last one, if it has room and `goes_on`."""
-        last = self._ledger.last(owner_id) if goes_on else None
+        last = self._ledger.appendable_page(owner_id) if goes_on else None
         new_id = ids.new_id(self._random)
 
         def change(tx: WriteTx) -> JournalPage:
@@ -112,7 +112,7 @@ class Journal:
         return change
 
     async def _forget(self, page_ids: Iterable[str]) -> None:
-        results = await self._store.batch([partial(forget, page_id=one) for one in page_ids])
+        results = await self._store.batch([partial(delete_page, page_id=one) for one in page_ids])
         refused = [result for result in results if isinstance(result, SwarmError)]
         if refused:  # they are counted again by the next leader
             log.warning("cannot delete old journal pages", extra=fields(reason=refused[0]))
@@ -125,26 +125,26 @@ class Journal:
         await self._clock.sleep(seconds)
 
 
-def told(events: Iterable[Event], tx: ReadTx) -> Iterable[Note]:
+def derive_notes(events: Iterable[Event], tx: ReadTx) -> Iterable[Note]:
     """What these events say; those of one transaction are read together."""
     of_tasks: list[Any] = []
     for event in events:
         if isinstance(event, Committed):
-            yield from task_notes.notes(of_tasks, tx)
+            yield from task_notes.describe_transaction(of_tasks, tx)
             of_tasks = []
         elif isinstance(event.object, api.Task):
             of_tasks.append(event)
         elif isinstance(event.object, api.Service):
-            yield from other_notes.of_service(event)
+            yield from cluster_notes.describe_service(event)
         elif isinstance(event.object, api.Node):
-            yield from other_notes.of_node(event)
+            yield from cluster_notes.describe_node(event)
         elif isinstance(event.object, LastBackup):
-            yield from other_notes.of_backup(event)
+            yield from cluster_notes.describe_backup(event)
         else:
-            yield from other_notes.of_breaker(event, tx.services.get(event.object.id))
+            yield from cluster_notes.describe_breaker(event, tx.services.get(event.object.id))
 
 
-def forget(tx: WriteTx, page_id: str) -> None:
+def delete_page(tx: WriteTx, page_id: str) -> None:
     """Delete the page, if it is there still."""
     if tx.journal.get(page_id) is not None:
         tx.journal.delete(page_id)

@@ -11,10 +11,10 @@ from typing import Final
 
 from swarmd.api.protos.journal_pb2 import JournalEntry, JournalPage
 
-OWNER_ENTRIES: Final = 1_000
-OWNER_BYTES: Final = 128 << 10
-ALL_ENTRIES: Final = 50_000
-ALL_BYTES: Final = 8 << 20
+MAX_OWNER_ENTRIES: Final = 1_000
+MAX_OWNER_BYTES: Final = 128 << 10
+MAX_TOTAL_ENTRIES: Final = 50_000
+MAX_TOTAL_BYTES: Final = 8 << 20
 PAGE_BYTES: Final = 4 << 10  # a page that is smaller is written on
 
 
@@ -31,7 +31,7 @@ class _Sum:
         return len(self.pages) > 1 and (self.entries > entries or self.bytes > size)
 
 
-class Ledger:
+class PageIndex:
     """The size of every page that is kept."""
 
     def __init__(self, pages: Iterable[JournalPage]) -> None:
@@ -53,7 +53,7 @@ class Ledger:
             if known is None:
                 each.pages.append(page.id)
 
-    def last(self, owner_id: str) -> str | None:
+    def appendable_page(self, owner_id: str) -> str | None:
         """The owner's newest page, if that has room."""
         owner = self._owners.get(owner_id)
         if owner is None or not owner.pages:
@@ -61,13 +61,13 @@ class Ledger:
         page_id = owner.pages[-1]
         return page_id if self._sizes[page_id][2] < PAGE_BYTES else None
 
-    def surplus(self, owner_ids: Iterable[str]) -> list[str]:
+    def evict(self, owner_ids: Iterable[str]) -> list[str]:
         """The pages that are too many, of these owners and over all; they count no longer."""
         dropped: list[str] = []
         for owner in filter(None, map(self._owners.get, owner_ids)):
-            while owner.exceeds(OWNER_ENTRIES, OWNER_BYTES):
+            while owner.exceeds(MAX_OWNER_ENTRIES, MAX_OWNER_BYTES):
                 dropped.append(self._drop(owner.pages[0]))
-        while self._all.exceeds(ALL_ENTRIES, ALL_BYTES):
+        while self._all.exceeds(MAX_TOTAL_ENTRIES, MAX_TOTAL_BYTES):
             dropped.append(self._drop(self._all.pages[0]))
         return dropped
 

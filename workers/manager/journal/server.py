@@ -15,10 +15,10 @@ from swarmd.api.protos.journal_pb2 import (
 from swarmd.api.protos.journal_pb2_grpc import JournalServicer
 from swarmd.errors import InvalidArgumentError
 from swarmd.store import Committed, Created, Event, Select, Store, Updated
-from workers.manager.journal import reading
+from workers.manager.journal import queries
 
-LIMIT: Final = 100
-MOST: Final = 1_000
+DEFAULT_LIMIT: Final = 100
+MAX_LIMIT: Final = 1_000
 
 
 class JournalApi(JournalServicer):
@@ -31,7 +31,7 @@ class JournalApi(JournalServicer):
         if sum(map(bool, (request.service_id, request.node_id, request.task_id))) > 1:
             raise InvalidArgumentError("give a service, a node or a task, not several of them")
         found = await self._found(request)
-        limit = min(request.limit or LIMIT, MOST)
+        limit = min(request.limit or DEFAULT_LIMIT, MAX_LIMIT)
         return ListJournalResponse(entries=found[-limit:], more=len(found) > limit)
 
     async def WatchJournal(
@@ -42,27 +42,27 @@ class JournalApi(JournalServicer):
         async with self._store.watch(pages, resume_from=resume_from) as watcher:
             yield WatchJournalResponse(version=self._store.version)
             async for events in watcher:
-                for reply in replies(events, request):
+                for reply in build_responses(events, request):
                     yield reply
 
     async def _found(self, request: ListJournalRequest) -> Sequence[JournalEntry]:
         tx = self._store.view()
         if request.service_id:
-            return reading.of_service(tx, request.service_id)
+            return queries.service_entries(tx, request.service_id)
         if request.node_id:
-            return reading.of_node(tx, request.node_id)
+            return queries.node_entries(tx, request.node_id)
         task = tx.tasks.get(request.task_id) if request.task_id else None
         if task is not None and task.service_id:
-            entries = reading.of_service(tx, task.service_id)
-            return reading.of_task(entries, request.task_id, task)
+            entries = queries.service_entries(tx, task.service_id)
+            return queries.task_entries(entries, request.task_id, task)
         # All there is: too long for the loop. What is stored never changes, so a thread may read.
-        everything = await asyncio.to_thread(reading.in_order, tx.journal.find())
+        everything = await asyncio.to_thread(queries.sort_entries, tx.journal.find())
         if not request.task_id:
             return everything
-        return await asyncio.to_thread(reading.of_task, everything, request.task_id, None)
+        return await asyncio.to_thread(queries.task_entries, everything, request.task_id, None)
 
 
-def replies(
+def build_responses(
     events: Sequence[Event], request: WatchJournalRequest
 ) -> Iterator[WatchJournalResponse]:
     """One for each transaction that wrote entries which were asked for."""
@@ -82,4 +82,4 @@ def replies(
 def _is_asked_for(entry: JournalEntry, request: WatchJournalRequest) -> bool:
     if request.service_id and entry.service_id != request.service_id:
         return False
-    return not request.node_id or reading.is_of_node(entry, request.node_id)
+    return not request.node_id or queries.involves_node(entry, request.node_id)

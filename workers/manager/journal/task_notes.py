@@ -23,10 +23,10 @@ _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 _TOLD: Final = frozenset({_ASSIGNED, _ORPHANED})
 _CRASH_LOOPING: Final = 3  # quick failures
 
-Place = tuple[str, int, str]
+SlotKey = tuple[str, int, str]
 
 
-def matters(event: Any) -> bool:
+def is_relevant(event: Any) -> bool:
     """Whether this change of a task may have been a decision."""
     if not isinstance(event, Updated):
         return True
@@ -42,7 +42,7 @@ def matters(event: Any) -> bool:
     return bool(state == _PENDING and status.err and status.err != old.status.err)
 
 
-def notes(changes: Sequence[Any], tx: ReadTx) -> Iterable[Note]:
+def describe_transaction(changes: Sequence[Any], tx: ReadTx) -> Iterable[Note]:
     """What the changes of tasks in one transaction say together; `tx` is the store since then."""
     made = {_place(one.object): one.object for one in changes if isinstance(one, Created)}
     for change in changes:
@@ -54,16 +54,20 @@ def notes(changes: Sequence[Any], tx: ReadTx) -> Iterable[Note]:
         yield _note(task, "created", _why_made(task, tx.services.get(task.service_id)))
 
 
-def _updated(change: Updated[api.Task], made: dict[Place, api.Task], tx: ReadTx) -> Iterable[Note]:
+def _updated(
+    change: Updated[api.Task], made: dict[SlotKey, api.Task], tx: ReadTx
+) -> Iterable[Note]:
     new, old = change.object, change.old
     if count := _new_local_restarts(new, old):
         yield _note(new, "restarted", f"{counted(count, 'time')} by its node, without a manager")
     if new.desired_state > _COMPLETE >= old.desired_state:
         successor = made.pop(_place(new), None) or made.pop((*_place(new)[:2], ""), None)
-        successor = successor or tx.tasks.get(change.why)  # a replacement that was prepared first
+        successor = successor or tx.tasks.get(
+            change.reason
+        )  # a replacement that was prepared first
         yield _stopped(new, successor, tx)
     elif new.status.state == _ASSIGNED > old.status.state:
-        yield _note(new, "placed", change.why)
+        yield _note(new, "placed", change.reason)
     elif new.status.state == _ORPHANED > old.status.state:
         yield _note(new, "orphaned", "its node is gone, or was silent for too long")
     elif new.status.state == _PENDING and new.status.err not in ("", old.status.err):
@@ -116,7 +120,7 @@ def _deleted(task: api.Task, tx: ReadTx) -> Iterable[Note]:
 def _why_made(task: api.Task, service: api.Service | None) -> str:
     if labels.UPDATE in task.annotations.labels:
         return _by_update(task, service)
-    if runs.is_aftermath(task):
+    if runs.is_failure_hook(task):
         return f"run {task.job_iteration.index} failed"
     if services.is_per_node(service):
         return "its node lacks one"
@@ -182,7 +186,7 @@ def _superseded(task: api.Task, service: api.Service) -> str:
     return "another task took its place"
 
 
-def _place(task: api.Task) -> Place:
+def _place(task: api.Task) -> SlotKey:
     return task.service_id, task.slot, task.node_id
 
 

@@ -8,7 +8,7 @@ from typing import Final
 from swarmd import api
 from swarmd.errors import NotFoundError
 
-MOST_BYTES: Final = 1 << 20
+MAX_BYTES: Final = 1 << 20
 # gRPC clients accept 4 MiB in a message by default, and publishers send no more than that.
 _MOST_AT_ONCE: Final = 256 << 10
 
@@ -28,7 +28,7 @@ class Outbox:
         if not messages:
             return
         async with self._changed:
-            await self._changed.wait_for(lambda: self._is_closed or self._bytes < MOST_BYTES)
+            await self._changed.wait_for(lambda: self._is_closed or self._bytes < MAX_BYTES)
             if self._is_closed:
                 raise NotFoundError("subscription", self._id)
             size = sum(message.ByteSize() for message in messages)

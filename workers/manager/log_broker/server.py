@@ -10,12 +10,12 @@ from swarmd import api, ids
 from swarmd.api.protos.logbroker_pb2_grpc import LogBrokerServicer, LogsServicer
 from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
-from swarmd.rpc.authorize import caller
+from swarmd.rpc.authorize import get_caller
 from swarmd.store import Deleted, Select, Store, Updated, Watcher
 from swarmd.store.events import AnyChange
 from workers.manager.log_broker.subscriptions import Subscription
 
-PATIENCE_SECONDS: Final = 30.0
+RESPONSE_TIMEOUT_SECONDS: Final = 30.0
 """How long a node that was asked may say nothing at all."""
 
 _DOWN: Final = api.NodeStatus.State.DOWN
@@ -24,10 +24,10 @@ _DOWN: Final = api.NodeStatus.State.DOWN
 class LogBroker(LogsServicer, LogBrokerServicer):
     """Brings the output of tasks from their nodes to subscribers."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
         self._clock = clock
-        self._random = random
+        self._random = rng
         self._subscriptions: dict[str, Subscription] = {}
         self._listeners: dict[str, _Listener] = {}
 
@@ -72,22 +72,22 @@ class LogBroker(LogsServicer, LogBrokerServicer):
             for event in events:
                 found = getattr(event, "object", None)
                 if isinstance(found, api.Task):
-                    self._ask(subscription, subscription.see(found))
+                    self._ask(subscription, subscription.add_task(found))
                 elif isinstance(found, api.Node):
-                    subscription.done(found.id, f"{self._name(found.id)} is down")
+                    subscription.finish_node(found.id, f"{self._name(found.id)} is down")
 
     async def _give_up_on_silent(self, subscription: Subscription) -> None:
-        await self._clock.sleep(PATIENCE_SECONDS)
+        await self._clock.sleep(RESPONSE_TIMEOUT_SECONDS)
         if not subscription.follow:
-            for node_id in subscription.silent:
-                subscription.done(node_id, f"{self._name(node_id)} does not answer")
+            for node_id in subscription.unresponsive:
+                subscription.finish_node(node_id, f"{self._name(node_id)} does not answer")
 
     def _ask(self, subscription: Subscription, node_ids: Iterable[str]) -> None:
         for node_id in node_ids:
             listener = self._listeners.get(node_id)
             node = self._store.view().nodes.get(node_id)
             if listener is None or (node is not None and node.status.state == _DOWN):
-                subscription.done(node_id, f"{self._name(node_id)} is not available")
+                subscription.finish_node(node_id, f"{self._name(node_id)} is not available")
             if listener is not None:
                 listener.wake()
 
@@ -108,7 +108,7 @@ class LogBroker(LogsServicer, LogBrokerServicer):
         self, request: api.ListenSubscriptionsRequest, context: Any
     ) -> AsyncIterator[api.SubscriptionMessage]:
         """What is asked of the node that calls, and what no longer is; ends with its next call."""
-        node_id = caller(context).node_id
+        node_id = get_caller(context).node_id
         listener = _Listener(node_id, lambda: self._asked_of(node_id))
         earlier = self._listeners.get(node_id)
         self._listeners[node_id] = listener
@@ -126,7 +126,7 @@ class LogBroker(LogsServicer, LogBrokerServicer):
         self, request_iterator: AsyncIterator[api.PublishLogsMessage], context: Any
     ) -> api.PublishLogsResponse:
         """Take one node's output for one subscription, as fast as its subscriber reads it."""
-        node_id = caller(context).node_id
+        node_id = get_caller(context).node_id
         subscription: Subscription | None = None
         failure = f"{self._name(node_id)} stopped sending logs"
         try:
@@ -135,12 +135,12 @@ class LogBroker(LogsServicer, LogBrokerServicer):
                 if message.close:
                     break
                 _check_sender(message, node_id)
-                subscription.hear(node_id, message.messages)
+                subscription.record_progress(node_id, message.messages)
                 await subscription.outbox.put(message.messages)
             failure = ""
         finally:
             if subscription is not None:
-                subscription.done(node_id, failure)
+                subscription.finish_node(node_id, failure)
         return api.PublishLogsResponse()
 
     def _subscription_of(
@@ -160,7 +160,7 @@ class LogBroker(LogsServicer, LogBrokerServicer):
 
     def _lost(self, node_id: str) -> None:
         for subscription in self._asked_of(node_id).values():
-            subscription.done(node_id, f"{self._name(node_id)} disconnected")
+            subscription.finish_node(node_id, f"{self._name(node_id)} disconnected")
 
 
 class _Listener:
@@ -201,7 +201,7 @@ def _selects(subscription: Subscription) -> list[Select[Any]]:
 
     def is_news(event: AnyChange) -> bool:
         is_placed = isinstance(event, Updated) and event.old.node_id == event.object.node_id
-        return not is_placed and subscription.concerns(event.object)
+        return not is_placed and subscription.selects(event.object)
 
     def went_down(event: AnyChange) -> bool:
         is_gone = isinstance(event, Deleted) or event.object.status.state == _DOWN

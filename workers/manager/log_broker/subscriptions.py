@@ -55,7 +55,7 @@ class Subscription:
         return frozenset(self._asked if self.follow else self._unfinished)
 
     @property
-    def silent(self) -> frozenset[str]:
+    def unresponsive(self) -> frozenset[str]:
         """The nodes that have not answered at all."""
         return frozenset(self.nodes - self._heard.keys())
 
@@ -72,12 +72,12 @@ class Subscription:
             message.options.since.CopyFrom(self._heard[node_id])
         return message
 
-    def hear(self, node_id: str, messages: Sequence[api.LogMessage]) -> None:
+    def record_progress(self, node_id: str, messages: Sequence[api.LogMessage]) -> None:
         """Take note of how far the node is."""
         last = self._heard.setdefault(node_id, self.options.since)
         self._heard[node_id] = max([last, *(one.timestamp for one in messages)], key=times.seconds)
 
-    def concerns(self, task: api.Task) -> bool:
+    def selects(self, task: api.Task) -> bool:
         """Whether the task's output was asked for, be it by its node or by itself."""
         return task.id in self._task_ids or task.service_id in self._service_ids
 
@@ -85,11 +85,11 @@ class Subscription:
         """Find the nodes to ask, and give those that are new."""
         new = self._ask(self.selector.node_ids)
         for task in self._tasks(tx):
-            new += self.see(task)
+            new += self.add_task(task)
         self._check_finished()
         return new
 
-    def see(self, task: api.Task) -> list[str]:
+    def add_task(self, task: api.Task) -> list[str]:
         """Take note of a task that it concerns, and give its node, if that is a new one."""
         if task.node_id:
             self._pending.pop(task.id, None)
@@ -97,7 +97,7 @@ class Subscription:
         self._pending[task.id] = f"task {tasks.name(task)} has not been scheduled"
         return []
 
-    def done(self, node_id: str, failure: str = "") -> None:
+    def finish_node(self, node_id: str, failure: str = "") -> None:
         """The node has said all, or cannot: then the failure is told at the end."""
         if node_id not in self.nodes:
             return

@@ -16,7 +16,7 @@ class Lag:
     _since: float = 0.0
     _late: float = 0.0
 
-    def hear(self, version: int, newest: int, now: float) -> None:
+    def update(self, version: int, newest: int, now: float) -> None:
         """It has `version`, and the leader had `newest` when it asked."""
         if version >= newest:
             self.seconds, self._awaited, self._late = 0.0, 0, 0.0

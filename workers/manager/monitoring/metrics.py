@@ -16,7 +16,7 @@ from prometheus_client.registry import Collector
 
 from swarmd import api
 from swarmd.api import breakers, labels, network_addresses, networks, services, tasks
-from swarmd.clock import in_turns
+from swarmd.clock import iter_cooperatively
 from swarmd.store import Created, Deleted, ReadTx, Select, Store, Updated, Watcher
 from workers.manager.ipam import address_pool
 
@@ -106,7 +106,7 @@ class StoreCollector(Collector):
     async def _look(self) -> list[Metric]:
         tx = self._store.view()
         states, running, wanted = Counter[int](), Counter[str](), Counter[str]()
-        async for task in in_turns(tx.tasks.find(), _TASKS_A_TURN):
+        async for task in iter_cooperatively(tx.tasks.find(), _TASKS_A_TURN):
             states[task.status.state] += 1
             running[task.service_id] += tasks.is_running(task)
             wanted[task.service_id] += tasks.is_wanted_job(task) and not tasks.is_terminal(task)
@@ -137,7 +137,7 @@ class StoreCollector(Collector):
 
     def _room(self) -> Iterator[Metric]:
         """Where it has an end."""
-        room = self._store.room
+        room = self._store.quota_usage
         if room.quota:
             told = "How large the managers' store may get."
             yield GaugeMetricFamily("swarm_store_quota_bytes", told, room.quota)
@@ -180,7 +180,7 @@ class StoreCollector(Collector):
             replicas = service.spec.replicated.replicas if replicated else wanted[service.id]
             desired.add_metric(name, replicas)
             runs.add_metric(name, running[service.id])
-            held.add_metric(name, breakers.holds(tx.breakers.get(service.id), service))
+            held.add_metric(name, breakers.suspends(tx.breakers.get(service.id), service))
             restarts.add_metric(name, self._counters.restarts[service.id])
         for (service_id, code), count in self._counters.failures.items():
             if service_id in names:
@@ -198,7 +198,7 @@ def _networks(tx: ReadTx) -> Iterator[Metric]:
     )
     for one in filter(networks.spans_nodes, tx.networks.find()):
         name = [one.spec.annotations.name]
-        used.add_metric(name, address_pool.taken(tx, one.id))
+        used.add_metric(name, address_pool.count_used(tx, one.id))
         size.add_metric(name, network_addresses.size(one))
     yield from (used, size)
 

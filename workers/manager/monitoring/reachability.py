@@ -12,20 +12,20 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api.protos.health_pb2_grpc import HealthStub
-from swarmd.rpc.channel import LIVELY, dial_manager
+from swarmd.rpc.channel import FAST_KEEPALIVE, dial_manager
 from swarmd.security.certificates import NodeCertificates
 from workers.manager.apis.health import RAFT, VERSION, ServingStatus
 
 _ANSWER_SECONDS: Final = 3.0  # for a handshake too, on a network that is slow and loses some
 # A manager that comes back is seen soon: a connection from before a partition is dropped by then.
 _SOON: Final = {
-    **LIVELY,
+    **FAST_KEEPALIVE,
     "grpc.min_reconnect_backoff_ms": 4_000,  # the time for a connection, in fact
     "grpc.max_reconnect_backoff_ms": 1_000,
 }
 
 
-class Reach:
+class HealthProber:
     """A connection to each manager that was asked, kept from one question to the next."""
 
     def __init__(self, own: Callable[[], NodeCertificates]) -> None:
@@ -44,7 +44,7 @@ class Reach:
     ) -> None:
         await self._keep(())
 
-    async def ask(self, addresses: Collection[str]) -> Mapping[str, int | None]:
+    async def probe(self, addresses: Collection[str]) -> Mapping[str, int | None]:
         """The addresses where a manager answers in time that its part of the quorum serves.
 
         With each, the version that its copy of the store has; None of a manager that does not say.

@@ -10,7 +10,7 @@ _LOOK_SECONDS: Final = 2.0
 _JUMP_SECONDS: Final = 1.0
 
 
-class WallClock:
+class ClockJumpMonitor:
     """Held against the time that only goes forward."""
 
     def __init__(self, clock: Clock) -> None:

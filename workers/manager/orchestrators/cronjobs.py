@@ -17,7 +17,7 @@ from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, Select, Store, Updated, WriteTx, by
-from workers.manager.orchestrators import news
+from workers.manager.orchestrators import event_filters
 from workers.manager.orchestrators.loop import TimedLoop
 
 log = get_logger(__name__)
@@ -35,21 +35,21 @@ class CronJobs(TimedLoop):
     def selects(self) -> Sequence[Select[Any]]:
         return (Select(api.Service, where=_matters),)
 
-    async def look(self) -> None:
+    async def resync(self) -> None:
         mine = (one.id for one in self.store.view().services.find() if is_for_swarm_cronjob(one))
         self._wake_at = dict.fromkeys(mine, 0.0)
 
-    def note(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         if isinstance(event, Created | Updated | Deleted):
             self._wake_at[event.object.id] = 0.0
 
     async def wait_due(self) -> None:
         await self.wait_until(min(self._wake_at.values(), default=None))
 
-    async def act(self) -> None:
+    async def reconcile(self) -> None:
         now = self.clock.now()
         to_run = []
-        set_by = self.clock_set_by()
+        set_by = self.detect_clock_jump()
         for service_id in [one for one, at in self._wake_at.items() if at <= now or set_by]:
             service = self.store.view().services.get(service_id)
             schedule = _schedule_of(service)
@@ -58,7 +58,9 @@ class CronJobs(TimedLoop):
                 self._dealt_with.pop(service_id, None)
                 continue
             if self._is_due(service, schedule, now):
-                to_run.append(partial(run, service_id=service_id, replicas=schedule.replicas))
+                to_run.append(
+                    partial(trigger_run, service_id=service_id, replicas=schedule.replicas)
+                )
             self._dealt_with[service_id] = schedule.text, now
             following = schedule.next_after(now)
             self._wake_at[service_id] = float("inf") if following is None else following
@@ -70,14 +72,14 @@ class CronJobs(TimedLoop):
         if text != schedule.text:
             known = times.seconds(service.meta.updated_at)
         due = schedule.next_after(max(known, now - LATE_SECONDS))
-        if due is None or due > now or runs_itself(self.store.view().services.find()):
+        if due is None or due > now or is_swarm_cronjob_deployed(self.store.view().services.find()):
             return False
         found = self.store.view().tasks.find(by.service(service.id))
         at_work = any(tasks.is_wanted(one) and not tasks.is_terminal(one) for one in found)
         return not (at_work and schedule.overlap is Overlap.SKIP)
 
 
-def runs_itself(found: Iterable[api.Service]) -> bool:
+def is_swarm_cronjob_deployed(found: Iterable[api.Service]) -> bool:
     """Whether swarm-cronjob is among these services."""
     return any(
         (name := images.image_name(one.spec.task.container.image)) is not None
@@ -87,7 +89,7 @@ def runs_itself(found: Iterable[api.Service]) -> bool:
     )
 
 
-def run(tx: WriteTx, service_id: str, replicas: int) -> api.Service | None:
+def trigger_run(tx: WriteTx, service_id: str, replicas: int) -> api.Service | None:
     """Update it so that its tasks start anew; the spec to roll back to stays its owner's."""
     if not is_for_swarm_cronjob(tx.services.get(service_id)):
         return None
@@ -111,4 +113,4 @@ def _schedule_of(service: api.Service | None) -> Schedule | None:
 
 
 def _matters(event: Any) -> bool:
-    return is_for_swarm_cronjob(event.object) and news.is_service_news(event)
+    return is_for_swarm_cronjob(event.object) and event_filters.is_service_change(event)

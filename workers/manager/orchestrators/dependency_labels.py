@@ -10,7 +10,7 @@ from typing import Any
 
 from swarmd import api
 from swarmd.api import labels, tasks
-from swarmd.clock import Clock, in_turns
+from swarmd.clock import Clock, iter_cooperatively
 from swarmd.store import Created, Event, ReadTx, Select, Store, Updated, WriteTx, by
 from workers.manager.orchestrators.loop import Loop
 
@@ -29,19 +29,19 @@ class DependencyLabels(Loop):
             Select(api.Task, {Created}, lambda event: _is_stale(self.store.view(), event.object)),
         )
 
-    async def look(self) -> None:
+    async def resync(self) -> None:
         self._to_check = list(self.store.view().tasks.find())
 
-    def note(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         if isinstance(event, Created):
             self._to_check.append(event.object)
         elif isinstance(event, Updated):
             self._to_check += self.store.view().tasks.find(by.service(event.object.id))
 
-    async def act(self) -> None:
+    async def reconcile(self) -> None:
         to_check, self._to_check = self._to_check, []
         tx = self.store.view()
-        stale = [task.id async for task in in_turns(to_check) if _is_stale(tx, task)]
+        stale = [task.id async for task in iter_cooperatively(to_check) if _is_stale(tx, task)]
         await self.commit([partial(_copy_label, task_id=task_id) for task_id in stale])
 
 

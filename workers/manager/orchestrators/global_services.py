@@ -7,7 +7,7 @@ from typing import Any
 
 from swarmd import api, ids
 from swarmd.api import labels, nodes, options, services, tasks
-from swarmd.clock import Clock, in_turns
+from swarmd.clock import Clock, iter_cooperatively
 from swarmd.store import (
     Created,
     Deleted,
@@ -18,17 +18,17 @@ from swarmd.store import (
     Updated,
     WriteTx,
     by,
-    the_cluster,
+    get_cluster,
 )
 from workers.manager.orchestrators import (
+    event_filters,
     new_task,
-    news,
     recovery,
     restart_policy,
     restarts,
     slots,
+    start_order,
     updater,
-    waiting,
 )
 from workers.manager.orchestrators.loop import Change, Loop
 from workers.manager.orchestrators.slots import Slot
@@ -52,20 +52,20 @@ class GlobalServices(Loop):
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
-            Select(api.Service, where=news.of_service(services.is_global)),
+            Select(api.Service, where=event_filters.service_filter(services.is_global)),
             Select(api.Task, where=self._matters),
-            Select(api.Node, where=news.is_node_news),
+            Select(api.Node, where=event_filters.is_node_change),
         )
 
-    async def look(self) -> None:
+    async def resync(self) -> None:
         tx = self.store.view()
-        unfinished = await recovery.unfinished(tx, services.is_global)
+        unfinished = await recovery.find_missed_restarts(tx, services.is_global)
         self._to_restart.update(dict.fromkeys(task.id for task in unfinished))
         mine = [service.id for service in tx.services.find() if services.is_global(service)]
         self._global = dict.fromkeys(mine)
         self._services.update(self._global)
 
-    def note(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         if not isinstance(event, Created | Updated | Deleted):
             return
         one = event.object
@@ -83,15 +83,15 @@ class GlobalServices(Loop):
         else:
             self._nodes[one.id] = None
 
-    async def act(self) -> None:
+    async def reconcile(self) -> None:
         noted = (self._to_restart, self._services, self._nodes, self._gone)
         self._to_restart, self._services, self._nodes, self._gone = {}, {}, {}, {}
         to_restart, all_services, all_nodes, gone = noted
         await self.commit([partial(delete, task_id=task_id) for task_id in gone])
-        change = partial(restart_global, now=self.clock.now(), random=self.random)
+        change = partial(restart_global, now=self.clock.now(), random=self.rng)
         await self.commit([partial(change, task_id=task_id) for task_id in to_restart])
         await self._reconcile_nodes(all_nodes)
-        async for service_id in in_turns(all_services, 1):
+        async for service_id in iter_cooperatively(all_services, 1):
             await self._reconcile(service_id)
 
     async def _reconcile(self, service_id: str) -> None:
@@ -100,7 +100,7 @@ class GlobalServices(Loop):
         if service is not None and not services.is_global(service):
             return
         if service is not None:
-            await self.commit(plan_service(tx, service, self.clock.now(), self.random))
+            await self.commit(plan_service(tx, service, self.clock.now(), self.rng))
         self._updates.request(service_id)
 
     async def _reconcile_nodes(self, node_ids: Collection[str]) -> None:
@@ -110,7 +110,7 @@ class GlobalServices(Loop):
         found = list(filter(None, map(tx.services.get, self._global)))
         changes: list[Change] = []
         for node in filter(None, map(tx.nodes.get, node_ids)):
-            changes += plan_node(tx, node, found, self.clock.now(), self.random)
+            changes += plan_node(tx, node, found, self.clock.now(), self.rng)
         await self.commit(changes)
         for service in found:
             if options.of_service(service.spec).depends_on:  # it may have resumed an old version
@@ -119,20 +119,20 @@ class GlobalServices(Loop):
     def _matters(self, event: Any) -> bool:
         if isinstance(event, Deleted):
             return tasks.is_wanted(event.object)
-        return news.may_need_restart(event)
+        return event_filters.may_need_restart(event)
 
 
 def plan_service(tx: ReadTx, service: api.Service, now: float, random: Random) -> list[Change]:
     """What this service needs on every node; what is there but outdated, the updater replaces."""
     grouped = slots.by_node(tx.tasks.find(by.service(service.id)))
-    template = new_task.template(service, the_cluster(tx), now)
+    template = new_task.template(service, get_cluster(tx), now)
     changes: list[Change] = []
     for node in tx.nodes.find():
         there = grouped.pop(node.id, [])
-        slot = restart_policy.filling(there, service)
+        slot = restart_policy.occupants(there, service)
         if not nodes.can_keep_tasks(node) or not fit.satisfies(service.spec.task, node):
-            changes += [partial(_evict, task_id=task.id) for task in slots.wanted(slot)]
-        elif not slot and fit.takes_updates(service.spec.task, node):
+            changes += [partial(_evict, task_id=task.id) for task in slots.desired(slot)]
+        elif not slot and fit.accepts_updates(service.spec.task, node):
             changes.append(_add(tx, template, node, there, random))
     for left in grouped.values():
         changes += _shut_down(left)
@@ -152,19 +152,21 @@ def plan_node(
     for service in found:
         slot = [task for task in there if task.service_id == service.id]
         if not nodes.can_keep_tasks(node):
-            changes += [partial(_evict, task_id=task.id) for task in slots.wanted(slot)]
-        elif fit.takes_updates(service.spec.task, node):
-            clean, superseded = _sort(tx, restart_policy.filling(slot, service), service, node)
+            changes += [partial(_evict, task_id=task.id) for task in slots.desired(slot)]
+        elif fit.accepts_updates(service.spec.task, node):
+            clean, superseded = _sort(tx, restart_policy.occupants(slot, service), service, node)
             changes += _shut_down(superseded)
             if not clean:
-                template = new_task.template(service, the_cluster(tx), now)
+                template = new_task.template(service, get_cluster(tx), now)
                 add = _add(tx, template, node, slot, random)
                 known = frozenset(task.id for task in slot)
-                changes.append(partial(succeed, add=add, template=template, node=node, known=known))
+                changes.append(
+                    partial(add_unless_replaced, add=add, template=template, node=node, known=known)
+                )
     return changes
 
 
-def succeed(
+def add_unless_replaced(
     tx: WriteTx, add: Change, template: api.Task, node: api.Node, known: Collection[str]
 ) -> Any:
     """Add the task, unless the updater put one of its own there meanwhile."""
@@ -183,7 +185,7 @@ def restart_global(tx: WriteTx, task_id: str, now: float, random: Random) -> api
         return None
     if not recovery.needs_restart(tx, task) or affinity.keep_for_node(tx, task):
         return None
-    if not fit.takes_updates(service.spec.task, tx.nodes.get(task.node_id)):
+    if not fit.accepts_updates(service.spec.task, tx.nodes.get(task.node_id)):
         return updater.shut_down(tx, task_id)
     return restarts.restart(tx, task_id, now, random)
 
@@ -200,7 +202,7 @@ def _sort(tx: ReadTx, filling: Slot, service: api.Service, node: api.Node) -> tu
     dirty = [
         task
         for task in filling
-        if is_dirty(service, task, node) and not waiting.keeps_version(tx, service, task)
+        if is_dirty(service, task, node) and not start_order.keeps_version(tx, service, task)
     ]
     clean = [task for task in filling if task not in dirty]
     # An old task that runs until its replacement is prepared is stopped by DelayedStarts.
@@ -215,7 +217,7 @@ def _add(tx: ReadTx, template: api.Task, node: api.Node, before: Slot, random: R
         template=template,
         task_id=ids.new_id(random),
         node_id=node.id,
-        waits=restarts.any_stops_still(tx, before),
+        waits=restarts.any_stopping(tx, before),
         history=before,
     )
 

@@ -33,7 +33,7 @@ class JobPlan:
     shut_down: list[api.Task] = field(default_factory=list)
 
 
-def replicated(
+def plan_replicated(
     service: api.Service, found: Sequence[api.Task], there: ReadTable[api.Node]
 ) -> JobPlan:
     """Plan up to max_concurrent tasks at once, until there are total_completions."""
@@ -42,17 +42,19 @@ def replicated(
     grouped = slots.by_number(current)
     ended = [task for task in current if _has_failed(task) or _is_stranded(task, there)]
     plan.restart = ended
-    given_up = [task for task in ended if not restart_policy.is_restarted(task, grouped[task.slot])]
+    given_up = [
+        task for task in ended if not restart_policy.should_restart(task, grouped[task.slot])
+    ]
     at_work = sum(map(_is_at_work, current)) - len(given_up)
     spec = service.spec.replicated_job
     free = (number for number in range(spec.total_completions) if number not in grouped)
     at_once = min(spec.max_concurrent, spec.total_completions)
-    if at_once <= services.MOST_TASKS:  # an older release accepted more: such a job gets no tasks
+    if at_once <= services.MAX_TASKS:  # an older release accepted more: such a job gets no tasks
         plan.new_slots = list(islice(free, max(0, at_once - at_work)))
     return plan
 
 
-def global_job(
+def plan_global(
     service: api.Service, found: Sequence[api.Task], all_nodes: Iterable[api.Node]
 ) -> JobPlan:
     """Plan one run on each node that can take tasks and meets the constraints."""
@@ -95,8 +97,8 @@ def is_stalled(service: api.Service, found: Sequence[api.Task], there: ReadTable
 def plan(service: api.Service, found: Sequence[api.Task], there: ReadTable[api.Node]) -> JobPlan:
     """What a job of either kind lacks."""
     if services.is_replicated_job(service):
-        return replicated(service, found, there)
-    return global_job(service, found, there.find())
+        return plan_replicated(service, found, there)
+    return plan_global(service, found, there.find())
 
 
 def result(service: api.Service, found: Sequence[api.Task], lacks: JobPlan) -> str | None:
@@ -127,7 +129,7 @@ def _failure(slot: Slot) -> str:
 
 def _current(service: api.Service, found: Sequence[api.Task]) -> tuple[Slot, JobPlan]:
     iteration = services.job_iteration(service)
-    mine = [task for task in found if tasks.is_of_job(task) and not runs.is_aftermath(task)]
+    mine = [task for task in found if tasks.is_of_job(task) and not runs.is_failure_hook(task)]
     old = [task for task in mine if task.job_iteration.index != iteration]
     current = [task for task in mine if task.job_iteration.index == iteration]
     if runs.has_schedule(service):  # its earlier runs are kept for a while: the reaper knows

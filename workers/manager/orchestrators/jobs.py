@@ -13,15 +13,22 @@ from typing import Any
 from swarmd import api, ids
 from swarmd.api import labels, runs, services, tasks
 from swarmd.clock import Clock
-from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, by, the_cluster
-from workers.manager.orchestrators import job_plan, new_task, news, restarts, slots, updater
+from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, by, get_cluster
+from workers.manager.orchestrators import (
+    event_filters,
+    job_plan,
+    new_task,
+    restarts,
+    slots,
+    updater,
+)
+from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.job_plan import JobPlan
 from workers.manager.orchestrators.loop import Change
-from workers.manager.orchestrators.portions import PortionLoop
 from workers.manager.orchestrators.removals import remove
 
 
-class Jobs(PortionLoop):
+class Jobs(BatchLoop):
     """Both kinds of jobs: makes the tasks that lack, restarts the failed, clears old iterations."""
 
     def __init__(self, store: Store, clock: Clock, random: Random) -> None:
@@ -30,18 +37,18 @@ class Jobs(PortionLoop):
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
-            Select(api.Service, where=news.of_service(services.is_job)),
-            Select(api.Task, where=news.is_end_in_job),
-            Select(api.Node, actions={Updated}, where=news.is_node_lost),
+            Select(api.Service, where=event_filters.service_filter(services.is_job)),
+            Select(api.Task, where=event_filters.is_job_task_exit),
+            Select(api.Node, actions={Updated}, where=event_filters.is_node_lost),
         )
 
-    async def look(self) -> None:
+    async def resync(self) -> None:
         mine = [
             service for service in self.store.view().services.find() if services.is_job(service)
         ]
         self._to_reconcile.update(dict.fromkeys(service.id for service in mine))
 
-    def note(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         if not isinstance(event, Created | Updated | Deleted):
             return
         one = event.object
@@ -51,25 +58,25 @@ class Jobs(PortionLoop):
         else:
             self._to_reconcile[one.id if isinstance(one, api.Service) else one.service_id] = None
 
-    async def act(self) -> None:
+    async def reconcile(self) -> None:
         to_reconcile, self._to_reconcile = self._to_reconcile, {}
         for service_id in to_reconcile:
             tx = self.store.view()
             service = tx.services.get(service_id)
             if service is not None and services.is_job(service):
-                self.plan(service_id, changes(tx, service, self.clock.now(), self.random))
-        await self.go_on()
+                self.plan(service_id, plan_changes(tx, service, self.clock.now(), self.rng))
+        await self.commit_batches()
 
 
-def changes(tx: ReadTx, service: api.Service, now: float, random: Random) -> Iterator[Change]:
+def plan_changes(tx: ReadTx, service: api.Service, now: float, random: Random) -> Iterator[Change]:
     """What brings the job on."""
     found = tx.tasks.find(by.service(service.id))
-    if runs.rests(service):
-        left = (one for one in found if tasks.is_wanted_job(one) and not runs.is_aftermath(one))
+    if runs.is_idle(service):
+        left = (one for one in found if tasks.is_wanted_job(one) and not runs.is_failure_hook(one))
         yield from map(_shut_down, left)
         return
     plan = job_plan.plan(service, found, tx.nodes)
-    template = new_task.template(service, the_cluster(tx), now)
+    template = new_task.template(service, get_cluster(tx), now)
     restart = partial(restarts.restart, now=now, random=random)
     yield from _new(tx, plan, template, found, random)
     yield from map(_shut_down, plan.shut_down)
@@ -95,7 +102,7 @@ def _new(
         blocking = (
             task for task in before if scheduled or task.job_iteration == template.job_iteration
         )
-        waits = restarts.any_stops_still(tx, blocking)
+        waits = restarts.any_stopping(tx, blocking)
         return partial(
             new_task.create,
             template=template,

@@ -36,7 +36,7 @@ class Loop(ABC):
     def __init__(self, store: Store, clock: Clock, random: Random) -> None:
         self.store = store
         self.clock = clock
-        self.random = random
+        self.rng = random
         self._backoff = Backoff(_FIRST_RETRY_SECONDS, _RETRY_CEILING_SECONDS, random)
         self._again = False
 
@@ -45,17 +45,17 @@ class Loop(ABC):
         await self.store.follow(self._look_and_serve, *self.selects())
 
     async def _look_and_serve(self, watcher: Watcher) -> None:
-        await self.look()
+        await self.resync()
         await self.serve(watcher)
 
     async def serve(self, watcher: Watcher) -> None:
         self.wake()
         while True:
-            if watcher.has_news or not self._again:
+            if watcher.has_pending or not self._again:
                 for event in await watcher.next():
-                    self.note(event)
+                    self.handle_event(event)
             self._again = False
-            await self.act()
+            await self.reconcile()
 
     async def commit(self, changes: Sequence[Change]) -> list[Any]:
         """Make the changes; what is refused is tried again once the back-off ran."""
@@ -68,7 +68,7 @@ class Loop(ABC):
         details = fields(loop=self, changes=len(refused), reason=refused[0], retry_seconds=seconds)
         log.warning("the store refused changes", extra=details)
         await self.clock.sleep(seconds)
-        await self.look()
+        await self.resync()
         self.wake()
         return results
 
@@ -81,15 +81,15 @@ class Loop(ABC):
         """What to watch."""
 
     @abstractmethod
-    async def look(self) -> None:
+    async def resync(self) -> None:
         """Note all that is to be done, from the store as it is; what changes meanwhile is news."""
 
     @abstractmethod
-    def note(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         """Note what this change asks for."""
 
     @abstractmethod
-    async def act(self) -> None:
+    async def reconcile(self) -> None:
         """Do what is noted."""
 
     def __str__(self) -> str:
@@ -114,7 +114,7 @@ class TimedLoop(Loop):
         self.wake()
         async for events in watcher:
             for event in events:
-                self.note(event)
+                self.handle_event(event)
             self.wake()
 
     def wake(self) -> None:
@@ -127,7 +127,7 @@ class TimedLoop(Loop):
             moment = min(max(0.0, moment - self.clock.now()), _LOOK_SECONDS)
         await wait_event(self.due, self.clock, moment)
 
-    def clock_set_by(self) -> float:
+    def detect_clock_jump(self) -> float:
         """So many seconds since this was asked last; 0 where it just went on.
 
         After that, moments that were noted before may be far off.
@@ -140,7 +140,7 @@ class TimedLoop(Loop):
         while True:
             await self.wait_due()
             self.due.clear()
-            await self.act()
+            await self.reconcile()
 
     @abstractmethod
     async def wait_due(self) -> None:

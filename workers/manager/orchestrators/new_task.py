@@ -10,7 +10,7 @@ from typing import Final
 from swarmd import api
 from swarmd.api import breakers, labels, services, tasks, times
 from swarmd.store import ReadTx, WriteTx
-from workers.manager.orchestrators import slots, waiting
+from workers.manager.orchestrators import slots, start_order
 from workers.manager.placement import affinity
 
 UPDATE_LABEL: Final = labels.UPDATE
@@ -29,7 +29,7 @@ def template(service: api.Service, cluster: api.Cluster | None, now: float) -> a
             state=api.TaskState.NEW, timestamp=times.timestamp(now), message=CREATED
         ),
         endpoint=api.Endpoint(spec=spec.endpoint if spec.HasField("endpoint") else None),
-        desired_state=goal(service),
+        desired_state=target_state(service),
         log_driver=_log_driver(spec.task, cluster),
     )
     if service.HasField("spec_version"):
@@ -70,7 +70,7 @@ def create(
     made = from_template(template, task_id, slot=slot, node_id=node_id)
     if history:
         inherit(tx, made, _predecessor(tx, service, history), service)
-    if waits or breakers.holds(tx.breakers.get(service.id), service):
+    if waits or breakers.suspends(tx.breakers.get(service.id), service):
         made.desired_state = api.TaskState.READY
     return put(tx, made, service)
 
@@ -78,12 +78,12 @@ def create(
 def _predecessor(tx: ReadTx, service: api.Service, history: Sequence[api.Task]) -> api.Task:
     """Return the slot's newest task, or the older one that kept running after a failed update."""
     last = max(history, key=lambda task: (tasks.is_running(task), tasks.since(task)))
-    return last if waiting.outlasts_failed_update(tx, service, last) else slots.newest(history)
+    return last if start_order.outlasts_failed_update(tx, service, last) else slots.newest(history)
 
 
 def inherit(tx: ReadTx, task: api.Task, previous: api.Task, service: api.Service) -> None:
     """Make a new task continue from the previous task of its slot."""
-    if waiting.keeps_version(tx, service, previous):
+    if start_order.keeps_version(tx, service, previous):
         for name in ("spec", "spec_version", "service_annotations", "log_driver"):
             task.ClearField(name)
             if previous.HasField(name):
@@ -92,7 +92,7 @@ def inherit(tx: ReadTx, task: api.Task, previous: api.Task, service: api.Service
         if previous.endpoint.HasField("spec"):
             task.endpoint.spec.CopyFrom(previous.endpoint.spec)
     affinity.inherit(task, previous)
-    waiting.mark_start_reason(task, previous, service)
+    start_order.mark_start_reason(task, previous, service)
 
 
 def put(tx: WriteTx, made: api.Task, service: api.Service) -> api.Task:
@@ -101,7 +101,7 @@ def put(tx: WriteTx, made: api.Task, service: api.Service) -> api.Task:
     Watchers see both states, as ever; the store writes one row in one commit, and not two. It waits
     in READY for those that its service depends on.
     """
-    if waiting.blocking(tx, service, made):
+    if start_order.blocking_dependencies(tx, service, made):
         made.desired_state = api.TaskState.READY
     task = tx.tasks.create(made)
     if services.needs_allocation(service):
@@ -112,7 +112,7 @@ def put(tx: WriteTx, made: api.Task, service: api.Service) -> api.Task:
     return tx.tasks.update(own)
 
 
-def goal(service: api.Service) -> api.TaskState.ValueType:
+def target_state(service: api.Service) -> api.TaskState.ValueType:
     """What its tasks are to reach in the end."""
     return api.TaskState.COMPLETE if services.is_job(service) else api.TaskState.RUNNING
 
@@ -122,7 +122,7 @@ def mark_update(task: api.Task, service: api.Service) -> None:
     task.annotations.labels[UPDATE_LABEL] = str(service.spec_version.index)
 
 
-def is_of_update(task: api.Task, service: api.Service) -> bool:
+def belongs_to_update(task: api.Task, service: api.Service) -> bool:
     """The service's update, the one of its update status, made it."""
     if task.annotations.labels.get(UPDATE_LABEL) != str(service.spec_version.index):
         return False

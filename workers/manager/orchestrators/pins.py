@@ -31,10 +31,10 @@ class Pins(Loop):
             Select(api.Node, {Updated}, _may_complete_upgrade),
         )
 
-    async def look(self) -> None:
+    async def resync(self) -> None:
         self._reconcile_all()
 
-    def note(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         if not isinstance(event, Created | Updated | Deleted):
             return
         if isinstance(event.object, api.Task):
@@ -45,7 +45,7 @@ class Pins(Loop):
         else:
             self._reconcile_all()
 
-    async def act(self) -> None:
+    async def reconcile(self) -> None:
         changes, self._changes = self._changes, []
         await self.commit(changes)
 
@@ -86,7 +86,7 @@ def _may_complete_upgrade(event: Any) -> bool:
 
 
 def _store_pin(tx: WriteTx, task: api.Task) -> None:
-    if not affinity.has_pins(tx.services.get(task.service_id)) or runs.is_aftermath(task):
+    if not affinity.has_pins(tx.services.get(task.service_id)) or runs.is_failure_hook(task):
         return
     pin_id = affinity.pin_id(task)
     stored = tx.pins.get(pin_id)

@@ -9,29 +9,29 @@ from collections.abc import Callable
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.clock import in_turns
+from swarmd.clock import iter_cooperatively
 from swarmd.store import ReadTx
 
-Owns = Callable[[api.Service | None], bool]
+ServiceFilter = Callable[[api.Service | None], bool]
 
 
-async def abandoned(tx: ReadTx) -> list[api.Task]:
+async def find_abandoned(tx: ReadTx) -> list[api.Task]:
     """Tasks of services that were removed, which nobody has told to go."""
     return [
         task
-        async for task in in_turns(tx.tasks.find())
+        async for task in iter_cooperatively(tx.tasks.find())
         if tasks.is_of_service(task)
         and task.desired_state < api.TaskState.REMOVE
         and tx.services.get(task.service_id) is None
     ]
 
 
-async def unfinished(tx: ReadTx, owns: Owns) -> list[api.Task]:
+async def find_missed_restarts(tx: ReadTx, owns: ServiceFilter) -> list[api.Task]:
     """Tasks of those services that are wanted still, and ended or lost their node."""
     known = {service.id for service in tx.services.find() if owns(service)}
     return [
         task
-        async for task in in_turns(tx.tasks.find() if known else ())
+        async for task in iter_cooperatively(tx.tasks.find() if known else ())
         if task.service_id in known and needs_restart(tx, task)
     ]
 

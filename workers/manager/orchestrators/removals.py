@@ -22,16 +22,16 @@ class Removals(Loop):
     def selects(self) -> Sequence[Select[Any]]:
         return (Select(api.Service, actions={Deleted}),)
 
-    async def look(self) -> None:
-        abandoned = await recovery.abandoned(self.store.view())
+    async def resync(self) -> None:
+        abandoned = await recovery.find_abandoned(self.store.view())
         self._to_remove.update(dict.fromkeys(task.id for task in abandoned))
 
-    def note(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         if isinstance(event, Deleted):
             left = self.store.view().tasks.find(by.service(event.object.id))
             self._to_remove.update(dict.fromkeys(task.id for task in left))
 
-    async def act(self) -> None:
+    async def reconcile(self) -> None:
         to_remove, self._to_remove = self._to_remove, {}
         await self.commit([partial(remove, task_id=task_id) for task_id in to_remove])
 

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from swarmd import api, ids
 from swarmd.api import images, nodes, services, tasks
-from swarmd.clock import Clock, in_turns
+from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import (
     Created,
@@ -19,11 +19,18 @@ from swarmd.store import (
     Updated,
     WriteTx,
     by,
-    the_cluster,
+    get_cluster,
 )
-from workers.manager.orchestrators import new_task, news, recovery, restart_policy, restarts, slots
+from workers.manager.orchestrators import (
+    event_filters,
+    new_task,
+    recovery,
+    restart_policy,
+    restarts,
+    slots,
+)
+from workers.manager.orchestrators.batch_loop import BatchLoop
 from workers.manager.orchestrators.loop import Change
-from workers.manager.orchestrators.portions import PortionLoop
 from workers.manager.orchestrators.removals import remove
 from workers.manager.orchestrators.slots import Slot
 from workers.manager.orchestrators.updater import Updater
@@ -32,7 +39,7 @@ from workers.manager.placement import affinity
 log = get_logger(__name__)
 
 
-class Replicated(PortionLoop):
+class Replicated(BatchLoop):
     """Fills missing slots, empties surplus ones, and replaces what ended or lost its node."""
 
     def __init__(self, store: Store, clock: Clock, random: Random, updater: Updater) -> None:
@@ -44,19 +51,19 @@ class Replicated(PortionLoop):
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
-            Select(api.Service, where=news.of_service(services.is_replicated)),
+            Select(api.Service, where=event_filters.service_filter(services.is_replicated)),
             Select(api.Task, where=self._matters),
             Select(api.Node, where=_affects_tasks),
         )
 
-    async def look(self) -> None:
+    async def resync(self) -> None:
         tx = self.store.view()
-        unfinished = await recovery.unfinished(tx, services.is_replicated)
+        unfinished = await recovery.find_missed_restarts(tx, services.is_replicated)
         self._to_restart.update(dict.fromkeys(task.id for task in unfinished))
         mine = [service.id for service in tx.services.find() if services.is_replicated(service)]
         self._to_reconcile.update(dict.fromkeys(mine))
 
-    def note(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         if not isinstance(event, Created | Updated | Deleted):
             return
         one = event.object
@@ -72,18 +79,18 @@ class Replicated(PortionLoop):
         elif recovery.needs_restart(self.store.view(), one):
             self._to_restart[one.id] = None
 
-    async def act(self) -> None:
+    async def reconcile(self) -> None:
         await self._restart()
         to_reconcile, self._to_reconcile = self._to_reconcile, {}
-        async for service_id in in_turns(to_reconcile, 1):
+        async for service_id in iter_cooperatively(to_reconcile, 1):
             await self._reconcile(service_id)
-        await self.go_on()
+        await self.commit_batches()
 
     async def _restart(self) -> None:
         to_restart, self._to_restart = self._to_restart, {}
         if to_restart:
             now = self.clock.now()
-            change = partial(restart_replicated, now=now, random=self.random)
+            change = partial(restart_replicated, now=now, random=self.rng)
             await self.commit([partial(change, task_id=task_id) for task_id in to_restart])
             tx = self.store.view()
             for task in filter(None, map(tx.tasks.get, to_restart)):
@@ -96,13 +103,13 @@ class Replicated(PortionLoop):
         if service is None:
             self.plan(service_id, ())
         elif services.is_replicated(service):
-            if service.spec.replicated.replicas > services.MOST_TASKS:
-                details = fields(service=service.id, limit=services.MOST_TASKS)
+            if service.spec.replicated.replicas > services.MAX_TASKS:
+                details = fields(service=service.id, limit=services.MAX_TASKS)
                 log.warning("service has too many tasks: scale it down", extra=details)
             there = await _sort(tx.tasks.find(by.service(service.id)), service)
-            self.plan(service_id, plan(tx, service, there, self.clock.now(), self.random))
+            self.plan(service_id, plan(tx, service, there, self.clock.now(), self.rng))
 
-    def finished(self, service_id: str) -> None:
+    def on_plan_finished(self, service_id: str) -> None:
         """The service has all its slots: the updater takes care of the tasks in them."""
         self._updater.request(service_id)
 
@@ -116,21 +123,21 @@ class Replicated(PortionLoop):
     def _matters(self, event: Any) -> bool:
         if isinstance(event, Deleted):
             return tasks.is_wanted(event.object)
-        return news.may_need_restart(event)
+        return event_filters.may_need_restart(event)
 
 
-class There(NamedTuple):
+class ServiceSlots(NamedTuple):
     """The slots of a service."""
 
     all: dict[int, Slot]
     filled: dict[int, Slot]
     """By what fills them."""
-    dead: dict[int, Slot]
+    vacant: dict[int, Slot]
     """Of the past."""
 
 
 def plan(
-    tx: ReadTx, service: api.Service, there: There, now: float, random: Random
+    tx: ReadTx, service: api.Service, there: ServiceSlots, now: float, random: Random
 ) -> Iterator[Change]:
     """What fills the slots that are missing and empties those that are too many.
 
@@ -138,7 +145,7 @@ def plan(
     """
     _, filled, dead = there
     replicas = service.spec.replicated.replicas
-    lacks = replicas - len(filled) if replicas <= services.MOST_TASKS else 0
+    lacks = replicas - len(filled) if replicas <= services.MAX_TASKS else 0
     missing = slots.free_numbers(filled, max(0, lacks))
     # The new task continues the slot, and its history.
     continued = {number: dead.pop(number, []) for number in missing}
@@ -147,7 +154,7 @@ def plan(
         # Its past goes too: an ended task that is not restarted would fill the slot again.
         yield from (partial(remove, task_id=task.id) for task in there.all[slot[0].slot])
     for slot in dead.values():
-        yield from (partial(forget, task_id=task.id) for task in slot)
+        yield from (partial(delete_when_stopped, task_id=task.id) for task in slot)
 
 
 def _surplus(service: api.Service, filled: Mapping[int, Slot]) -> list[Slot]:
@@ -171,7 +178,7 @@ def restart_replicated(tx: WriteTx, task_id: str, now: float, random: Random) ->
     return restarts.restart(tx, task_id, now, random)
 
 
-def forget(tx: WriteTx, task_id: str) -> None:
+def delete_when_stopped(tx: WriteTx, task_id: str) -> None:
     """Delete what is left of a slot that is no more; first it must have stopped."""
     task = tx.tasks.get(task_id)
     if task is None:
@@ -183,30 +190,30 @@ def forget(tx: WriteTx, task_id: str) -> None:
 
 
 def _affects_tasks(event: Any) -> bool:
-    return news.is_node_news(event) or not nodes.can_keep_tasks(event.object)
+    return event_filters.is_node_change(event) or not nodes.can_keep_tasks(event.object)
 
 
-async def _sort(found: Sequence[api.Task], service: api.Service) -> There:
-    there = There(slots.by_number(found), {}, {})
-    async for number, slot in in_turns(there.all.items()):
-        filling = restart_policy.filling(slot, service)
+async def _sort(found: Sequence[api.Task], service: api.Service) -> ServiceSlots:
+    there = ServiceSlots(slots.by_number(found), {}, {})
+    async for number, slot in iter_cooperatively(there.all.items()):
+        filling = restart_policy.occupants(slot, service)
         if filling:
             there.filled[number] = filling
         else:
-            there.dead[number] = slot
+            there.vacant[number] = slot
     return there
 
 
 def _add(
     tx: ReadTx, service: api.Service, missing: Mapping[int, Slot], now: float, random: Random
 ) -> Iterator[Change]:
-    template = new_task.template(service, the_cluster(tx), now)
+    template = new_task.template(service, get_cluster(tx), now)
     for number, before in missing.items():
         yield partial(
             new_task.create,
             template=template,
             task_id=ids.new_id(random),
             slot=number,
-            waits=restarts.any_stops_still(tx, before),
+            waits=restarts.any_stopping(tx, before),
             history=before,
         )

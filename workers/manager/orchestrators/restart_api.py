@@ -48,7 +48,7 @@ class GovernorApi(GovernorServicer):
         now = self._clock.now()
         changes = [
             partial(restarts.start, task_id=task_id, now=now)
-            for task_id in late(self._store.view(), request.service_id)
+            for task_id in find_delayed_tasks(self._store.view(), request.service_id)
         ]
         started = await self._store.batch(changes)
         count = sum(isinstance(one, api.Task) for one in started)
@@ -69,7 +69,7 @@ def release(tx: WriteTx, service_id: str) -> bool:
     return True
 
 
-def late(tx: ReadTx, service_id: str) -> list[str]:
+def find_delayed_tasks(tx: ReadTx, service_id: str) -> list[str]:
     """The service's tasks that wait only for a delay or a breaker; the updater starts its own."""
     service = tx.services.get(service_id)
     if service is None:

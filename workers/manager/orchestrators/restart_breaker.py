@@ -27,7 +27,7 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.backoff import Backoff
 from workers.manager.orchestrators import restart_policy
 
-TRIES: Final = 5
+FAILURE_THRESHOLD: Final = 5
 WINDOW_SECONDS: Final = 900.0  # the tries have to fall within this time
 FIRST_HOLD_SECONDS: Final = 20.0
 # A task that runs this long, and twice as long as the failed ones, proves the service.
@@ -38,49 +38,51 @@ _VARYING: Final = re.compile(r"[0-9a-z]{12,}|\d+")  # ids, ports, addresses in a
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 
 State = Breaker.State
-Place = int | str
+SlotKey = int | str
 
 
 class Event(Enum):
     """What moves a breaker."""
 
     TRIPPED = auto()
-    HOLD_RAN = auto()
-    PROBE_DIED = auto()
-    RUNS_WELL = auto()
-    LET_GO = auto()
+    HOLD_EXPIRED = auto()
+    PROBE_FAILED = auto()
+    RECOVERED = auto()
+    RESET = auto()
 
 
-MOVES: Final[Mapping[State.ValueType, Mapping[Event, State.ValueType]]] = {
+TRANSITIONS: Final[Mapping[State.ValueType, Mapping[Event, State.ValueType]]] = {
     State.CLOSED: {Event.TRIPPED: State.OPEN},
     State.OPEN: {
-        Event.HOLD_RAN: State.PROBING,
-        Event.RUNS_WELL: State.CLOSED,
-        Event.LET_GO: State.CLOSED,
+        Event.HOLD_EXPIRED: State.PROBING,
+        Event.RECOVERED: State.CLOSED,
+        Event.RESET: State.CLOSED,
     },
     State.PROBING: {
-        Event.PROBE_DIED: State.OPEN,
-        Event.RUNS_WELL: State.CLOSED,
-        Event.LET_GO: State.CLOSED,
+        Event.PROBE_FAILED: State.OPEN,
+        Event.RECOVERED: State.CLOSED,
+        Event.RESET: State.CLOSED,
     },
 }
 
 
-def after(state: State.ValueType, event: Event) -> State.ValueType:
+def next_state(state: State.ValueType, event: Event) -> State.ValueType:
     """The state that follows; an AssertionError for a move that is impossible."""
-    assert event in MOVES[state], f"a breaker that is {State.Name(state)} cannot be {event.name}"
-    return MOVES[state][event]
+    assert event in TRANSITIONS[state], (
+        f"a breaker that is {State.Name(state)} cannot be {event.name}"
+    )
+    return TRANSITIONS[state][event]
 
 
 @dataclass(frozen=True, slots=True)
-class Death:
+class Failure:
     """A task that failed soon after its start."""
 
-    place: Place
+    slot: SlotKey
     node_id: str
-    way: str  # deaths of one way are alike
+    signature: str  # deaths of one way are alike
     at: float
-    lived_seconds: float
+    uptime: float
 
 
 @dataclass(slots=True)
@@ -88,40 +90,43 @@ class Streak:
     """The deaths of late, all alike, of one version of a service's spec."""
 
     spec_version: int
-    way: str = ""
+    signature: str = ""
     count: int = 0
     longest_seconds: float = 0.0
-    places: set[Place] = field(default_factory=set)
+    slots: set[SlotKey] = field(default_factory=set)
     nodes: set[str] = field(default_factory=set)
-    _times: deque[float] = field(default_factory=lambda: deque(maxlen=TRIES))
+    _times: deque[float] = field(default_factory=lambda: deque(maxlen=FAILURE_THRESHOLD))
 
-    def add(self, death: Death) -> None:
+    def add(self, death: Failure) -> None:
         """One more; one of another way begins anew."""
-        if death.way != self.way:
-            self.forget()
-            self.way = death.way
+        if death.signature != self.signature:
+            self.reset()
+            self.signature = death.signature
         self.count += 1
-        self.longest_seconds = max(self.longest_seconds, death.lived_seconds)
-        self.places.add(death.place)
+        self.longest_seconds = max(self.longest_seconds, death.uptime)
+        self.slots.add(death.slot)
         self.nodes.add(death.node_id)
         self._times.append(death.at)
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """A task ran well."""
-        self.way, self.count, self.longest_seconds = "", 0, 0.0
-        self.places.clear()
+        self.signature, self.count, self.longest_seconds = "", 0, 0.0
+        self.slots.clear()
         self.nodes.clear()
         self._times.clear()
 
     @property
-    def is_ripe(self) -> bool:
+    def reached_threshold(self) -> bool:
         """Worth a look at all of the service's tasks."""
-        return len(self._times) == TRIES and self._times[-1] - self._times[0] <= WINDOW_SECONDS
+        return (
+            len(self._times) == FAILURE_THRESHOLD
+            and self._times[-1] - self._times[0] <= WINDOW_SECONDS
+        )
 
-    def trips(self, places: int, oldest_seconds: float) -> bool:
+    def should_trip(self, slot_count: int, oldest_seconds: float) -> bool:
         """Whether tasks fail in enough of `places` slots, and none has run for long."""
-        everywhere = len(self.places) >= needed(places)
-        return self.is_ripe and everywhere and oldest_seconds <= self.longest_seconds
+        everywhere = len(self.slots) >= min_failing_slots(slot_count)
+        return self.reached_threshold and everywhere and oldest_seconds <= self.longest_seconds
 
     @property
     def proof_seconds(self) -> float:
@@ -129,7 +134,7 @@ class Streak:
         return min(restarts.STABLE_SECONDS, max(PROOF_SECONDS, 2 * self.longest_seconds))
 
 
-def needed(places: int) -> int:
+def min_failing_slots(places: int) -> int:
     """The number of slots, out of `places`, in which tasks have to fail."""
     return min(places, max(_FEW, places // _SHARE))
 
@@ -145,7 +150,7 @@ def is_exempt(service: api.Service) -> bool:
     )
 
 
-def counts(task: api.Task, service: api.Service) -> bool:
+def counts_as_failure(task: api.Task, service: api.Service) -> bool:
     """Whether the agent reported a failure of the current spec that no update has to judge.
 
     What died with its host or its engine does not count: neither is a fault of the service.
@@ -160,39 +165,39 @@ def counts(task: api.Task, service: api.Service) -> bool:
     )
 
 
-def death_of(task: api.Task, service: api.Service) -> Death | None:
+def early_failure(task: api.Task, service: api.Service) -> Failure | None:
     """The death of a task that `counts`; None where it ran well before."""
     lived = tasks.lived_seconds(task)
-    if restarts.was_stable(task, lived, restart_policy.of(task).delay_seconds):
+    if restarts.was_stable(task, lived, restart_policy.read_restart(task).delay_seconds):
         return None
-    way = way_of(task.status)
-    return Death(place_of(task, service), task.node_id, way, tasks.since(task), lived)
+    way = failure_signature(task.status)
+    return Failure(slot_key(task, service), task.node_id, way, tasks.since(task), lived)
 
 
-def place_of(task: api.Task, service: api.Service) -> Place:
+def slot_key(task: api.Task, service: api.Service) -> SlotKey:
     return task.node_id if services.is_per_node(service) else task.slot
 
 
-def way_of(status: api.TaskStatus) -> str:
+def failure_signature(status: api.TaskStatus) -> str:
     """How it died, in words that are the same for deaths that are alike."""
     if status.container.exit_code:
         return f"exit code {status.container.exit_code}"
     return _VARYING.sub("…", " ".join(status.err.split()))[:200] or "no reason given"
 
 
-def build(service: api.Service, found: Iterable[api.Task]) -> Streak:
+def rebuild_streak(service: api.Service, found: Iterable[api.Task]) -> Streak:
     """The streak as these tasks, what is kept of the past, tell it: for a new leader."""
     streak = Streak(service.spec_version.index)
-    for task in sorted((one for one in found if counts(one, service)), key=tasks.since):
-        note(streak, task, service)
+    for task in sorted((one for one in found if counts_as_failure(one, service)), key=tasks.since):
+        record_failure(streak, task, service)
     return streak
 
 
-def note(streak: Streak, task: api.Task, service: api.Service) -> None:
+def record_failure(streak: Streak, task: api.Task, service: api.Service) -> None:
     """Count a task that `counts`."""
-    death = death_of(task, service)
+    death = early_failure(task, service)
     if death is None:
-        streak.forget()
+        streak.reset()
     else:
         streak.add(death)
 

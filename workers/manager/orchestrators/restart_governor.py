@@ -18,14 +18,14 @@ from swarmd.api.restarts import MAX_BACKOFF_SECONDS
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, WriteTx, by
-from workers.manager.orchestrators import news, restart_breaker, restart_policy, restarts
+from workers.manager.orchestrators import event_filters, restart_breaker, restart_policy, restarts
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.orchestrators.restart_breaker import State, Streak
 from workers.manager.placement import affinity
 
 log = get_logger(__name__)
 UPDATED: Final = "the service was updated"
-RAN_WELL: Final = "a task ran well"
+RECOVERED: Final = "a task ran well"
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 _RUNNING: Final = api.TaskState.RUNNING
 _READY: Final = api.TaskState.READY
@@ -33,10 +33,10 @@ _Move = restart_breaker.Event
 
 
 @dataclass(frozen=True, slots=True)
-class Scene:
+class TaskSummary:
     """What a service's tasks look like now."""
 
-    places: int  # the number of slots with a task that is to run
+    slot_count: int  # the number of slots with a task that is to run
     oldest_seconds: float  # for how long one of them runs at least
     waiting: Sequence[api.Task]  # those in desired state READY, the first one due first
 
@@ -55,11 +55,11 @@ class RestartGovernor(TimedLoop):
     def selects(self) -> Sequence[Select[Any]]:
         return (
             Select(api.Task, where=self._matters),
-            Select(api.Service, actions={Updated, Deleted}, where=news.is_service_news),
+            Select(api.Service, actions={Updated, Deleted}, where=event_filters.is_service_change),
             Select(Breaker),
         )
 
-    async def look(self) -> None:
+    async def resync(self) -> None:
         tx = self.store.view()
         self._streaks.clear()
         for state in _FAILED:
@@ -71,7 +71,7 @@ class RestartGovernor(TimedLoop):
         self._open = {breaker.id for breaker in tx.breakers.find() if breakers.is_open(breaker)}
         self._touched.update(dict.fromkeys(self._open))
 
-    def note(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         if not isinstance(event, Created | Updated | Deleted):
             return
         one = event.object
@@ -90,20 +90,20 @@ class RestartGovernor(TimedLoop):
     def _note_task(self, task: api.Task) -> None:
         tx = self.store.view()
         service = tx.services.get(task.service_id)
-        if service is None or not restart_breaker.counts(task, service):
+        if service is None or not restart_breaker.counts_as_failure(task, service):
             return
         known = self._streaks.get(service.id)
         if known is None or known.spec_version != service.spec_version.index:
             known = self._streaks[service.id] = Streak(service.spec_version.index)
-        restart_breaker.note(known, task, service)
+        restart_breaker.record_failure(known, task, service)
 
     async def wait_due(self) -> None:
         await self.wait_until(min(self._wake_at.values(), default=None))
 
-    async def act(self) -> None:
+    async def reconcile(self) -> None:
         now = self.clock.now()
         touched, self._touched = self._touched, {}
-        clock_changed = self.clock_set_by()
+        clock_changed = self.detect_clock_jump()
         due = [key for key, moment in self._wake_at.items() if moment <= now or clock_changed]
         tx = self.store.view()
         changes: list[Change] = []
@@ -120,11 +120,11 @@ class RestartGovernor(TimedLoop):
             self._probe_since.pop(service_id, None)
         if service is None:
             self._streaks.pop(service_id, None)
-            return [partial(forget, service_id=service_id)] if breaker is not None else []
+            return [partial(delete_breaker, service_id=service_id)] if breaker is not None else []
         if breaker is None or not breakers.is_open(breaker):
             return self._judge_closed(tx, service, now)
         if breaker.spec_version != service.spec_version.index or restart_breaker.is_exempt(service):
-            return [_close(breaker, UPDATED, now, _Move.LET_GO)]
+            return [_close(breaker, UPDATED, now, _Move.RESET)]
         if breaker.state == State.PROBING:
             return self._judge_probe(tx, breaker, now)
         return self._judge_open(tx, service, breaker, now)
@@ -132,32 +132,32 @@ class RestartGovernor(TimedLoop):
     def _judge_closed(self, tx: ReadTx, service: api.Service, now: float) -> list[Change]:
         streak = self._streaks.get(service.id)
         current = streak is not None and streak.spec_version == service.spec_version.index
-        if streak is None or not current or not streak.is_ripe:
+        if streak is None or not current or not streak.reached_threshold:
             return []
         if services.update_under_way(service) or restart_breaker.is_exempt(service):
             return []
         replicas = service.spec.replicated.replicas  # 0 of a global one
-        if len(streak.places) < restart_breaker.needed(replicas):
+        if len(streak.slots) < restart_breaker.min_failing_slots(replicas):
             return []  # most often, and cheaper than a look at all of its tasks
-        scene = look_at(tx, service, now)
-        if not streak.trips(scene.places, scene.oldest_seconds):
+        scene = summarize_tasks(tx, service, now)
+        if not streak.should_trip(scene.slot_count, scene.oldest_seconds):
             return []
-        details = fields(service=service.id, failures=streak.count, reason=streak.way)
+        details = fields(service=service.id, failures=streak.count, reason=streak.signature)
         log.warning("service is held: its tasks fail the same way on every node", extra=details)
         return [partial(trip, made=self._tripped(service, streak, now))]
 
     def _tripped(self, service: api.Service, streak: Streak, now: float) -> Breaker:
         return Breaker(
             id=service.id,
-            state=restart_breaker.after(State.CLOSED, _Move.TRIPPED),
+            state=restart_breaker.next_state(State.CLOSED, _Move.TRIPPED),
             spec_version=streak.spec_version,
-            reason=streak.way,
+            reason=streak.signature,
             failures=streak.count,
-            slots=len(streak.places),
+            slots=len(streak.slots),
             nodes=len(streak.nodes - {""}),
             times_opened=1,
             opened_at=times.timestamp(now),
-            next_at=times.timestamp(now + restart_breaker.hold_seconds(1, self.random)),
+            next_at=times.timestamp(now + restart_breaker.hold_seconds(1, self.rng)),
             proof_seconds=streak.proof_seconds,
         )
 
@@ -168,9 +168,9 @@ class RestartGovernor(TimedLoop):
         if now < held_until <= now + MAX_BACKOFF_SECONDS:  # else the clock was set back
             self._wake_at[breaker.id] = held_until
             return []
-        scene = look_at(tx, service, now)
+        scene = summarize_tasks(tx, service, now)
         if scene.oldest_seconds >= breaker.proof_seconds:
-            return [_close(breaker, RAN_WELL, now, _Move.RUNS_WELL)]
+            return [_close(breaker, RECOVERED, now, _Move.RECOVERED)]
         placed = (task for task in scene.waiting if not _needs_node(tx, task))
         free = (task for task in placed if restarts.slot_is_free(tx, service, task))
         first = next(free, None)
@@ -178,7 +178,7 @@ class RestartGovernor(TimedLoop):
             # Its last tasks still die, or none is wanted. An event tells, but for one that runs.
             self._wake_at[breaker.id] = now + breaker.proof_seconds
             return []
-        due, delay = tasks.start_time(first), restart_policy.of(first).delay_seconds
+        due, delay = tasks.start_time(first), restart_policy.read_restart(first).delay_seconds
         if now < due <= now + delay + MAX_BACKOFF_SECONDS:
             self._wake_at[breaker.id] = due
             return []
@@ -188,12 +188,12 @@ class RestartGovernor(TimedLoop):
     def _judge_probe(self, tx: ReadTx, breaker: Breaker, now: float) -> list[Change]:
         task = tx.tasks.get(breaker.probe_task_id)
         if task is not None and task.status.state == api.TaskState.COMPLETE:
-            return [_close(breaker, RAN_WELL, now, _Move.RUNS_WELL)]
+            return [_close(breaker, RECOVERED, now, _Move.RECOVERED)]
         died = task is not None and task.status.state in _FAILED
         if task is None or died or not tasks.is_wanted(task) or _needs_node(tx, task):
             # A probe that was stopped or has no node proves nothing, so try another at once.
             times_opened = breaker.times_opened + died
-            hold = restart_breaker.hold_seconds(times_opened, self.random) if died else 0.0
+            hold = restart_breaker.hold_seconds(times_opened, self.rng) if died else 0.0
             return [partial(reopen, breaker=breaker, times_opened=times_opened, at=now + hold)]
         if not tasks.is_running(task):
             return []
@@ -202,7 +202,7 @@ class RestartGovernor(TimedLoop):
         self._probe_since[breaker.id] = since
         proven_at = since + breaker.proof_seconds
         if proven_at <= now:
-            return [_close(breaker, RAN_WELL, now, _Move.RUNS_WELL)]
+            return [_close(breaker, RECOVERED, now, _Move.RECOVERED)]
         self._wake_at[breaker.id] = proven_at
         return []
 
@@ -210,7 +210,7 @@ class RestartGovernor(TimedLoop):
         service = tx.services.get(service_id)
         if service is not None:
             found = tx.tasks.find(by.service(service_id))
-            self._streaks[service_id] = restart_breaker.build(service, found)
+            self._streaks[service_id] = restart_breaker.rebuild_streak(service, found)
 
     def _matters(self, event: Any) -> bool:
         """A task failed; or, where a service is held, anything happened to one of its tasks."""
@@ -230,19 +230,19 @@ def _has_changed(event: Any) -> bool:
     return isinstance(event, Updated) and event.old.status.state != event.object.status.state
 
 
-def look_at(tx: ReadTx, service: api.Service, now: float) -> Scene:
+def summarize_tasks(tx: ReadTx, service: api.Service, now: float) -> TaskSummary:
     """All of the service's tasks, once."""
-    places, oldest, waiting = set[restart_breaker.Place](), 0.0, list[api.Task]()
+    places, oldest, waiting = set[restart_breaker.SlotKey](), 0.0, list[api.Task]()
     for task in tx.tasks.find(by.service(service.id)):
         if not tasks.is_wanted(task):
             continue
-        places.add(restart_breaker.place_of(task, service))
+        places.add(restart_breaker.slot_key(task, service))
         if task.status.state == _RUNNING:
             oldest = max(oldest, now - tasks.since(task))
         elif task.desired_state == _READY:
             waiting.append(task)
     waiting.sort(key=tasks.start_time)
-    return Scene(len(places), oldest, waiting)
+    return TaskSummary(len(places), oldest, waiting)
 
 
 def trip(tx: WriteTx, made: Breaker) -> Breaker | None:
@@ -263,7 +263,7 @@ def probe(tx: WriteTx, breaker: Breaker, task_id: str, now: float) -> Breaker | 
     own = _current(tx, breaker)
     if own is None or restarts.start(tx, task_id, now) is None:
         return None
-    own.state = restart_breaker.after(own.state, _Move.HOLD_RAN)
+    own.state = restart_breaker.next_state(own.state, _Move.HOLD_EXPIRED)
     own.probe_task_id = task_id
     return tx.breakers.update(own)
 
@@ -273,7 +273,7 @@ def reopen(tx: WriteTx, breaker: Breaker, times_opened: int, at: float) -> Break
     own = _current(tx, breaker)
     if own is None:
         return None
-    own.state = restart_breaker.after(own.state, _Move.PROBE_DIED)
+    own.state = restart_breaker.next_state(own.state, _Move.PROBE_FAILED)
     own.probe_task_id = ""
     own.failures += times_opened - own.times_opened
     own.times_opened = times_opened
@@ -286,13 +286,13 @@ def close(tx: WriteTx, breaker: Breaker, why: str, move: restart_breaker.Event) 
     own = _current(tx, breaker)
     if own is None:
         return None
-    own.state = restart_breaker.after(own.state, move)
+    own.state = restart_breaker.next_state(own.state, move)
     own.reason = why
     own.probe_task_id = ""
     return tx.breakers.update(own)
 
 
-def forget(tx: WriteTx, service_id: str) -> None:
+def delete_breaker(tx: WriteTx, service_id: str) -> None:
     """Delete the breaker of a service that was removed."""
     if tx.breakers.get(service_id) is not None and tx.services.get(service_id) is None:
         tx.breakers.delete(service_id)

@@ -31,7 +31,7 @@ class Restart:
         return f"restart {self.failures} in {self.delay_seconds:.0f} s (crash-looping)"
 
 
-def of(task: api.Task) -> Restart:
+def read_restart(task: api.Task) -> Restart:
     """The restart that made this task."""
     told = task.annotations.labels
     if ATTEMPT_LABEL not in told:
@@ -45,17 +45,17 @@ def mark(task: api.Task, restart: Restart) -> None:
     told[ATTEMPT_LABEL] = str(restart.attempt)
     told[FAILURES_LABEL] = str(restart.failures)
     told[DELAY_LABEL] = f"{restart.delay_seconds:.3f}"
-    announce(task, restart)
+    annotate_status(task, restart)
 
 
-def announce(task: api.Task, restart: Restart, held: str = "") -> None:
+def annotate_status(task: api.Task, restart: Restart, held: str = "") -> None:
     """Say in its status that the slot is crash-looping, and so is started late, or is held."""
     if held or str(restart):
         told = task.status.message.partition(": restart ")[0]
         task.status.message = f"{told}: restart held ({held})" if held else f"{told}: {restart}"
 
 
-def is_restarted(task: api.Task, slot: Sequence[api.Task]) -> bool:
+def should_restart(task: api.Task, slot: Sequence[api.Task]) -> bool:
     """Return whether the task is replaced; `slot` holds it and its predecessors."""
     return restarts.should_restart(task, _attempts(task, slot))
 
@@ -68,28 +68,30 @@ def next_restart(
     Counting starts over if `successor` has another spec version.
     """
     same = task.spec_version.index == successor.spec_version.index
-    before = of(task) if same else Restart()
+    before = read_restart(task) if same else Restart()
     attempts = restarts.attempts_used(task) if same else 0
     uptime = tasks.lived_seconds(task)
-    failures = restarts.count_failures(task, before.failures, uptime, of(task).delay_seconds)
+    failures = restarts.count_failures(
+        task, before.failures, uptime, read_restart(task).delay_seconds
+    )
     lost = nodes.is_drained(node) or nodes.is_down(node) or (node is None and task.node_id != "")
     delay = 0.0 if lost else restarts.delay(task, failures, uptime, random)
     return Restart(attempts + (not tasks.is_excused(task)), failures, delay)
 
 
-def filling(slot: Sequence[api.Task], service: api.Service) -> slots.Slot:
+def occupants(slot: Sequence[api.Task], service: api.Service) -> slots.Slot:
     """What fills the slot: those wanted, or else one that ended and is not to be restarted.
 
     Empty means that a task is missing here. What ended counts as filling, so that a service whose
     tasks are not restarted is not filled up again; but an update replaces it. A rollback fills
     such slots too, since it must end with every slot on the old spec.
     """
-    wanted = slots.wanted(slot)
+    wanted = slots.desired(slot)
     kept = [task for task in slot if task.desired_state != api.TaskState.REMOVE]
     if wanted or not kept or services.rolling_back(service):
         return wanted
     last = slots.newest(kept)
-    return [] if is_restarted(last, kept) else [last]
+    return [] if should_restart(last, kept) else [last]
 
 
 def mark_held(task: api.Task, now: float) -> None:
@@ -109,7 +111,7 @@ def _attempts(task: api.Task, slot: Sequence[api.Task]) -> int:
     for other in sorted(history, key=tasks.created):
         # The times of local restarts are unknown, so they count from the task's creation.
         if ended - window < tasks.created(other) < ended:
-            attempts += of(other).attempt > 0 and not excused
+            attempts += read_restart(other).attempt > 0 and not excused
             attempts += restarts.local_restarts(other.status)
         excused = tasks.is_excused(other)
     return attempts

@@ -26,19 +26,19 @@ from swarmd.store import (
     Updated,
     WriteTx,
     by,
-    the_cluster,
+    get_cluster,
 )
-from workers.manager.orchestrators import new_task, recovery, restart_policy, waiting
+from workers.manager.orchestrators import new_task, recovery, restart_policy, start_order
 from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.placement import affinity
 from workers.manager.placement.dirty import is_dirty
 
 OLD_TASK_SECONDS: Final = 60.0  # so long after its grace period, what does not stop is in no way
 _READY: Final = api.TaskState.READY
-Place = tuple[str, int]
+SlotKey = tuple[str, int]
 
 
-def neighbours(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
+def slot_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
     """All tasks of the task's slot, itself and what is kept of the past among them."""
     if services.is_per_node(service):
         return [one for one in tx.tasks.find(by.node(task.node_id)) if one.service_id == service.id]
@@ -55,25 +55,25 @@ def restart(tx: WriteTx, task_id: str, now: float, random: Random) -> api.Task |
     service = tx.services.get(task.service_id) if task is not None else None
     if task is None or service is None or task.desired_state == _READY:
         return None
-    if task.desired_state > new_task.goal(service):
+    if task.desired_state > new_task.target_state(service):
         return None
     node = tx.nodes.get(task.node_id)
-    slot = neighbours(tx, service, task)
-    if not restart_policy.is_restarted(task, slot) or _is_left(task, service, slot):
+    slot = slot_tasks(tx, service, task)
+    if not restart_policy.should_restart(task, slot) or _is_left(task, service, slot):
         _give_up(tx, task, None, "")
         return None
-    made = replacement(tx, task, service, now, random)
+    made = build_replacement(tx, task, service, now, random)
     how = restart_policy.next_restart(task, made, node, random)
     breaker = tx.breakers.get(service.id)
-    held = breaker.reason if breaker and breakers.holds(breaker, service) else ""
+    held = breaker.reason if breaker and breakers.suspends(breaker, service) else ""
     _give_up(tx, task, how, held)
-    if tasks.was_skipped(task) and new_task.is_of_update(task, service):
+    if tasks.was_skipped(task) and new_task.belongs_to_update(task, service):
         new_task.mark_update(made, service)
     if (old := _still_to_replace(tx, task)) is not None:
         made.annotations.labels[labels.REPLACES] = old.id
         made.desired_state = _READY
     restart_policy.mark(made, how)
-    if how.delay_seconds or held or _stops_still(task, tx) or stops_still(tx, service, made):
+    if how.delay_seconds or held or _stops_still(task, tx) or stopping_tasks(tx, service, made):
         made.desired_state = _READY
     return new_task.put(tx, made, service)
 
@@ -102,7 +102,7 @@ def _stop_replaced(tx: WriteTx, task_id: str) -> None:
     if old is not None and not is_dirty(service, task, tx.nodes.get(task.node_id)):
         old = tx.tasks.copy(old.id)
         old.desired_state = api.TaskState.SHUTDOWN
-        tx.tasks.update(old, why=task.id)  # the journal names the replacement
+        tx.tasks.update(old, reason=task.id)  # the journal names the replacement
 
 
 def _cannot_start(tx: ReadTx, task: api.Task) -> bool:
@@ -116,22 +116,22 @@ def _give_up(tx: WriteTx, task: api.Task, how: restart_policy.Restart | None, he
     if old.status.err.startswith(tasks.PINNED_TO):
         old.status.err = ""
     if how is not None:
-        restart_policy.announce(old, how, held)  # the replacement's own is soon overwritten
+        restart_policy.annotate_status(old, how, held)  # the replacement's own is soon overwritten
     tx.tasks.update(old)
 
 
-def replacement(
+def build_replacement(
     tx: ReadTx, task: api.Task, service: api.Service, now: float, random: Random
 ) -> api.Task:
     """A task of the service as it is now, for the slot of that one."""
-    made = new_task.template(service, the_cluster(tx), now)
+    made = new_task.template(service, get_cluster(tx), now)
     node_id = task.node_id if services.is_per_node(service) else ""
     made = new_task.from_template(made, ids.new_id(random), slot=task.slot, node_id=node_id)
     new_task.inherit(tx, made, task, service)
     return made
 
 
-def any_stops_still(tx: ReadTx, slot: Iterable[api.Task]) -> bool:
+def any_stopping(tx: ReadTx, slot: Iterable[api.Task]) -> bool:
     """Whether a new task in this slot, whose tasks nobody wants any more, has to wait for one."""
     return any(_stops_still(task, tx) for task in slot)
 
@@ -152,7 +152,7 @@ class DelayedStarts(TimedLoop):
         self._to_check: set[str] = set()
         self._delayed: list[tuple[float, str]] = []
         self._held: dict[str, float] = {}  # tasks that wait for another one to stop, and until when
-        self._held_at: defaultdict[Place, set[str]] = defaultdict(set)  # … and where
+        self._held_at: defaultdict[SlotKey, set[str]] = defaultdict(set)  # … and where
         self._waits_for: defaultdict[str, set[str]] = defaultdict(set)  # tasks, by a dependency
         self._replacing: dict[str, str] = {}  # waiting tasks, by the running task they replace
         self._prepared: list[str] = []
@@ -165,7 +165,7 @@ class DelayedStarts(TimedLoop):
             Select(api.Service, actions={Updated, Deleted}, where=self._is_waited_for),
         )
 
-    async def look(self) -> None:
+    async def resync(self) -> None:
         self._delayed.clear()
         self._held.clear()
         self._held_at.clear()
@@ -175,7 +175,7 @@ class DelayedStarts(TimedLoop):
             task.id for task in self.store.view().tasks.find(by.desired_state(_READY))
         }
 
-    def note(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         if not isinstance(event, Created | Updated | Deleted):
             return
         if isinstance(event.object, Breaker):
@@ -200,9 +200,9 @@ class DelayedStarts(TimedLoop):
     async def wait_due(self) -> None:
         await self.wait_until(self._delayed[0][0] if self._delayed else None)
 
-    async def act(self) -> None:
+    async def reconcile(self) -> None:
         now = self.clock.now()
-        if self.clock_set_by():  # all waits anew, for no longer than was asked for
+        if self.detect_clock_jump():  # all waits anew, for no longer than was asked for
             self._to_check.update(task_id for _, task_id in self._delayed)
             self._delayed.clear()
             self._held.clear()
@@ -212,7 +212,7 @@ class DelayedStarts(TimedLoop):
         due = [task_id for task_id in checked if self._is_due(task_id, now)]
         prepared, self._prepared = self._prepared, []
         changes: list[Change] = [partial(_stop_replaced, task_id=task_id) for task_id in prepared]
-        changes += [partial(start_unheld, task_id=task_id, now=now) for task_id in due]
+        changes += [partial(start_unless_held, task_id=task_id, now=now) for task_id in due]
         if changes:
             await self.commit(changes)
 
@@ -241,18 +241,20 @@ class DelayedStarts(TimedLoop):
         if task is None or service is None or task.desired_state != _READY:
             self._held.pop(task_id, None)
             return False
-        if breakers.holds(tx.breakers.get(service.id), service):
+        if breakers.suspends(tx.breakers.get(service.id), service):
             return False  # looked at again when the breaker changes
         resumes_elsewhere = labels.START_REASON in task.annotations.labels and _cannot_start(
             tx, task
         )
-        if not resumes_elsewhere and (unmet := waiting.blocking(tx, service, task)):
+        if not resumes_elsewhere and (
+            unmet := start_order.blocking_dependencies(tx, service, task)
+        ):
             for name in unmet:
                 self._waits_for[name].add(task_id)
             return False  # looked at again when one of these changes
         # A leader whose clock is behind the one before it waits no longer than was asked for, and
         # one whose clock was set back by more than any delay not at all.
-        delay, left = restart_policy.of(task).delay_seconds, tasks.start_time(task) - now
+        delay, left = restart_policy.read_restart(task).delay_seconds, tasks.start_time(task) - now
         waits = min(left, delay)
         if waits > 0 and left <= delay + MAX_BACKOFF_SECONDS:
             heapq.heappush(self._delayed, (now + waits, task_id))
@@ -266,7 +268,7 @@ class DelayedStarts(TimedLoop):
             if task.status.state >= _READY:
                 self._prepared.append(task.id)
             return False
-        stopping = stops_still(tx, service, task)
+        stopping = stopping_tasks(tx, service, task)
         if not stopping or self._held_long_enough(task, stopping, now):
             self._held.pop(task.id, None)
             self._held_at[_place(task)].discard(task.id)
@@ -287,23 +289,23 @@ def _waiting(tx: ReadTx, service_id: str) -> list[str]:
     return [task.id for task in found]
 
 
-def _place(task: api.Task) -> Place:
+def _place(task: api.Task) -> SlotKey:
     return task.service_id, task.slot
 
 
 def slot_is_free(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
     """Whether every task that this one replaces has stopped."""
-    return _still_to_replace(tx, task) is None and not stops_still(tx, service, task)
+    return _still_to_replace(tx, task) is None and not stopping_tasks(tx, service, task)
 
 
-def stops_still(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
+def stopping_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
     """The earlier tasks in this task's slot that may still run.
 
     A neighbour that is still wanted is no obstacle: an update that starts first stops it later.
     """
     return [
         one
-        for one in neighbours(tx, service, task)
+        for one in slot_tasks(tx, service, task)
         if one.id != task.id
         and not tasks.is_wanted_job(one)
         and (one.job_iteration == task.job_iteration or runs.has_schedule(service))
@@ -311,11 +313,11 @@ def stops_still(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Ta
     ]
 
 
-def start_unheld(tx: WriteTx, task_id: str, now: float) -> api.Task | None:
+def start_unless_held(tx: WriteTx, task_id: str, now: float) -> api.Task | None:
     """As `start`, unless a breaker holds the service since that was decided."""
     task = tx.tasks.get(task_id)
     service = tx.services.get(task.service_id) if task is not None else None
-    if service is not None and breakers.holds(tx.breakers.get(service.id), service):
+    if service is not None and breakers.suspends(tx.breakers.get(service.id), service):
         return None  # looked at again when the breaker changes
     return start(tx, task_id, now)
 
@@ -327,6 +329,6 @@ def start(tx: WriteTx, task_id: str, now: float) -> api.Task | None:
     if task is None or service is None or task.desired_state != _READY:
         return None
     own = tx.tasks.copy(task_id)
-    own.desired_state = new_task.goal(service)
+    own.desired_state = new_task.target_state(service)
     restart_policy.mark_held(own, now)
     return tx.tasks.update(own)

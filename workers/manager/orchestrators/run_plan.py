@@ -24,9 +24,9 @@ def step(
     own = api.Service()
     own.CopyFrom(service)
     if runs.is_ahead(service, schedule, now):
-        runs.begin_anew(own, now)
+        runs.reset_schedule(own, now)
         return own
-    if runs.is_at_work(service):
+    if runs.is_running(service):
         failure = result or _too_long(service, schedule, now)
         if failure or result is not None:
             runs.end(own, now, failure)
@@ -34,11 +34,11 @@ def step(
     due = runs.next_at(service, schedule, now)
     if due is None or due > now:
         return None
-    if not runs.is_at_work(service):
+    if not runs.is_running(service):
         runs.begin(own, now, BY_SCHEDULE)
     elif schedule.overlap is Overlap.REPLACE:
         runs.begin(own, now, f"{BY_SCHEDULE}, in place of the one before")
-    elif not runs.say_busy(own, schedule):
+    elif not runs.report_overlap(own, schedule):
         return None
     return own
 
@@ -52,7 +52,7 @@ def fail_if_next_is_due(
         return None
     own = api.Service()
     own.CopyFrom(service)
-    overlapped = not runs.say_busy(own, schedule)
+    overlapped = not runs.report_overlap(own, schedule)
     # A run that was idle when the next one became due ends before that, or it would be skipped.
     runs.end(own, now if overlapped else due - 0.001, reason)
     return own
@@ -61,7 +61,7 @@ def fail_if_next_is_due(
 def wake_at(service: api.Service, schedule: Schedule, now: float) -> float | None:
     """When to look again, if nothing happens before."""
     moments = [runs.next_at(service, schedule, now)]
-    if runs.is_at_work(service) and schedule.timeout_seconds is not None:
+    if runs.is_running(service) and schedule.timeout_seconds is not None:
         moments.append(runs.started_at(service) + schedule.timeout_seconds)
     return min((one for one in moments if one is not None and one > now), default=None)
 
@@ -70,4 +70,4 @@ def _too_long(service: api.Service, schedule: Schedule, now: float) -> str:
     most = schedule.timeout_seconds
     if most is None or now < runs.started_at(service) + most:
         return ""
-    return f"it took longer than {times.written(most)}"
+    return f"it took longer than {times.format_duration(most)}"

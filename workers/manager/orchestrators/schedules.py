@@ -11,7 +11,7 @@ from swarmd.clock import Clock
 from swarmd.errors import InvalidArgumentError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, WriteTx, by
-from workers.manager.orchestrators import aftermath, job_plan, news, run_plan
+from workers.manager.orchestrators import event_filters, failure_hook, job_plan, run_plan
 from workers.manager.orchestrators.loop import TimedLoop
 
 log = get_logger(__name__)
@@ -30,11 +30,11 @@ class Schedules(TimedLoop):
             Select(api.Task, where=self._may_end),
         )
 
-    async def look(self) -> None:
+    async def resync(self) -> None:
         mine = [one.id for one in self.store.view().services.find() if runs.has_schedule(one)]
         self._wake_at = dict.fromkeys(mine, 0.0)
 
-    def note(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         if isinstance(event, Created | Updated | Deleted):
             one = event.object
             self._wake_at[one.id if isinstance(one, api.Service) else one.service_id] = 0.0
@@ -42,13 +42,13 @@ class Schedules(TimedLoop):
     async def wait_due(self) -> None:
         await self.wait_until(min(self._wake_at.values(), default=None))
 
-    async def act(self) -> None:
+    async def reconcile(self) -> None:
         now = self.clock.now()
-        change: Callable[..., Any] = partial(advance, random=self.random)
-        set_by = self.clock_set_by()
+        change: Callable[..., Any] = partial(advance, random=self.rng)
+        set_by = self.detect_clock_jump()
         due = [service_id for service_id, at in self._wake_at.items() if at <= now or set_by]
-        if set_by > runs.WRONG_SECONDS:
-            change = begin_anew
+        if set_by > runs.CLOCK_JUMP_SECONDS:
+            change = reset_schedule
         else:
             due = [service_id for service_id in due if self._lacks(service_id, now)]
         await self.commit([partial(change, service_id=service_id, now=now) for service_id in due])
@@ -86,17 +86,17 @@ def advance(tx: WriteTx, service_id: str, now: float, random: Random) -> api.Ser
     changed = _next_step(tx, service, schedule, now)
     if changed is None:
         return None
-    if schedule.on_failure and runs.is_at_work(service) and runs.has_failed(changed):
-        aftermath.begin(tx, changed, schedule.on_failure, now, random)
+    if schedule.on_failure and runs.is_running(service) and runs.has_failed(changed):
+        failure_hook.start(tx, changed, schedule.on_failure, now, random)
     return tx.services.update(changed)
 
 
-def begin_anew(tx: WriteTx, service_id: str, now: float) -> api.Service | None:
+def reset_schedule(tx: WriteTx, service_id: str, now: float) -> api.Service | None:
     """The clock was set: what was due in between is nobody's concern."""
     if not runs.has_schedule(tx.services.get(service_id)):
         return None
     own = tx.services.copy(service_id)
-    runs.begin_anew(own, now)
+    runs.reset_schedule(own, now)
     return tx.services.update(own)
 
 
@@ -104,7 +104,7 @@ def _next_step(
     tx: ReadTx, service: api.Service, schedule: schedules.Schedule, now: float
 ) -> api.Service | None:
     result = None
-    if runs.is_at_work(service):
+    if runs.is_running(service):
         found = tx.tasks.find(by.service(service.id))
         result = job_plan.result(service, found, job_plan.plan(service, found, tx.nodes))
         if job_plan.is_stalled(service, found, tx.nodes):
@@ -126,4 +126,4 @@ def _schedule_of(service: api.Service | None) -> schedules.Schedule | None:
 
 
 def _may_matter(event: Any) -> bool:
-    return runs.has_schedule(event.object) and news.is_service_news(event)
+    return runs.has_schedule(event.object) and event_filters.is_service_change(event)

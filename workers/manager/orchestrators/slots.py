@@ -29,7 +29,7 @@ def by_node(found: Iterable[api.Task]) -> dict[str, Slot]:
     return dict(grouped)
 
 
-def wanted(slot: Sequence[api.Task]) -> Slot:
+def desired(slot: Sequence[api.Task]) -> Slot:
     """The slot's tasks that should run; with start-first updates there are two for a while."""
     return [task for task in slot if tasks.is_wanted(task)]
 

@@ -23,12 +23,12 @@ from typing import Final
 from swarmd import api
 from swarmd.api import defaults, labels, services, tasks, times
 from workers.manager.orchestrators import restart_policy
-from workers.manager.orchestrators.new_task import is_of_update
+from workers.manager.orchestrators.new_task import belongs_to_update
 from workers.manager.orchestrators.slots import Slot
 from workers.manager.placement.dirty import is_dirty
 
 Key = int | str  # a slot by its number, or by its node
-NodeOf = Callable[[str], api.Node | None]
+NodeLookup = Callable[[str], api.Node | None]
 UpdateState = api.UpdateStatus.UpdateState
 Action = api.UpdateConfig.FailureAction
 
@@ -36,27 +36,27 @@ Action = api.UpdateConfig.FailureAction
 class Event(Enum):
     """What moves an update's status."""
 
-    BEGAN = auto()
+    STARTED = auto()
     DONE = auto()
     FAILED = auto()
-    FAILED_FOR_GOOD = auto()  # its spec says to roll it back
+    ROLLBACK_REQUIRED = auto()  # its spec says to roll it back
 
 
-MOVES: Final[Mapping[UpdateState.ValueType, Mapping[Event, UpdateState.ValueType]]] = {
+TRANSITIONS: Final[Mapping[UpdateState.ValueType, Mapping[Event, UpdateState.ValueType]]] = {
     UpdateState.UNKNOWN: {
-        Event.BEGAN: UpdateState.UPDATING,
+        Event.STARTED: UpdateState.UPDATING,
         Event.FAILED: UpdateState.PAUSED,
-        Event.FAILED_FOR_GOOD: UpdateState.ROLLBACK_STARTED,
+        Event.ROLLBACK_REQUIRED: UpdateState.ROLLBACK_STARTED,
     },
     UpdateState.UPDATING: {
         Event.DONE: UpdateState.COMPLETED,
         Event.FAILED: UpdateState.PAUSED,
-        Event.FAILED_FOR_GOOD: UpdateState.ROLLBACK_STARTED,
+        Event.ROLLBACK_REQUIRED: UpdateState.ROLLBACK_STARTED,
     },
     UpdateState.ROLLBACK_STARTED: {
         Event.DONE: UpdateState.ROLLBACK_COMPLETED,
         Event.FAILED: UpdateState.ROLLBACK_PAUSED,
-        Event.FAILED_FOR_GOOD: UpdateState.ROLLBACK_PAUSED,  # a rollback is never rolled back
+        Event.ROLLBACK_REQUIRED: UpdateState.ROLLBACK_PAUSED,  # a rollback is never rolled back
     },
 }
 _WORDS: Final = {
@@ -100,11 +100,11 @@ class Rollout:
     """
 
     def __init__(
-        self, service: api.Service, before: "Rollout | None" = None, heard_since: float = 0.0
+        self, service: api.Service, before: "Rollout | None" = None, observing_since: float = 0.0
     ) -> None:
         self.service = service
-        self._heard_since = heard_since
-        self._config = config_of(service)
+        self._heard_since = observing_since
+        self._config = active_config(service)
         self._delay = times.seconds(self._config.delay)
         self._monitor = defaults.monitor(self._config)
         # A task that fails before the next one's turn counts, however short the monitor period is.
@@ -112,22 +112,24 @@ class Rollout:
         self._dirty: dict[Key, Slot] = {}
         self._surplus: dict[Key, Slot] = {}
         self._under_way: set[Key] = set()
-        self._node_of: NodeOf = lambda _: None
+        self._node_of: NodeLookup = lambda _: None
         self._arrived: dict[Key, float] = {}
         # The tasks as they ran, which they no longer tell once they ended; None: not yet.
-        self.ran: dict[str, api.Task | None] = {} if before is None else before.ran
+        self.last_running: dict[str, api.Task | None] = (
+            {} if before is None else before.last_running
+        )
         # Slots whose last task had ended with 0 when their turn came; it is forgotten soon.
-        self.ended_well: set[Key] = set() if before is None else before.ended_well
+        self.completed_slots: set[Key] = set() if before is None else before.completed_slots
         self._failed: dict[str, None] = {}  # in the order in which they failed
 
-    def see(self, key: Key, slot: Sequence[api.Task], node_of: NodeOf) -> None:
+    def observe(self, key: Key, slot: Sequence[api.Task], node_of: NodeLookup) -> None:
         """Take note of the slot as it is now; all of its tasks, or none when it is gone."""
         self._forget(key)
         self._node_of = node_of
-        made = [task for task in slot if is_of_update(task, self.service)]
+        made = [task for task in slot if belongs_to_update(task, self.service)]
         for task in made:
             self._see_made(key, task, slot)
-        filling = restart_policy.filling(slot, self.service)
+        filling = restart_policy.occupants(slot, self.service)
         clean = [task for task in filling if not self._is_dirty(task, node_of)]
         # A slot whose new task failed gets no second turn.
         needs_turn = bool(filling) and not clean and all(map(_was_cancelled, made))
@@ -136,7 +138,7 @@ class Rollout:
         if needs_turn:
             self._dirty[key] = filling
             ended_well = all(one.status.state == api.TaskState.COMPLETE for one in filling)
-            (self.ended_well.add if ended_well else self.ended_well.discard)(key)
+            (self.completed_slots.add if ended_well else self.completed_slots.discard)(key)
         elif clean and len(filling) > 1:
             self._see_surplus(key, filling, clean)
 
@@ -156,7 +158,7 @@ class Rollout:
         return step
 
     @property
-    def is_over(self) -> bool:
+    def is_finished(self) -> bool:
         """Whether nothing is left to do until the service or its slots change."""
         if self._surplus or self._under_way:
             return False
@@ -170,14 +172,14 @@ class Rollout:
         self._under_way.discard(key)
         self._arrived.pop(key, None)
 
-    def _is_dirty(self, task: api.Task, node_of: NodeOf) -> bool:
+    def _is_dirty(self, task: api.Task, node_of: NodeLookup) -> bool:
         return is_dirty(self.service, task, node_of(task.node_id))
 
     def _see_made(self, key: Key, task: api.Task, slot: Sequence[api.Task]) -> None:
         if tasks.is_running(task):
-            self.ran[task.id] = task
+            self.last_running[task.id] = task
         elif not tasks.is_terminal(task):
-            self.ran[task.id] = None
+            self.last_running[task.id] = None
         elif self._has_failed(key, task, slot) and self._ended_soon(task):
             self._failed[task.id] = None
 
@@ -187,20 +189,20 @@ class Rollout:
         So did what has only so many attempts, if it ended well before the update too.
         """
         if task.status.state == api.TaskState.COMPLETE:
-            ends = task.spec.restart.max_attempts and key in self.ended_well
-            return not ends and restart_policy.is_restarted(task, slot)
+            ends = task.spec.restart.max_attempts and key in self.completed_slots
+            return not ends and restart_policy.should_restart(task, slot)
         return task.status.state in _FAILURES and not tasks.is_excused(task)
 
     def _ended_soon(self, task: api.Task) -> bool:
-        if task.id not in self.ran:
+        if task.id not in self.last_running:
             # Of one that we never saw alive only its creation is known: the leader changed.
             return tasks.since(task) - tasks.created(task) <= self._counts_seconds
-        ran = self.ran[task.id]
+        ran = self.last_running[task.id]
         return ran is None or _seconds_between(ran, task) <= self._counts_seconds
 
     def _place(self, key: Key, made: api.Task) -> None:
         if made.status.state >= api.TaskState.RUNNING and not tasks.was_skipped(made):
-            self._arrived[key] = tasks.since(self.ran.get(made.id) or made)
+            self._arrived[key] = tasks.since(self.last_running.get(made.id) or made)
         elif tasks.is_wanted(made):
             self._under_way.add(key)
         else:
@@ -229,7 +231,7 @@ class Rollout:
 
     def _choose(self, step: Step, now: float) -> None:
         if not self.service.HasField("update_status"):
-            step.verdict = _verdict(self.service, Event.BEGAN)
+            step.verdict = _verdict(self.service, Event.STARTED)
         free_at = sorted(since + self._delay for since in self._arrived.values())
         resting = [moment for moment in free_at if moment > now]
         watched = self._first_watched_until()
@@ -276,7 +278,7 @@ class Rollout:
             step.verdict = _verdict(self.service, Event.DONE)
 
 
-def config_of(service: api.Service) -> api.UpdateConfig:
+def active_config(service: api.Service) -> api.UpdateConfig:
     """How the update that goes on is to go on: a rollback has a config of its own."""
     spec = service.spec
     if services.rolling_back(service):
@@ -286,10 +288,10 @@ def config_of(service: api.Service) -> api.UpdateConfig:
 
 def starts_first(service: api.Service) -> bool:
     """The new task runs before the old one stops."""
-    return _starts_first(config_of(service))
+    return _starts_first(active_config(service))
 
 
-def in_order(keys: Iterable[Key]) -> list[Key]:
+def sort_keys(keys: Iterable[Key]) -> list[Key]:
     """Slots by number, or nodes by id, so that an update goes the same way each time."""
     return sorted(keys, key=lambda key: (isinstance(key, str), key))
 
@@ -321,10 +323,10 @@ def _after_failure(service: api.Service, action: Action.ValueType, task_id: str)
     if action != Action.ROLLBACK:
         return _verdict(service, Event.FAILED, reason)
     if services.rolling_back(service) or service.HasField("previous_spec"):
-        return _verdict(service, Event.FAILED_FOR_GOOD, reason)
+        return _verdict(service, Event.ROLLBACK_REQUIRED, reason)
     return _verdict(service, Event.FAILED, f"{reason}: no spec to roll back to")
 
 
 def _verdict(service: api.Service, event: Event, reason: str = "") -> Verdict:
-    state = MOVES[service.update_status.state][event]
+    state = TRANSITIONS[service.update_status.state][event]
     return Verdict(state, _WORDS[state] + reason)

@@ -12,12 +12,12 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import labels, services, tasks, times
-from swarmd.clock import Clock, in_turns
+from swarmd.clock import Clock, iter_cooperatively
 from swarmd.logs import fields, get_logger
 from swarmd.store import Event, ReadTx, Select, Store, WriteTx, by
-from workers.manager.orchestrators import new_task, restart_policy, slots, update_plan, waiting
+from workers.manager.orchestrators import new_task, restart_policy, slots, start_order, update_plan
 from workers.manager.orchestrators.loop import Change, TimedLoop
-from workers.manager.orchestrators.restarts import neighbours, replacement
+from workers.manager.orchestrators.restarts import build_replacement, slot_tasks
 from workers.manager.orchestrators.slots import Slot
 from workers.manager.orchestrators.update_plan import Key, Rollout, Step, UpdateState, Verdict
 from workers.manager.placement import fit
@@ -49,12 +49,12 @@ class Updater(TimedLoop):
     def selects(self) -> Sequence[Select[Any]]:
         return (Select(api.Task, where=lambda event: event.object.service_id in self._rollouts),)
 
-    async def look(self) -> None:
+    async def resync(self) -> None:
         # What is under way was asked for by the orchestrators; after an overrun it is read anew.
         self._asked.update(self._rollouts)
         self._heard_since = self.clock.now()
 
-    def note(self, event: Event) -> None:
+    def handle_event(self, event: Event) -> None:
         task = getattr(event, "object", None)
         rollout = self._rollouts.get(task.service_id) if isinstance(task, api.Task) else None
         if task is not None and rollout is not None:
@@ -64,7 +64,7 @@ class Updater(TimedLoop):
     async def wait_due(self) -> None:
         await self.wait_until(min(self._wake_at.values(), default=None))
 
-    async def act(self) -> None:
+    async def reconcile(self) -> None:
         now = self.clock.now()
         for service_id in await self._to_look_at(now):
             rollout = self._rollouts.get(service_id)
@@ -75,11 +75,11 @@ class Updater(TimedLoop):
         tx = self.store.view()
         asked, self._asked = self._asked, set()
         touched, self._touched = self._touched, {}
-        async for service_id in in_turns(asked, 1):
+        async for service_id in iter_cooperatively(asked, 1):
             await self._begin(tx, service_id)
         for service_id in touched.keys() - asked:
             self._see(tx, service_id, touched[service_id])
-        set_by = self.clock_set_by()
+        set_by = self.detect_clock_jump()
         woken = {service_id for service_id, at in self._wake_at.items() if at <= now or set_by}
         return asked | touched.keys() | woken
 
@@ -92,27 +92,29 @@ class Updater(TimedLoop):
         rollout = Rollout(service, old, self._heard_since)
         self._rollouts[service_id] = rollout
         found = _slots_of(tx, service)
-        async for key in in_turns(update_plan.in_order(found)):  # what changes meanwhile is noted
+        async for key in iter_cooperatively(
+            update_plan.sort_keys(found)
+        ):  # what changes meanwhile is noted
             _see_slot(tx, rollout, key, found[key])
 
     def _see(self, tx: ReadTx, service_id: str, keys: set[Key]) -> None:
         rollout = self._rollouts.get(service_id)
         if rollout is None:
             return
-        for key in update_plan.in_order(keys):
+        for key in update_plan.sort_keys(keys):
             _see_slot(tx, rollout, key, _slot(tx, rollout.service, key))
 
     async def _advance(self, rollout: Rollout, now: float) -> None:
         service = rollout.service
         step = rollout.step(now)
         replaced = [task for slot in step.replace for task in slot]
-        if replaced and not waiting.is_update_next(self.store.view(), service, replaced):
+        if replaced and not start_order.may_update(self.store.view(), service, replaced):
             self._wake_at[service.id] = now + _DEPENDENCIES_SECONDS
             return
         changes = self._changes(service, step, now)
         if changes:
             self._see_again(service, step, await self.commit(changes))
-        elif rollout.is_over:
+        elif rollout.is_finished:
             self._rollouts.pop(service.id, None)
         self._wake_at.pop(service.id, None)
         if step.wake_at is not None:
@@ -123,9 +125,11 @@ class Updater(TimedLoop):
         if step.verdict is not None:
             details = fields(service=service.id, message=step.verdict.message)
             log.info("update status changes", extra=details)
-            changes.append(partial(tell, service=service, verdict=step.verdict, now=now))
+            changes.append(
+                partial(set_update_status, service=service, verdict=step.verdict, now=now)
+            )
         changes += [
-            partial(replace, service=service, slot=slot, now=now, random=self.random)
+            partial(replace, service=service, slot=slot, now=now, random=self.rng)
             for slot in step.replace
         ]
         changes += [partial(shut_down, task_id=task.id) for task in step.shut_down]
@@ -142,7 +146,9 @@ class Updater(TimedLoop):
         self.wake()
 
 
-def tell(tx: WriteTx, service: api.Service, verdict: Verdict, now: float) -> api.Service | None:
+def set_update_status(
+    tx: WriteTx, service: api.Service, verdict: Verdict, now: float
+) -> api.Service | None:
     """Write how the update stands; nothing if the service was changed since that was decided."""
     if not _is_unchanged(tx, service):
         return None
@@ -166,10 +172,10 @@ def _forget_restarts(tx: WriteTx, service: api.Service) -> None:
     found = (
         task.id
         for task in tx.tasks.find(by.service(service.id))
-        if restart_policy.of(task).attempt
+        if restart_policy.read_restart(task).attempt
         and task.spec_version == service.spec_version
         and task.status.state < api.TaskState.ASSIGNED
-        and len(slots.wanted(neighbours(tx, service, task))) > 1
+        and len(slots.desired(slot_tasks(tx, service, task))) > 1
     )
     for task_id in list(islice(found, _MOST_FORGOTTEN)):
         tx.tasks.delete(task_id)
@@ -182,13 +188,13 @@ def replace(
     current = tx.services.get(service.id)
     if current is None or current.spec_version != service.spec_version:
         return None
-    wanted = {task.id for task in slots.wanted(slot)}
-    if wanted != {task.id for task in slots.wanted(neighbours(tx, service, slot[0]))}:
+    wanted = {task.id for task in slots.desired(slot)}
+    if wanted != {task.id for task in slots.desired(slot_tasks(tx, service, slot[0]))}:
         return None  # it was restarted, scaled away or updated meanwhile
     old = tx.tasks.get(_kept(slot)) or slot[0]
-    if waiting.keeps_version(tx, service, old):
+    if start_order.keeps_version(tx, service, old):
         return None  # a dependency changed meanwhile
-    made = replacement(tx, old, service, now, random)
+    made = build_replacement(tx, old, service, now, random)
     made.desired_state = api.TaskState.READY
     new_task.mark_update(made, service)
     kept = _kept(slot) if update_plan.starts_first(service) else ""
@@ -215,7 +221,7 @@ def _kept(slot: Slot) -> str:
     There are two where an update began before the one before it was through with the slot, and
     none where the last one was given up.
     """
-    wanted = slots.wanted(slot)
+    wanted = slots.desired(slot)
     return (
         max(wanted, key=lambda one: (tasks.is_running(one), one.status.state)).id if wanted else ""
     )
@@ -270,6 +276,8 @@ def _key(service: api.Service, task: api.Task) -> Key:
 
 def _see_slot(tx: ReadTx, rollout: Rollout, key: Key, slot: Slot) -> None:
     spec = rollout.service.spec.task
-    if services.is_global(rollout.service) and not fit.takes_updates(spec, tx.nodes.get(str(key))):
+    if services.is_global(rollout.service) and not fit.accepts_updates(
+        spec, tx.nodes.get(str(key))
+    ):
         slot = []  # a paused node keeps what it has, others the orchestrator clears
-    rollout.see(key, slot, tx.nodes.get)
+    rollout.observe(key, slot, tx.nodes.get)

@@ -41,7 +41,7 @@ def pin_id(task: api.Task) -> str:
     return f"{task.service_id}-{task.slot}"
 
 
-def of(tx: ReadTx, task: api.Task) -> Affinity:
+def resolve(tx: ReadTx, task: api.Task) -> Affinity:
     """Return the task's affinity under the current spec of its service."""
     previous = task.annotations.labels.get(labels.PREVIOUS_NODE, "")
     if has_pins(tx.services.get(task.service_id)):
@@ -74,9 +74,9 @@ def last_node(task: api.Task) -> str:
 
 def can_skip_node(tx: ReadTx, task: api.Task) -> bool:
     """Return whether the task's node lacks a prerequisite and another node is left to try."""
-    if not tasks.lacks_prerequisite(task) or runs.is_aftermath(task):
+    if not tasks.lacks_prerequisite(task) or runs.is_failure_hook(task):
         return False
-    affinity = of(tx, task)
+    affinity = resolve(tx, task)
     if affinity.pinned or services.is_per_node(tx.services.get(task.service_id)):
         return False
     if task.node_id in affinity.skipped or len(affinity.skipped) >= MAX_SKIPPED_NODES:
@@ -144,7 +144,7 @@ def _has_other_node(tx: ReadTx, spec: api.TaskSpec, excluded: frozenset[str]) ->
     return any(
         node.id not in excluded
         and nodes.can_take_tasks(node)
-        and not nodes.is_of_another_kind(node)
+        and not nodes.is_foreign(node)
         and fit.satisfies(spec, node)
         for node in tx.nodes.find()
     )

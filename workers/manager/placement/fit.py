@@ -15,7 +15,7 @@ def satisfies(spec: api.TaskSpec, node: api.Node) -> bool:
         return False
 
 
-def takes_updates(spec: api.TaskSpec, node: api.Node | None) -> bool:
+def accepts_updates(spec: api.TaskSpec, node: api.Node | None) -> bool:
     """Whether a task there may be created or replaced; a paused node keeps the tasks it has."""
     return (
         node is not None

@@ -25,7 +25,7 @@ from swarmd.security.certificates import NodeCertificates
 from swarmd.state.quorum_file import QuorumFile, change
 from swarmd.state.state_dir import StateDir
 from swarmd.store import Store, by
-from workers.manager.addresses import OwnAddress, is_of_another
+from workers.manager.addresses import AdvertiseAddress, is_peer_address
 from workers.manager.quorum.members import Membership
 
 log = get_logger(__name__)
@@ -50,34 +50,34 @@ class AddressBook:
         """Read the file again: somebody else wrote it."""
         self.file = await asyncio.to_thread(QuorumFile.load, self._path)
 
-    async def learn(self, found: Mapping[str, str]) -> None:
+    async def update_addresses(self, found: Mapping[str, str]) -> None:
         """Update the addresses of known members; ignore nodes that are not members."""
 
         def learnt(file: QuorumFile) -> QuorumFile:
             told = {name: addr for name, addr in found.items() if name in file.members}
-            return replace(file, members=believed({**file.members, **told}, file))
+            return replace(file, members=merge_addresses({**file.members, **told}, file))
 
         await self._change(learnt)
 
-    async def follow(self, members: Mapping[str, str]) -> None:
+    async def set_members(self, members: Mapping[str, str]) -> None:
         """Exactly these are the members; an address that is empty stays what it was."""
 
         def following(file: QuorumFile) -> QuorumFile:
             reached = {name: at for name, at in file.reached.items() if name in members}
-            return replace(file, members=believed(members, file), reached=reached)
+            return replace(file, members=merge_addresses(members, file), reached=reached)
 
         await self._change(following)
 
-    async def whole(self) -> None:
+    async def mark_started(self) -> None:
         """The store is whole: from here on it is started as any other."""
-        await self._change(QuorumFile.started)
+        await self._change(QuorumFile.as_started)
 
     async def _change(self, how: Callable[[QuorumFile], QuorumFile]) -> None:
         async with self._writing:
             self.file = await asyncio.to_thread(change, self._path, how)
 
 
-def believed(told: Mapping[str, str], file: QuorumFile) -> Mapping[str, str]:
+def merge_addresses(told: Mapping[str, str], file: QuorumFile) -> Mapping[str, str]:
     """The members' addresses once these were told (pure): an empty one stays what it was.
 
     So does one that would lead this manager to itself.
@@ -86,12 +86,12 @@ def believed(told: Mapping[str, str], file: QuorumFile) -> Mapping[str, str]:
 
     def best(name: str) -> str:
         known = (told[name], file.members.get(name, ""))
-        return next((at for at in known if at and is_of_another(at, own)), "")
+        return next((at for at in known if at and is_peer_address(at, own)), "")
 
     return {name: own if name == file.node_id else best(name) for name in told}
 
 
-class KeepAddresses:
+class AddressSync:
     """On every manager of a quorum: what the store and etcd say of members comes into the file."""
 
     def __init__(
@@ -120,31 +120,31 @@ class KeepAddresses:
         # What is not new there may have been corrected since, by a manager that has no quorum.
         news = {name: at for name, at in addresses.items() if at != self._seen.get(name)}
         self._seen = addresses
-        await self._book.follow({name: news.get(name, "") for name in members})
+        await self._book.set_members({name: news.get(name, "") for name in members})
 
 
-class MeetOthers:
+class AddressExchange:
     """Says to every other manager where this one is, until each one has heard it."""
 
     def __init__(
         self,
         book: AddressBook,
-        own: OwnAddress,
+        own: AdvertiseAddress,
         certificates: Callable[[], NodeCertificates],
         *,
-        further: tuple[str, ...] = (),
-        pause: tuple[float, float],
+        seeds: tuple[str, ...] = (),
+        interval: tuple[float, float],
         clock: Clock,
-        random: Random,
+        rng: Random,
     ) -> None:
         """`pause` is how many seconds there are between two rounds: at random, from to."""
         self._book = book
         self._own = own
         self._certificates = certificates
-        self._further = further
-        self._pause = pause
+        self._further = seeds
+        self._pause = interval
         self._clock = clock
-        self._random = random
+        self._random = rng
         self._heard: dict[str, str] = {}  # by address, the last of ours that was heard there
 
     async def run(self) -> None:
@@ -154,10 +154,10 @@ class MeetOthers:
 
     async def _round(self) -> None:
         certificates = self._certificates()
-        own_id, own = certificates.identity.node_id, await self._own.look(*self._further)
+        own_id, own = certificates.identity.node_id, await self._own.refresh(*self._further)
         expected = dict.fromkeys(self._further, "")
         if self._book.file is not None:
-            ways = self._book.file.all_ways()
+            ways = self._book.file.candidate_addresses()
             expected |= {at: name for name in ways if name != own_id for at in ways[name]}
         self._heard = {at: heard for at, heard in self._heard.items() if heard == own}
         before = self._book.members
@@ -169,7 +169,9 @@ class MeetOthers:
             return
         for at in wanted:  # its manager may have left it
             self._heard.pop(at, None)
-        answers = await asyncio.gather(*(meet(at, own, certificates) for at in wanted))
+        answers = await asyncio.gather(
+            *(exchange_addresses(at, own, certificates) for at in wanted)
+        )
         there: dict[str, str] = {}
         hearsay: dict[str, str] = {}
         for at, answer in zip(wanted, answers, strict=True):
@@ -185,10 +187,10 @@ class MeetOthers:
         news = {
             name: at for name, at in (fresh | there).items() if now.get(name) == before.get(name)
         }
-        await self._book.learn({**news, own_id: own})
+        await self._book.update_addresses({**news, own_id: own})
 
 
-async def meet(
+async def exchange_addresses(
     address: str, own_address: str, certificates: NodeCertificates
 ) -> MeetResponse | None:
     """What the manager there knows of all, once told where we are; None where nobody answers."""

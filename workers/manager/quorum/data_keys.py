@@ -22,7 +22,7 @@ from swarmd.store.etcd import EtcdClient
 from swarmd.store.etcd import keys as layout
 from swarmd.store.etcd.key_record import KeyRecord, Step, next_step
 from swarmd.store.etcd.shared_keys import SharedKeys
-from swarmd.store.room import Level
+from swarmd.store.quota import QuotaLevel
 from workers.manager.quorum.members import Membership
 from workers.manager.startup.autolock import manager_key
 
@@ -32,7 +32,7 @@ _PAUSE_SECONDS: Final = 0.02  # between batches of re-encryption, so that other 
 Fetch = Callable[[], Awaitable[Sequence[bytes]]]
 
 
-class HoldKeys:
+class DataKeySync:
     """On every manager: its key file has the keys of the record, and etcd knows that it has.
 
     `fetch` asks the leader for its own.
@@ -70,10 +70,10 @@ class HoldKeys:
         record = self._keys.record
         if record is None or self._said == record.ids:
             return
-        have = by_id((await asyncio.to_thread(data_key.open_data_keys, self._path)).all)
+        have = index_by_id((await asyncio.to_thread(data_key.ensure_data_keys, self._path)).all)
         if tuple(have) != record.ids:
             if not set(record.ids) <= set(have) and await self._may_have(record):
-                have |= by_id(await self._fetch())
+                have |= index_by_id(await self._fetch())
             dropped = set(have) - set(record.ids)
             if not set(record.ids) <= set(have) or (dropped and not self._may_drop()):
                 return
@@ -82,24 +82,24 @@ class HoldKeys:
 
     async def _may_have(self, record: KeyRecord) -> bool:
         """What is to be secret comes into no file that is not locked; the leader asks nobody."""
-        sealed = await asyncio.to_thread(key_file.sealing, self._path)
-        return not self._store.is_writable and bool(sealed or not record.handed_out)
+        sealed = await asyncio.to_thread(key_file.get_unlock_key, self._path)
+        return not self._store.is_writable and bool(sealed or not record.is_distributing)
 
     def _may_drop(self) -> bool:
         """What this manager has still to read may be under any key that it has."""
-        return self._store.is_writable or self._keys.followed
+        return self._store.is_writable or self._keys.is_caught_up
 
     async def _keep(self, keys: Sequence[bytes]) -> None:
-        adopted = await asyncio.to_thread(data_key.adopt, self._path, keys)
-        self._keys.hold(adopted.sealer(self._path))
+        adopted = await asyncio.to_thread(data_key.replace_keys, self._path, keys)
+        self._keys.set_cipher(adopted.make_cipher(self._path))
 
     async def _say(self, record: KeyRecord) -> None:
         status = await self._client.status()
-        await self._keys.say_held(status.header.member_id, record.ids)
+        await self._keys.publish_member_keys(status.header.member_id, record.ids)
         self._said = record.ids
 
 
-class ReplaceKey:
+class DataKeyRotation:
     """The leader's component: takes each step that is due."""
 
     def __init__(
@@ -128,33 +128,35 @@ class ReplaceKey:
             self._sure = True
         if self._is_quiet():
             return
-        own = by_id((await asyncio.to_thread(data_key.open_data_keys, self._path)).all)
-        locked = self._is_locked() and bool(await asyncio.to_thread(key_file.sealing, self._path))
+        own = index_by_id((await asyncio.to_thread(data_key.ensure_data_keys, self._path)).all)
+        locked = self._is_locked() and bool(
+            await asyncio.to_thread(key_file.get_unlock_key, self._path)
+        )
         record = self._keys.record
         if record is None:  # all is under one key; with two, a move was cut short by the end
             ids = tuple(own)
             await self._keys.write(KeyRecord(ids, ids[-1], exposed=not locked))
             return
         await self._align()
-        held = await self._held() if record.handed_out else {}
+        held = await self._held() if record.is_distributing else {}
         step = next_step(record, own, held, locked=locked)
-        if step is Step.NOTE_EXPOSED:
-            await self._keys.write(record.noted_exposed())
-        elif step is Step.HAND_OUT:
+        if step is Step.MARK_EXPOSED:
+            await self._keys.write(record.mark_exposed())
+        elif step is Step.DISTRIBUTE:
             await self._hand_out(record, own)
-        elif step is Step.GIVE_UP:
-            await self._keys.write(record.given_up())
-        elif step is Step.SWITCH:
-            await self._keys.write(record.switched())
+        elif step is Step.ABORT:
+            await self._keys.write(record.abort_rotation())
+        elif step is Step.ACTIVATE:
+            await self._keys.write(record.activate_newest())
             await self._align()
             log.info("every manager has the new data key: encrypting the store with it")
-        elif step is Step.RESEAL:
+        elif step is Step.REENCRYPT:
             await self._reseal(record)
 
     def _is_quiet(self) -> bool:
         """There is one key, and it is as secret as the cluster asks for."""
         record = self._keys.record
-        one = record is not None and len(record.ids) == 1 and self._keys.aligned
+        one = record is not None and len(record.ids) == 1 and self._keys.uses_active_key
         return one and record is not None and record.exposed != self._is_locked()
 
     def _is_locked(self) -> bool:
@@ -162,18 +164,20 @@ class ReplaceKey:
 
     async def _align(self) -> None:
         """Switch to the record's key while no write is under way."""
-        if not self._keys.aligned:
-            async with self._store.still():
-                self._keys.align()
+        if not self._keys.uses_active_key:
+            async with self._store.pause_writes():
+                self._keys.select_active_key()
 
     async def _held(self) -> Mapping[int, frozenset[str]]:
         """The keys that each member holds; logs once which members still lack the new one."""
-        known = await self._keys.held()
+        known = await self._keys.get_member_keys()
         members = await self._membership.members()
-        held = {one.number: known.get(one.number, frozenset()) for one in members.values()}
+        held = {one.member_id: known.get(one.member_id, frozenset()) for one in members.values()}
         record = self._keys.record
         assert record is not None
-        awaited = {name for name, one in members.items() if record.newest not in held[one.number]}
+        awaited = {
+            name for name, one in members.items() if record.newest not in held[one.member_id]
+        }
         if awaited and awaited != self._awaited:
             log.info(
                 "distributing a new data key to the managers", extra=fields(lack=sorted(awaited))
@@ -186,28 +190,28 @@ class ReplaceKey:
         made = os.urandom(KEY_BYTES)
         if record.seals not in own or key_id(made) in own:
             return
-        await self._keys.write(record.with_next(key_id(made)))
+        await self._keys.write(record.start_rotation(key_id(made)))
         keys = [own[record.seals], made]
-        adopted = await asyncio.to_thread(data_key.adopt, self._path, keys)
-        self._keys.hold(adopted.sealer(self._path))
+        adopted = await asyncio.to_thread(data_key.replace_keys, self._path, keys)
+        self._keys.set_cipher(adopted.make_cipher(self._path))
 
     async def _reseal(self, record: KeyRecord) -> None:
         """One look at every object; when all of them are under the new key the old one goes."""
         found, start = 0, layout.OBJECTS
         while start:
             # Re-encrypted values need extra room until etcd is compacted.
-            if self._store.room.level is not Level.AMPLE:
+            if self._store.quota_usage.level is not QuotaLevel.OK:
                 return
-            start, count = await self._keys.reseal_some(start)
+            start, count = await self._keys.reencrypt_page(start)
             found += count
             await self._clock.sleep(_PAUSE_SECONDS)
         if found:
             log.info("encrypted the store again", extra=fields(objects=found))
         else:
-            await self._keys.write(record.settled())
+            await self._keys.write(record.finish_rotation())
             log.info("data key rotation finished: removing the old key")
 
 
-def by_id(keys: Sequence[bytes]) -> dict[str, bytes]:
+def index_by_id(keys: Sequence[bytes]) -> dict[str, bytes]:
     """In their order."""
     return {key_id(one): one for one in keys}

@@ -12,7 +12,7 @@ _FIRST_BYTES: Final = 160 << 20  # two segments of its log beforehand, and its f
 _COPIES: Final = 3  # of what is to be kept: in the log, in the file, in a snapshot
 
 
-def check_room(directory: Path, stored: int = 0) -> None:
+def check_disk_space(directory: Path, stored: int = 0) -> None:
     """Raises ResourceExhaustedError where the disk is too small for etcd with that store."""
     free, wanted = shutil.disk_usage(directory).free, _FIRST_BYTES + _COPIES * stored
     if free < wanted:

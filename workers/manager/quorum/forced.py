@@ -13,7 +13,7 @@ log = get_logger(__name__)
 _MANAGER: Final = api.NodeRole.MANAGER
 
 
-class Forced:
+class ForcedClusterCleanup:
     """The leader's component; ends at once where nothing was forced.
 
     The other managers' nodes are workers from now on. One of them that comes back hears of it when
@@ -35,7 +35,7 @@ class Forced:
             "promoted again once they are back, or to be removed",
             extra=fields(others=", ".join(names)),
         )
-        await self._book.whole()
+        await self._book.mark_started()
 
     def _demote_others(self, tx: WriteTx) -> list[str]:
         """Demote them and return their names; a demotion of this manager itself is cancelled."""

@@ -23,20 +23,20 @@ from swarmd.errors import (
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.channel import dial_manager
 from swarmd.rpc.errors import from_rpc_error
-from swarmd.rpc.forward import calling_leader
+from swarmd.rpc.forward import translate_leader_errors
 from swarmd.security import data_key
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.quorum_file import EXISTING, QuorumFile, discard
 from swarmd.state.state_dir import PRIVATE_DIR, StateDir
 from swarmd.system.etcd_program import find_etcd
-from workers.manager.addresses import OwnAddress
+from workers.manager.addresses import AdvertiseAddress
 
 log = get_logger(__name__)
 _CALL_SECONDS: Final = 20.0  # the store may move first
 _STANDING_SECONDS: Final = 5.0
 
 
-class DismissedError(SwarmError):
+class MembershipLostError(SwarmError):
     """The other managers do not count this one among them; `address` is of one that said so."""
 
     def __init__(self, address: str) -> None:
@@ -44,11 +44,11 @@ class DismissedError(SwarmError):
         self.address = address
 
 
-class DemotedError(DismissedError):
+class DemotedError(MembershipLostError):
     """This manager's node is now a worker."""
 
 
-class NoMemberError(DismissedError):
+class NotMemberError(MembershipLostError):
     """This manager is not a member any more; it may join again, without its old data."""
 
 
@@ -65,20 +65,20 @@ def other_managers(state_dir: StateDir, own_id: str) -> list[str]:
 
 async def join_quorum(
     addresses: Callable[[], Sequence[str]],
-    own: OwnAddress,
+    own: AdvertiseAddress,
     state_dir: StateDir,
     clock: Clock,
-    random: Random,
+    rng: Random,
 ) -> QuorumFile:
     """Become a learner of the quorum that one of these managers is in; asks until it is one.
 
     Raises DemotedError, or CannotBootError where they do not want it.
     """
-    backoff = Backoff(0.1, 3.0, random)
+    backoff = Backoff(0.1, 3.0, rng)
     while True:
         for address in await asyncio.to_thread(addresses):
             etcd = (await asyncio.to_thread(find_etcd)).version
-            request = JoinQuorumRequest(addr=await own.look(address), etcd=etcd)
+            request = JoinQuorumRequest(addr=await own.refresh(address), etcd=etcd)
             if not request.addr:
                 log.info("cannot join the managers yet: no route", extra=fields(at=address))
                 continue
@@ -95,7 +95,7 @@ async def join_quorum(
         await clock.sleep(backoff.next())
 
 
-async def check_standing(
+async def check_membership(
     addresses: Sequence[str], own_address: str, state_dir: StateDir
 ) -> Mapping[str, str]:
     """Ask these managers whether this one is still a member: then all members, by node id.
@@ -120,7 +120,7 @@ async def check_standing(
         if answer.demoted:
             raise DemotedError(address)
         if own_id not in answer.members:
-            raise NoMemberError(address)
+            raise NotMemberError(address)
         return dict(answer.members)
     return {}
 
@@ -154,14 +154,14 @@ async def announce(channel: aio.Channel, own_address: str) -> Sequence[bytes]:
     Returns the data keys that the leader has.
     """
     request = JoinQuorumRequest(addr=own_address, member=True)
-    with calling_leader():
+    with translate_leader_errors():
         answer = await QuorumStub(channel).Join(request, timeout=_CALL_SECONDS)
     return list(answer.data_keys)
 
 
 def _keep(state_dir: StateDir, answer: JoinQuorumResponse) -> QuorumFile:
     """The data key first: with the other file there, this manager is one of the quorum."""
-    data_key.adopt(state_dir.node_key, answer.data_keys)
+    data_key.replace_keys(state_dir.node_key, answer.data_keys)
     own_id = NodeCertificates.load(state_dir).identity.node_id
     quorum = QuorumFile(node_id=own_id, members=dict(answer.members), start=EXISTING)
     discard(state_dir.etcd)  # of an earlier time in a quorum

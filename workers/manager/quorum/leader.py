@@ -8,13 +8,13 @@ from grpc import aio
 
 from swarmd.clock import Clock
 from swarmd.errors import NotLeaderError, UnavailableError
-from swarmd.rpc.channel import LIVELY, dial_manager
-from swarmd.rpc.forward import PATIENCE_SECONDS
+from swarmd.rpc.channel import FAST_KEEPALIVE, dial_manager
+from swarmd.rpc.forward import LEADER_TIMEOUT_SECONDS
 from swarmd.security.certificates import NodeCertificates
 from swarmd.store import Store
 from swarmd.store.etcd import EtcdLease
-from workers.manager.quorum.absent import Absent
 from workers.manager.quorum.addresses import AddressBook
+from workers.manager.quorum.outage import OutageMonitor
 
 _ARRIVAL_SECONDS: Final = 2.0  # of one that has the lease, and reads what was written before
 _LOOK_SECONDS: Final = 0.03
@@ -22,7 +22,7 @@ _CONNECT_SECONDS: Final = 1.0
 _LAST_WORDS_SECONDS: Final = 0.3
 
 
-class LeaderElsewhere:
+class LeaderConnection:
     """The leader as seen from a manager in a quorum, with one channel to it."""
 
     def __init__(
@@ -36,14 +36,14 @@ class LeaderElsewhere:
         self.certificates = certificates
         self._own_id = certificates.identity.node_id
         self._lease = lease
-        self._absent = Absent(book, lambda: self.certificates, clock)
+        self._absent = OutageMonitor(book, lambda: self.certificates, clock)
         self._store = store
         self._clock = clock
         self._dialled: tuple[str, str, NodeCertificates] | None = None
         self._channel: aio.Channel | None = None
 
     @property
-    def is_here(self) -> bool:
+    def is_local(self) -> bool:
         """Whether this manager leads; the lease checks the clock, as the process may have slept."""
         return self._store.is_writable and self._lease.held
 
@@ -55,30 +55,30 @@ class LeaderElsewhere:
             if self._dialled is not None and self._dialled[0] != self._lease.leader:
                 await self.close()
 
-    async def find(self, *, within: float, passed_on: bool) -> aio.Channel | None:
+    async def find(self, *, timeout_seconds: float, forwarded: bool) -> aio.Channel | None:
         """A channel to the leader, once there is one that answers; None if this manager leads.
 
         `passed_on`: another manager takes this one for the leader. Raises NotLeaderError where it
         is wrong, and UnavailableError if there is no leader in time.
         """
-        seconds = min(within, _ARRIVAL_SECONDS) if passed_on else within
+        seconds = min(timeout_seconds, _ARRIVAL_SECONDS) if forwarded else timeout_seconds
         until = self._clock.monotonic() + seconds
         while self._clock.monotonic() < until:
-            if self.is_here:
+            if self.is_local:
                 return None
             if self._lease.leader not in {"", self._own_id}:
-                if passed_on:
+                if forwarded:
                     raise NotLeaderError
                 if channel := await self._connected():
                     return channel
             await self.pause()
-        if passed_on:
+        if forwarded:
             raise NotLeaderError
         raise await self._nobody()
 
     async def channel(self) -> aio.Channel:
         """A channel to the leader, even if that is this manager; raises UnavailableError."""
-        until = self._clock.monotonic() + PATIENCE_SECONDS
+        until = self._clock.monotonic() + LEADER_TIMEOUT_SECONDS
         while self._clock.monotonic() < until:
             if channel := await self._connected():
                 return channel
@@ -95,14 +95,14 @@ class LeaderElsewhere:
             await channel.close(None)
 
     async def _nobody(self) -> UnavailableError:
-        await self._absent.look()
+        await self._absent.refresh()
         nodes = self._store.view().nodes
 
         def called(node_id: str) -> str:
             node = nodes.get(node_id)
             return node.description.hostname if node and node.description.hostname else node_id
 
-        return UnavailableError(self._absent.sentence(called))
+        return UnavailableError(self._absent.describe(called))
 
     async def _connected(self) -> aio.Channel | None:
         """A connected channel; None if there is no leader, or it does not answer in time."""
@@ -113,7 +113,7 @@ class LeaderElsewhere:
         wanted = (leader, node.manager_status.addr, self.certificates)
         if self._channel is None or self._dialled != wanted:
             await self.close()
-            self._channel = dial_manager(wanted[1], self.certificates, LIVELY)
+            self._channel = dial_manager(wanted[1], self.certificates, FAST_KEEPALIVE)
             self._dialled = wanted
         channel = self._channel
         if channel.get_state() is grpc.ChannelConnectivity.READY:

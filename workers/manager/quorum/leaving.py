@@ -23,7 +23,7 @@ log = get_logger(__name__)
 _CALL_SECONDS: Final = 10.0
 
 
-async def forget(state_dir: StateDir, report: Callable[[Up], None]) -> None:
+async def discard_membership(state_dir: StateDir, report: Callable[[Up], None]) -> None:
     """Be of no quorum; raises OSError."""
     await asyncio.to_thread(discard, state_dir.etcd)
     report(Quorum(shared=False))
@@ -37,7 +37,7 @@ async def become_worker(address: str, state_dir: StateDir, report: Callable[[Up]
     have = await asyncio.to_thread(NodeCertificates.load, state_dir)
     csr, key = new_request()
     chain = await _issued(address, have, csr)
-    made = NodeCertificates.of(have.root_pem, chain, key)
+    made = NodeCertificates.from_pem(have.root_pem, chain, key)
     if made.identity.role == MANAGER:
         raise UnavailableError("the certificate still says that this node is a manager")
     await asyncio.to_thread(made.save, state_dir)

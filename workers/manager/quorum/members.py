@@ -17,7 +17,7 @@ from swarmd.logs import fields, get_logger
 from swarmd.store import Lease, Store, by
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.etcd.shared_keys import SharedKeys
-from workers.manager.addresses import takes_connections
+from workers.manager.addresses import accepts_connections
 
 log = get_logger(__name__)
 _LOOK_SECONDS: Final = 0.5
@@ -34,8 +34,8 @@ class Member:
     """One of etcd's members: the node, etcd's own number for it, and whether it only learns."""
 
     node_id: str
-    number: int
-    learns: bool
+    member_id: int
+    is_learner: bool
 
 
 def peer_url(node_id: str) -> str:
@@ -95,7 +95,9 @@ class Membership:
         members = await self.members()
         status = await self._client.status()
         patience = _PATIENCE_SECONDS + status.dbSize / _BYTES_A_SECOND
-        for learner in [one for one in members.values() if one.learns and one.node_id != node_id]:
+        for learner in [
+            one for one in members.values() if one.is_learner and one.node_id != node_id
+        ]:
             waited = self._waits_for(learner)
             if learner.node_id not in away and waited < patience:
                 raise UnavailableError(
@@ -118,14 +120,14 @@ class Membership:
     def _waits_for(self, learner: Member) -> float:
         """Seconds that this learner has been waiting."""
         now = self._clock.monotonic()
-        if self._waited_for[0] != learner.number:
-            self._waited_for = learner.number, now
+        if self._waited_for[0] != learner.member_id:
+            self._waited_for = learner.member_id, now
         return now - self._waited_for[1]
 
     async def promote(self, member: Member) -> bool:
         """Give a learner its vote; False while it lacks something."""
         self._check_leads()
-        request = etcd.MemberPromoteRequest(ID=member.number)
+        request = etcd.MemberPromoteRequest(ID=member.member_id)
         try:
             await self._client.call(self._client.cluster.MemberPromote, request)
         except SwarmError as error:
@@ -139,7 +141,7 @@ class Membership:
 
     async def remove(self, member: Member) -> None:
         self._check_leads()
-        request = etcd.MemberRemoveRequest(ID=member.number)
+        request = etcd.MemberRemoveRequest(ID=member.member_id)
         await self._client.call(self._client.cluster.MemberRemove, request)
         log.info("a manager left the quorum", extra=fields(node=member.node_id))
 
@@ -147,7 +149,7 @@ class Membership:
         if not self._lease.held:
             raise NotLeaderError
 
-    async def give_away_raft(self, others: Collection[str]) -> None:
+    async def transfer_raft_leadership(self, others: Collection[str]) -> None:
         """Hand raft leadership to one of these members, if this host's member has it.
 
         Where one host has both leaderships, its loss costs two elections, one after the other. But
@@ -156,16 +158,16 @@ class Membership:
         status = await self._client.status()
         if status.leader != status.header.member_id:
             return
-        voters = [one for one in (await self.members()).values() if not one.learns]
+        voters = [one for one in (await self.members()).values() if not one.is_learner]
         other = next((one for one in voters if one.node_id in others), None)
         if other is not None:
-            request = etcd.MoveLeaderRequest(targetID=other.number)
+            request = etcd.MoveLeaderRequest(targetID=other.member_id)
             await self._client.call(self._client.maintenance.MoveLeader, request)
 
 
 def check_removable(members: Mapping[str, Member], node_id: str, reachable: set[str]) -> None:
     """Raises FailedPreconditionError where those that stay would have no quorum."""
-    voters = {one.node_id for one in members.values() if not one.learns}
+    voters = {one.node_id for one in members.values() if not one.is_learner}
     if node_id not in voters:
         return
     left = voters - {node_id}
@@ -179,7 +181,7 @@ def check_removable(members: Mapping[str, Member], node_id: str, reachable: set[
         )
 
 
-class KeepMembers:
+class MemberReconciler:
     """The leader's component: promotes learners, and removes former managers."""
 
     def __init__(
@@ -203,7 +205,7 @@ class KeepMembers:
                 await self._look()
                 # By then it is known which managers can be reached.
                 if self._clock.monotonic() > settled:
-                    await self._membership.give_away_raft(self._others())
+                    await self._membership.transfer_raft_leadership(self._others())
             except SwarmError as error:
                 log.warning("cannot maintain the quorum members yet", extra=fields(reason=error))
             await self._clock.sleep(_LOOK_SECONDS)
@@ -223,18 +225,18 @@ class KeepMembers:
             node.id for node in self._store.view().nodes.find(by.role(api.NodeRole.MANAGER))
         }
         if self._own_id not in managers and len(members) > 1:
-            self._store.lease.give_away()  # demoted by force: its successor takes it out
+            self._store.lease.step_down()  # demoted by force: its successor takes it out
             return
         for member in members.values():
             if member.node_id not in managers and member.node_id != self._own_id:
                 await self._membership.remove(member)
-            elif member.learns and await self._is_here(member.node_id):
+            elif member.is_learner and await self._is_here(member.node_id):
                 await self._take_in(member)
 
     async def _take_in(self, member: Member) -> None:
         """Give it its vote, if it was given every key that something in the store may be under."""
-        record, held = self._keys.record, (await self._keys.held()).get(member.number)
-        if record is None or (held is not None and record.used <= held):
+        record, held = self._keys.record, (await self._keys.get_member_keys()).get(member.member_id)
+        if record is None or (held is not None and record.ids_in_use <= held):
             await self._membership.promote(member)
         elif held is not None:
             log.warning(
@@ -246,7 +248,7 @@ class KeepMembers:
     async def _is_here(self, node_id: str) -> bool:
         """Whether the node answers right now: promoting an absent member can cost the quorum."""
         node = self._store.view().nodes.get(node_id)
-        return node is not None and await takes_connections(node.manager_status.addr)
+        return node is not None and await accepts_connections(node.manager_status.addr)
 
 
 def _member(one: etcd.Member) -> Member:

@@ -19,20 +19,20 @@ from swarmd.errors import (
     NotFoundError,
     UnavailableError,
 )
-from swarmd.rpc.authorize import caller
+from swarmd.rpc.authorize import get_caller
 from swarmd.state.quorum_file import FORCED
 from swarmd.store import Store, WriteTx, by
-from workers.manager.addresses import as_seen, takes_connections
+from workers.manager.addresses import accepts_connections, replace_loopback
 from workers.manager.quorum.addresses import AddressBook
 from workers.manager.quorum.members import Membership
 
-Share = Callable[[], Awaitable[tuple[Membership, Sequence[bytes]]]]
-Tell = Callable[[int, Sequence[bytes]], Awaitable[None]]
-Found = Callable[[str], Awaitable[str]]
+ShareStore = Callable[[], Awaitable[tuple[Membership, Sequence[bytes]]]]
+RecordKeys = Callable[[int, Sequence[bytes]], Awaitable[None]]
+ResolveAddress = Callable[[str], Awaitable[str]]
 _LAST_PORT: Final = 65_535
 
 
-class Joins:
+class JoinHandler:
     """Takes managers in, one at a time.
 
     `share` sees to it that the store is one that another manager can join: it gives who keeps the
@@ -42,7 +42,12 @@ class Joins:
     """
 
     def __init__(
-        self, store: Store, book: AddressBook, share: Share, tell: Tell, found: Found
+        self,
+        store: Store,
+        book: AddressBook,
+        share: ShareStore,
+        tell: RecordKeys,
+        found: ResolveAddress,
     ) -> None:
         self._tell = tell
         self._found = found
@@ -51,7 +56,7 @@ class Joins:
         self._share = share
         self._one_by_one = asyncio.Lock()
 
-    async def take_in(self, node_id: str, addr: str, etcd: str = "") -> JoinQuorumResponse:
+    async def admit(self, node_id: str, addr: str, etcd: str = "") -> JoinQuorumResponse:
         """Every member's address, and the data key; empty if the node is now a worker.
 
         One that is a member already has lost what it had as one: it begins anew.
@@ -64,7 +69,7 @@ class Joins:
             if reason := self._why_too_old(node_id, etcd):
                 raise FailedPreconditionError(reason)
             membership, _ = await self._share()
-            if not await takes_connections(addr):  # its vote would cost the quorum
+            if not await accepts_connections(addr):  # its vote would cost the quorum
                 raise UnavailableError(
                     f"the leader cannot reach this manager at {addr}: open that port, or"
                     " start this one with --advertise-remote-api and the address where it is found"
@@ -72,11 +77,11 @@ class Joins:
             await self._store.update(lambda tx: _found_at(tx, node_id, addr))
             members = await membership.add(node_id, self._away())
             _, keys = await self._share()  # as of now: from here on it counts as a member
-            await self._tell(members[node_id].number, keys)
+            await self._tell(members[node_id].member_id, keys)
         own = await self._found(addr)
         return JoinQuorumResponse(members=self._addresses(members, own), data_keys=keys)
 
-    async def stand(self, node_id: str, addr: str) -> JoinQuorumResponse:
+    async def check_member(self, node_id: str, addr: str) -> JoinQuorumResponse:
         """The standing of a former or present member: whether it still is one."""
         if self._is_worker(node_id):
             return JoinQuorumResponse(demoted=True)
@@ -121,7 +126,7 @@ class Joins:
 class QuorumServicer(Generated):
     """`joins` is None while this manager has no quorum itself."""
 
-    def __init__(self, book: AddressBook, joins: Joins | None = None) -> None:
+    def __init__(self, book: AddressBook, joins: JoinHandler | None = None) -> None:
         self._book = book
         self._joins = joins
 
@@ -130,17 +135,19 @@ class QuorumServicer(Generated):
         _check_address(request.addr)
         if self._joins is None:
             raise UnavailableError("this manager has no quorum: try another one")
-        calls = caller(context)
-        addr = as_seen(request.addr, calls.remote_addr)
+        calls = get_caller(context)
+        addr = replace_loopback(request.addr, calls.remote_addr)
         if request.member:
-            return await self._joins.stand(calls.node_id, addr)
-        return await self._joins.take_in(calls.node_id, addr, request.etcd)
+            return await self._joins.check_member(calls.node_id, addr)
+        return await self._joins.admit(calls.node_id, addr, request.etcd)
 
     async def Meet(self, request: MeetRequest, context: Any) -> MeetResponse:
         """Remember where the caller is, and say where the others are."""
         _check_address(request.addr)
-        calls = caller(context)
-        await self._book.learn({calls.node_id: as_seen(request.addr, calls.remote_addr)})
+        calls = get_caller(context)
+        await self._book.update_addresses(
+            {calls.node_id: replace_loopback(request.addr, calls.remote_addr)}
+        )
         own_id = self._book.file.node_id if self._book.file is not None else ""
         return MeetResponse(members=dict(self._book.members), node_id=own_id)
 

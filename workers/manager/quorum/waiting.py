@@ -14,16 +14,16 @@ from swarmd.config import NodeConfig
 from swarmd.errors import SwarmError, UnavailableError
 from swarmd.logs import fields, get_logger
 from swarmd.rpc.authorize import Authorizer
-from swarmd.rpc.hand_over import DOOR
+from swarmd.rpc.etcd_handover import HANDOVER_SOCKET
 from swarmd.rpc.server import make_server
 from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
 from swarmd.store.etcd import EtcdClient
-from workers.manager.addresses import OwnAddress, port_to_open
+from workers.manager.addresses import AdvertiseAddress, listen_address
 from workers.manager.apis.health import HealthServicer
-from workers.manager.quorum.absent import Absent
-from workers.manager.quorum.addresses import AddressBook, MeetOthers
-from workers.manager.quorum.joining import check_standing
+from workers.manager.quorum.addresses import AddressBook, AddressExchange
+from workers.manager.quorum.joining import check_membership
+from workers.manager.quorum.outage import OutageMonitor
 from workers.manager.quorum.server import QuorumServicer
 
 log = get_logger(__name__)
@@ -31,17 +31,17 @@ _PAUSE_SECONDS: Final = 0.2  # on top of the call itself, which waits for second
 _STANDING_SECONDS: Final = (1.0, 2.0)
 
 
-class Waiting:
+class StandbyServer:
     """Serves the little that can be served, for as long as the block lasts."""
 
-    def __init__(self, config: NodeConfig, book: AddressBook, clock: Clock, random: Random) -> None:
+    def __init__(self, config: NodeConfig, book: AddressBook, clock: Clock, rng: Random) -> None:
         self._config = config
         self._book = book
         self._clock = clock
-        self._random = random
+        self._random = rng
         self._state_dir = StateDir(config.state_dir)
         self._further = (config.join_addr,) if config.join_addr else ()
-        self._absent = Absent(book, self._certificates, clock)
+        self._absent = OutageMonitor(book, self._certificates, clock)
         self._group = asyncio.TaskGroup()
 
     async def __aenter__(self) -> Self:
@@ -51,20 +51,20 @@ class Waiting:
             Authorizer(certificates.identity),
             certificates=certificates,
             clock=self._clock,
-            random=self._random,
-            closed=lambda: UnavailableError(self._absent.sentence()),
-            door=self._state_dir.etcd / DOOR,
+            rng=self._random,
+            unavailable_error=lambda: UnavailableError(self._absent.describe()),
+            handover_socket=self._state_dir.etcd / HANDOVER_SOCKET,
         )
         server.listen_control(self._config.listen_control_api, self._config.control_group)
-        port = server.listen_remote(port_to_open(self._config))
-        self.address = OwnAddress(
+        port = server.listen_remote(listen_address(self._config))
+        self.address = AdvertiseAddress(
             self._config,
             port,
             certificates.identity.node_id,
             lambda: self._book.members,
             self._clock,
         )
-        await self.address.look(*self._further)
+        await self.address.refresh(*self._further)
         await self._group.__aenter__()
         self._serving = self._group.create_task(server.run())
         self._looking = self._group.create_task(self._absent.run())
@@ -83,7 +83,7 @@ class Waiting:
         else:
             await self._group.__aexit__(kind, error, traceback)
 
-    async def quorum(self, client: EtcdClient) -> None:
+    async def wait_for_quorum(self, client: EtcdClient) -> None:
         """Return once etcd answers for all of the cluster.
 
         Raises DemotedError, NoMemberError or CannotBootError where the others say so meanwhile.
@@ -112,9 +112,9 @@ class Waiting:
     async def _standing(self) -> None:
         """Ask the others, again and again, whether this manager is still one of them."""
         while True:
-            members = await check_standing(self._others(), self.address.text, self._state_dir)
+            members = await check_membership(self._others(), self.address.text, self._state_dir)
             if members:  # an etcd that never ran before does not begin with any other ones
-                await self._book.follow(members)
+                await self._book.set_members(members)
             await self._clock.sleep(self._random.uniform(*_STANDING_SECONDS))
 
     def _certificates(self) -> NodeCertificates:
@@ -125,13 +125,13 @@ class Waiting:
         known = [addr for name, addr in self._book.members.items() if name != own and addr]
         return list(dict.fromkeys([*known, *self._further]))
 
-    def _meet(self) -> MeetOthers:
-        return MeetOthers(
+    def _meet(self) -> AddressExchange:
+        return AddressExchange(
             self._book,
             self.address,
             self._certificates,
-            further=self._further,
-            pause=(0.5, 1.0),
+            seeds=self._further,
+            interval=(0.5, 1.0),
             clock=self._clock,
-            random=self._random,
+            rng=self._random,
         )

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from swarmd import api
-from workers.manager.scheduler.node_info import Kind, is_wanted, kind_of
+from workers.manager.scheduler.node_info import GroupKey, group_key, is_desired
 
 
 class Backlog:
@@ -14,21 +14,21 @@ class Backlog:
     """
 
     def __init__(self) -> None:
-        self._groups: dict[Kind, dict[str, api.Task]] = {}
-        self._kinds: dict[str, Kind] = {}
-        self._due: dict[Kind, None] = {}  # an ordered set: first come, first placed
+        self._groups: dict[GroupKey, dict[str, api.Task]] = {}
+        self._kinds: dict[str, GroupKey] = {}
+        self._due: dict[GroupKey, None] = {}  # an ordered set: first come, first placed
 
     def __len__(self) -> int:
         return len(self._kinds)
 
     def put(self, task: api.Task) -> None:
         """Let the task wait; its group is due unless only the task's status is new."""
-        kind = kind_of(task)
+        kind = group_key(task)
         group = self._groups.setdefault(kind, {})
         before = group.get(task.id)
         group[task.id] = task
         self._kinds[task.id] = kind
-        if before is None or is_wanted(before) != is_wanted(task):
+        if before is None or is_desired(before) != is_desired(task):
             self._due[kind] = None
 
     def drop(self, task_id: str) -> None:

@@ -8,8 +8,8 @@ from swarmd import api
 from swarmd.api import nodes, times
 from swarmd.errors import SwarmError
 from swarmd.store import WriteTx
-from workers.manager.ipam.address_pool import AddressBook
-from workers.manager.scheduler.node_info import NodeInfo, is_wanted
+from workers.manager.ipam.address_pool import AddressPool
+from workers.manager.scheduler.node_info import NodeInfo, is_desired
 from workers.manager.scheduler.placement import Assignment
 
 ASSIGNED_MESSAGE: Final = "scheduler assigned task to node"
@@ -34,7 +34,7 @@ class Decision:
     node: NodeInfo | None = None
 
 
-def assign(assignment: Assignment, elsewhere: str, now: float, book: AddressBook) -> Decision:
+def assign(assignment: Assignment, elsewhere: str, now: float, book: AddressPool) -> Decision:
     """The task goes to the node, unless either changed since, or a volume of it cannot be had.
 
     With it the node gets its own addresses on the task's networks; NoAddressError tells of none.
@@ -49,7 +49,7 @@ def assign(assignment: Assignment, elsewhere: str, now: float, book: AddressBook
         found = tx.nodes.get(node.id)
         if found is None or not _is_as_seen(found, node, node_version):
             raise OutdatedError(task.id)
-        if not (nodes.can_take_tasks(found) and is_wanted(current)):
+        if not (nodes.can_take_tasks(found) and is_desired(current)):
             raise OutdatedError(task.id)
         if not all(_can_be_had(tx, each.id) for each in volumes):
             raise OutdatedError(task.id)
@@ -59,7 +59,7 @@ def assign(assignment: Assignment, elsewhere: str, now: float, book: AddressBook
         current.volumes.extend(volumes)
         if current.networks:
             book.attach(tx, node.id, [one.network for one in current.networks])
-        tx.tasks.update(current, why=f"not on others: {elsewhere}" if elsewhere else "")
+        tx.tasks.update(current, reason=f"not on others: {elsewhere}" if elsewhere else "")
 
     return Decision(task, change, node)
 
@@ -83,7 +83,7 @@ def shut_down(task: api.Task, now: float) -> Decision:
 
     def change(tx: WriteTx) -> None:
         current = _waiting(tx, task)
-        if is_wanted(current):
+        if is_desired(current):
             raise OutdatedError(task.id)
         current.status.state = api.TaskState.SHUTDOWN
         current.status.err = ""

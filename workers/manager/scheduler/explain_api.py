@@ -26,19 +26,19 @@ from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, Store, by
 from workers.manager.placement import affinity
 from workers.manager.scheduler import verdicts
-from workers.manager.scheduler.node_info import Kind, NodeInfo, is_wanted, kind_of
+from workers.manager.scheduler.node_info import GroupKey, NodeInfo, group_key, is_desired
 from workers.manager.scheduler.node_set import NodeSet
-from workers.manager.scheduler.verdicts import Question
+from workers.manager.scheduler.verdicts import Query
 
-NODES: Final = 100
-MOST_NODES: Final = 1_000
-MOST_KINDS: Final = 10
-MOST_SHARES: Final = 100
+DEFAULT_NODES: Final = 100
+MAX_NODES: Final = 1_000
+MAX_GROUPS: Final = 10
+MAX_SHARES: Final = 100
 _PENDING: Final = api.TaskState.PENDING
 
 
 @dataclass(frozen=True, slots=True)
-class View:
+class Snapshot:
     """What the store holds at one moment; made in its loop, read in a thread."""
 
     nodes: Sequence[api.Node]
@@ -48,14 +48,14 @@ class View:
     pins: Mapping[str, str]  # node IDs, by affinity.pin_id
 
     @classmethod
-    def of(cls, tx: ReadTx) -> Self:
+    def capture(cls, tx: ReadTx) -> Self:
         pins = {pin.id: pin.node_id for pin in tx.pins.find()}
         return cls(tx.nodes.find(), tx.tasks.find(), tx.services.find(), tx.volumes.find(), pins)
 
-    def picture(self, besides: str = "") -> NodeSet:
-        return verdicts.picture(self.nodes, self.tasks, self.volumes, besides)
+    def build_node_set(self, besides: str = "") -> NodeSet:
+        return verdicts.build_node_set(self.nodes, self.tasks, self.volumes, besides)
 
-    def name_of(self, service_id: str) -> str:
+    def service_name(self, service_id: str) -> str:
         names = (one.spec.annotations.name for one in self.services if one.id == service_id)
         return next(names, service_id or "no service")
 
@@ -69,7 +69,9 @@ class ExplainApi(ExplainServicer):
     async def ExplainTask(self, request: ExplainTaskRequest, context: Any) -> ExplainTaskResponse:
         tx = self._store.view()
         task = _required(tx.tasks, "task", request.task_id)
-        found = await asyncio.to_thread(of_task, View.of(tx), task, _most(request.max_nodes))
+        found = await asyncio.to_thread(
+            explain_task, Snapshot.capture(tx), task, _most(request.max_nodes)
+        )
         return ExplainTaskResponse(placement=found, waits=_waits(task))
 
     async def ExplainService(
@@ -79,34 +81,34 @@ class ExplainApi(ExplainServicer):
         _required(tx.services, "service", request.service_id)
         mine = tx.tasks.find(by.service(request.service_id))
         most = _most(request.max_nodes)
-        return await asyncio.to_thread(of_service, View.of(tx), mine, most)
+        return await asyncio.to_thread(explain_service, Snapshot.capture(tx), mine, most)
 
     async def ExplainNode(self, request: ExplainNodeRequest, context: Any) -> ExplainNodeResponse:
         tx = self._store.view()
         node = _required(tx.nodes, "node", request.node_id)
-        return await asyncio.to_thread(of_node, View.of(tx), node)
+        return await asyncio.to_thread(explain_node, Snapshot.capture(tx), node)
 
 
-def of_task(view: View, task: api.Task, most: int) -> Placement:
+def explain_task(view: Snapshot, task: api.Task, most: int) -> Placement:
     """The verdicts on all nodes; on its own alone, where it came with one."""
-    return _placement(view, view.picture(besides=task.id), [task], most)
+    return _placement(view, view.build_node_set(besides=task.id), [task], most)
 
 
-def of_service(view: View, mine: Sequence[api.Task], most: int) -> ExplainServiceResponse:
+def explain_service(view: Snapshot, mine: Sequence[api.Task], most: int) -> ExplainServiceResponse:
     """The service's task counts, and the verdicts for each kind of waiting task."""
     counts = Counter((task.status.state, task.desired_state) for task in mine)
     reply = ExplainServiceResponse()
     for (state, desired_state), count in sorted(counts.items()):
         reply.counts.add(state=state, desired_state=desired_state, count=count)
-    picture = view.picture()
+    picture = view.build_node_set()
     for group in _kinds(mine):
         reply.waiting.append(_placement(view, picture, group, most))
     return reply
 
 
-def of_node(view: View, node: api.Node) -> ExplainNodeResponse:
+def explain_node(view: Snapshot, node: api.Node) -> ExplainNodeResponse:
     """The node's resources, the tasks that hold them, and waiting tasks it could not take."""
-    picture = view.picture()
+    picture = view.build_node_set()
     info = picture.get(node.id)
     assert info is not None, "the view has every node"
     offered = node.description.resources
@@ -127,7 +129,7 @@ def of_node(view: View, node: api.Node) -> ExplainNodeResponse:
     )
 
 
-def _placement(view: View, picture: NodeSet, group: Sequence[api.Task], most: int) -> Placement:
+def _placement(view: Snapshot, picture: NodeSet, group: Sequence[api.Task], most: int) -> Placement:
     candidates = list(picture)
     if group[0].node_id:  # a task of a global service has nowhere else to go
         node_ids = dict.fromkeys(task.node_id for task in group)
@@ -136,43 +138,43 @@ def _placement(view: View, picture: NodeSet, group: Sequence[api.Task], most: in
 
 
 def _on(
-    view: View,
+    view: Snapshot,
     picture: NodeSet,
     group: Sequence[api.Task],
     candidates: Sequence[NodeInfo],
     most: int,
 ) -> Placement:
     pinned_to = view.pins.get(affinity.pin_id(group[0]), "")
-    question = Question(group[0], picture.demand(group[0]), picture, view.name_of, pinned_to)
-    found = verdicts.placement(question, candidates, most)
+    question = Query(group[0], picture.demand(group[0]), picture, view.service_name, pinned_to)
+    found = verdicts.explain_placement(question, candidates, most)
     found.alike = len(group)
     return found
 
 
 def _kinds(found: Iterable[api.Task]) -> list[list[api.Task]]:
     """The waiting tasks, grouped by kind, the largest groups first."""
-    groups: defaultdict[tuple[Kind, str], list[api.Task]] = defaultdict(list)
+    groups: defaultdict[tuple[GroupKey, str], list[api.Task]] = defaultdict(list)
     for task in filter(_waits, found):
-        groups[kind_of(task), _pin_message(task)].append(task)
-    return sorted(groups.values(), key=len, reverse=True)[:MOST_KINDS]
+        groups[group_key(task), _pin_message(task)].append(task)
+    return sorted(groups.values(), key=len, reverse=True)[:MAX_GROUPS]
 
 
-def _shares(view: View, info: NodeInfo) -> list[ExplainNodeResponse.Share]:
+def _shares(view: Snapshot, info: NodeInfo) -> list[ExplainNodeResponse.Share]:
     found: dict[str, ExplainNodeResponse.Share] = {}
     for held in info.tasks.values():
-        service_id = held.demand.kind.service_id
+        service_id = held.demand.group.service_id
         share = found.setdefault(service_id, ExplainNodeResponse.Share(service_id=service_id))
         share.tasks += 1
         share.nano_cpus += held.demand.nano_cpus
         share.memory_bytes += held.demand.memory_bytes
     for share in found.values():
-        share.service_name = view.name_of(share.service_id)
+        share.service_name = view.service_name(share.service_id)
     ordered = sorted(found.values(), key=lambda share: (-share.tasks, share.service_name))
-    return ordered[:MOST_SHARES]
+    return ordered[:MAX_SHARES]
 
 
 def _waits(task: api.Task) -> bool:
-    return (task.status.state == _PENDING or bool(_pin_message(task))) and is_wanted(task)
+    return (task.status.state == _PENDING or bool(_pin_message(task))) and is_desired(task)
 
 
 def _pin_message(task: api.Task) -> str:
@@ -180,7 +182,7 @@ def _pin_message(task: api.Task) -> str:
 
 
 def _most(asked: int) -> int:
-    return min(asked or NODES, MOST_NODES)
+    return min(asked or DEFAULT_NODES, MAX_NODES)
 
 
 def _required(table: Any, kind: str, object_id: str) -> Any:

@@ -16,7 +16,7 @@ from swarmd.api import networks, options
 from swarmd.api.engines import EngineKind, engine_of
 from workers.manager.placement import constraints
 from workers.manager.scheduler.node_info import Demand, NodeInfo
-from workers.manager.scheduler.volumes import VolumeSet, mounts
+from workers.manager.scheduler.volumes import VolumeSet, cluster_mounts
 
 _SAME_ARCHITECTURE: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 
@@ -26,11 +26,11 @@ class Filter:
     """A question to a node, and the words for those that fail it."""
 
     passes: Callable[[NodeInfo], bool]
-    words: str  # {} stands for "1 node" or "3 nodes"
-    standing: Hashable = None  # a name for the question, where the answer is the node's alone
+    message: str  # {} stands for "1 node" or "3 nodes"
+    cache_key: Hashable = None  # a name for the question, where the answer is the node's alone
 
     def explain(self, count: int) -> str:
-        return self.words.format("1 node" if count == 1 else f"{count} nodes")
+        return self.message.format("1 node" if count == 1 else f"{count} nodes")
 
 
 Rejected = tuple[Filter, int]  # … and the number of nodes that it rejected
@@ -70,7 +70,7 @@ def named_filters(
     return {name: each for name, each in found.items() if each is not None}
 
 
-def sift(
+def apply_filters(
     nodes: Sequence[NodeInfo], filters: Iterable[Filter]
 ) -> tuple[Sequence[NodeInfo], list[Rejected]]:
     """The nodes that pass all of the filters, and how many each of the others rejected."""
@@ -108,7 +108,7 @@ def _resources(demand: Demand) -> Filter | None:
     words = "insufficient resources on {}"
     cpus, memory = demand.nano_cpus, demand.memory_bytes
     if demand.generic:
-        return Filter(lambda node: node.resource_room(demand) > 0, words)
+        return Filter(lambda node: node.resource_capacity(demand) > 0, words)
     if not cpus and not memory:
         return None
     # The common case asks the fields themselves: this runs for each node and each group.
@@ -116,7 +116,7 @@ def _resources(demand: Demand) -> Filter | None:
 
 
 def _plugins(task: api.Task) -> Filter | None:
-    wanted = named_plugins(task)
+    wanted = required_plugins(task)
     log_driver = task.spec.log_driver.name
     if not wanted and log_driver in ("", "none"):
         return None
@@ -144,7 +144,7 @@ def _carriers(task: api.Task) -> str:
     return f" ({', '.join(told)})" if told else ""
 
 
-def named_plugins(task: api.Task) -> list[tuple[str, str]]:
+def required_plugins(task: api.Task) -> list[tuple[str, str]]:
     """The plugins that it names, as type and name; its log driver is another matter."""
     return [*_volume_plugins(task), *_network_plugins(task)]
 
@@ -261,7 +261,7 @@ def _host_ports(demand: Demand) -> Filter | None:
 
 
 def _max_replicas(demand: Demand) -> Filter | None:
-    most, service_id = demand.max_replicas, demand.kind.service_id
+    most, service_id = demand.max_replicas, demand.group.service_id
     if not most:
         return None
     words = "max replicas per node limit exceed"  # SwarmKit's wording, which counts no nodes
@@ -269,8 +269,8 @@ def _max_replicas(demand: Demand) -> Filter | None:
 
 
 def _cluster_volumes(task: api.Task, volumes: VolumeSet) -> Filter | None:
-    if not mounts(task):
+    if not cluster_mounts(task):
         return None
-    why = volumes.why(task).replace("{", "{{").replace("}", "}}")  # names hold what users like
+    why = volumes.explain(task).replace("{", "{{").replace("}", "}}")  # names hold what users like
     words = "cannot fulfill requested CSI volume mounts on {}" + (f" ({why})" if why else "")
     return Filter(lambda node: volumes.choose(task, node) is not None, words)

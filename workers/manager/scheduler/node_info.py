@@ -12,7 +12,7 @@ from swarmd.api.host_tasks import taken_ports
 from swarmd.api.resources import GenericPool, wanted
 
 UNLIMITED: Final = 1 << 62
-FAILURES_SECONDS: Final = 5 * 60.0
+FAILURE_WINDOW_SECONDS: Final = 5 * 60.0
 MAX_FAILURES: Final = 5
 
 _COMPLETE: Final = api.TaskState.COMPLETE  # looked up once: each look costs as much as a message
@@ -20,7 +20,7 @@ _COMPLETE: Final = api.TaskState.COMPLETE  # looked up once: each look costs as 
 Port = tuple[int, int]  # protocol and number
 
 
-class Kind(NamedTuple):
+class GroupKey(NamedTuple):
     """Tasks of one kind are alike: same service, same version of its spec."""
 
     service_id: str
@@ -32,7 +32,7 @@ class Kind(NamedTuple):
 class Demand:
     """What each task of a kind takes from its node."""
 
-    kind: Kind
+    group: GroupKey
     nano_cpus: int = 0
     memory_bytes: int = 0
     generic: Mapping[str, int] | None = None
@@ -40,26 +40,26 @@ class Demand:
     max_replicas: int = 0
 
 
-class Held(NamedTuple):
+class Reservation(NamedTuple):
     """One task on a node."""
 
     demand: Demand
-    wanted: bool  # False once it is to stop: it still takes resources, but spreads no more
+    desired: bool  # False once it is to stop: it still takes resources, but spreads no more
     generic: Sequence[api.GenericResource]
 
 
-def kind_of(task: api.Task) -> Kind:
+def group_key(task: api.Task) -> GroupKey:
     """The key of the group in which the task is placed."""
     if task.HasField("spec_version"):
-        return Kind(task.service_id, task.spec_version.index)
-    return Kind(task.service_id, 0, task.id)
+        return GroupKey(task.service_id, task.spec_version.index)
+    return GroupKey(task.service_id, 0, task.id)
 
 
-def demand_of(task: api.Task) -> Demand:
+def task_demand(task: api.Task) -> Demand:
     """What the task takes from its node."""
     reservations = task.spec.resources.reservations
     return Demand(
-        kind=kind_of(task),
+        group=group_key(task),
         nano_cpus=reservations.nano_cpus,
         memory_bytes=reservations.memory_bytes,
         generic=wanted(reservations.generic) or None,
@@ -68,7 +68,7 @@ def demand_of(task: api.Task) -> Demand:
     )
 
 
-def is_wanted(task: api.Task) -> bool:
+def is_desired(task: api.Task) -> bool:
     """Whether it is to run, or to complete."""
     return task.desired_state <= _COMPLETE
 
@@ -78,6 +78,7 @@ class NodeInfo:
 
     __slots__ = (
         "by_service",
+        "desired_tasks",
         "engines",
         "failures",
         "free_cpus",
@@ -89,19 +90,18 @@ class NodeInfo:
         "ready",
         "tasks",
         "version",
-        "wanted_tasks",
     )
 
     def __init__(self, node: api.Node) -> None:
         self.id = node.id
-        self.tasks: dict[str, Held] = {}
-        self.wanted_tasks = 0
+        self.tasks: dict[str, Reservation] = {}
+        self.desired_tasks = 0
         self.by_service: dict[str, int] = {}
         self.ports: dict[Port, int] = {}
-        self.failures: dict[Kind, deque[float]] = {}
-        self.describe(node)
+        self.failures: dict[GroupKey, deque[float]] = {}
+        self.update(node)
 
-    def describe(self, node: api.Node) -> None:
+    def update(self, node: api.Node) -> None:
         """The node changed: what it offers now, less what its tasks take."""
         self.node = node
         self.version = node.meta.version.index
@@ -114,45 +114,45 @@ class NodeInfo:
             self._reserve(held.demand, 1)
             self.generic.take(held.generic)
 
-    def hold(self, task_id: str, held: Held) -> None:
+    def add_task(self, task_id: str, held: Reservation) -> None:
         """Count the task in, or what is new about it; asking again changes nothing."""
         before = self.tasks.get(task_id)
-        if before is not None and before.wanted == held.wanted:
+        if before is not None and before.desired == held.desired:
             return
-        self.tasks[task_id] = held if before is None else before._replace(wanted=held.wanted)
+        self.tasks[task_id] = held if before is None else before._replace(desired=held.desired)
         if before is None:
             self._take(held.demand, 1)
             self.generic.take(held.generic)
-        change = held.wanted - (before is not None and before.wanted)
-        self._count(held.demand.kind.service_id, change)
+        change = held.desired - (before is not None and before.desired)
+        self._count(held.demand.group.service_id, change)
 
-    def hold_new(self, task_ids: Sequence[str], demand: Demand) -> None:
+    def add_new_tasks(self, task_ids: Sequence[str], demand: Demand) -> None:
         """Count in tasks that are not here yet, all alike and without generic resources."""
-        self.tasks.update(dict.fromkeys(task_ids, Held(demand, wanted=True, generic=())))
+        self.tasks.update(dict.fromkeys(task_ids, Reservation(demand, desired=True, generic=())))
         self._take(demand, len(task_ids))
-        self._count(demand.kind.service_id, len(task_ids))
+        self._count(demand.group.service_id, len(task_ids))
 
-    def let_go(self, task_id: str) -> bool:
+    def remove_task(self, task_id: str) -> bool:
         """Count the task out; False where it was not here."""
         held = self.tasks.pop(task_id, None)
         if held is None:
             return False
         self._take(held.demand, -1)
         self.generic.release(held.generic)
-        self._count(held.demand.kind.service_id, -held.wanted)
+        self._count(held.demand.group.service_id, -held.desired)
         return True
 
-    def room(self, demand: Demand) -> int:
+    def capacity(self, demand: Demand) -> int:
         """How many more tasks with this demand the node can hold."""
-        room = self.resource_room(demand)
+        room = self.resource_capacity(demand)
         if demand.ports:
             room = min(room, 1)  # the second would want the same ports
         if demand.max_replicas:
-            count = self.by_service.get(demand.kind.service_id, 0)
+            count = self.by_service.get(demand.group.service_id, 0)
             room = min(room, demand.max_replicas - count)
         return max(room, 0)
 
-    def resource_room(self, demand: Demand) -> int:
+    def resource_capacity(self, demand: Demand) -> int:
         """As `room`, but asking for resources alone."""
         room = UNLIMITED
         if demand.nano_cpus:
@@ -163,19 +163,19 @@ class NodeInfo:
             room = min(room, self.generic.capacity(demand.generic, room))
         return room
 
-    def record_failure(self, kind: Kind, now: float, weight: int = 1) -> int:
+    def record_failure(self, kind: GroupKey, now: float, weight: int = 1) -> int:
         """A task of this kind failed here; gives how many did so lately."""
         self.failures.setdefault(kind, deque()).extend([now] * weight)
         for old in [old for old in self.failures if not self.recent_failures(old, now)]:
             del self.failures[old]
         return self.recent_failures(kind, now)
 
-    def recent_failures(self, kind: Kind, now: float) -> int:
+    def recent_failures(self, kind: GroupKey, now: float) -> int:
         """How many tasks of this kind failed here in the last five minutes."""
         recent = self.failures.get(kind)
         if recent is None:
             return 0
-        while recent and recent[0] <= now - FAILURES_SECONDS:
+        while recent and recent[0] <= now - FAILURE_WINDOW_SECONDS:
             recent.popleft()
         return len(recent)
 
@@ -193,7 +193,7 @@ class NodeInfo:
     def _count(self, service_id: str, change: int) -> None:
         if not change:
             return
-        self.wanted_tasks += change
+        self.desired_tasks += change
         self.by_service[service_id] = self.by_service.get(service_id, 0) + change
         if not self.by_service[service_id]:
             del self.by_service[service_id]

@@ -6,15 +6,15 @@ from contextlib import contextmanager
 from typing import Final
 
 from swarmd import api
-from workers.manager.scheduler.filters import Filter, Rejected, sift
+from workers.manager.scheduler.filters import Filter, Rejected, apply_filters
 from workers.manager.scheduler.node_info import (
     Demand,
-    Held,
-    Kind,
+    GroupKey,
     NodeInfo,
-    demand_of,
-    is_wanted,
-    kind_of,
+    Reservation,
+    group_key,
+    is_desired,
+    task_demand,
 )
 from workers.manager.scheduler.volumes import VolumeSet
 
@@ -30,7 +30,7 @@ class NodeSet:
         self.volumes = VolumeSet()
         self.full_networks = full_networks
         self._nodes: dict[str, NodeInfo] = {}
-        self._demands: dict[Kind, Demand] = {}
+        self._demands: dict[GroupKey, Demand] = {}
         self._standing: dict[Hashable, tuple[Sequence[NodeInfo], list[Rejected]]] = {}
 
     def __iter__(self) -> Iterator[NodeInfo]:
@@ -42,19 +42,21 @@ class NodeSet:
     def get(self, node_id: str) -> NodeInfo | None:
         return self._nodes.get(node_id)
 
-    def fitting(self, filters: Sequence[Filter]) -> tuple[Sequence[NodeInfo], list[Rejected]]:
+    def find_eligible(self, filters: Sequence[Filter]) -> tuple[Sequence[NodeInfo], list[Rejected]]:
         """The nodes that pass all of the filters, and how many each of the others rejected.
 
         What standing filters say is remembered.
         """
-        standing = [each for each in filters if each.standing is not None]
-        names = tuple(each.standing for each in standing)
+        standing = [each for each in filters if each.cache_key is not None]
+        names = tuple(each.cache_key for each in standing)
         known = self._standing.get(names)
         if known is None:
             if len(self._standing) >= _REMEMBERED:
                 self._standing.clear()
-            known = self._standing[names] = sift(list(self), standing)
-        fitting, rejected = sift(known[0], [each for each in filters if each.standing is None])
+            known = self._standing[names] = apply_filters(list(self), standing)
+        fitting, rejected = apply_filters(
+            known[0], [each for each in filters if each.cache_key is None]
+        )
         return fitting, known[1] + rejected
 
     def put(self, node: api.Node) -> bool:
@@ -62,7 +64,7 @@ class NodeSet:
         self._standing.clear()
         info = self._nodes.get(node.id)
         if info is not None:
-            info.describe(node)
+            info.update(node)
             return False
         self._nodes[node.id] = NodeInfo(node)
         return True
@@ -71,23 +73,23 @@ class NodeSet:
         self._standing.clear()
         self._nodes.pop(node_id, None)
 
-    def hold(self, task: api.Task) -> None:
+    def add_task(self, task: api.Task) -> None:
         """Count the task in on its node; a node that is not there holds volumes alone."""
-        self.volumes.hold(task)
+        self.volumes.add_task(task)
         info = self._nodes.get(task.node_id)
         if info is not None:
             assigned = tuple(task.assigned_generic_resources)
-            info.hold(task.id, Held(self.demand(task), is_wanted(task), assigned))
+            info.add_task(task.id, Reservation(self.demand(task), is_desired(task), assigned))
 
-    def holds(self, task: api.Task) -> bool:
+    def has_task(self, task: api.Task) -> bool:
         info = self._nodes.get(task.node_id)
         return info is not None and task.id in info.tasks
 
-    def let_go(self, task_id: str, node_id: str) -> bool:
+    def remove_task(self, task_id: str, node_id: str) -> bool:
         """Count the task out; False where that node did not hold it."""
-        frees_volumes = self.volumes.let_go(task_id)
+        frees_volumes = self.volumes.remove_task(task_id)
         info = self._nodes.get(node_id)
-        return (info is not None and info.let_go(task_id)) or frees_volumes
+        return (info is not None and info.remove_task(task_id)) or frees_volumes
 
     @contextmanager
     def without(self, node_id: str, task_id: str) -> Iterator[None]:
@@ -97,23 +99,23 @@ class NodeSet:
         if info is None or held is None:
             yield
             return
-        info.let_go(task_id)
+        info.remove_task(task_id)
         try:
             yield
         finally:
-            info.hold(task_id, held)
+            info.add_task(task_id, held)
 
     def demand(self, task: api.Task) -> Demand:
         """What the task takes: worked out once for all that are alike."""
-        kind = kind_of(task)
+        kind = group_key(task)
         demand = self._demands.get(kind)
         if demand is None:
-            demand = demand_of(task)
+            demand = task_demand(task)
             if not kind.task_id:
                 self._demands[kind] = demand
         return demand
 
-    def forget_kinds(self, service_id: str) -> None:
+    def evict_service(self, service_id: str) -> None:
         """The service is gone: nothing of its kind comes again."""
         for kind in [kind for kind in self._demands if kind.service_id == service_id]:
             del self._demands[kind]

@@ -11,11 +11,17 @@ from typing import NamedTuple
 
 from swarmd import api
 from swarmd.api import labels
-from workers.manager.scheduler.filters import explain, filters_for, sift
-from workers.manager.scheduler.node_info import Demand, Held, NodeInfo
+from workers.manager.scheduler.filters import apply_filters, explain, filters_for
+from workers.manager.scheduler.node_info import Demand, NodeInfo, Reservation
 from workers.manager.scheduler.node_set import NodeSet
-from workers.manager.scheduler.spread import Share, by_failures, emptiest, shares, tree
-from workers.manager.scheduler.volumes import VolumeSet, mounts
+from workers.manager.scheduler.spread import (
+    Share,
+    build_tree,
+    group_by_failures,
+    least_loaded,
+    split_evenly,
+)
+from workers.manager.scheduler.volumes import VolumeSet, cluster_mounts
 
 
 class Assignment(NamedTuple):
@@ -33,9 +39,9 @@ class Placement:
     """What came of a group of alike tasks."""
 
     assigned: list[Assignment] = field(default_factory=list)
-    left: Sequence[api.Task] = ()
+    unassigned: Sequence[api.Task] = ()
     reason: str = ""  # why those were left, by filter and number of nodes
-    elsewhere: str = ""  # why the assigned ones are not on the nodes that did not fit, likewise
+    exclusions: str = ""  # why the assigned ones are not on the nodes that did not fit, likewise
 
 
 def place(
@@ -45,7 +51,7 @@ def place(
 
     The `skipped` nodes are used only if no other node fits.
     """
-    if mounts(tasks[0]):
+    if cluster_mounts(tasks[0]):
         return _place_one_by_one(nodes, tasks, now, skipped)
     return _place(nodes, tasks, now, skipped)
 
@@ -61,8 +67,8 @@ def _place_one_by_one(
         if not placed.assigned:
             return Placement(assigned, tasks[number:], placed.reason, elsewhere)
         assigned += placed.assigned
-        elsewhere = placed.elsewhere
-    return Placement(assigned, elsewhere=elsewhere)
+        elsewhere = placed.exclusions
+    return Placement(assigned, exclusions=elsewhere)
 
 
 def _place(
@@ -71,47 +77,49 @@ def _place(
     task, demand = tasks[0], nodes.demand(tasks[0])
     filters = filters_for(task, demand, nodes.volumes, nodes.full_networks)
     deal = partial(_deal, demand=demand, now=now)
-    (fitting, rejected), preferences = nodes.fitting(filters), task.spec.placement.preferences
+    (fitting, rejected), preferences = nodes.find_eligible(filters), task.spec.placement.preferences
     if skipped:
         fitting = [node for node in fitting if node.id not in skipped] or fitting
     if preferences:
-        room = {node.id: node.room(demand) for node in fitting}
-        dealt = tree(nodes, room, demand.kind.service_id, preferences).deal(len(tasks), deal)
+        room = {node.id: node.capacity(demand) for node in fitting}
+        dealt = build_tree(nodes, room, demand.group.service_id, preferences).distribute(
+            len(tasks), deal
+        )
     else:
         dealt = deal(fitting, len(tasks))
     elsewhere = explain(rejected)
     assigned = _assign(dealt, tasks, demand, nodes.volumes)
     if len(assigned) == len(tasks):
-        return Placement(assigned, elsewhere=elsewhere)
+        return Placement(assigned, exclusions=elsewhere)
     # Nodes that fitted are full now: asked again, they say of what.
-    _, rejected = sift(list(nodes), filters)
+    _, rejected = apply_filters(list(nodes), filters)
     return Placement(assigned, tasks[len(assigned) :], explain(rejected), elsewhere)
 
 
-def place_here(nodes: NodeSet, task: api.Task, node_id: str = "") -> Placement:
+def place_on_node(nodes: NodeSet, task: api.Task, node_id: str = "") -> Placement:
     """Place the task on the given node, by default the one it was created for."""
     node = nodes.get(node_id or task.node_id)
     if node is None:
-        return Placement(left=[task])
+        return Placement(unassigned=[task])
     demand = nodes.demand(task)
     filters = filters_for(task, demand, nodes.volumes, nodes.full_networks)
     # The task it replaces stops before this one starts, so the two never compete.
     with nodes.without(node.id, task.annotations.labels.get(labels.REPLACES, "")):
-        fitting, rejected = sift([node], filters)
+        fitting, rejected = apply_filters([node], filters)
     if not fitting:
-        return Placement(left=[task], reason=explain(rejected))
+        return Placement(unassigned=[task], reason=explain(rejected))
     return Placement(_assign([(node, 1)], [task], demand, nodes.volumes))
 
 
 def _deal(fitting: Sequence[NodeInfo], n: int, demand: Demand, now: float) -> list[Share]:
     """Share tasks among the nodes with the fewest of the service, then the fewest in all."""
-    service_id = demand.kind.service_id
+    service_id = demand.group.service_id
     dealt: list[Share] = []
-    for tier in by_failures(fitting, demand.kind, now):
-        nodes = emptiest(tier, service_id, n)
+    for tier in group_by_failures(fitting, demand.group, now):
+        nodes = least_loaded(tier, service_id, n)
         counts = [node.by_service.get(service_id, 0) for node in nodes]
-        room = [node.room(demand) for node in nodes]
-        given = shares(counts, room, n, [node.wanted_tasks for node in nodes])
+        room = [node.capacity(demand) for node in nodes]
+        given = split_evenly(counts, room, n, [node.desired_tasks for node in nodes])
         dealt += [(node, part) for node, part in zip(nodes, given, strict=True) if part]
         n -= sum(given)
         if not n:
@@ -130,9 +138,13 @@ def _assign(
         if demand.generic:
             assigned += [_claim(node, task, demand, demand.generic) for task in some]
         else:
-            node.hold_new([task.id for task in some], demand)
+            node.add_new_tasks([task.id for task in some], demand)
             assigned += [Assignment(task, node, version, ()) for task in some]
-    return [_with_volumes(each, volumes) for each in assigned] if mounts(tasks[0]) else assigned
+    return (
+        [_with_volumes(each, volumes) for each in assigned]
+        if cluster_mounts(tasks[0])
+        else assigned
+    )
 
 
 def _with_volumes(assignment: Assignment, volumes: VolumeSet) -> Assignment:
@@ -140,7 +152,7 @@ def _with_volumes(assignment: Assignment, volumes: VolumeSet) -> Assignment:
     task, node = assignment.task, assignment.node
     chosen = volumes.choose(task, node)
     assert chosen is not None, "a filter asked the same"
-    volumes.use(task, node.id, chosen)
+    volumes.reserve(task, node.id, chosen)
     return assignment._replace(volumes=chosen)
 
 
@@ -148,5 +160,5 @@ def _claim(
     node: NodeInfo, task: api.Task, demand: Demand, generic: Mapping[str, int]
 ) -> Assignment:
     chosen = node.generic.choose(generic)
-    node.hold(task.id, Held(demand, wanted=True, generic=chosen))
+    node.add_task(task.id, Reservation(demand, desired=True, generic=chosen))
     return Assignment(task, node, node.version, chosen)

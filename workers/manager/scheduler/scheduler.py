@@ -8,19 +8,19 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.api import nodes, tasks
-from swarmd.clock import Clock, in_turns
+from swarmd.clock import Clock, iter_cooperatively
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.store import Created, Deleted, Event, ReadTx, Select, Store, Updated, Watcher, by
 from swarmd.store.events import AnyChange
-from workers.manager.ipam.address_pool import AddressBook, NoAddressError
+from workers.manager.ipam.address_pool import AddressPool, NoAddressError
 from workers.manager.placement import affinity
 from workers.manager.scheduler import decisions
 from workers.manager.scheduler.backlog import Backlog
 from workers.manager.scheduler.decisions import Decision
-from workers.manager.scheduler.node_info import MAX_FAILURES, NodeInfo, is_wanted, kind_of
+from workers.manager.scheduler.node_info import MAX_FAILURES, NodeInfo, group_key, is_desired
 from workers.manager.scheduler.node_set import NodeSet
-from workers.manager.scheduler.placement import Placement, place, place_here
+from workers.manager.scheduler.placement import Placement, place, place_on_node
 
 _PENDING: Final = api.TaskState.PENDING
 _RUNNING: Final = api.TaskState.RUNNING
@@ -37,11 +37,11 @@ class Scheduler:
     """Gives pending tasks their nodes, for as long as this manager leads."""
 
     def __init__(
-        self, store: Store, clock: Clock, random: Random, addresses: AddressBook | None = None
+        self, store: Store, clock: Clock, random: Random, addresses: AddressPool | None = None
     ) -> None:
         self._store = store
         self._clock = clock
-        self._addresses = addresses or AddressBook()
+        self._addresses = addresses or AddressPool()
         self._forget_all()
 
     async def run(self) -> None:
@@ -96,7 +96,7 @@ class Scheduler:
 
     def _take_back(self, decision: Decision) -> None:
         if decision.node is not None:
-            self._nodes.let_go(decision.task.id, decision.node.id)
+            self._nodes.remove_task(decision.task.id, decision.node.id)
             self._in_flight.discard(decision.task.id)
         current = self._store.view().tasks.get(decision.task.id)
         if current is None:
@@ -109,8 +109,8 @@ class Scheduler:
     def _decide(self) -> Iterator[Decision]:
         for group in self._preassigned.take_due():  # they have nowhere else to go
             yield from self._end_unwanted(group)
-            for task in filter(is_wanted, group):
-                yield from self._carry_out(place_here(self._nodes, task), "")
+            for task in filter(is_desired, group):
+                yield from self._carry_out(place_on_node(self._nodes, task), "")
         # Replacements go first, so that other tasks do not take the resources they left behind.
         movable: list[_Movable] = []
         for group in self._unassigned.take_due():
@@ -128,8 +128,10 @@ class Scheduler:
         """Decide on the tasks that stay with their node, and add the others to `movable`."""
         tx = self._store.view()
         has_pins = affinity.has_pins(tx.services.get(group[0].service_id))
-        for task in filter(is_wanted, group):
-            wants = affinity.of(tx, task) if has_pins or task.annotations.labels else affinity.NONE
+        for task in filter(is_desired, group):
+            wants = (
+                affinity.resolve(tx, task) if has_pins or task.annotations.labels else affinity.NONE
+            )
             placed = self._place_on_previous_node(tx, task, wants) if wants.node_id else None
             if placed is None:
                 movable[wants.skipped].append(task)
@@ -140,7 +142,7 @@ class Scheduler:
         self, tx: ReadTx, task: api.Task, wants: affinity.Affinity
     ) -> Placement | None:
         """Assign the task to its node or let it wait for that node; return None if it moves."""
-        placed = place_here(self._nodes, task, wants.node_id)
+        placed = place_on_node(self._nodes, task, wants.node_id)
         if placed.assigned:
             return placed
         node = self._nodes.get(wants.node_id)
@@ -153,7 +155,7 @@ class Scheduler:
 
     def _end_unwanted(self, group: Iterable[api.Task]) -> Iterator[Decision]:
         for task in group:
-            if not is_wanted(task):
+            if not is_desired(task):
                 yield decisions.shut_down(task, self._clock.now())
 
     def _carry_out(self, placement: Placement, prefix: str) -> Iterator[Decision]:
@@ -162,9 +164,9 @@ class Scheduler:
             task_id = assignment.task.id
             self._wait_no_longer(task_id)
             self._in_flight.add(task_id)
-            yield decisions.assign(assignment, placement.elsewhere, now, self._addresses)
+            yield decisions.assign(assignment, placement.exclusions, now, self._addresses)
         sentence = _sentence(prefix, placement.reason)
-        for task in placement.left:
+        for task in placement.unassigned:
             if sentence.startswith(tasks.PINNED_TO) or self._is_worth_a_word(task):
                 decision = decisions.explain(task, sentence, now)
                 if decision is not None:
@@ -193,7 +195,7 @@ class Scheduler:
             self._nodes.put(node)
         for volume in tx.volumes.find():
             self._nodes.volumes.put(volume)
-        async for task in in_turns(tx.tasks.find()):
+        async for task in iter_cooperatively(tx.tasks.find()):
             self._observe_task(task)
 
     def _observe(self, event: Event) -> None:
@@ -203,7 +205,7 @@ class Scheduler:
             case Deleted(api.Node() as node):
                 self._nodes.drop(node.id)
             case Deleted(api.Service() as service):
-                self._nodes.forget_kinds(service.id)
+                self._nodes.evict_service(service.id)
             case Updated(api.Service()):
                 self._retry_all()
             case Deleted(api.Volume() as volume):
@@ -227,7 +229,7 @@ class Scheduler:
         elif state > _PENDING:
             self._wait_no_longer(task.id)
             self._in_flight.discard(task.id)
-            self._nodes.hold(task)
+            self._nodes.add_task(task)
         elif state == _PENDING and task.id not in self._in_flight:
             self._wait(task)
 
@@ -246,7 +248,7 @@ class Scheduler:
         self._wait_no_longer(task.id)
         self._in_flight.discard(task.id)
         self._of_given_node.discard(task.id)
-        if self._nodes.let_go(task.id, task.node_id):
+        if self._nodes.remove_task(task.id, task.node_id):
             self._retry_all()
 
     def _observe_node(self, node: api.Node) -> None:
@@ -261,12 +263,12 @@ class Scheduler:
 
     def _remember_failure(self, task: api.Task) -> None:
         node = self._nodes.get(task.node_id)
-        ours = self._nodes.holds(task) and task.id not in self._of_given_node
+        ours = self._nodes.has_task(task) and task.id not in self._of_given_node
         if node is None or not ours or task.status.state not in _FAILED:
             return
         # A missing file does not appear on a retry: make the node the last choice at once.
         weight = MAX_FAILURES if tasks.lacks_prerequisite(task) else 1
-        failures = node.record_failure(kind_of(task), self._clock.monotonic(), weight)
+        failures = node.record_failure(group_key(task), self._clock.monotonic(), weight)
         if failures == MAX_FAILURES:
             details = fields(node=node.id, service=task.service_id, failures=failures)
             log.warning(
@@ -280,7 +282,7 @@ def _temporary_obstacle(tx: ReadTx, task: api.Task, node: NodeInfo) -> str:
     if node.node.status.state == api.NodeStatus.State.UNKNOWN and nodes.is_active(node.node):
         return f"waiting for {hostname} to reconnect"
     stopping = node.ready and any(
-        other.id in node.tasks and not is_wanted(other)
+        other.id in node.tasks and not is_desired(other)
         for other in tx.tasks.find(by.slot(task.service_id, task.slot))
     )
     return f"waiting for the previous task to stop on {hostname}" if stopping else ""

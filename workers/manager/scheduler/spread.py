@@ -12,13 +12,15 @@ from itertools import islice
 
 from swarmd import api
 from workers.manager.placement import constraints
-from workers.manager.scheduler.node_info import MAX_FAILURES, Kind, NodeInfo
+from workers.manager.scheduler.node_info import MAX_FAILURES, GroupKey, NodeInfo
 
 Share = tuple[NodeInfo, int]  # a node, and how many tasks it gets
-Deal = Callable[[Sequence[NodeInfo], int], list[Share]]
+Distributor = Callable[[Sequence[NodeInfo], int], list[Share]]
 
 
-def shares(counts: Sequence[int], room: Sequence[int], n: int, ties: Sequence[int]) -> list[int]:
+def split_evenly(
+    counts: Sequence[int], room: Sequence[int], n: int, ties: Sequence[int]
+) -> list[int]:
     """How many of n each place gets, so that the counts end as even as their room allows.
 
     Same as giving one at a time to the place with the lowest count that has room; of several,
@@ -39,7 +41,9 @@ def shares(counts: Sequence[int], room: Sequence[int], n: int, ties: Sequence[in
     return given
 
 
-def by_failures(nodes: Sequence[NodeInfo], kind: Kind, now: float) -> Iterable[Sequence[NodeInfo]]:
+def group_by_failures(
+    nodes: Sequence[NodeInfo], kind: GroupKey, now: float
+) -> Iterable[Sequence[NodeInfo]]:
     """The nodes in tiers: first those where tasks of this kind fare well, then by failures."""
     failing = [node for node in nodes if node.failures]
     if not failing:
@@ -51,12 +55,12 @@ def by_failures(nodes: Sequence[NodeInfo], kind: Kind, now: float) -> Iterable[S
     return [tiers[failures] for failures in sorted(tiers)]
 
 
-def emptiest(nodes: Sequence[NodeInfo], service_id: str, n: int) -> Sequence[NodeInfo]:
+def least_loaded(nodes: Sequence[NodeInfo], service_id: str, n: int) -> Sequence[NodeInfo]:
     """The n nodes (which all have room) to which n tasks can go at all, when dealt evenly."""
     if n >= len(nodes):
         return nodes
     # One number a node, so that they are compared as fast as can be.
-    ranks = [(node.by_service.get(service_id, 0) << 40) + node.wanted_tasks for node in nodes]
+    ranks = [(node.by_service.get(service_id, 0) << 40) + node.desired_tasks for node in nodes]
     last = sorted(ranks)[n - 1]
     first = [node for node, rank in zip(nodes, ranks, strict=True) if rank < last]
     even = (node for node, rank in zip(nodes, ranks, strict=True) if rank == last)
@@ -79,24 +83,26 @@ class Branch:
     """The nodes that share their labels' values so far."""
 
     tasks: int = 0  # of the service, on these nodes, fitting or not
-    room: int = 0
+    capacity: int = 0
     nodes: list[NodeInfo] = field(default_factory=list)  # that fit; at leaves only
     branches: dict[str, "Branch"] = field(default_factory=dict)
 
-    def deal(self, n: int, deal: Deal) -> list[Share]:
+    def distribute(self, n: int, deal: Distributor) -> list[Share]:
         """Share out up to n tasks; `deal` does it for the nodes of a leaf."""
         if not self.branches:
             return deal(self.nodes, n)
         children = list(self.branches.values())
         counts = [child.tasks for child in children]
-        given = shares(counts, [child.room for child in children], n, counts)
+        given = split_evenly(counts, [child.capacity for child in children], n, counts)
         dealt = (
-            child.deal(part, deal) for child, part in zip(children, given, strict=True) if part
+            child.distribute(part, deal)
+            for child, part in zip(children, given, strict=True)
+            if part
         )
         return [share for part in dealt for share in part]
 
 
-def tree(
+def build_tree(
     nodes: Iterable[NodeInfo],
     room: Mapping[str, int],
     service_id: str,
@@ -109,12 +115,12 @@ def tree(
         tasks, free = node.by_service.get(service_id, 0), room.get(node.id, 0)
         branch = root
         branch.tasks += tasks
-        branch.room += free
+        branch.capacity += free
         for name in names:
             value = constraints.label(name, node.node) or ""
             branch = branch.branches.setdefault(value, Branch())
             branch.tasks += tasks
-            branch.room += free
+            branch.capacity += free
         if free:
             branch.nodes.append(node)
     return root

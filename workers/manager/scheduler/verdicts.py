@@ -24,17 +24,17 @@ _MEBIBYTE: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
+class Query:
     """One task, what it takes, and where it might go."""
 
     task: api.Task
     demand: Demand
     nodes: NodeSet
-    name_of: Callable[[str], str]  # of a service, by its id
+    service_name: Callable[[str], str]  # of a service, by its id
     pinned_to: str = ""  # a node ID
 
 
-def picture(
+def build_node_set(
     found: Iterable[api.Node],
     running: Iterable[api.Task],
     volumes: Iterable[api.Volume],
@@ -48,16 +48,16 @@ def picture(
         made.volumes.put(volume)
     for task in running:
         if tasks.is_assigned(task) and task.id != besides:
-            made.hold(task)
+            made.add_task(task)
     return made
 
 
-def placement(question: Question, candidates: Sequence[NodeInfo], most: int) -> Placement:
+def explain_placement(question: Query, candidates: Sequence[NodeInfo], most: int) -> Placement:
     """The verdicts on these nodes, those that come closest first, and the sentence over all."""
     asked = filters.named_filters(question.task, question.demand, question.nodes.volumes)
     if question.pinned_to:
         asked["pin"] = Filter(lambda node: node.id == question.pinned_to, "{} excluded by the pin")
-    fitting, rejected = filters.sift(candidates, asked.values())
+    fitting, rejected = filters.apply_filters(candidates, asked.values())
     refusals = {node.id: _refusing(asked, node) for node in candidates}
     closest = sorted(candidates, key=lambda node: (len(refusals[node.id]), _hostname(node)))
     error = question.task.status.err
@@ -79,7 +79,7 @@ def _refusing(asked: Mapping[str, Filter], node: NodeInfo) -> Collection[str]:
 
 
 def _of_node(
-    question: Question, asked: Mapping[str, Filter], node: NodeInfo, refusing: Collection[str]
+    question: Query, asked: Mapping[str, Filter], node: NodeInfo, refusing: Collection[str]
 ) -> NodeVerdict:
     verdicts = [
         FilterVerdict(
@@ -98,7 +98,7 @@ def _hostname(node: NodeInfo) -> str:
     return node.node.description.hostname or node.id
 
 
-def _resources(question: Question, node: NodeInfo) -> str:
+def _resources(question: Query, node: NodeInfo) -> str:
     demand, offered = question.demand, node.node.description.resources
     parts = []
     if demand.nano_cpus > node.free_cpus:
@@ -126,9 +126,9 @@ def _memory(size: int) -> str:
     return f"{size / _MEBIBYTE:g} MiB"
 
 
-def _plugins(question: Question, node: NodeInfo) -> str:
+def _plugins(question: Query, node: NodeInfo) -> str:
     have = {(each.type, each.name) for each in node.node.description.engine.plugins}
-    wanted = [*filters.named_plugins(question.task), ("Log", question.task.spec.log_driver.name)]
+    wanted = [*filters.required_plugins(question.task), ("Log", question.task.spec.log_driver.name)]
     lacks = [
         f"{kind} {name}"
         for kind, name in wanted
@@ -137,11 +137,11 @@ def _plugins(question: Question, node: NodeInfo) -> str:
     return f"lacks {', '.join(lacks)}"
 
 
-def _engine(question: Question, node: NodeInfo) -> str:
+def _engine(question: Query, node: NodeInfo) -> str:
     return f"needs {engine_of(question.task)}, has {', '.join(sorted(node.engines))}"
 
 
-def _version(question: Question, node: NodeInfo) -> str:
+def _version(question: Query, node: NodeInfo) -> str:
     return "; ".join(
         f"{option.label} requires swarmd {kinds.SINCE[option.feature]}"
         for option in options.node_requirements(question.task)
@@ -149,7 +149,7 @@ def _version(question: Question, node: NodeInfo) -> str:
     )
 
 
-def _constraints(question: Question, node: NodeInfo) -> str:
+def _constraints(question: Query, node: NodeInfo) -> str:
     parts = []
     for expression in question.task.spec.placement.constraints:
         for one in constraints.parse([expression]):
@@ -160,7 +160,7 @@ def _constraints(question: Question, node: NodeInfo) -> str:
     return "; ".join(parts)
 
 
-def _platform(question: Question, node: NodeInfo) -> str:
+def _platform(question: Query, node: NodeInfo) -> str:
     wanted = " or ".join(_platform_name(each) for each in question.task.spec.placement.platforms)
     return f"needs {wanted}, is {_platform_name(node.node.description.platform)}"
 
@@ -169,10 +169,10 @@ def _platform_name(platform: api.Platform) -> str:
     return f"{platform.os or 'any'}/{platform.architecture or 'any'}"
 
 
-def _host_ports(question: Question, node: NodeInfo) -> str:
+def _host_ports(question: Query, node: NodeInfo) -> str:
     taken = [port for port in question.demand.ports if port in node.ports]
     holders = {
-        port: f"{question.name_of(held.demand.kind.service_id)}, task {task_id}"
+        port: f"{question.service_name(held.demand.group.service_id)}, task {task_id}"
         for task_id, held in node.tasks.items()
         for port in held.demand.ports
         if port in taken
@@ -186,20 +186,20 @@ def port_name(port: tuple[int, int]) -> str:
     return f"{port[1]}/{protocol.lower()}"
 
 
-def _max_replicas(question: Question, node: NodeInfo) -> str:
-    count = node.by_service.get(question.demand.kind.service_id, 0)
+def _max_replicas(question: Query, node: NodeInfo) -> str:
+    count = node.by_service.get(question.demand.group.service_id, 0)
     return f"has {count} of at most {question.demand.max_replicas}"
 
 
-def _volume(question: Question, _: NodeInfo) -> str:
-    return question.nodes.volumes.why(question.task) or "none of them is available here"
+def _volume(question: Query, _: NodeInfo) -> str:
+    return question.nodes.volumes.explain(question.task) or "none of them is available here"
 
 
-def _encryption(_: Question, node: NodeInfo) -> str:
+def _encryption(_: Query, node: NodeInfo) -> str:
     return networks.why_no_wireguard(node.node) or "its swarmd encrypts no networks: upgrade it"
 
 
-_DETAILS: Final[Mapping[str, Callable[[Question, NodeInfo], str]]] = {
+_DETAILS: Final[Mapping[str, Callable[[Query, NodeInfo], str]]] = {
     "ready": lambda _, node: nodes.why_unavailable(node.node),
     "pin": lambda _question, _node: "the replica is pinned to another node",
     "resources": _resources,

@@ -51,18 +51,18 @@ class VolumeSet:
         if self._by_name.get(volume.spec.annotations.name) == volume.id:
             del self._by_name[volume.spec.annotations.name]
 
-    def hold(self, task: api.Task) -> None:
+    def add_task(self, task: api.Task) -> None:
         """The task uses what it was given; asking again changes nothing."""
         if task.volumes and task.id not in self._of_task:
-            self.use(task, task.node_id, task.volumes)
+            self.reserve(task, task.node_id, task.volumes)
 
-    def use(self, task: api.Task, node_id: str, given: Sequence[api.VolumeAttachment]) -> None:
+    def reserve(self, task: api.Task, node_id: str, given: Sequence[api.VolumeAttachment]) -> None:
         """The task is going to use these on that node."""
         self._of_task[task.id] = tuple(one.id for one in given)
-        for mount, one in zip(mounts(task), given, strict=False):
+        for mount, one in zip(cluster_mounts(task), given, strict=False):
             self._uses.setdefault(one.id, []).append(Use(task.id, node_id, mount.readonly))
 
-    def let_go(self, task_id: str) -> bool:
+    def remove_task(self, task_id: str) -> bool:
         """The task uses them no more; False where it used none."""
         volume_ids = self._of_task.pop(task_id, ())
         for volume_id in volume_ids:
@@ -76,7 +76,7 @@ class VolumeSet:
         """One for each of the task's mounts, in their order; None where one cannot be had."""
         more: dict[str, list[Use]] = {}  # what its own mounts before this one take
         found = []
-        for mount in mounts(task):
+        for mount in cluster_mounts(task):
             chosen = self._choose(mount, node, more)
             if chosen is None:
                 return None
@@ -87,9 +87,9 @@ class VolumeSet:
             )
         return found
 
-    def why(self, task: api.Task) -> str:
+    def explain(self, task: api.Task) -> str:
         """What is wrong with the volumes themselves, wherever the task would run; may be empty."""
-        reasons = (self._why(mount) for mount in mounts(task))
+        reasons = (self._why(mount) for mount in cluster_mounts(task))
         return next(filter(None, reasons), "")
 
     def _choose(
@@ -123,7 +123,7 @@ class VolumeSet:
     ) -> bool:
         uses = [*self._uses.get(volume.id, ()), *more]
         return (
-            not why_not(volume, mount, uses)
+            not unavailable_reason(volume, mount, uses)
             and (
                 volume.spec.access_mode.scope != _SINGLE_NODE
                 or all(use.node_id == node.id for use in uses)
@@ -152,7 +152,7 @@ class VolumeSet:
         volumes = self._named(mount.source)
         if not volumes:
             return f"there is no volume {mount.source}"
-        reasons = [why_not(each, mount, self._uses.get(each.id, ())) for each in volumes]
+        reasons = [unavailable_reason(each, mount, self._uses.get(each.id, ())) for each in volumes]
         if not all(reasons):
             return ""
         if len(volumes) == 1:
@@ -160,12 +160,12 @@ class VolumeSet:
         return f"none of the {len(volumes)} volumes of {mount.source}: one {reasons[0]}"
 
 
-def mounts(task: api.Task) -> list[api.Mount]:
+def cluster_mounts(task: api.Task) -> list[api.Mount]:
     """The task's mounts of cluster volumes."""
     return [mount for mount in task.spec.container.mounts if mount.type == _CLUSTER]
 
 
-def why_not(volume: api.Volume, mount: api.Mount, uses: Sequence[Use]) -> str:
+def unavailable_reason(volume: api.Volume, mount: api.Mount, uses: Sequence[Use]) -> str:
     """What keeps the volume from this mount on any node, or from a further node; may be empty."""
     if volume.pending_delete:
         return "is being removed"

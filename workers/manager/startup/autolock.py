@@ -21,9 +21,9 @@ from swarmd.clock import Clock
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.security import data_key, key_file, unlock_key
-from swarmd.security.encryption import Sealer
+from swarmd.security.encryption import RecordCipher
 from swarmd.security.identity import MANAGER
-from swarmd.store import Select, Store, WatchOverflowError, the_cluster
+from swarmd.store import Select, Store, WatchOverflowError, get_cluster
 
 log = get_logger(__name__)
 
@@ -45,26 +45,26 @@ class Autolock:
         store: Store,
         path: Path,
         *,
-        reseal: Callable[[Sealer], Awaitable[None]] | None,
-        changed: Callable[[bytes], None],
-        exposed: Callable[[], None],
+        reencrypt: Callable[[RecordCipher], Awaitable[None]] | None,
+        on_change: Callable[[bytes], None],
+        on_key_exposed: Callable[[], None],
         clock: Clock,
-        random: Random,
+        rng: Random,
     ) -> None:
         self._store = store
         self._path = path
-        self._reseal = reseal
-        self._changed = changed
-        self._exposed = exposed
+        self._reseal = reencrypt
+        self._changed = on_change
+        self._exposed = on_key_exposed
         self._clock = clock
-        self._backoff = Backoff(0.5, 30.0, random)
+        self._backoff = Backoff(0.5, 30.0, rng)
 
-    async def settle(self) -> None:
+    async def reconcile(self) -> None:
         """Do now what is to be done; raises SwarmError or OSError."""
         # A store that moves elsewhere is read under the keys of one moment.
-        still = contextlib.nullcontext() if self._reseal is None else self._store.still()
+        still = contextlib.nullcontext() if self._reseal is None else self._store.pause_writes()
         async with still:
-            cluster = the_cluster(self._store.view())
+            cluster = get_cluster(self._store.view())
             if cluster is not None:
                 await self._apply(manager_key(cluster), cluster.meta.version.index)
 
@@ -84,23 +84,23 @@ class Autolock:
     async def _follow(self) -> None:
         async with self._store.watch(Select(api.Cluster)) as watcher:
             while True:
-                await self.settle()
+                await self.reconcile()
                 self._backoff.reset()
                 await watcher.next()
 
     async def _apply(self, key: bytes, version: int) -> None:
-        was = await asyncio.to_thread(key_file.sealing, self._path)
+        was = await asyncio.to_thread(key_file.get_unlock_key, self._path)
         replaceable = self._reseal is not None
         keys = await asyncio.to_thread(
-            data_key.lock, self._path, key, version, replaceable=replaceable
+            data_key.set_unlock_key, self._path, key, version, rotate=replaceable
         )
         if key != was:
             log.info("sealed the key file" if key else "the key file is no longer sealed")
-            self._changed(unlock_key.remembered(self._path))
+            self._changed(unlock_key.get_cached(self._path))
             if key and not was and not replaceable:
                 self._exposed()
         if keys.pending and self._reseal is not None:
-            await self._reseal(keys.sealer(self._path))
-            await asyncio.to_thread(data_key.finish, self._path)
+            await self._reseal(keys.make_cipher(self._path))
+            await asyncio.to_thread(data_key.finish_rotation, self._path)
             log.info("sealed the store under a new data key")
             self._exposed()

@@ -29,11 +29,11 @@ from swarmd.logs import fields, get_logger
 from swarmd.security import join_tokens, unlock_key
 from swarmd.security.certificates import BadCertificateError, NodeCertificates
 from swarmd.security.identity import MANAGER, Identity
-from swarmd.security.key_file import corrupt
-from swarmd.security.root_ca import RootCA, certify
+from swarmd.security.key_file import corrupt_file_error
+from swarmd.security.root_ca import RootCA, issue_node_certificates
 from swarmd.state.state_dir import StateDir
-from swarmd.store import Store, WriteTx, by, the_cluster
-from workers.manager.key_manager import first_keys, newest
+from swarmd.store import Store, WriteTx, by, get_cluster
+from workers.manager.key_manager import initial_keys, latest_lamport_time
 
 log = get_logger(__name__)
 
@@ -44,7 +44,7 @@ _ENTRIES_FOR_SLOW_FOLLOWERS: Final = 500
 
 
 async def bootstrap(
-    store: Store, state_dir: StateDir, config: NodeConfig, clock: Clock, random: Random
+    store: Store, state_dir: StateDir, config: NodeConfig, clock: Clock, rng: Random
 ) -> Identity:
     """This manager's identity; afterwards its certificates are on disk, its objects in the store.
 
@@ -53,11 +53,11 @@ async def bootstrap(
     # The key's file is there before the store, which is sealed by a header of it.
     files = [state_dir.root_ca, state_dir.node_certificate]
     present = [path for path in files if path.exists()]
-    cluster = the_cluster(store.view())
+    cluster = get_cluster(store.view())
     if cluster is None:
         if present:
             raise _store_lost(state_dir, present[0])
-        cluster = await _first_objects(store, config, clock, random)
+        cluster = await _first_objects(store, config, clock, rng)
     if len(present) < len(files):
         identity = Identity(_only_manager(store, state_dir), MANAGER, cluster.id)
         await _certify(cluster, identity, state_dir, clock)
@@ -65,24 +65,24 @@ async def bootstrap(
     return await _check(store, cluster, state_dir, clock)
 
 
-def first_cluster(root: RootCA, config: NodeConfig, random: Random) -> api.Cluster:
+def new_cluster(root: RootCA, config: NodeConfig, rng: Random) -> api.Cluster:
     """The cluster object with SwarmKit's defaults; its root's key is nowhere else."""
-    keys = first_keys(random)
+    keys = initial_keys(rng)
     return api.Cluster(
-        id=new_id(random),
+        id=new_id(rng),
         spec=_first_spec(config),
         root_ca=api.RootCA(
             ca_key=root.key_pem,
             ca_cert=root.certificate_pem,
             ca_cert_hash=root.digest,
             join_tokens=api.JoinTokens(
-                worker=join_tokens.mint(root.digest, random),
-                manager=join_tokens.mint(root.digest, random),
+                worker=join_tokens.generate(root.digest, rng),
+                manager=join_tokens.generate(root.digest, rng),
             ),
         ),
         network_bootstrap_keys=keys,
-        unlock_keys=_unlock_keys(random) if config.autolock else [],
-        encryption_key_lamport_clock=newest(keys),
+        unlock_keys=_unlock_keys(rng) if config.autolock else [],
+        encryption_key_lamport_clock=latest_lamport_time(keys),
         defaultAddressPool=config.default_addr_pool,
         subnetSize=config.default_addr_pool_mask_length,
         VXLANUDPPort=config.data_path_port,
@@ -90,7 +90,7 @@ def first_cluster(root: RootCA, config: NodeConfig, random: Random) -> api.Clust
 
 
 def _unlock_keys(random: Random) -> list[api.EncryptionKey]:
-    return [api.EncryptionKey(subsystem=MANAGER, key=unlock_key.mint(random))]
+    return [api.EncryptionKey(subsystem=MANAGER, key=unlock_key.generate(random))]
 
 
 def ingress_network(network_id: str) -> api.Network:
@@ -134,7 +134,7 @@ async def _first_objects(
     store: Store, config: NodeConfig, clock: Clock, random: Random
 ) -> api.Cluster:
     root = await asyncio.to_thread(_first_root, config, clock.now())
-    cluster = first_cluster(root, config, random)
+    cluster = new_cluster(root, config, random)
     node = manager_node(new_id(random))
 
     def change(tx: WriteTx) -> None:
@@ -157,7 +157,7 @@ def _first_root(config: NodeConfig, now: float) -> RootCA:
     files = f"--root-ca-cert {config.root_ca_cert} --root-ca-key {config.root_ca_key}"
     try:
         certificate, key = Path(config.root_ca_cert), Path(config.root_ca_key)
-        return RootCA.given(certificate.read_bytes(), key.read_bytes(), now)
+        return RootCA.from_pem(certificate.read_bytes(), key.read_bytes(), now)
     except (OSError, BadCertificateError) as error:
         raise CannotBootError(f"{files}: {error}") from error
 
@@ -167,7 +167,7 @@ async def _certify(
 ) -> None:
     """Sign a certificate for this node with the cluster's own root, and put it on disk."""
     expiry = times.seconds(cluster.spec.ca_config.node_cert_expiry)
-    certificates = certify(cluster.root_ca, identity, expiry, clock.now())
+    certificates = issue_node_certificates(cluster.root_ca, identity, expiry, clock.now())
     try:
         await asyncio.to_thread(certificates.save, state_dir)
     except OSError as error:
@@ -187,8 +187,10 @@ async def _check(store: Store, cluster: api.Cluster, state_dir: StateDir, clock:
     if certificates.root_pem != cluster.root_ca.ca_cert:
         await _adopt_root(certificates, cluster, state_dir)
     if identity.role != MANAGER:
-        raise corrupt(state_dir.node_certificate, f"it is for a {identity.role}, not a manager")
-    if not certificates.valid(clock.now()):
+        raise corrupt_file_error(
+            state_dir.node_certificate, f"it is for a {identity.role}, not a manager"
+        )
+    if not certificates.is_valid(clock.now()):
         log.warning("this node's certificate has expired or is not valid yet: issuing a new one")
         if cluster.root_ca.ca_key:  # else an external CA signs it, once this manager serves
             await _certify(cluster, identity, state_dir, clock)
@@ -202,12 +204,12 @@ async def _adopt_root(
 ) -> None:
     """The root changed, and this manager was killed before its file followed."""
     try:
-        changed = NodeCertificates.of(
+        changed = NodeCertificates.from_pem(
             cluster.root_ca.ca_cert, certificates.certificate_pem, certificates.key_pem
         )
     except BadCertificateError as error:
         reason = "it is not the root CA of the cluster in the store"
-        raise corrupt(state_dir.root_ca, reason) from error
+        raise corrupt_file_error(state_dir.root_ca, reason) from error
     await asyncio.to_thread(changed.save, state_dir)
     log.info("trusts the new root CA")
 
@@ -217,7 +219,7 @@ def _only_manager(store: Store, state_dir: StateDir) -> str:
     managers = store.view().nodes.find(by.role(api.NodeRole.MANAGER))
     if len(managers) == 1:
         return managers[0].id
-    raise corrupt(
+    raise corrupt_file_error(
         state_dir.node_certificate,
         f"it or its key is missing, and of the {len(managers)} managers in the store none is"
         " known to be this node",

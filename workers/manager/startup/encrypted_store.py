@@ -14,12 +14,12 @@ async def open_backend(state_dir: StateDir) -> SqliteBackend:
     Raises LockedError, CorruptStateError or CannotBootError.
     """
     try:
-        keys = await asyncio.to_thread(data_key.open_data_keys, state_dir.node_key)
+        keys = await asyncio.to_thread(data_key.ensure_data_keys, state_dir.node_key)
     except OSError as error:
         where = state_dir.node_key.parent
         raise CannotBootError(f"cannot write to {where}: {error.strerror}") from error
-    backend = SqliteBackend(state_dir.store, keys.sealer(state_dir.node_key))
+    backend = SqliteBackend(state_dir.store, keys.make_cipher(state_dir.node_key))
     if keys.pending:  # a change of the data key was cut short
         await backend.load()
-        await asyncio.to_thread(data_key.finish, state_dir.node_key)
+        await asyncio.to_thread(data_key.finish_rotation, state_dir.node_key)
     return backend

@@ -24,7 +24,7 @@ from swarmd.security import key_file, unlock_key
 from swarmd.security.certificates import NodeCertificates, new_request
 from swarmd.security.identity import MANAGER, Identity
 from swarmd.security.key_file import LockedError
-from swarmd.security.root_ca import LEAST_EXPIRY_SECONDS, RootCA
+from swarmd.security.root_ca import MIN_EXPIRY_SECONDS, RootCA
 from swarmd.state.state_dir import StateDir
 
 log = get_logger(__name__)
@@ -33,7 +33,7 @@ _NOBODY = Identity("locked", MANAGER, "locked")
 _CLOSED = "this manager is locked: unlock it with `swarmd unlock`"
 
 
-class Unlocking(AutolockServicer):
+class LockedServicer(AutolockServicer):
     """Takes the unlock key, and says when the right one came."""
 
     def __init__(self, path: Path) -> None:
@@ -52,37 +52,37 @@ class Unlocking(AutolockServicer):
         return UnlockResponse()
 
 
-class NotLocked(AutolockServicer):
+class UnlockedServicer(AutolockServicer):
     """The lock service of a manager that is not locked."""
 
     async def Unlock(self, request: UnlockRequest, context: Any) -> UnlockResponse:
         raise FailedPreconditionError("this manager is not locked")
 
 
-async def wait_unlocked(link: ParentLink, clock: Clock, random: Random) -> None:
+async def wait_unlocked(link: ParentLink, clock: Clock, rng: Random) -> None:
     """Return once the key file can be read: at once where it is not sealed, or its key is known."""
     path = StateDir(link.config.state_dir).node_key
-    if not await asyncio.to_thread(key_file.is_sealed, path):
+    if not await asyncio.to_thread(key_file.is_encrypted, path):
         return
     try:
         await asyncio.to_thread(key_file.read, path)
     except LockedError as error:
         log.warning("this manager is locked", extra=fields(reason=error))
         link.report(Locked(f"LOCKED: {error}"))
-        await _serve_until_unlocked(link, path, clock, random)
+        await _serve_until_unlocked(link, path, clock, rng)
         log.info("this manager is unlocked")
-        link.report(UnlockKey(unlock_key.show(unlock_key.remembered(path))))
+        link.report(UnlockKey(unlock_key.encode(unlock_key.get_cached(path))))
 
 
 async def _serve_until_unlocked(link: ParentLink, path: Path, clock: Clock, random: Random) -> None:
-    unlocking = Unlocking(path)
+    unlocking = LockedServicer(path)
     server = make_server(
         [unlocking],
         Authorizer(_NOBODY),
         certificates=await asyncio.to_thread(_throwaway, clock.now()),
         clock=clock,
-        random=random,
-        closed=lambda: FailedPreconditionError(_CLOSED),
+        rng=random,
+        unavailable_error=lambda: FailedPreconditionError(_CLOSED),
     )
     server.listen_control(link.config.listen_control_api, link.config.control_group)
     serving = asyncio.create_task(server.run())
@@ -99,5 +99,5 @@ async def _serve_until_unlocked(link: ParentLink, path: Path, clock: Clock, rand
 
 def _throwaway(now: float) -> NodeCertificates:
     root, (request, key) = RootCA.create(now), new_request()
-    chain = root.signer().sign(request, _NOBODY, LEAST_EXPIRY_SECONDS, now)
-    return NodeCertificates.of(root.certificate_pem, chain, key)
+    chain = root.signer().sign(request, _NOBODY, MIN_EXPIRY_SECONDS, now)
+    return NodeCertificates.from_pem(root.certificate_pem, chain, key)

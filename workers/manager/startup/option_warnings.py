@@ -8,14 +8,14 @@ from swarmd.config import NodeConfig
 from swarmd.ipc.messages import Status
 from swarmd.logs import fields, get_logger
 from swarmd.security.certificates import BadCertificateError, parse_chain
-from swarmd.store import Store, the_cluster
+from swarmd.store import Store, get_cluster
 
 log = get_logger(__name__)
 
 
 def option_status(config: NodeConfig, store: Store) -> Status:
     """Log the options that have no effect, and return them for `swarmd status`."""
-    cluster = the_cluster(store.view())
+    cluster = get_cluster(store.view())
     warnings = option_warnings(config, cluster) if cluster else []
     for warning in warnings:
         log.warning("option not applied", extra=fields(reason=warning))

@@ -14,10 +14,10 @@ from workers.web.cluster import Cluster
 from workers.web.dashboard import details
 from workers.web.dashboard.actions import ACTIONS
 from workers.web.dashboard.feed import Feed
-from workers.web.dashboard.links import Links, Rights
+from workers.web.dashboard.links import Links, Permissions
 from workers.web.host import Host
 from workers.web.http.messages import (
-    Answer,
+    HandlerResult,
     HttpError,
     Request,
     Response,
@@ -47,7 +47,7 @@ _STRANGER: Final = (
 )
 
 
-class PageApp:
+class DashboardApp:
     """The application behind the page's port."""
 
     def __init__(self, host: Host, links: Links) -> None:
@@ -57,7 +57,7 @@ class PageApp:
         # Browsers keep cookies by address, whatever the port: another node's page has its own.
         self._cookie = f"swarmd-{secrets.token_hex(4)}"
 
-    async def __call__(self, request: Request) -> Answer:
+    async def __call__(self, request: Request) -> HandlerResult:
         """Answer it; whatever goes wrong becomes an answer too."""
         try:
             answer = await self._answer(request)
@@ -78,7 +78,7 @@ class PageApp:
         if key := request.query.get("key"):
             return self._welcome(key)
         session = self._session(request)
-        rights = self._links.rights(session)
+        rights = self._links.permissions(session)
         if rights is None:
             return _text(_STRANGER, 403)
         request.authenticate(session)
@@ -99,13 +99,13 @@ class PageApp:
         return ""
 
     def _welcome(self, key: str) -> Response:
-        session = self._links.open(key)
+        session = self._links.redeem(key)
         if session is None:
             return _text(_STRANGER, 403)
         cookie = f"{self._cookie}={session}; HttpOnly; SameSite=Strict; Path=/"
         return Response(status=303, headers={"Location": "/", "Set-Cookie": cookie})
 
-    async def _look(self, request: Request, rights: Rights) -> Response:
+    async def _look(self, request: Request, rights: Permissions) -> Response:
         what, _, object_id = request.path.strip("/").partition("/")
         if what == "live":
             body = self._live(rights)
@@ -114,21 +114,25 @@ class PageApp:
         cluster, known = Cluster(channel), self._feed.tasks(object_id)
         match what:
             case "service":
-                return json_response(await details.service(cluster, channel, object_id, known))
+                return json_response(
+                    await details.describe_service(cluster, channel, object_id, known)
+                )
             case "node":
-                return json_response(await details.node(cluster, channel, object_id, known))
+                return json_response(
+                    await details.describe_node(cluster, channel, object_id, known)
+                )
             case "logs":
-                lines = details.logs(cluster, object_id)
+                lines = details.stream_logs(cluster, object_id)
                 return Response(headers={"Content-Type": "text/plain; charset=utf-8"}, body=lines)
             case _:
                 raise HttpError(404, "there is no such page")
 
-    async def _live(self, rights: Rights) -> AsyncIterator[bytes]:
+    async def _live(self, rights: Permissions) -> AsyncIterator[bytes]:
         async for news in self._feed.changes():
             news["readOnly"] = rights.read_only
             yield f"data: {json.dumps(news, ensure_ascii=False)}\n\n".encode()
 
-    async def _act(self, request: Request, rights: Rights) -> Response:
+    async def _act(self, request: Request, rights: Permissions) -> Response:
         # Other pages can send forms here, but none with JSON.
         if request.headers.get("content-type", "") != "application/json":
             raise HttpError(415, "only this page's own requests are taken")

@@ -18,20 +18,20 @@ from swarmd.api.protos.explain_pb2 import (
 from swarmd.api.protos.explain_pb2_grpc import ExplainStub
 from swarmd.api.protos.journal_pb2 import JournalEntry, ListJournalRequest
 from swarmd.api.protos.journal_pb2_grpc import JournalStub
-from swarmd.docker_json.words import TASK_STATES
+from swarmd.docker_json.enums import TASK_STATES
 from workers.web.cluster import Cluster
-from workers.web.dashboard.picture import Shape
+from workers.web.dashboard.views import View
 
-ENTRIES: Final = 60
+MAX_JOURNAL_ENTRIES: Final = 60
 """Of the journal, the newest."""
 _MOST_TASKS: Final = 200
 _MOST_NODES: Final = 1000
 _TAIL: Final = -41  # the last 40 lines of each task
 
 
-async def service(
+async def describe_service(
     cluster: Cluster, channel: aio.Channel, service_id: str, known: Sequence[api.Task] | None
-) -> Shape:
+) -> View:
     """`known` are its tasks, where these are known already."""
     found = known if known is not None else await cluster.list("task", service_ids=[service_id])
     explained = ExplainServiceResponse()
@@ -42,14 +42,14 @@ async def service(
     return {
         "tasks": _tasks(found),
         "count": len(found),
-        "waiting": [placement_shape(one) for one in explained.waiting],
-        "journal": await journal(channel, service_id=service_id),
+        "waiting": [placement_view(one) for one in explained.waiting],
+        "journal": await list_journal(channel, service_id=service_id),
     }
 
 
-async def node(
+async def describe_node(
     cluster: Cluster, channel: aio.Channel, node_id: str, known: Sequence[api.Task] | None
-) -> Shape:
+) -> View:
     """As `service`; what waits are tasks that this node cannot take."""
     found = known if known is not None else await cluster.list("task", node_ids=[node_id])
     explained = await ExplainStub(channel).ExplainNode(ExplainNodeRequest(node_id=node_id))
@@ -60,18 +60,18 @@ async def node(
         "closed": explained.closed,
         "refused": [[one.alike, one.reason or one.said] for one in explained.waiting],
         "ports": list(explained.host_ports),
-        "journal": await journal(channel, node_id=node_id),
+        "journal": await list_journal(channel, node_id=node_id),
     }
 
 
-async def journal(channel: aio.Channel, **subject: str) -> list[Shape]:
+async def list_journal(channel: aio.Channel, **subject: str) -> list[View]:
     """The newest first."""
-    request = ListJournalRequest(limit=ENTRIES, **subject)
+    request = ListJournalRequest(limit=MAX_JOURNAL_ENTRIES, **subject)
     reply = await JournalStub(channel).ListJournal(request)
-    return [entry(one) for one in reversed(reply.entries)]
+    return [entry_view(one) for one in reversed(reply.entries)]
 
 
-def entry(one: JournalEntry) -> Shape:
+def entry_view(one: JournalEntry) -> View:
     return {
         "at": times.seconds(one.at),
         "what": one.what,
@@ -82,7 +82,7 @@ def entry(one: JournalEntry) -> Shape:
     }
 
 
-def _tasks(found: Sequence[api.Task]) -> list[Shape]:
+def _tasks(found: Sequence[api.Task]) -> list[View]:
     """Those that live first, by slot; then the latest to end."""
     ordered = sorted(
         found,
@@ -98,7 +98,7 @@ def _tasks(found: Sequence[api.Task]) -> list[Shape]:
             "service": one.service_annotations.name,
             "slot": one.slot,
             "node": one.node_id,
-            "state": TASK_STATES.word(one.status.state),
+            "state": TASK_STATES.name(one.status.state),
             "over": tasks.is_terminal(one),
             "version": one.spec_version.index,
             "since": times.seconds(one.status.timestamp),
@@ -108,7 +108,7 @@ def _tasks(found: Sequence[api.Task]) -> list[Shape]:
     ]
 
 
-def placement_shape(one: Placement) -> Shape:
+def placement_view(one: Placement) -> View:
     """Which filter cost which nodes: each counts for the first filter that refuses it."""
     costs: dict[str, list[tuple[str, str]]] = {}
     for verdict in one.nodes:
@@ -137,7 +137,7 @@ def _alike(cost: list[tuple[str, str]]) -> list[tuple[str, list[str]]]:
     return sorted(found, key=lambda pair: -len(pair[1]))
 
 
-async def logs(cluster: Cluster, service_id: str) -> AsyncIterator[bytes]:
+async def stream_logs(cluster: Cluster, service_id: str) -> AsyncIterator[bytes]:
     """Each line with the task that said it; it goes on while somebody reads."""
     known = {one.id: one for one in await cluster.list("task", service_ids=[service_id])}
     options = api.LogSubscriptionOptions(follow=True, tail=_TAIL)

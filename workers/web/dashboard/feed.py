@@ -18,8 +18,8 @@ from swarmd.api.protos.journal_pb2 import WatchJournalRequest
 from swarmd.api.protos.journal_pb2_grpc import JournalStub
 from swarmd.errors import SwarmError
 from workers.web.cluster import Cluster
-from workers.web.dashboard import details, picture
-from workers.web.dashboard.picture import Shape
+from workers.web.dashboard import details, views
+from workers.web.dashboard.views import View
 from workers.web.host import Host
 
 log = logs.get_logger(__name__)
@@ -55,8 +55,8 @@ class Feed:
         self._serials: dict[tuple[str, str], int] = {}
         self._complete_since = self._serial + 1
         """A reader that has seen less may have missed a removal, and gets a full snapshot."""
-        self._entries: deque[tuple[int, Shape]] = deque(maxlen=details.ENTRIES)
-        self._told: Shape | None = None
+        self._entries: deque[tuple[int, View]] = deque(maxlen=details.MAX_JOURNAL_ENTRIES)
+        self._told: View | None = None
         self._listed = asyncio.Event()
         self._lost = False
 
@@ -67,7 +67,7 @@ class Feed:
         known = self._objects["task"]
         return [known[one] for one in self._of.get(owner_id, ())]
 
-    async def changes(self) -> AsyncIterator[Shape]:
+    async def changes(self) -> AsyncIterator[View]:
         """All that there is, then what changes; `lost` while no manager answers."""
         self._readers += 1
         if self._following is None:
@@ -87,12 +87,12 @@ class Feed:
                 self._following = None
                 self._forget()
 
-    def _since(self, seen: int) -> Shape:
+    def _since(self, seen: int) -> View:
         if self._told is None:
             return {"lost": True} if self._lost else {}
         if seen < self._complete_since:
             seen = 0
-        found: Shape = {kind: {} for kind in _SHOWN}
+        found: View = {kind: {} for kind in _SHOWN}
         for (kind, object_id), serial in self._serials.items():
             if serial > seen:
                 found[kind][object_id] = self._shown[kind].get(object_id)
@@ -176,17 +176,17 @@ class Feed:
         messages = aiter(watch)
         try:
             await anext(messages)
-            known = await details.journal(channel)
+            known = await details.list_journal(channel)
             for entry in reversed(known):
                 self._add(entry)
             async for message in messages:
-                for entry in map(details.entry, message.entries):
+                for entry in map(details.entry_view, message.entries):
                     if entry not in known:  # it may have been written before they were listed
                         self._add(entry)
         finally:
             watch.cancel()
 
-    def _add(self, entry: Shape) -> None:
+    def _add(self, entry: View) -> None:
         self._serial += 1
         self._entries.append((self._serial, entry))
 
@@ -212,7 +212,7 @@ class Feed:
         for one in self._condition.nodes:
             if one.node_id in nodes:
                 memory = nodes[one.node_id].description.resources.memory_bytes
-                self._put("vitals", one.node_id, picture.vitals_shape(one, memory))
+                self._put("vitals", one.node_id, views.vitals_view(one, memory))
         # A service fails for a while only: it is well again without any change of it.
         self._dirty |= {name for name, one in services.items() if one["state"] == "failing"}
 
@@ -231,17 +231,17 @@ class Feed:
         for object_id in dirty:
             mine = [self._objects["task"][one] for one in self._of.get(object_id, ())]
             if node := self._objects["node"].get(object_id):
-                self._put("node", object_id, picture.node_shape(node, mine))
+                self._put("node", object_id, views.node_view(node, mine))
             elif service := self._objects["service"].get(object_id):
                 held = self._breakers.get(object_id)
-                shape = picture.service_shape(service, mine, held, time.time())
+                shape = views.service_view(service, mine, held, time.time())
                 self._put("service", object_id, shape)
             else:
                 for kind in self._shown:
                     if self._shown[kind].pop(object_id, None):
                         self._note(kind, object_id)
         self._prune_removals()
-        told = picture.cluster_shape(self._condition, self._shown["node"], self._shown["service"])
+        told = views.cluster_view(self._condition, self._shown["node"], self._shown["service"])
         if told != self._told:
             self._told = told
             self._serial += 1

@@ -10,7 +10,7 @@ LINK_SECONDS: Final = 300.0
 
 
 @dataclass(frozen=True, slots=True)
-class Rights:
+class Permissions:
     """What a link lets its browser do."""
 
     read_only: bool
@@ -21,10 +21,10 @@ class Links:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._fresh: dict[str, tuple[float, Rights]] = {}
-        self._known: dict[str, Rights] = {}
+        self._fresh: dict[str, tuple[float, Permissions]] = {}
+        self._known: dict[str, Permissions] = {}
 
-    def make(self, rights: Rights) -> str:
+    def create(self, rights: Permissions) -> str:
         """The key of a new link."""
         now = self._clock.monotonic()
         self._fresh = {key: link for key, link in self._fresh.items() if link[0] >= now}
@@ -32,7 +32,7 @@ class Links:
         self._fresh[key] = now + LINK_SECONDS, rights
         return key
 
-    def open(self, key: str) -> str | None:
+    def redeem(self, key: str) -> str | None:
         """What the browser is known by from now on; None where the link is used up or too old."""
         found = self._fresh.pop(key, None)
         if found is None or self._clock.monotonic() > found[0]:
@@ -41,11 +41,11 @@ class Links:
         self._known[session] = found[1]
         return session
 
-    def rights(self, session: str) -> Rights | None:
+    def permissions(self, session: str) -> Permissions | None:
         """None for an unknown browser."""
         return self._known.get(session)
 
-    def end(self) -> None:
+    def revoke_all(self) -> None:
         """No browser is known any more, and no link works."""
         self._fresh.clear()
         self._known.clear()

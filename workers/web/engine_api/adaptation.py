@@ -14,13 +14,13 @@ from swarmd.api.networks import is_predefined
 
 
 def adapt(
-    spec: api.ServiceSpec, networks: Mapping[str, api.Network], *, carried: bool
+    spec: api.ServiceSpec, networks: Mapping[str, api.Network], *, has_overlay: bool
 ) -> list[str]:
     """Change the spec so that it can run here, and say how.
 
     `networks` are those that it names, by id; `carried` says whether its tasks can be on them.
     """
-    if carried:
+    if has_overlay:
         return []
     told = []
     lost = [one for one in spec.task.networks if not is_predefined(networks[one.target])]

@@ -15,14 +15,14 @@ from workers.web.engine_api import passthrough, system
 from workers.web.engine_api.queries import TrackedQuery
 from workers.web.host import Host
 from workers.web.http.messages import (
-    Answer,
-    ClientLeftError,
+    ClientDisconnectedError,
+    HandlerResult,
     HttpError,
     Request,
     Response,
     error_response,
 )
-from workers.web.http.routes import NEWEST, OLDEST, Call, Route, Routes, Version
+from workers.web.http.routes import MAX_VERSION, MIN_VERSION, Call, Route, Router, Version
 
 log = logs.get_logger(__name__)
 _MAX_WARNINGS: Final = 10
@@ -31,7 +31,7 @@ _READS: Final = frozenset({"GET", "HEAD"})
 _VERSIONED: Final = re.compile(r"/v(\d{1,9})(?:\.(\d{1,9}))?(/.*)")
 
 HEADERS: Final[Mapping[str, str]] = {
-    "Api-Version": ".".join(map(str, NEWEST)),
+    "Api-Version": ".".join(map(str, MAX_VERSION)),
     "Docker-Experimental": "false",
     "Ostype": "linux",
     "Server": f"Docker/{__version__} (linux)",
@@ -55,14 +55,14 @@ class EngineApi:
 
     def __init__(self, host: Host, *further: Route) -> None:
         self._host = host
-        self._first = Routes((*system.ROUTES, *further))
-        self._routes: Routes | None = None
+        self._first = Router((*system.ROUTES, *further))
+        self._routes: Router | None = None
 
-    async def __call__(self, request: Request) -> Answer:
+    async def __call__(self, request: Request) -> HandlerResult:
         """Answer it; whatever goes wrong becomes an answer too."""
         try:
             answer = await self._answer(request)
-        except (ClientLeftError, OverBudgetError):
+        except (ClientDisconnectedError, OverBudgetError):
             raise
         except HttpError as error:
             answer = error_response(error.status, str(error))
@@ -76,19 +76,19 @@ class EngineApi:
             )
         return answer
 
-    async def _answer(self, request: Request) -> Answer:
+    async def _answer(self, request: Request) -> HandlerResult:
         version, path = split_version(request.path)
         found = self._first.find(request.method, path) or self._all().find(request.method, path)
         handler, names = found or (None, {})
         query = TrackedQuery(request.query)
         request = replace(request, query=query)
-        call = Call(request=request, host=self._host, names=names, version=version, path=path)
+        call = Call(request=request, host=self._host, params=names, version=version, path=path)
         if handler is not None:
             answer = await handler(call)
         elif request.method == "OPTIONS":
             return Response()
-        elif path.split("/")[1] in passthrough.PLACES:
-            answer = await passthrough.answer(call)
+        elif path.split("/")[1] in passthrough.PATH_PREFIXES:
+            answer = await passthrough.forward(call)
         else:
             raise HttpError(404, "page not found")
         if request.method not in _READS:
@@ -96,12 +96,12 @@ class EngineApi:
             log.info("a client of the Engine API changed something", extra=told)
         return _with_warnings(answer, call, query) if isinstance(answer, Response) else answer
 
-    def _all(self) -> Routes:
+    def _all(self) -> Router:
         """Those of the swarm bring in gRPC: a ping is answered before that is there."""
         if self._routes is None:
             from workers.web.engine_api.swarm_routes import ROUTES  # noqa: PLC0415
 
-            self._routes = Routes(ROUTES)
+            self._routes = Router(ROUTES)
         return self._routes
 
 
@@ -128,13 +128,13 @@ def split_version(path: str) -> tuple[Version, str]:
     """The version that a path begins with, and the rest; without one, it is the newest served."""
     match = _VERSIONED.fullmatch(path)
     if match is None:
-        return NEWEST, path
+        return MAX_VERSION, path
     version = int(match[1]), int(match[2] or 0)
-    asked, oldest, newest = (".".join(map(str, one)) for one in (version, OLDEST, NEWEST))
-    if version < OLDEST:
+    asked, oldest, newest = (".".join(map(str, one)) for one in (version, MIN_VERSION, MAX_VERSION))
+    if version < MIN_VERSION:
         reason = f"client version {asked} is too old. Minimum supported API version is {oldest}"
         raise HttpError(400, f"{reason}, please upgrade your client to a newer version")
-    if version > NEWEST:
+    if version > MAX_VERSION:
         reason = f"client version {asked} is too new. Maximum supported API version is {newest}"
         raise HttpError(400, reason)
     return version, match[3]

@@ -5,8 +5,8 @@ from typing import Final
 
 from swarmd import api
 from swarmd.api import host_tasks, tasks
-from swarmd.docker_json.tables import Shape
-from swarmd.docker_json.words import PROTOCOLS
+from swarmd.docker_json.enums import PROTOCOLS
+from swarmd.docker_json.tables import JsonObject
 from workers.web.engine_api import queries
 from workers.web.http.messages import HttpError
 
@@ -21,11 +21,11 @@ def validate(filters: queries.Filters) -> None:
     for name, choices in _CHOICES.items():
         queries.check_choices(filters, name, choices)
     for code in filters.get("exited", ()):
-        queries.integer({"exited": code}, "exited")
+        queries.parse_integer({"exited": code}, "exited")
     queries.boolean_filter(filters, "is-task")
 
 
-def matches(task: api.Task, summary: Shape, filters: queries.Filters) -> bool:
+def matches(task: api.Task, summary: JsonObject, filters: queries.Filters) -> bool:
     """Apply every filter except `before` and `since`, which refer to other containers."""
     name, status = summary["Names"][0], task.status.container
     networks = {"host"}.union(

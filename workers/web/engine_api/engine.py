@@ -24,7 +24,7 @@ from swarmd.config import NodeConfig
 from swarmd.errors import UnavailableError
 from swarmd.rpc.unix_http import UnixConnection
 from workers.web.engine_api.engine_stream import EngineStream
-from workers.web.http.messages import HttpError, Request, TakenOver, Wire
+from workers.web.http.messages import Hijack, HttpError, RawStream, Request
 
 _SOCKET: Final = Path("/var/run/docker.sock")
 _SCHEMES: Final = frozenset({"unix", "tcp", "http"})
@@ -32,7 +32,7 @@ _SECONDS: Final = 30.0
 _PATH: Final = re.compile(r"/v([\d.]+)(/.*)")
 
 
-class Engine:
+class EngineClient:
     """One engine; `ask` and `take_over` raise UnavailableError where it does not answer."""
 
     def __init__(self, address: str) -> None:
@@ -41,33 +41,33 @@ class Engine:
         self._versions: list[str] | None = None
 
     @classmethod
-    def of(cls, config: NodeConfig) -> Self | None:
+    def from_config(cls, config: NodeConfig) -> Self | None:
         """The first that the node has, or the one of this host, as its agent uses it."""
         given = [one for one in config.engine_addr if urlsplit(one).scheme in _SCHEMES]
         if not config.engine_addr and _SOCKET.is_socket():
             given = [f"unix://{_SOCKET}"]
         return cls(given[0]) if given else None
 
-    async def ask(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
+    async def request(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
         """The status and the JSON of an answer that ends; the path is one without a version."""
         try:
             return await asyncio.to_thread(self._ask, method, path, body)
         except (OSError, HTTPException, ValueError) as error:
             raise self._silent(error) from error
 
-    async def result(self, method: str, path: str) -> Any:
+    async def fetch(self, method: str, path: str) -> Any:
         """Return the JSON of a successful response, or raise the engine's error as HttpError."""
-        status, value = await self.ask(method, path)
+        status, value = await self.request(method, path)
         if status >= HTTPStatus.BAD_REQUEST:
             raise HttpError(status, str(value.get("message") if isinstance(value, dict) else value))
         return value
 
-    async def take_over(self, request: Request) -> TakenOver:
+    async def proxy(self, request: Request) -> Hijack:
         """Have the engine answer this request, whatever comes of it: a stream, an upgrade."""
         path = request.path
         if versioned := _PATH.fullmatch(path):
             path = f"/v{await self._supported(versioned[1])}{versioned[2]}"
-        return TakenOver(partial(_relay, await self._open(), _head(request, path)))
+        return Hijack(partial(_relay, await self._open(), _head(request, path)))
 
     async def events(self, query: Mapping[str, str], version: str) -> AsyncGenerator[Any, None]:
         """Yield the engine's events until it ends the stream."""
@@ -148,7 +148,7 @@ class Engine:
     async def _supported(self, version: str) -> str:
         """Return the closest API version that the engine accepts."""
         if self._versions is None:
-            facts = await self.result("GET", "/version") or {}
+            facts = await self.fetch("GET", "/version") or {}
             self._versions = [
                 str(facts.get(key, "1.24")) for key in ("MinAPIVersion", "ApiVersion")
             ]
@@ -163,12 +163,12 @@ def _head(request: Request, path: str) -> bytes:
     headers = dict(request.headers)
     if "upgrade" not in headers:
         headers["connection"] = "close"
-    lines = [f"{request.method} {path}{request.suffix} HTTP/1.1"]
+    lines = [f"{request.method} {path}{request.query_suffix} HTTP/1.1"]
     lines += [f"{name}: {text}" for name, text in headers.items()]
     return "\r\n".join([*lines, "", ""]).encode("latin-1")
 
 
-async def _relay(engine: EngineStream, head: bytes, client: Wire) -> None:
+async def _relay(engine: EngineStream, head: bytes, client: RawStream) -> None:
     """Copy both ways; either side may end its half, as `docker exec -i` does, and still read."""
 
     async def ask() -> None:
@@ -176,13 +176,13 @@ async def _relay(engine: EngineStream, head: bytes, client: Wire) -> None:
         with contextlib.suppress(ConnectionError):
             while data := await client.read():
                 await engine.write(data)
-        engine.end()
+        engine.write_eof()
 
     asking = asyncio.create_task(ask())
     try:
         while data := await engine.read():
             await client.write(data)
-        client.end()
+        client.write_eof()
     finally:
         asking.cancel()
         engine.close()

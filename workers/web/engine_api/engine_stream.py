@@ -52,7 +52,7 @@ class EngineStream:
         self._writer.write(data)
         await self._writer.drain()
 
-    def end(self) -> None:
+    def write_eof(self) -> None:
         """Close the writing side only."""
         self._ended = True
         with contextlib.suppress(OSError):

@@ -14,20 +14,20 @@ from grpc import aio
 from swarmd import api, logs
 from swarmd.api.enums import ANY_ACTION
 from swarmd.clock import time_limit
-from swarmd.docker_json.tables import Shape
-from swarmd.docker_json.words import (
+from swarmd.docker_json.enums import (
     AVAILABILITIES,
     NODE_STATES,
     REACHABILITIES,
     ROLES,
     UPDATE_STATES,
 )
+from swarmd.docker_json.tables import JsonObject
 from swarmd.errors import UnavailableError
 from swarmd.ipc.messages import WORKER
-from swarmd.rpc.lists import KEPT
+from swarmd.rpc.lists import REPLAY_HISTORY
 from workers.web.cluster import Cluster
 from workers.web.engine_api import queries
-from workers.web.engine_api.timestamps import NANO, nanoseconds
+from workers.web.engine_api.timestamps import NANO, parse_nanoseconds
 from workers.web.http.messages import HttpError, Response
 from workers.web.http.routes import Call, Route
 
@@ -50,16 +50,16 @@ _TOLD: Final[Mapping[str, Mapping[str, Callable[[Any], str]]]] = {
             str(one.spec.replicated.replicas) if one.spec.HasField("replicated") else ""
         ),
         "updatestate": lambda one: (
-            UPDATE_STATES.word(one.update_status.state) if one.HasField("update_status") else ""
+            UPDATE_STATES.name(one.update_status.state) if one.HasField("update_status") else ""
         ),
     },
     "node": {
-        "availability": lambda one: AVAILABILITIES.word(one.spec.availability),
-        "role": lambda one: ROLES.word(one.spec.desired_role),
-        "state": lambda one: NODE_STATES.word(one.status.state),
+        "availability": lambda one: AVAILABILITIES.name(one.spec.availability),
+        "role": lambda one: ROLES.name(one.spec.desired_role),
+        "state": lambda one: NODE_STATES.name(one.status.state),
         "leader": lambda one: str(one.manager_status.leader).lower() if _manages(one) else "",
         "reachability": lambda one: (
-            REACHABILITIES.word(one.manager_status.reachability) if _manages(one) else ""
+            REACHABILITIES.name(one.manager_status.reachability) if _manages(one) else ""
         ),
     },
 }
@@ -72,9 +72,9 @@ def _manages(node: api.Node) -> bool:
 
 async def events(call: Call) -> Response:
     query = call.request.query
-    wanted = queries.filters(query, _FILTERS)
+    wanted = queries.parse_filters(query, _FILTERS)
     queries.check_choices(wanted, "scope", ("local", "swarm"))
-    since, until = (nanoseconds(query.get(name, ""), name) for name in ("since", "until"))
+    since, until = (parse_nanoseconds(query.get(name, ""), name) for name in ("since", "until"))
     if since and until and since > until:
         raise HttpError(400, f"`since` time ({since}) cannot be after `until` time ({until})")
     now = time.time_ns()
@@ -86,7 +86,7 @@ async def events(call: Call) -> Response:
         sources.append(_cluster_events(cluster, wanted, since if since or until else None, until))
     if engine is not None:
         try:
-            await engine.result("GET", "/version")
+            await engine.fetch("GET", "/version")
         except UnavailableError as error:
             if not sources:
                 raise
@@ -110,18 +110,18 @@ def _includes_local(wanted: queries.Filters) -> bool:
     return bool(types) and "local" in wanted.get("scope", ["local"])
 
 
-def _line(event: Shape) -> bytes:
+def _line(event: JsonObject) -> bytes:
     return json.dumps(event, ensure_ascii=False, separators=(",", ":")).encode() + b"\n"
 
 
-async def _replay(past: Sequence[Shape]) -> AsyncIterator[bytes]:
+async def _replay(past: Sequence[JsonObject]) -> AsyncIterator[bytes]:
     """Send one event per chunk, as the Docker SDK expects."""
     for event in past:
         yield _line(event)
 
 
 async def _merge(
-    sources: Sequence[AsyncGenerator[Shape, None]], until: int
+    sources: Sequence[AsyncGenerator[JsonObject, None]], until: int
 ) -> AsyncIterator[bytes]:
     """Interleave the sources. If one ends early, end the stream so that the client reconnects."""
     pending = {asyncio.ensure_future(anext(source, None)): source for source in sources}
@@ -148,14 +148,14 @@ async def _merge(
 
 async def _cluster_events(
     cluster: Cluster, wanted: queries.Filters, since: int | None, until: int
-) -> AsyncGenerator[Shape, None]:
+) -> AsyncGenerator[JsonObject, None]:
     """Yield matching events, starting with the manager's history unless `since` is None.
 
     The watch opens with an empty message. A second one marks the end of the history.
     """
     entries = [api.WatchRequest.WatchEntry(kind=kind, action=ANY_ACTION) for kind in _KINDS]
     request = api.WatchRequest(entries=entries, include_old_object=True)
-    watch = cluster.watch.Watch(request, metadata=() if since is None else (KEPT,))
+    watch = cluster.watch.Watch(request, metadata=() if since is None else (REPLAY_HISTORY,))
     messages, markers = aiter(watch), 1 if since is None else 2
     try:
         while markers or not 0 < until <= time.time_ns():
@@ -175,7 +175,9 @@ async def _cluster_events(
         watch.cancel()
 
 
-def _convert(message: api.WatchMessage, wanted: queries.Filters, *, live: bool) -> Iterator[Shape]:
+def _convert(
+    message: api.WatchMessage, wanted: queries.Filters, *, live: bool
+) -> Iterator[JsonObject]:
     for change in message.events:
         kind = change.object.WhichOneof("Object") or ""
         changed, old = getattr(change.object, kind), getattr(change.old_object, kind)
@@ -205,7 +207,7 @@ def _attributes(kind: str, action: str, one: Any, old: Any) -> dict[str, str]:
     return dict(sorted(told.items()))
 
 
-def _fits(event: Shape, labels: Mapping[str, str], wanted: queries.Filters) -> bool:
+def _fits(event: JsonObject, labels: Mapping[str, str], wanted: queries.Filters) -> bool:
     actor = event["Actor"]
     exact = {"type": event["Type"], "event": event["Action"], "scope": event["scope"]}
     if any(value not in wanted[name] for name, value in exact.items() if name in wanted):

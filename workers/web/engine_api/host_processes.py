@@ -23,12 +23,12 @@ import psutil
 from swarmd import api
 from swarmd.api import defaults, host_tasks, images, tasks, times
 from swarmd.clock import time_limit
-from swarmd.docker_json.kinds import NO_TIME, when
-from swarmd.docker_json.tables import Shape
+from swarmd.docker_json.field_codecs import ZERO_TIME, format_time
+from swarmd.docker_json.tables import JsonObject
 from swarmd.errors import InvalidArgumentError, UnavailableError
 from workers.web.engine_api import container_filters, logs, passthrough, queries
-from workers.web.engine_api.timestamps import NANO, nanoseconds
-from workers.web.http.messages import Answer, HttpError, Response, json_response
+from workers.web.engine_api.timestamps import NANO, parse_nanoseconds
+from workers.web.http.messages import HandlerResult, HttpError, Response, json_response
 from workers.web.http.routes import Call, Handler, Route
 
 _POLL_SECONDS: Final = 0.05
@@ -37,23 +37,23 @@ _SIZES: Final = {"SizeRw": 0, "SizeRootFs": 0}  # a host task has no image layer
 _TITLES: Final = ("UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD")
 
 
-async def listed(call: Call) -> Response:
+async def list_containers(call: Call) -> Response:
     """List the engine's containers and this node's host tasks, newest first."""
     query = call.request.query
-    wanted = dict(queries.filters(query, passthrough.CONTAINER_FILTERS))
+    wanted = dict(queries.parse_filters(query, passthrough.CONTAINER_FILTERS))
     wanted |= {name: [query[name]] for name in ("before", "since") if query.get(name)}
     container_filters.validate(wanted)
-    limit, size = max(queries.integer(query, "limit") or 0, 0), queries.is_set(query, "size")
+    limit, size = max(queries.parse_integer(query, "limit") or 0, 0), queries.is_set(query, "size")
     everything = queries.is_set(query, "all") or bool(limit) or "status" in wanted
     local = await _here(call) if call.host.is_manager() else []
     local.sort(key=lambda task: times.seconds(task.meta.created_at), reverse=True)
     # The engine cannot resolve the name of a host task, so those bounds are applied here.
     before = await _created(call, local, wanted, "before") or math.inf
     since = await _created(call, local, wanted, "since")
-    containers: list[Shape] = []
+    containers: list[JsonObject] = []
     if call.host.engine is not None:
         forwarded = {"all": everything, "size": size, "filters": json.dumps(wanted)}
-        theirs = await call.host.engine.result("GET", f"/containers/json?{urlencode(forwarded)}")
+        theirs = await call.host.engine.fetch("GET", f"/containers/json?{urlencode(forwarded)}")
         containers += [item for item in theirs if int(since) <= item["Created"] <= before]
     for task in local:
         summary = _summary(task) | (_SIZES if size else {})
@@ -84,8 +84,8 @@ async def _created(
         return times.seconds(task.meta.created_at)
     if call.host.engine is None:
         raise HttpError(404, f"No such container: {reference}")
-    details = await call.host.engine.result("GET", f"/containers/{quote(reference, safe='')}/json")
-    return nanoseconds(details["Created"], name) / NANO
+    details = await call.host.engine.fetch("GET", f"/containers/{quote(reference, safe='')}/json")
+    return parse_nanoseconds(details["Created"], name) / NANO
 
 
 async def _here(call: Call) -> list[api.Task]:
@@ -122,7 +122,7 @@ def _labels(task: api.Task) -> dict[str, str]:
     }
 
 
-def _summary(task: api.Task) -> Shape:
+def _summary(task: api.Task) -> JsonObject:
     since = datetime.fromtimestamp(times.seconds(task.status.timestamp), UTC)
     ago = humanize.naturaldelta(datetime.now(UTC) - since)
     running = tasks.is_running(task)
@@ -144,14 +144,14 @@ def _summary(task: api.Task) -> Shape:
     }
 
 
-def _whole(task: api.Task) -> Shape:
+def _whole(task: api.Task) -> JsonObject:
     container, status = task.spec.container, task.status
     running = tasks.is_running(task)
     path, *args = _command(task) or [""]
-    changed = when(status.timestamp)
+    changed = format_time(status.timestamp)
     return {
         "Id": task.id,
-        "Created": when(task.meta.created_at),
+        "Created": format_time(task.meta.created_at),
         "Path": path,
         "Args": args,
         "State": {
@@ -164,8 +164,8 @@ def _whole(task: api.Task) -> Shape:
             "Pid": status.container.pid if running else 0,
             "ExitCode": status.container.exit_code,
             "Error": status.err,
-            "StartedAt": changed if running else NO_TIME,
-            "FinishedAt": NO_TIME if running else changed,
+            "StartedAt": changed if running else ZERO_TIME,
+            "FinishedAt": ZERO_TIME if running else changed,
         },
         "Image": "host",
         "Name": f"/{_name(task)}",
@@ -192,7 +192,7 @@ async def inspect(call: Call, task: api.Task) -> Response:
 
 
 async def log(call: Call, task: api.Task) -> Response:
-    return await logs.response(call, api.LogSelector(task_ids=[task.id]), tty=False)
+    return await logs.stream_logs(call, api.LogSelector(task_ids=[task.id]), tty=False)
 
 
 async def top(call: Call, task: api.Task) -> Response:
@@ -257,7 +257,7 @@ async def stop(call: Call, task: api.Task) -> Response:
 
     The agent uses the service's stop signal and grace period, so overrides are applied first.
     """
-    name, timeout = call.request.query.get("signal"), queries.integer(call.request.query, "t")
+    name, timeout = call.request.query.get("signal"), queries.parse_integer(call.request.query, "t")
     if name or timeout is not None:
         number = _signal(name or task.spec.container.stop_signal)
         seconds = defaults.stop_grace(task.spec) if timeout is None else timeout
@@ -291,7 +291,9 @@ async def _is_theirs(call: Call, wanted: str) -> bool:
     if call.host.engine is None:
         return False
     with contextlib.suppress(UnavailableError):
-        status, _ = await call.host.engine.ask("GET", f"/containers/{quote(wanted, safe='')}/json")
+        status, _ = await call.host.engine.request(
+            "GET", f"/containers/{quote(wanted, safe='')}/json"
+        )
         return status == HTTPStatus.OK
     return False
 
@@ -299,18 +301,18 @@ async def _is_theirs(call: Call, wanted: str) -> bool:
 def _ours_or_theirs(handler: Any) -> Handler:
     """The handler for a host task of that name; else the engine answers."""
 
-    async def answer(call: Call) -> Answer:
+    async def answer(call: Call) -> HandlerResult:
         local = await _here(call) if call.host.is_manager() else []
-        if task := await _resolve(call, local, call.names["id"]):
-            done: Answer = await handler(call, task)
+        if task := await _resolve(call, local, call.params["id"]):
+            done: HandlerResult = await handler(call, task)
             return done
-        return await passthrough.answer(call)
+        return await passthrough.forward(call)
 
     return answer
 
 
 ROUTES: Final = (
-    Route("GET", "/containers/json", listed),
+    Route("GET", "/containers/json", list_containers),
     Route("GET", "/containers/{id}/json", _ours_or_theirs(inspect)),
     Route("GET", "/containers/{id}/logs", _ours_or_theirs(log)),
     Route("GET", "/containers/{id}/top", _ours_or_theirs(top)),

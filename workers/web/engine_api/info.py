@@ -8,9 +8,9 @@ import psutil
 
 from swarmd import __version__, api
 from swarmd.api import nodes
-from swarmd.docker_json.swarm import swarm as shape
-from swarmd.docker_json.tables import Shape
-from workers.web.engine_api.swarm import root
+from swarmd.docker_json.swarm import swarm_to_json as shape
+from swarmd.docker_json.tables import JsonObject
+from workers.web.engine_api.swarm import get_tls_info
 from workers.web.http.messages import Response, json_response
 from workers.web.http.routes import Call, Route
 
@@ -20,12 +20,12 @@ _RELEASE: Final = "PRETTY_NAME"
 async def info(call: Call) -> Response:
     facts = _own()
     if call.host.engine is not None:
-        theirs = await call.host.engine.result("GET", "/info")
+        theirs = await call.host.engine.fetch("GET", "/info")
         facts |= theirs or {}
     return json_response(facts | {"Swarm": await _swarm(call)})
 
 
-def _own() -> Shape:
+def _own() -> JsonObject:
     """What clients look at, of a host without an engine."""
     system = platform.uname()
     return {
@@ -55,9 +55,9 @@ def _own() -> Shape:
     }
 
 
-async def _swarm(call: Call) -> Shape:
+async def _swarm(call: Call) -> JsonObject:
     report = call.host.report()
-    found: Shape = {
+    found: JsonObject = {
         "NodeID": str(report.get("node_id", "")),
         "NodeAddr": "",
         "LocalNodeState": "locked" if report.get("phase") == "locked" else "active",
@@ -71,7 +71,7 @@ async def _swarm(call: Call) -> Shape:
     there = await cluster.list("node")
     own = next((one for one in there if one.id == found["NodeID"]), api.Node())
     managers = [one for one in there if nodes.is_manager(one)]
-    whole = shape(await cluster.swarm(), await root(cluster, call))
+    whole = shape(await cluster.swarm(), await get_tls_info(cluster, call))
     del whole["JoinTokens"]
     return found | {
         "NodeAddr": own.status.addr,

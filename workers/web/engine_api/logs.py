@@ -14,7 +14,7 @@ from grpc import StatusCode, aio
 from swarmd import api
 from workers.web.cluster import Cluster
 from workers.web.engine_api import queries
-from workers.web.engine_api.timestamps import NANO, nanoseconds
+from workers.web.engine_api.timestamps import NANO, parse_nanoseconds
 from workers.web.http.messages import HttpError, Response
 from workers.web.http.routes import Call, Route
 
@@ -82,30 +82,30 @@ def _tail(text: str) -> int:
 
 
 def _since(text: str) -> Timestamp | None:
-    seconds, nanos = divmod(nanoseconds(text, "since"), NANO)
+    seconds, nanos = divmod(parse_nanoseconds(text, "since"), NANO)
     return Timestamp(seconds=seconds, nanos=nanos) if seconds or nanos else None
 
 
-async def of_service(call: Call) -> Response:
+async def service_logs(call: Call) -> Response:
     cluster = await call.cluster()
-    service = await cluster.find("service", call.names["id"])
+    service = await cluster.find("service", call.params["id"])
     selector = api.LogSelector(service_ids=[service.id])
-    return await response(call, selector, tty=service.spec.task.container.tty)
+    return await stream_logs(call, selector, tty=service.spec.task.container.tty)
 
 
-async def of_task(call: Call) -> Response:
+async def task_logs(call: Call) -> Response:
     cluster = await call.cluster()
-    task = await cluster.find("task", call.names["id"])
+    task = await cluster.find("task", call.params["id"])
     if task.spec.WhichOneof("runtime") != "container":
         raise HttpError(400, "logs only supported on container tasks")
     selector = api.LogSelector(task_ids=[task.id])
-    return await response(call, selector, tty=task.spec.container.tty)
+    return await stream_logs(call, selector, tty=task.spec.container.tty)
 
 
-async def response(call: Call, selector: api.LogSelector, *, tty: bool) -> Response:
+async def stream_logs(call: Call, selector: api.LogSelector, *, tty: bool) -> Response:
     query = call.request.query
     request = api.SubscribeLogsRequest(selector=selector, options=_options(query))
-    until = nanoseconds(query.get("until", ""), "until")
+    until = parse_nanoseconds(query.get("until", ""), "until")
     if 0 < until <= time.time_ns():
         request.options.follow = False
     form = _Form(
@@ -145,6 +145,6 @@ async def _lines(
 
 
 ROUTES: Final = (
-    Route("GET", "/services/{id}/logs", of_service),
-    Route("GET", "/tasks/{id}/logs", of_task),
+    Route("GET", "/services/{id}/logs", service_logs),
+    Route("GET", "/tasks/{id}/logs", task_logs),
 )

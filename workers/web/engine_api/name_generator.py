@@ -19,7 +19,7 @@ _ANIMALS: Final = (
 )
 
 
-def made_up(random: Random) -> str:
+def generate_name(random: Random) -> str:
     """With a number, as a cluster may have many."""
     words = random.choice(_ADJECTIVES), random.choice(_ANIMALS)
     return f"{'_'.join(words)}{random.randrange(1000)}"

@@ -6,30 +6,30 @@ from grpc import StatusCode, aio
 
 from swarmd import api
 from swarmd.api import service_warnings, tasks
-from swarmd.api.networks import OVERLAY, carried_by, is_encrypted, is_ingress, is_predefined
-from swarmd.docker_json.networks import network as shape
+from swarmd.api.networks import OVERLAY, is_encrypted, is_ingress, is_predefined, overlay_drivers
+from swarmd.docker_json.networks import network_to_json as shape
 from swarmd.docker_json.networks import read_network
-from swarmd.docker_json.tables import lowered
+from swarmd.docker_json.tables import lowercase_keys
 from swarmd.errors import NotFoundError
 from workers.web.cluster import Cluster
 from workers.web.engine_api import queries
-from workers.web.engine_api.timestamps import nanoseconds
-from workers.web.http.messages import Answer, HttpError, Response, json_response
+from workers.web.engine_api.timestamps import parse_nanoseconds
+from workers.web.http.messages import HandlerResult, HttpError, Response, json_response
 from workers.web.http.routes import Call, Route
 
 _SCOPES: Final = ("swarm", "global", "local")
 _FILTERS: Final = ("name", "id", "label", "driver", "scope", "type", "dangling")
 
 
-async def listed(call: Call) -> Response:
-    wanted = queries.filters(call.request.query, _FILTERS)
+async def list_networks(call: Call) -> Response:
+    wanted = queries.parse_filters(call.request.query, _FILTERS)
     queries.check_choices(wanted, "type", ("builtin", "custom"))
     queries.check_choices(wanted, "scope", _SCOPES)
     dangling = queries.boolean_filter(wanted, "dangling")
     ours: list[Any] = []
     if "swarm" in wanted.get("scope", ["swarm"]) and call.host.is_manager():
         cluster = await call.cluster()
-        found = await cluster.list("network", labels=queries.labels(wanted.get("label", ())))
+        found = await cluster.list("network", labels=queries.parse_labels(wanted.get("label", ())))
         if dangling is not None:
             used = await _used_ids(cluster)
             found = [net for net in found if dangling != (net.id in used or is_ingress(net))]
@@ -37,7 +37,7 @@ async def listed(call: Call) -> Response:
         ours = [one for one in ours if _fits(one, wanted)]
     if call.host.engine is None:
         return json_response(ours)
-    theirs = await call.host.engine.result("GET", f"/networks{call.request.suffix}")
+    theirs = await call.host.engine.fetch("GET", f"/networks{call.request.query_suffix}")
     own = [one for one in theirs or () if isinstance(one, dict) and one.get("Scope") != "swarm"]
     return json_response([*ours, *own])
 
@@ -59,9 +59,9 @@ def _fits(one: dict[str, Any], wanted: queries.Filters) -> bool:
     return queries.matches(wanted, one["Labels"] or {}, tests)
 
 
-async def inspect(call: Call) -> Answer:
+async def inspect(call: Call) -> HandlerResult:
     """The cluster's, and only then the engine's, unless another scope is asked for."""
-    scope, wanted = call.request.query.get("scope", ""), call.names["id"]
+    scope, wanted = call.request.query.get("scope", ""), call.params["id"]
     verbose = queries.is_true(call.request.query, "verbose")
     if scope in ("", "swarm") and call.host.is_manager():
         cluster = await call.cluster()
@@ -70,7 +70,7 @@ async def inspect(call: Call) -> Answer:
             return json_response(shape(found, call.minor, inspected=True) | details)
     if scope == "swarm" or call.host.engine is None:
         raise NotFoundError("network", wanted)
-    return await call.host.engine.take_over(call.request)
+    return await call.host.engine.proxy(call.request)
 
 
 async def _services(cluster: Cluster, network_id: str) -> dict[str, Any]:
@@ -105,10 +105,10 @@ async def _find(cluster: Cluster, wanted: str) -> api.Network | None:
 
 async def create(call: Call) -> Response:
     body = await call.request.json()
-    given = lowered(body)
+    given = lowercase_keys(body)
     spans = given.get("driver") == OVERLAY or given.get("scope") == "swarm" or given.get("ingress")
     if (not spans or given.get("configonly")) and call.host.engine is not None:
-        status, answer = await call.host.engine.ask("POST", "/networks/create", body)
+        status, answer = await call.host.engine.request("POST", "/networks/create", body)
         return json_response(answer, status)
     cluster = await call.cluster()
     spec = read_network(body, call.warnings)
@@ -116,7 +116,7 @@ async def create(call: Call) -> Response:
     name = spec.annotations.name
     if await cluster.list("network", names=[name]):
         raise HttpError(409, f"network with name {name} already exists")
-    if not any(map(carried_by, await cluster.list("node"))):
+    if not any(map(overlay_drivers, await cluster.list("node"))):
         _drop_default_drivers(spec, call.warnings)
     reply = await cluster.call("CreateNetwork", api.CreateNetworkRequest(spec=spec))
     has_ipv6 = any(":" in pool.subnet for pool in reply.network.ipam.configs)
@@ -140,29 +140,29 @@ def _drop_default_drivers(spec: api.NetworkSpec, warnings: list[str]) -> None:
         spec.ipam.ClearField("driver")
 
 
-async def remove(call: Call) -> Answer:
+async def remove(call: Call) -> HandlerResult:
     if call.host.is_manager():
         cluster = await call.cluster()
-        if found := await _find(cluster, call.names["id"]):
+        if found := await _find(cluster, call.params["id"]):
             await cluster.call("RemoveNetwork", api.RemoveNetworkRequest(network_id=found.id))
             return Response(status=204)
     if call.host.engine is None:
-        raise NotFoundError("network", call.names["id"])
-    return await call.host.engine.take_over(call.request)
+        raise NotFoundError("network", call.params["id"])
+    return await call.host.engine.proxy(call.request)
 
 
 async def prune(call: Call) -> Response:
     """Remove those that nothing is on, the engine's own too."""
-    wanted = queries.filters(call.request.query, ("label", "label!", "until"))
-    cutoffs = [nanoseconds(value, "until") for value in wanted.get("until", ())]
+    wanted = queries.parse_filters(call.request.query, ("label", "label!", "until"))
+    cutoffs = [parse_nanoseconds(value, "until") for value in wanted.get("until", ())]
     gone: list[str] = []
     if call.host.is_manager():
         cluster = await call.cluster()
-        found = await cluster.list("network", labels=queries.labels(wanted.get("label", ())))
+        found = await cluster.list("network", labels=queries.parse_labels(wanted.get("label", ())))
         ours = [network for network in found if _may_prune(network, wanted, cutoffs)]
         gone += [one.spec.annotations.name for one in ours if await _is_removed(cluster, one)]
     if call.host.engine is not None:
-        answer = await call.host.engine.result("POST", f"/networks/prune{call.request.suffix}")
+        answer = await call.host.engine.fetch("POST", f"/networks/prune{call.request.query_suffix}")
         gone += (answer or {}).get("NetworksDeleted") or ()
     return json_response({"NetworksDeleted": gone or None})
 
@@ -186,7 +186,7 @@ async def _is_removed(cluster: Cluster, network: api.Network) -> bool:
 
 
 ROUTES: Final = (
-    Route("GET", "/networks", listed),
+    Route("GET", "/networks", list_networks),
     Route("GET", "/networks/{id}", inspect),
     Route("POST", "/networks/create", create),
     Route("POST", "/networks/prune", prune),

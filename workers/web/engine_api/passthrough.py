@@ -5,10 +5,10 @@ Where there is none, lists are empty, and the rest is refused with a sentence.
 
 from typing import Final
 
-from workers.web.http.messages import Answer, HttpError, json_response
+from workers.web.http.messages import HandlerResult, HttpError, json_response
 from workers.web.http.routes import Call
 
-PLACES: Final = frozenset(
+PATH_PREFIXES: Final = frozenset(
     {
         *("auth", "build", "commit", "containers", "distribution", "exec", "grpc", "images"),
         *("networks", "plugins", "session", "system", "volumes"),
@@ -46,11 +46,11 @@ _EMPTY: Final = {
 _NAMED: Final = {"containers": "container", "images": "image"}
 
 
-async def answer(call: Call) -> Answer:
+async def forward(call: Call) -> HandlerResult:
     """Have the engine answer it."""
     path = call.path
     if call.host.engine is not None:
-        return await call.host.engine.take_over(call.request)
+        return await call.host.engine.proxy(call.request)
     if call.request.method in ("GET", "HEAD"):
         if path in _EMPTY:
             return json_response(_EMPTY[path])

@@ -6,14 +6,14 @@ from typing import Any, Final
 
 from swarmd import api
 from swarmd.docker_json import payloads
-from swarmd.docker_json.tables import Table, shown
+from swarmd.docker_json.tables import Table, to_json
 from workers.web.engine_api import queries
 from workers.web.http.messages import Response, json_response
 from workers.web.http.routes import Call, Route
 
 
 @dataclass(frozen=True, slots=True)
-class Payloads:
+class PayloadHandlers:
     """The calls for one kind."""
 
     kind: str
@@ -21,11 +21,11 @@ class Payloads:
     read: Callable[[Any, list[str]], Any]
     filters: Sequence[str]
 
-    async def listed(self, call: Call) -> Response:
+    async def list_objects(self, call: Call) -> Response:
         """Docker takes those that have the name or the id, where both are asked for."""
-        wanted = queries.filters(call.request.query, self.filters)
+        wanted = queries.parse_filters(call.request.query, self.filters)
         cluster = await call.cluster()
-        labels = queries.labels(wanted.get("label", ()))
+        labels = queries.parse_labels(wanted.get("label", ()))
         ways = [
             {field: wanted[name]}
             for name, field in (
@@ -40,11 +40,11 @@ class Payloads:
             for way in ways or [{}]
             for one in await cluster.list(self.kind, labels=labels, **way)
         }
-        return json_response([shown(self.table, one) for one in found.values()])
+        return json_response([to_json(self.table, one) for one in found.values()])
 
     async def inspect(self, call: Call) -> Response:
-        found = await (await call.cluster()).find(self.kind, call.names["id"])
-        return json_response(shown(self.table, found))
+        found = await (await call.cluster()).find(self.kind, call.params["id"])
+        return json_response(to_json(self.table, found))
 
     async def create(self, call: Call) -> Response:
         spec = self.read(await call.request.json(), call.warnings)
@@ -53,17 +53,17 @@ class Payloads:
 
     async def update(self, call: Call) -> Response:
         body = await call.request.json()
-        version = api.Version(index=queries.version(call.request.query, self.kind))
+        version = api.Version(index=queries.parse_version(call.request.query, self.kind))
         spec = self.read(body, call.warnings)
         cluster = await call.cluster()
-        found = await cluster.find(self.kind, call.names["id"])
+        found = await cluster.find(self.kind, call.params["id"])
         known = {f"{self.kind}_id": found.id, f"{self.kind}_version": version}
         await cluster.call(*self._request("Update", spec=spec, **known))
         return Response()
 
     async def remove(self, call: Call) -> Response:
         cluster = await call.cluster()
-        found = await cluster.find(self.kind, call.names["id"])
+        found = await cluster.find(self.kind, call.params["id"])
         await cluster.call(*self._request("Remove", **{f"{self.kind}_id": found.id}))
         return Response(status=204)
 
@@ -75,7 +75,7 @@ class Payloads:
     def routes(self) -> Sequence[Route]:
         path = f"/{self.kind}s"
         return (
-            Route("GET", path, self.listed),
+            Route("GET", path, self.list_objects),
             Route("GET", f"{path}/{{id}}", self.inspect),
             Route("POST", f"{path}/create", self.create),
             Route("POST", f"{path}/{{id}}/update", self.update),
@@ -83,8 +83,10 @@ class Payloads:
         )
 
 
-_SECRETS: Final = Payloads(
+_SECRETS: Final = PayloadHandlers(
     "secret", payloads.SECRET, payloads.read_secret, ("name", "names", "id", "label")
 )
-_CONFIGS: Final = Payloads("config", payloads.CONFIG, payloads.read_config, ("name", "id", "label"))
+_CONFIGS: Final = PayloadHandlers(
+    "config", payloads.CONFIG, payloads.read_config, ("name", "id", "label")
+)
 ROUTES: Final = (*_SECRETS.routes, *_CONFIGS.routes)

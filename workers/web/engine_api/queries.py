@@ -32,7 +32,7 @@ class TrackedQuery(Mapping[str, str]):
         return len(self._values)
 
 
-def integer(query: Mapping[str, str], name: str) -> int | None:
+def parse_integer(query: Mapping[str, str], name: str) -> int | None:
     text = query.get(name, "")
     if text and not re.fullmatch(r"-?[0-9]{1,10}", text):
         raise HttpError(400, f"invalid value for {name}: {text!r} is not an integer")
@@ -55,7 +55,7 @@ def is_true(query: Mapping[str, str], name: str) -> bool:
     return text in _TRUE
 
 
-def version(query: Mapping[str, str], kind: str) -> int:
+def parse_version(query: Mapping[str, str], kind: str) -> int:
     """The version of the object that the client knew."""
     text = query.get("version", "")
     wrong = "" if text.isascii() and text.isdigit() else "invalid syntax"
@@ -68,7 +68,7 @@ def version(query: Mapping[str, str], kind: str) -> int:
     return int(text)
 
 
-def filters(query: Mapping[str, str], known: Collection[str]) -> Filters:
+def parse_filters(query: Mapping[str, str], known: Collection[str]) -> Filters:
     """By name, what is wanted.
 
     Clients write {"name": {"web": true}}, older ones {"name": ["web"]}.
@@ -99,7 +99,7 @@ def _values(given: Any) -> list[str]:
     raise HttpError(400, "invalid filter")
 
 
-def labels(wanted: Sequence[str]) -> dict[str, str]:
+def parse_labels(wanted: Sequence[str]) -> dict[str, str]:
     """What SwarmKit's filters take for `a=b` and `c`: an empty value stands for any."""
     required: dict[str, str] = {}
     for name, _, value in (selector.partition("=") for selector in wanted):

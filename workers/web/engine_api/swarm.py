@@ -12,8 +12,8 @@ from swarmd.api.protos.autolock_pb2 import UnlockRequest
 from swarmd.api.protos.autolock_pb2_grpc import AutolockStub
 from swarmd.api.protos.ca_pb2_grpc import CAStub
 from swarmd.docker_json.swarm import read_swarm
-from swarmd.docker_json.swarm import swarm as shape
-from swarmd.docker_json.tables import lowered
+from swarmd.docker_json.swarm import swarm_to_json as shape
+from swarmd.docker_json.tables import lowercase_keys
 from swarmd.security import unlock_key as keys
 from workers.web.cluster import Cluster
 from workers.web.engine_api import queries
@@ -44,10 +44,10 @@ _LEAVING: Final = (
 
 async def inspect(call: Call) -> Response:
     cluster = await call.cluster()
-    return json_response(shape(await cluster.swarm(), await root(cluster, call)))
+    return json_response(shape(await cluster.swarm(), await get_tls_info(cluster, call)))
 
 
-async def root(cluster: Cluster, call: Call) -> api.NodeTLSInfo:
+async def get_tls_info(cluster: Cluster, call: Call) -> api.NodeTLSInfo:
     """The root certificate as this node describes the one that it trusts."""
     node = await cluster.get("node", str(call.host.report().get("node_id", "")))
     found: api.NodeTLSInfo = node.description.tls_info if node else api.NodeTLSInfo()
@@ -56,7 +56,7 @@ async def root(cluster: Cluster, call: Call) -> api.NodeTLSInfo:
 
 async def update(call: Call) -> Response:
     body, query = await call.request.json(), call.request.query
-    version = queries.version(query, "swarm")
+    version = queries.parse_version(query, "swarm")
     rotation = api.KeyRotation(
         worker_join_token=queries.is_true(query, "rotateWorkerToken"),
         manager_join_token=queries.is_true(query, "rotateManagerToken"),
@@ -94,11 +94,11 @@ async def unlock_key(call: Call) -> Response:
     """Empty where the managers do not lock themselves."""
     ca: Any = CAStub(await call.host.channel())
     reply = await ca.GetUnlockKey(api.GetUnlockKeyRequest(), timeout=_CALL_SECONDS)
-    return json_response({"UnlockKey": keys.show(reply.unlock_key) if reply.unlock_key else ""})
+    return json_response({"UnlockKey": keys.encode(reply.unlock_key) if reply.unlock_key else ""})
 
 
 async def unlock(call: Call) -> Response:
-    given = lowered(await call.request.json()).get("unlockkey", "")
+    given = lowercase_keys(await call.request.json()).get("unlockkey", "")
     if call.host.report().get("phase") != "locked":
         raise HttpError(409, "swarm is not locked")
     lock: Any = AutolockStub(await call.host.channel())
@@ -111,7 +111,7 @@ async def unlock(call: Call) -> Response:
     return Response()
 
 
-async def member(call: Call) -> Response:
+async def init_or_join(call: Call) -> Response:
     """To begin a swarm, or to join one."""
     await call.request.json()
     raise HttpError(503, _MEMBER)
@@ -128,7 +128,7 @@ ROUTES: Final = (
     Route("POST", "/swarm/update", update),
     Route("GET", "/swarm/unlockkey", unlock_key),
     Route("POST", "/swarm/unlock", unlock),
-    Route("POST", "/swarm/init", member),
-    Route("POST", "/swarm/join", member),
+    Route("POST", "/swarm/init", init_or_join),
+    Route("POST", "/swarm/join", init_or_join),
     Route("POST", "/swarm/leave", leave),
 )

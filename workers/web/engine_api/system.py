@@ -6,7 +6,7 @@ from typing import Final
 
 from swarmd import __version__
 from workers.web.http.messages import Response, json_response
-from workers.web.http.routes import NEWEST, OLDEST, Call, Route
+from workers.web.http.routes import MAX_VERSION, MIN_VERSION, Call, Route
 
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64", "armv7l": "arm"}
 
@@ -21,7 +21,7 @@ async def ping(_: Call) -> Response:
 
 
 async def version(_: Call) -> Response:
-    newest, oldest = (".".join(map(str, one)) for one in (NEWEST, OLDEST))
+    newest, oldest = (".".join(map(str, one)) for one in (MAX_VERSION, MIN_VERSION))
     system = os.uname()
     facts = {
         "Version": __version__,

@@ -3,9 +3,9 @@
 from typing import Final
 
 from swarmd import api
-from swarmd.docker_json.tables import Shape
-from swarmd.docker_json.tasks import task as shape
-from swarmd.docker_json.words import TASK_STATES
+from swarmd.docker_json.enums import TASK_STATES
+from swarmd.docker_json.tables import JsonObject
+from swarmd.docker_json.tasks import task_to_json as shape
 from workers.web.engine_api import queries
 from workers.web.http.messages import HttpError, Response, json_response
 from workers.web.http.routes import Call, Route
@@ -16,8 +16,8 @@ _FILTERS: Final = (
 )
 
 
-async def listed(call: Call) -> Response:
-    wanted = queries.filters(call.request.query, _FILTERS)
+async def list_tasks(call: Call) -> Response:
+    wanted = queries.parse_filters(call.request.query, _FILTERS)
     states = [_state(one) for one in wanted.get("desired-state", ())]
     cluster = await call.cluster()
     ids = {
@@ -28,7 +28,7 @@ async def listed(call: Call) -> Response:
         "task",
         name_prefixes=wanted.get("name"),
         id_prefixes=wanted.get("id"),
-        labels=queries.labels(wanted.get("label", ())),
+        labels=queries.parse_labels(wanted.get("label", ())),
         service_ids=ids["service"],
         node_ids=ids["node"],
         desired_states=states,
@@ -38,7 +38,7 @@ async def listed(call: Call) -> Response:
     return json_response([_shape(one, call.minor) for one in found])
 
 
-def _shape(task: api.Task, minor: int) -> Shape:
+def _shape(task: api.Task, minor: int) -> JsonObject:
     """Without the notes that one leader leaves for the next."""
     made = shape(task, minor)
     made["Labels"] = {
@@ -55,8 +55,8 @@ def _state(word: str) -> api.TaskState.ValueType:
 
 
 async def inspect(call: Call) -> Response:
-    found = await (await call.cluster()).find("task", call.names["id"])
+    found = await (await call.cluster()).find("task", call.params["id"])
     return json_response(_shape(found, call.minor))
 
 
-ROUTES: Final = (Route("GET", "/tasks", listed), Route("GET", "/tasks/{id}", inspect))
+ROUTES: Final = (Route("GET", "/tasks", list_tasks), Route("GET", "/tasks/{id}", inspect))

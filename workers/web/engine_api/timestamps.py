@@ -15,7 +15,7 @@ NANO: Final = 1_000_000_000
 _UNIX: Final = re.compile(r"(\d{1,11})(?:\.(\d{1,9}))?", re.ASCII)
 
 
-def nanoseconds(text: str, name: str) -> int:
+def parse_nanoseconds(text: str, name: str) -> int:
     """Convert a Unix time, an ISO 8601 time or an age such as 24h. Return 0 if `text` is empty."""
     if unix := _UNIX.fullmatch(text or "0"):
         return int(unix[1]) * NANO + int((unix[2] or "").ljust(9, "0"))

@@ -18,7 +18,7 @@ class Caller:
     client: str = ""
 
 
-def caller_of(transport: asyncio.BaseTransport) -> Caller:
+def identify_caller(transport: asyncio.BaseTransport) -> Caller:
     """Identify the peer by its certificate or its Unix credentials."""
     if certificate := transport.get_extra_info("peercert"):
         subject = {name: text for part in certificate["subject"] for name, text in part}

@@ -17,17 +17,17 @@ from workers.web.http.callers import Caller
 from workers.web.http.limits import Account
 from workers.web.http.messages import (
     App,
-    ClientLeftError,
+    ClientDisconnectedError,
+    Hijack,
     HttpError,
     Request,
     Response,
-    TakenOver,
     error_response,
 )
 
 log = logs.get_logger(__name__)
 CHUNK: Final = 1 << 16
-LONGEST_HEAD: Final = 1 << 20  # a filter with hundreds of ids, a registry's token
+MAX_HEAD_BYTES: Final = 1 << 20  # a filter with hundreds of ids, a registry's token
 _FIRST_READ_BYTES: Final = 4096
 _REST_SECONDS: Final = 5.0
 _HEAD_SECONDS: Final = 10.0
@@ -61,14 +61,14 @@ class Connection:
         self._caller = caller
         self._idle = idle
         self._is_head = False
-        self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=LONGEST_HEAD)
+        self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
 
     async def serve(self) -> None:
         """Answer one request after the other until either side wants no more."""
         if self._caller.client:
             with contextlib.suppress(OverBudgetError):  # reported in response to its request
                 self._account.authenticate(self._caller.client, busy=False)
-        with contextlib.suppress(ClientLeftError, ConnectionError, TimeoutError):
+        with contextlib.suppress(ClientDisconnectedError, ConnectionError, TimeoutError):
             try:
                 while await self._serve_one():
                     self._account.end_request()
@@ -91,8 +91,8 @@ class Connection:
             self._account.authenticate(self._caller.client)
         with self._account.call():
             answer = await self._app(self._request(head))
-        if isinstance(answer, TakenOver):
-            await answer.talk(_Wire(self._reader, self._writer, self._http.trailing_data[0]))
+        if isinstance(answer, Hijack):
+            await answer.handler(_Wire(self._reader, self._writer, self._http.trailing_data[0]))
             return False
         # Only reads are refused at this point: a change has already been made.
         if head.method in (b"GET", b"HEAD") and isinstance(answer.body, bytes):
@@ -165,7 +165,7 @@ class Connection:
         while (event := self._http.next_event()) is h11.NEED_DATA:
             data = await self._reader.read(CHUNK)
             if not data and self._http.their_state is not h11.IDLE:
-                raise ClientLeftError
+                raise ClientDisconnectedError
             self._account.charge_request(len(data))
             self._http.receive_data(data)
         return event
@@ -194,7 +194,7 @@ class Connection:
         try:
             await asyncio.wait([sending, leaving], return_when=asyncio.FIRST_COMPLETED)
             if not sending.done():
-                raise ClientLeftError
+                raise ClientDisconnectedError
             sending.result()
         finally:
             for task in (sending, leaving):
@@ -239,7 +239,7 @@ class Connection:
             await self._respond(replace(response, headers=headers), headless=self._is_head)
         self._http = h11.Connection(h11.SERVER)
         self._account.end_request()
-        _Wire(self._reader, self._writer, b"").end()
+        _Wire(self._reader, self._writer, b"").write_eof()
         # Closing with unread input would reset the connection and could discard the response.
         async with time_limit(_REST_SECONDS):
             while await self._reader.read(CHUNK):
@@ -269,6 +269,6 @@ class _Wire:
         self._writer.write(data)
         await self._writer.drain()
 
-    def end(self) -> None:
+    def write_eof(self) -> None:
         with contextlib.suppress(OSError, NotImplementedError):  # it is closed; TLS has no such end
             self._writer.write_eof()

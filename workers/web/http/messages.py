@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
-MOST_JSON_BYTES: Final = 4 << 20  # a manager takes no larger message either
+MAX_JSON_BYTES: Final = 4 << 20  # a manager takes no larger message either
 _JSON: Final = "application/json"
 
 
@@ -17,7 +17,7 @@ class HttpError(Exception):
         self.status = status
 
 
-class ClientLeftError(Exception):
+class ClientDisconnectedError(Exception):
     """The client closed its connection, or broke off in the middle of a request."""
 
 
@@ -39,17 +39,17 @@ class Request:
     """Give the connection the budgets of this authenticated client. Raises OverBudgetError."""
 
     @property
-    def suffix(self) -> str:
+    def query_suffix(self) -> str:
         """The query as it came, to be put behind another path."""
         return f"?{self.raw_query}" if self.raw_query else ""
 
-    async def read(self, most: int = MOST_JSON_BYTES) -> bytes:
+    async def read(self, max_bytes: int = MAX_JSON_BYTES) -> bytes:
         """The whole body; raises HttpError 413 as soon as it is longer than `most` bytes."""
         data = bytearray()
         async for part in self.body:
             data += part
-            if len(data) > most:
-                raise HttpError(413, f"the request's body is longer than {most} bytes")
+            if len(data) > max_bytes:
+                raise HttpError(413, f"the request's body is longer than {max_bytes} bytes")
         return bytes(data)
 
     async def json(self) -> Any:
@@ -81,7 +81,7 @@ class Response:
     body: bytes | AsyncIterator[bytes] = b""
 
 
-class Wire(Protocol):
+class RawStream(Protocol):
     """A client's connection as plain bytes, from the end of the request's head on."""
 
     async def read(self) -> bytes:
@@ -90,19 +90,19 @@ class Wire(Protocol):
     async def write(self, data: bytes) -> None:
         """Send this, and wait while the client is behind."""
 
-    def end(self) -> None:
+    def write_eof(self) -> None:
         """Close our writing side; the client may go on writing."""
 
 
 @dataclass(frozen=True, slots=True)
-class TakenOver:
+class Hijack:
     """In place of a response: `talk` has the connection for itself, until it returns."""
 
-    talk: Callable[[Wire], Awaitable[None]]
+    handler: Callable[[RawStream], Awaitable[None]]
 
 
-Answer = Response | TakenOver
-App = Callable[[Request], Awaitable[Answer]]
+HandlerResult = Response | Hijack
+App = Callable[[Request], Awaitable[HandlerResult]]
 
 
 def json_response(value: Any, status: int = 200) -> Response:

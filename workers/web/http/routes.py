@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import unquote
 
 from workers.web.host import Host
-from workers.web.http.messages import Answer, Request
+from workers.web.http.messages import HandlerResult, Request
 
 if TYPE_CHECKING:
     from workers.web.cluster import Cluster
 
 Version = tuple[int, int]
-OLDEST: Final[Version] = (1, 24)
-NEWEST: Final[Version] = (1, 51)
+MIN_VERSION: Final[Version] = (1, 24)
+MAX_VERSION: Final[Version] = (1, 51)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,8 +22,8 @@ class Call:
 
     request: Request
     host: Host
-    names: Mapping[str, str]
-    version: Version = NEWEST
+    params: Mapping[str, str]
+    version: Version = MAX_VERSION
     path: str = ""  # without the version
     warnings: list[str] = field(default_factory=list)
     """Parts of the request that had no effect. Sent in the Warning header and logged."""
@@ -40,7 +40,7 @@ class Call:
         return Cluster(await self.host.channel())
 
 
-Handler = Callable[[Call], Awaitable[Answer]]
+Handler = Callable[[Call], Awaitable[HandlerResult]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class Route:
     handler: Handler
 
 
-class Routes:
+class Router:
     """All routes of a listener. Where two fit, the one with more fixed words answers."""
 
     def __init__(self, routes: Iterable[Route]) -> None:

@@ -9,7 +9,7 @@ from typing import Final
 
 from swarmd import logs
 from swarmd.clock import Clock
-from workers.web.http.callers import caller_of
+from workers.web.http.callers import identify_caller
 from workers.web.http.connection import CHUNK, Connection
 from workers.web.http.limits import Account, ListenerBudgets
 from workers.web.http.messages import App
@@ -44,7 +44,7 @@ class Server:
         self._listeners.append(listener)
         self._watch(_Listener(listener, app, tls, ListenerBudgets()))
 
-    async def wait_unused(self) -> None:
+    async def wait_idle(self) -> None:
         """Cut off who is idle for too long; returns when for as long there was nobody.
 
         Nobody is let in any more then: who comes now waits in the listener, for the next worker.
@@ -113,7 +113,7 @@ class Server:
                 log.info("refused a client", extra=logs.fields(reason=error))
                 return
             try:
-                caller = caller_of(writer.transport)
+                caller = identify_caller(writer.transport)
                 await Connection(
                     reader, writer, listener.app, caller, idle, account=account
                 ).serve()

@@ -20,12 +20,12 @@ from grpc import aio
 
 from swarmd import api
 from swarmd.api import tasks
-from swarmd.api.networks import CARRIER, NODES, OVERLAY, carried_by
+from swarmd.api.networks import CARRIER, NODES, OVERLAY, overlay_drivers
 from swarmd.api.nodes import is_ready
 from swarmd.clock import time_limit
-from swarmd.ctl.aliases import SwarmCommand
+from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import list_all, name_of, tasks_of
+from swarmd.ctl.client.resolve import display_name, list_all, list_tasks
 from swarmd.ctl.output.table import printable
 
 _PORT: Final = 4791
@@ -49,25 +49,25 @@ done
 
 
 @dataclass(slots=True)
-class Heard:
+class ProbeResult:
     """What one task found out, round by round."""
 
     rounds: int = 0
-    known: set[str] = field(default_factory=set)
+    resolved: set[str] = field(default_factory=set)
     reached: set[str] = field(default_factory=set)
 
-    def hear(self, line: str) -> None:
+    def record(self, line: str) -> None:
         word, _, address = line.partition(" ")
         if word == "round":
             self.rounds += 1
         elif word in ("knows", "reached"):
-            self.known.add(address)
+            self.resolved.add(address)
             if word == "reached":
                 self.reached.add(address)
 
 
-def faults(
-    found: Mapping[str, Heard],
+def describe_failures(
+    found: Mapping[str, ProbeResult],
     addresses: Mapping[str, str],
     names: Mapping[str, str],
     unknown: str = _UNKNOWN[OVERLAY],
@@ -79,7 +79,7 @@ def faults(
             way = f"{names[here]} → {names[there]}"
             if there == here or address in heard.reached:
                 continue
-            if address in heard.known:
+            if address in heard.resolved:
                 told.append(f"{way}: no traffic. Is UDP port 4789 open between them?")
             else:
                 told.append(f"{way}: {unknown}")
@@ -112,20 +112,20 @@ async def check(control: Control, image: str, seconds: float) -> int:
 def _has_containers(node: api.Node, driver: str) -> bool:
     """Those on networks that it carries with others of its kind; stock engines name no engine."""
     engines = {one.name for one in node.description.engine.plugins if one.type == "Engine"}
-    return driver in carried_by(node) and (driver == OVERLAY or "docker" in engines)
+    return driver in overlay_drivers(node) and (driver == OVERLAY or "docker" in engines)
 
 
 async def _check(
     control: Control, image: str, seconds: float, driver: str, there: Sequence[api.Node]
 ) -> bool:
     """Among nodes of one kind; whether anything is wrong, which is told."""
-    names = {one.id: printable(name_of(one)) for one in there}
+    names = {one.id: printable(display_name(one)) for one in there}
     async with _service(control, image, driver) as service_id:
         found = await _listen(control, service_id, names, seconds)
-        addresses = _addresses(await tasks_of(control, service_ids=[service_id]))
+        addresses = _addresses(await list_tasks(control, service_ids=[service_id]))
     silent = [names[one] for one in names if one not in addresses or not found[one].rounds]
     heard = {node: one for node, one in found.items() if one.rounds}
-    told = faults(heard, addresses, names, _UNKNOWN[driver])
+    told = describe_failures(heard, addresses, names, _UNKNOWN[driver])
     told += [f"{one}: its container did not start, or said nothing" for one in silent]
     for line in told or [f"all {len(names)} reach each other"]:
         click.echo(line)
@@ -186,9 +186,9 @@ async def _remove(control: Control, network_id: str) -> None:
 
 async def _listen(
     control: Control, service_id: str, nodes: Mapping[str, str], seconds: float
-) -> dict[str, Heard]:
+) -> dict[str, ProbeResult]:
     """What each has to say, until all reach all, or none says anything new."""
-    found = {one: Heard() for one in nodes}
+    found = {one: ProbeResult() for one in nodes}
     selector = api.LogSelector(service_ids=[service_id])
     options = api.LogSubscriptionOptions(follow=True)
     stream = control.logs.SubscribeLogs(
@@ -199,12 +199,12 @@ async def _listen(
             async for reply in stream:
                 for message in reply.messages:
                     if message.context.node_id in found:
-                        found[message.context.node_id].hear(message.data.decode().strip())
+                        found[message.context.node_id].record(message.data.decode().strip())
                 if _is_settled(list(found.values())):
                     break
     stream.cancel()
     return found
 
 
-def _is_settled(several: Sequence[Heard]) -> bool:
+def _is_settled(several: Sequence[ProbeResult]) -> bool:
     return all(one.rounds >= _ROUNDS and len(one.reached) == len(several) for one in several)

@@ -9,32 +9,51 @@ from swarmd import api
 from swarmd.api import nodes
 from swarmd.api.enums import enum_name
 from swarmd.api.protos.condition_pb2 import NodeCondition
-from swarmd.ctl.aliases import AliasedGroup, Late
-from swarmd.ctl.client.condition import condition_of, in_use, lag, uses_of, valid_until
+from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
+from swarmd.ctl.client.condition import (
+    certificate_expiry,
+    format_lag,
+    get_condition,
+    get_usage_fields,
+    usage_section,
+)
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import SELF, list_all, resolve, self_id, tasks_of
+from swarmd.ctl.client.resolve import SELF, list_all, list_tasks, local_node_id, resolve
 from swarmd.ctl.client.updating import send_update
 from swarmd.ctl.commands.node import messages
-from swarmd.ctl.commands.task import show_tasks_that_matter
-from swarmd.ctl.completion import arguments, completion_of
-from swarmd.ctl.output.filtering import Test, filter_option, filtered, has_label, is_id, one_of
+from swarmd.ctl.commands.task import show_task_summary
+from swarmd.ctl.completion import complete_names, name_arguments
+from swarmd.ctl.output.filtering import (
+    Predicate,
+    apply_filters,
+    filter_option,
+    has_label,
+    matches_id,
+    one_of,
+)
 from swarmd.ctl.output.formats import (
     inspect_format_option,
     list_format_option,
     show_list,
     show_objects,
 )
-from swarmd.ctl.output.render import quiet_option, show_page, size, state
-from swarmd.ctl.output.rows import NODE_SHOWN, NODE_SPARE, NODE_TITLES, by_name, node_fields
+from swarmd.ctl.output.render import color_state, format_size, quiet_option, show_details
+from swarmd.ctl.output.rows import (
+    NODE_DEFAULT_COLUMNS,
+    NODE_OPTIONAL_COLUMNS,
+    NODE_TITLES,
+    name_sort_key,
+    node_fields,
+)
 from swarmd.ctl.output.task_table import ps_options, show_ps
-from swarmd.ctl.values import PairStrings, flat, options
+from swarmd.ctl.values import PairStrings, flatten, parse_options
 from swarmd.errors import SwarmError
-from swarmd.rpc.limits import ANY_SIZE
+from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 
 _Availability = api.NodeSpec.Availability
 _NANO = 10**9
-_FILTERS: dict[str, Test] = {
-    "id": is_id,
+_FILTERS: dict[str, Predicate] = {
+    "id": matches_id,
     "label": lambda one, wanted: has_label(one.description.engine.labels, wanted),
     "node.label": lambda one, wanted: has_label(one.spec.annotations.labels, wanted),
     "membership": one_of("accepted", "pending")(
@@ -48,7 +67,7 @@ _FILTERS: dict[str, Test] = {
 @click.group(
     cls=AliasedGroup,
     late={
-        "check": Late(
+        "check": LazyCommand(
             "swarmd.ctl.commands.node.check",
             "Check that containers on all Docker Engines reach each other",
         )
@@ -71,14 +90,22 @@ def node() -> None:
 @with_control
 async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
     """List nodes"""
-    found = filtered(await list_all(control, "node"), filters, _FILTERS)
-    found.sort(key=by_name)
+    found = apply_filters(await list_all(control, "node"), filters, _FILTERS)
+    found.sort(key=name_sort_key)
     (cluster,) = await list_all(control, "cluster")
-    asked = "" if form == "table" else await self_id(control)  # for {{.Self}} alone
+    asked = "" if form == "table" else await local_node_id(control)  # for {{.Self}} alone
     root = cluster.root_ca.ca_cert
-    uses = await uses_of(control, form, found)
+    uses = await get_usage_fields(control, form, found)
     rows = [node_fields(one, asked, root) | uses.get(one.id, {}) for one in found]
-    show_list(form, NODE_TITLES, rows, found=found, shown=NODE_SHOWN, spare=NODE_SPARE, quiet=quiet)
+    show_list(
+        form,
+        NODE_TITLES,
+        rows,
+        objects=found,
+        default_columns=NODE_DEFAULT_COLUMNS,
+        optional_columns=NODE_OPTIONAL_COLUMNS,
+        quiet=quiet,
+    )
 
 
 @node.command(
@@ -87,7 +114,7 @@ async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str)
     swarmctl node inspect --format '{{.ManagerStatus.Leader}}' self
     """
 )
-@click.argument("names", metavar="NODE|self...", **arguments("node"))
+@click.argument("names", metavar="NODE|self...", **name_arguments("node"))
 @click.option(
     "-a", "--all", "all_tasks", is_flag=True, help="Show all tasks, not just those that run"
 )
@@ -101,25 +128,25 @@ async def inspect(
     if not pretty and form != "pretty":
         show_objects(form, found)
         return
-    told = await condition_of(control, [one.id for one in found])
+    told = await get_condition(control, [one.id for one in found])
     conditions = {one.node_id: one for one in told.nodes}
     for one in found:
-        show_page(_page(one, conditions.get(one.id, NodeCondition())))
-        tasks = await tasks_of(control, node_ids=[one.id])
+        show_details(_page(one, conditions.get(one.id, NodeCondition())))
+        tasks = await list_tasks(control, node_ids=[one.id])
         if tasks:
             click.echo()
             owner = f"swarmctl node ps {one.id[:12]}"
-            await show_tasks_that_matter(control, tasks, owner, all_tasks=all_tasks)
+            await show_task_summary(control, tasks, owner, all_tasks=all_tasks)
 
 
 @node.command(examples="swarmctl node ps --filter desired-state=running self")
-@click.argument("names", metavar="[NODE|self]...", nargs=-1, shell_complete=completion_of("node"))
+@click.argument("names", metavar="[NODE|self]...", nargs=-1, shell_complete=complete_names("node"))
 @ps_options
 @with_control
 async def ps(control: Control, names: tuple[str, ...], **flags: Any) -> None:
     """List the tasks of nodes: by default, of the node that answers"""
     found = [await resolve(control, "node", name) for name in names or (SELF,)]
-    await show_ps(control, await tasks_of(control, node_ids=[one.id for one in found]), **flags)
+    await show_ps(control, await list_tasks(control, node_ids=[one.id for one in found]), **flags)
 
 
 def _page(one: api.Node, now: NodeCondition) -> dict[str, Any]:
@@ -129,17 +156,17 @@ def _page(one: api.Node, now: NodeCondition) -> dict[str, Any]:
         "Hostname": about.hostname,
         "Node Labels": _labels(one.spec.annotations.labels),
         "Status": {
-            "State": state(enum_name(api.NodeStatus.State, one.status.state)),
+            "State": color_state(enum_name(api.NodeStatus.State, one.status.state)),
             "Message": one.status.message,
             "Availability": enum_name(_Availability, one.spec.availability),
             "Address": one.status.addr,
-            "Certificate valid until": valid_until(now),
+            "Certificate valid until": certificate_expiry(now),
         },
         "Manager status": {
             "Address": manager.addr,
             "Raft status": enum_name(api.RaftMemberStatus.Reachability, manager.reachability),
             "Leader": "yes" if manager.leader else "no",
-            "Lag": lag(now),
+            "Lag": format_lag(now),
         }
         if one.HasField("manager_status")
         else None,
@@ -149,10 +176,10 @@ def _page(one: api.Node, now: NodeCondition) -> dict[str, Any]:
         },
         "Resources": {
             "CPUs": f"{about.resources.nano_cpus / _NANO:g}",
-            "Memory": size(about.resources.memory_bytes),
+            "Memory": format_size(about.resources.memory_bytes),
             "Generic Resources": _generic(about.resources),
         },
-        "In use": in_use(now),
+        "In use": usage_section(now),
         "Plugins": _plugins(about.engine),
         "CSI Plugins": {one.plugin_name: _csi(one) for one in about.csi_info},
         "Engine Version": about.engine.engine_version,
@@ -215,11 +242,11 @@ def _tell(news: str) -> None:
 
 async def _news(control: Control, changed: api.Node, field: str) -> str:
     """What the change brings about; asked before it, as it may end the manager that is asked."""
-    there = await tasks_of(control, node_ids=[changed.id])
+    there = await list_tasks(control, node_ids=[changed.id])
     count = sum(one.desired_state <= api.TaskState.RUNNING for one in there)
     others = [one for one in await list_all(control, "node") if one.id != changed.id]
     alone = not any(map(nodes.can_take_tasks, others))
-    return messages.what_follows(changed, field, count, alone=alone)
+    return messages.describe_change(changed, field, count, alone=alone)
 
 
 async def _update(
@@ -244,10 +271,10 @@ async def _update(
         if not force or error.code() is not grpc.StatusCode.FAILED_PRECONDITION:
             raise
         click.echo(f"Warning: going on, though {error.details()}", err=True)
-        await control.api.UpdateNode(request, metadata=(ANY_SIZE, FORCE))
+        await control.api.UpdateNode(request, metadata=(NO_RECEIVE_LIMIT, FORCE))
 
 
-_nodes = click.argument("names", metavar="NODE|self...", **arguments("node"))
+_nodes = click.argument("names", metavar="NODE|self...", **name_arguments("node"))
 
 
 @node.command(examples="swarmctl node activate worker1")
@@ -297,7 +324,7 @@ async def demote(control: Control, names: tuple[str, ...], force: bool) -> None:
     swarmctl node update --availability drain worker1
     """
 )
-@click.argument("name", metavar="NODE|self", shell_complete=completion_of("node"))
+@click.argument("name", metavar="NODE|self", shell_complete=complete_names("node"))
 @click.option("--label", type=PairStrings(), multiple=True, help="Labels (key=value), for all")
 @click.option("--label-add", multiple=True, help="Add labels (key=value)")
 @click.option("--label-rm", multiple=True, help="Remove labels, by key")
@@ -332,7 +359,7 @@ def _merge(spec: api.NodeSpec, flags: dict[str, Any]) -> None:
         if key not in labels:
             raise SwarmError(f"the node has no label {key!r}")
         labels.pop(key)
-    labels.update(options((*flat(flags["label"]), *flags["label_add"])))
+    labels.update(parse_options((*flatten(flags["label"]), *flags["label_add"])))
     if flags["availability"]:
         spec.availability = _Availability.Value(flags["availability"].upper())
     if flags["role"]:

@@ -2,14 +2,14 @@
 
 from swarmd import api
 from swarmd.api.words import counted
-from swarmd.ctl.client.resolve import name_of
+from swarmd.ctl.client.resolve import display_name
 
 _Availability = api.NodeSpec.Availability
 
 
-def what_follows(node: api.Node, field: str, tasks: int, *, alone: bool) -> str:
+def describe_change(node: api.Node, field: str, tasks: int, *, alone: bool) -> str:
     """After its availability or role was changed; `alone` where no other node takes tasks."""
-    name = name_of(node)
+    name = display_name(node)
     if field == "desired_role":
         role = "manager" if node.spec.desired_role == api.NodeRole.MANAGER else "worker"
         return f"{name} becomes a {role}: swarmctl node ls shows when it is one"

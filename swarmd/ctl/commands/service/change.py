@@ -9,15 +9,15 @@ from click.core import ParameterSource
 
 from swarmd import api
 from swarmd.api import images, labels, networks, routing_mesh, service_warnings
-from swarmd.api.placement_keys import doubts
-from swarmd.ctl.aliases import SwarmCommand
+from swarmd.api.placement_keys import find_mistakes
+from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.image_digests import is_off, pin
+from swarmd.ctl.client.image_digests import is_pinning_disabled, pin_images
 from swarmd.ctl.client.references import (
     add_references,
     change_networks,
-    drop_references,
-    registry_auth,
+    remove_references,
+    require_registry_auth,
     set_network,
 )
 from swarmd.ctl.client.resolve import list_all, resolve
@@ -25,14 +25,14 @@ from swarmd.ctl.client.updating import update_service
 from swarmd.ctl.commands.service.flags.definitions import (
     create_options,
     update_options,
-    waiting_options,
+    wait_options,
 )
-from swarmd.ctl.commands.service.flags.ports import without_mesh
-from swarmd.ctl.commands.service.flags.service_mode import scale as set_scale
+from swarmd.ctl.commands.service.flags.ports import fall_back_to_host_mode
+from swarmd.ctl.commands.service.flags.service_mode import set_replicas as set_scale
 from swarmd.ctl.commands.service.flags.service_spec import check_command, merge, new_spec
-from swarmd.ctl.completion import arguments, completion_of
+from swarmd.ctl.completion import complete_names, name_arguments
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.advice import closed_ports, no_node_yet
+from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
 from swarmd.ctl.rollout.converge import converge
 from swarmd.errors import FailedPreconditionError, SwarmError
 
@@ -56,8 +56,8 @@ async def create(
     spec = new_spec(flags)
     check_command(spec)
     await _refer(control, spec, flags)
-    if not (flags["no_resolve_image"] or is_off()):
-        await pin([(spec, None)])
+    if not (flags["no_resolve_image"] or is_pinning_disabled()):
+        await pin_images([(spec, None)])
     reply = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
     click.echo(reply.service.id)
     _print_warnings(service_warnings.of_spec(spec))
@@ -71,16 +71,16 @@ async def _refer(control: Control, spec: api.ServiceSpec, flags: dict[str, Any])
         await set_network(control, spec, flags["network"])
     await change_networks(control, spec, flags["network_add"], flags.get("network_rm", ()))
     for kind in ("secret", "config"):
-        drop_references(spec, kind, flags.get(f"{kind}_rm", ()))
+        remove_references(spec, kind, flags.get(f"{kind}_rm", ()))
         await add_references(control, spec, kind, flags[f"{kind}_add"])
     if flags["publish_add"] and not routing_mesh.is_available(
         spec, await list_all(control, "node")
     ):
-        _print_warnings(without_mesh(spec, flags["publish_add"]))
+        _print_warnings(fall_back_to_host_mode(spec, flags["publish_add"]))
     if flags["with_registry_auth"] and images.is_host(spec.task.container.image):
         _print_warnings(["--with-registry-auth is ignored: a host process has no image"])
     elif flags["with_registry_auth"]:
-        auth = await asyncio.to_thread(registry_auth, spec.task.container.image)
+        auth = await asyncio.to_thread(require_registry_auth, spec.task.container.image)
         spec.task.container.pull_options.registry_auth = auth
 
 
@@ -92,8 +92,11 @@ def _print_warnings(warnings: Iterable[str]) -> None:
 async def _warn(control: Control, spec: api.ServiceSpec) -> None:
     """Say what was asked for and is not there, and what is."""
     placement = spec.task.placement
-    never = [doubt for *_, doubt in doubts(placement)]
-    missing = [*await no_node_yet(control, placement), *await closed_ports(control, spec)]
+    never = [doubt for *_, doubt in find_mistakes(placement)]
+    missing = [
+        *await check_constraints(control, placement),
+        *await check_listen_addresses(control, spec),
+    ]
     _print_warnings([*never, *missing])
     ports = [p for p in spec.endpoint.ports if p.publish_mode == api.PortConfig.PublishMode.INGRESS]
     if ports and not await _has_mesh(control):
@@ -120,7 +123,7 @@ async def _has_mesh(control: Control) -> bool:
     swarmctl service update --force web
     """,
 )
-@click.argument("service_name", metavar="SERVICE", shell_complete=completion_of("service"))
+@click.argument("service_name", metavar="SERVICE", shell_complete=complete_names("service"))
 @update_options
 @with_control
 async def update(
@@ -142,7 +145,7 @@ async def update(
     if detach:
         return 0
     back = bool(flags["rollback"])
-    return await converge(control, [found.id], most_seconds, quiet=quiet, goes_back=back)
+    return await converge(control, [found.id], most_seconds, quiet=quiet, is_rollback=back)
 
 
 def _names_more(flags: dict[str, Any]) -> bool:
@@ -158,8 +161,8 @@ async def _update_where_changed(
     name = found.spec.annotations.name
     before = _previous(found) if flags["rollback"] else found.spec
     spec = await _with(control, before, flags)
-    if flags["image"] and not (flags["no_resolve_image"] or is_off()):
-        await pin([(spec, found.spec)])
+    if flags["image"] and not (flags["no_resolve_image"] or is_pinning_disabled()):
+        await pin_images([(spec, found.spec)])
     absent = ", ".join(await _absent(control, before, flags))
     if spec != found.spec:
         check_command(spec)
@@ -221,8 +224,8 @@ async def _roll_back(control: Control, found: api.Service) -> None:
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service restart web worker")
-@click.argument("names", metavar="SERVICE...", **arguments("service"))
-@waiting_options
+@click.argument("names", metavar="SERVICE...", **name_arguments("service"))
+@wait_options
 @with_control
 async def restart(
     control: Control,
@@ -246,8 +249,8 @@ async def restart(
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service rollback web")
-@click.argument("service_name", metavar="SERVICE", shell_complete=completion_of("service"))
-@waiting_options
+@click.argument("service_name", metavar="SERVICE", shell_complete=complete_names("service"))
+@wait_options
 @with_control
 async def rollback(
     control: Control, service_name: str, *, detach: bool, quiet: bool, most_seconds: float | None
@@ -258,12 +261,12 @@ async def rollback(
     click.echo(found.id)
     if detach:
         return 0
-    return await converge(control, [found.id], most_seconds, quiet=quiet, goes_back=True)
+    return await converge(control, [found.id], most_seconds, quiet=quiet, is_rollback=True)
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service scale web=3 worker=5")
-@click.argument("wanted", metavar="SERVICE=REPLICAS...", **arguments("service", "="))
-@waiting_options
+@click.argument("wanted", metavar="SERVICE=REPLICAS...", **name_arguments("service", "="))
+@wait_options
 @with_control
 async def scale(
     control: Control,

@@ -11,17 +11,17 @@ from swarmd import api
 from swarmd.api import services
 from swarmd.api.enums import enum_name
 from swarmd.api.times import seconds
-from swarmd.ctl.aliases import SwarmCommand
+from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import resolve, tasks_of
-from swarmd.ctl.commands.service.listing import tasks_running
-from swarmd.ctl.commands.service.resume import held_of
-from swarmd.ctl.commands.task import show_tasks_that_matter
-from swarmd.ctl.completion import arguments
+from swarmd.ctl.client.resolve import list_tasks, resolve
+from swarmd.ctl.commands.service.listing import get_task_counts
+from swarmd.ctl.commands.service.resume import get_suspensions
+from swarmd.ctl.commands.task import show_task_summary
+from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.formats import inspect_format_option, show_objects
-from swarmd.ctl.output.render import ago, show_page, size, state
-from swarmd.ctl.output.rows import protocol, replicas
-from swarmd.docker_json.words import label
+from swarmd.ctl.output.render import color_state, format_age, format_size, show_details
+from swarmd.ctl.output.rows import format_replicas, protocol_name
+from swarmd.docker_json.enums import enum_label
 
 
 @click.command(
@@ -31,7 +31,7 @@ from swarmd.docker_json.words import label
     swarmctl service inspect --format '{{.Spec.Mode.Replicated.Replicas}}' web
     """,
 )
-@click.argument("names", metavar="SERVICE...", **arguments("service"))
+@click.argument("names", metavar="SERVICE...", **name_arguments("service"))
 @click.option(
     "-a", "--all", "all_tasks", is_flag=True, help="Show all tasks, not just those that run"
 )
@@ -45,24 +45,27 @@ async def inspect(
     if not pretty and form != "pretty":
         show_objects(form, found)
         return
-    running = await tasks_running(control, [one.id for one in found])
-    held = await held_of(control, [one.id for one in found])
+    running = await get_task_counts(control, [one.id for one in found])
+    held = await get_suspensions(control, [one.id for one in found])
     for one in found:
-        show_page(
-            {**page(one, running.get(one.id)), "Held": held.get(one.id, "").removeprefix("held: ")}
+        show_details(
+            {
+                **service_details(one, running.get(one.id)),
+                "Held": held.get(one.id, "").removeprefix("held: "),
+            }
         )
-        tasks = await tasks_of(control, service_ids=[one.id])
+        tasks = await list_tasks(control, service_ids=[one.id])
         if tasks:
             click.echo()
             owner = f"swarmctl service ps {one.spec.annotations.name}"
-            await show_tasks_that_matter(control, tasks, owner, all_tasks=all_tasks)
+            await show_task_summary(control, tasks, owner, all_tasks=all_tasks)
 
 
 _NANO = 10**9
 _State = api.UpdateStatus.UpdateState
 
 
-def page(service: api.Service, status: Any | None) -> dict[str, Any]:
+def service_details(service: api.Service, status: Any | None) -> dict[str, Any]:
     """Names and values, in sections, for `output.show_page`."""
     spec, container = service.spec, service.spec.task.container
     return {
@@ -70,7 +73,7 @@ def page(service: api.Service, status: Any | None) -> dict[str, Any]:
         "Name": spec.annotations.name,
         "Labels": dict(sorted(spec.annotations.labels.items())),
         "Mode": services.mode(service).replace("_", " "),
-        "Replicas": replicas(service, status),
+        "Replicas": format_replicas(service, status),
         "Update Status": _update(service),
         "Update Config": _rollout(spec, "update"),
         "Rollback Config": _rollout(spec, "rollback"),
@@ -111,9 +114,9 @@ def _update(service: api.Service) -> dict[str, Any] | None:
         return None
     status = service.update_status
     return {
-        "State": state(enum_name(_State, status.state)),
-        "Started": ago(status.started_at),
-        "Completed": ago(status.completed_at),
+        "State": color_state(enum_name(_State, status.state)),
+        "Started": format_age(status.started_at),
+        "Completed": format_age(status.completed_at),
         "Message": status.message,
     }
 
@@ -127,18 +130,18 @@ def _rollout(spec: api.ServiceSpec, kind: str) -> dict[str, Any] | None:
         "Delay": f"{seconds(config.delay):g} s",
         "Monitor": f"{seconds(config.monitor):g} s" if config.HasField("monitor") else "5 s",
         "Max failure ratio": f"{config.max_failure_ratio:g}",
-        "On failure": label(api.UpdateConfig.FailureAction, config.failure_action),
-        "Order": label(api.UpdateConfig.UpdateOrder, config.order),
+        "On failure": enum_label(api.UpdateConfig.FailureAction, config.failure_action),
+        "Order": enum_label(api.UpdateConfig.UpdateOrder, config.order),
     }
 
 
 def _resources(one: api.Resources) -> dict[str, Any]:
     return {
         "CPU": f"{one.nano_cpus / _NANO:g}" if one.nano_cpus else "",
-        "Memory": size(one.memory_bytes) if one.memory_bytes else "",
+        "Memory": format_size(one.memory_bytes) if one.memory_bytes else "",
     }
 
 
 def _port(port: api.PortConfig) -> str:
     mode = enum_name(api.PortConfig.PublishMode, port.publish_mode).lower()
-    return f"{port.published_port or 'any'}->{port.target_port}/{protocol(port)} ({mode})"
+    return f"{port.published_port or 'any'}->{port.target_port}/{protocol_name(port)} ({mode})"

@@ -6,21 +6,21 @@ from typing import Any
 import click
 
 from swarmd import api
-from swarmd.ctl.aliases import SwarmCommand
+from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import list_all, resolve, tasks_of
-from swarmd.ctl.commands.service.resume import tell_held
-from swarmd.ctl.completion import arguments
-from swarmd.ctl.output.filtering import BY_ANNOTATIONS, filter_option, filtered, one_of
+from swarmd.ctl.client.resolve import list_all, list_tasks, resolve
+from swarmd.ctl.commands.service.resume import report_blocked_services
+from swarmd.ctl.completion import name_arguments
+from swarmd.ctl.output.filtering import COMMON_FILTERS, apply_filters, filter_option, one_of
 from swarmd.ctl.output.formats import list_format_option, show_list
-from swarmd.ctl.output.next_run import next_run
+from swarmd.ctl.output.next_run import format_next_run
 from swarmd.ctl.output.render import quiet_option
-from swarmd.ctl.output.rows import SERVICE_TITLES, by_name, service_fields
+from swarmd.ctl.output.rows import SERVICE_TITLES, name_sort_key, service_fields
 from swarmd.ctl.output.task_table import ps_options, show_ps
 from swarmd.errors import SwarmError
 
 FILTERS = {
-    **BY_ANNOTATIONS,
+    **COMMON_FILTERS,
     "mode": one_of("replicated", "global", "replicated-job", "global-job")(
         lambda one: str(one.spec.WhichOneof("mode")).replace("_", "-")
     ),
@@ -40,7 +40,7 @@ FILTERS = {
 @with_control
 async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
     """List services"""
-    found = filtered(await list_all(control, "service"), filters, FILTERS)
+    found = apply_filters(await list_all(control, "service"), filters, FILTERS)
     await show_services(control, found, form=form, quiet=quiet)
 
 
@@ -48,22 +48,23 @@ async def show_services(
     control: Control, found: list[api.Service], *, form: str, quiet: bool = False
 ) -> None:
     """The list of these services, by name, with how many tasks each has."""
-    found = sorted(found, key=by_name)
-    running = {} if quiet else await tasks_running(control, [one.id for one in found])
+    found = sorted(found, key=name_sort_key)
+    running = {} if quiet else await get_task_counts(control, [one.id for one in found])
     now = time.time()
     rows = [
-        service_fields(one, running.get(one.id)) | {"NextRun": next_run(one, now)} for one in found
+        service_fields(one, running.get(one.id)) | {"NextRun": format_next_run(one, now)}
+        for one in found
     ]
     has_schedules = any(row["NextRun"] for row in rows)
     shown = tuple(SERVICE_TITLES) if has_schedules else tuple(SERVICE_TITLES)[:-1]
     if form == "json":  # Docker's has no such key
         rows = [{key: row[key] for key in row if row[key] or key != "NextRun"} for row in rows]
-    show_list(form, SERVICE_TITLES, rows, found=found, shown=shown, quiet=quiet)
+    show_list(form, SERVICE_TITLES, rows, objects=found, default_columns=shown, quiet=quiet)
     if form == "table" and not quiet:
-        await tell_held(control, found)
+        await report_blocked_services(control, found)
 
 
-async def tasks_running(control: Control, service_ids: list[str]) -> dict[str, Any]:
+async def get_task_counts(control: Control, service_ids: list[str]) -> dict[str, Any]:
     """How many tasks of each run, are wanted and are completed, by service."""
     request = api.ListServiceStatusesRequest(services=service_ids)
     reply = await control.api.ListServiceStatuses(request)
@@ -73,7 +74,7 @@ async def tasks_running(control: Control, service_ids: list[str]) -> dict[str, A
 @click.command(
     cls=SwarmCommand, examples="swarmctl service ps --filter desired-state=running web worker"
 )
-@click.argument("names", metavar="SERVICE...", **arguments("service"))
+@click.argument("names", metavar="SERVICE...", **name_arguments("service"))
 @ps_options
 @with_control
 async def ps(control: Control, names: tuple[str, ...], **flags: Any) -> int:
@@ -86,15 +87,15 @@ async def ps(control: Control, names: tuple[str, ...], **flags: Any) -> int:
             click.echo(f"Error: {error}", err=True)
             wrong = 1
     if found:
-        there = await tasks_of(control, service_ids=[one.id for one in found])
+        there = await list_tasks(control, service_ids=[one.id for one in found])
         await show_ps(control, there, **flags)
         if not flags["quiet"]:
-            await tell_held(control, found)
+            await report_blocked_services(control, found)
     return wrong
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service rm web worker")
-@click.argument("names", metavar="SERVICE...", **arguments("service"))
+@click.argument("names", metavar="SERVICE...", **name_arguments("service"))
 @with_control
 async def remove(control: Control, names: tuple[str, ...]) -> None:
     """Remove services, and stop their tasks"""

@@ -12,11 +12,11 @@ from typing import Final
 from swarmd import api
 
 WINDOW_BYTES: Final = 32 << 20
-AS_THEY_COME: Final = -1
+NO_BUFFERING: Final = -1
 Source = tuple[str, int]  # a task and its stream
 
 
-class ByTime:
+class LogSorter:
     """Takes messages as they come, and gives those back whose turn it is."""
 
     def __init__(self, window_bytes: int = WINDOW_BYTES) -> None:
@@ -34,7 +34,7 @@ class ByTime:
         while self._waiting and self._bytes > self._window_bytes:
             yield self._pop()
 
-    def rest(self) -> Iterator[api.LogMessage]:
+    def drain(self) -> Iterator[api.LogMessage]:
         """All that waits still."""
         while self._waiting:
             yield self._pop()

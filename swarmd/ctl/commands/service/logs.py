@@ -19,14 +19,14 @@ import click
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from swarmd import api
-from swarmd.ctl.aliases import SwarmCommand
+from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.resolve import Names, list_all, name_of, resolve, tasks_of
-from swarmd.ctl.commands.service.log_order import AS_THEY_COME, WINDOW_BYTES, ByTime
-from swarmd.ctl.completion import arguments
-from swarmd.ctl.output.render import in_colour
+from swarmd.ctl.client.resolve import NameCache, display_name, list_all, list_tasks, resolve
+from swarmd.ctl.commands.service.log_order import NO_BUFFERING, WINDOW_BYTES, LogSorter
+from swarmd.ctl.completion import name_arguments
+from swarmd.ctl.output.render import use_color
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.values import duration
+from swarmd.ctl.values import parse_duration
 from swarmd.errors import ExitStatus, NotFoundError
 
 _COLOURS: Final = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_yellow")
@@ -72,7 +72,7 @@ def logs_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service logs --follow --tail 20 web")
-@click.argument("names", metavar="SERVICE...", **arguments("service"))
+@click.argument("names", metavar="SERVICE...", **name_arguments("service"))
 @logs_options
 @with_control
 async def logs(control: Control, names: tuple[str, ...], **flags: Any) -> int:
@@ -96,7 +96,7 @@ async def show_logs(
     if flags["follow"]:
         await _name_absent(control, services, tasks)
     printer = _printer(control, flags)
-    order = ByTime(AS_THEY_COME if flags["follow"] else WINDOW_BYTES)
+    order = LogSorter(NO_BUFFERING if flags["follow"] else WINDOW_BYTES)
     failure: aio.AioRpcError | None = None
     printed = False
     try:
@@ -109,12 +109,12 @@ async def show_logs(
                 printer.flush()
         except aio.AioRpcError as error:  # some output cannot be had: the rest is shown first
             failure = error
-        for ready in order.rest():
+        for ready in order.drain():
             await printer.show(ready)
     except asyncio.CancelledError:  # Ctrl+C is the normal end of following
         return ExitStatus.INTERRUPTED
     finally:
-        printer.end()
+        printer.close()
     if failure is not None:
         raise failure
     if not printed and sys.stderr.isatty():
@@ -129,10 +129,10 @@ async def _resolve(control: Control, kinds: Sequence[str], name: str) -> Any:
     raise NotFoundError(" or ".join(kinds), name)
 
 
-def _printer(control: Control, flags: dict[str, Any]) -> "Printer | JsonPrinter":
+def _printer(control: Control, flags: dict[str, Any]) -> "TextPrinter | JsonPrinter":
     if flags["form"] == "json":
         return JsonPrinter()
-    prefixes = Prefixes(
+    prefixes = PrefixFormatter(
         control,
         timestamps=flags["timestamps"],
         raw=flags["raw"],
@@ -141,7 +141,7 @@ def _printer(control: Control, flags: dict[str, Any]) -> "Printer | JsonPrinter"
         resolved=not (flags["no_resolve"] or control.settings.no_resolve),
         details=flags["details"],
     )
-    return Printer(prefixes)
+    return TextPrinter(prefixes)
 
 
 def subscription_options(flags: dict[str, Any]) -> api.LogSubscriptionOptions:
@@ -179,7 +179,7 @@ def _since(text: str, now: float) -> Timestamp:
                 f"{text!r} is not a time such as 2026-01-31T08:00:00Z", param_hint="--since"
             ) from error
     else:
-        ago = duration(text, "--since").ToNanoseconds()
+        ago = parse_duration(text, "--since").ToNanoseconds()
         stamp.FromNanoseconds(max(0, int(now * 1e9) - ago))
     return stamp
 
@@ -188,14 +188,14 @@ async def _name_absent(
     control: Control, services: Sequence[str], tasks: Sequence[api.Task]
 ) -> None:
     """A stream that is followed has no end that could name them: so they are named first."""
-    tasks = [*tasks, *(await tasks_of(control, service_ids=services) if services else ())]
+    tasks = [*tasks, *(await list_tasks(control, service_ids=services) if services else ())]
     wanted = {one.node_id for one in tasks if one.desired_state <= api.TaskState.RUNNING}
     for node in await list_all(control, "node"):
         if node.id in wanted and node.status.state == api.NodeStatus.State.DOWN:
-            click.echo(f"Warning: node {name_of(node)} ({node.id}) is down", err=True)
+            click.echo(f"Warning: node {display_name(node)} ({node.id}) is down", err=True)
 
 
-class Prefixes:
+class PrefixFormatter:
     """What stands in front of a task's lines; each task has a colour of its own on a terminal."""
 
     def __init__(
@@ -212,16 +212,16 @@ class Prefixes:
         self._control = control
         self._resolved = resolved
         self._details = details
-        self._names = Names(control)
+        self._names = NameCache(control)
         self._timestamps = timestamps
         self._raw = raw
         self._with_ids = with_ids
         self._id_length = None if whole_ids else _SHORT_ID
-        self._colours = itertools.cycle(_COLOURS if in_colour() else ("",))
+        self._colours = itertools.cycle(_COLOURS if use_color() else ("",))
         self._known: dict[str, tuple[str, str]] = {}
         self._width = 0
 
-    async def of(self, message: api.LogMessage) -> bytes:
+    async def format(self, message: api.LogMessage) -> bytes:
         """All that stands in front of this message."""
         stamp = f"{message.timestamp.ToJsonString()} " if self._timestamps else ""
         who = "" if self._raw else await self._who(message.context)
@@ -238,7 +238,7 @@ class Prefixes:
 
     async def _text(self, context: api.LogContext) -> str:
         """As in web.1.f5l2k@host: service, slot, task and node; ids where there are no names."""
-        nodes = await self._names.of("node") if self._resolved else {}
+        nodes = await self._names.by_id("node") if self._resolved else {}
         task = await self._task_name(context)
         if self._with_ids and self._resolved:
             task += f".{context.task_id[: self._id_length]}"
@@ -250,7 +250,7 @@ class Prefixes:
         filters = api.ListTasksRequest.Filters(id_prefixes=[context.task_id])
         reply = await self._control.api.ListTasks(api.ListTasksRequest(filters=filters))
         if reply.tasks:
-            return name_of(reply.tasks[0])
+            return display_name(reply.tasks[0])
         return context.service_id or "task"  # it was removed meanwhile
 
 
@@ -259,10 +259,10 @@ def _attributes(message: api.LogMessage) -> str:
     return ",".join(pairs) + " " if pairs else ""
 
 
-class Printer:
+class TextPrinter:
     """Lines of many tasks to two streams, each whole: a piece without an end is ended."""
 
-    def __init__(self, prefixes: Prefixes) -> None:
+    def __init__(self, prefixes: PrefixFormatter) -> None:
         self._prefixes = prefixes
         self._begun: dict[BinaryIO, str] = {}  # the task whose line is not ended there
 
@@ -272,7 +272,7 @@ class Printer:
         task_id = message.context.task_id
         begun = self._begun.pop(out, None)
         if begun != task_id:
-            out.write((b"" if begun is None else b"\n") + await self._prefixes.of(message))
+            out.write((b"" if begun is None else b"\n") + await self._prefixes.format(message))
         out.write(message.data)
         if not message.data.endswith(b"\n"):
             self._begun[out] = task_id
@@ -281,7 +281,7 @@ class Printer:
         sys.stdout.flush()
         sys.stderr.flush()
 
-    def end(self) -> None:
+    def close(self) -> None:
         """End what is begun."""
         for out in self._begun:
             out.write(b"\n")
@@ -307,5 +307,5 @@ class JsonPrinter:
     def flush(self) -> None:
         sys.stdout.flush()
 
-    def end(self) -> None:
+    def close(self) -> None:
         self.flush()

@@ -13,16 +13,16 @@ from swarmd.api.protos.governor_pb2 import (
     ResumeServiceRequest,
 )
 from swarmd.api.words import counted
-from swarmd.ctl.aliases import SwarmCommand
+from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import resolve
-from swarmd.ctl.completion import arguments
+from swarmd.ctl.completion import name_arguments
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.waiting import waits_of
-from swarmd.rpc.lists import code_of
+from swarmd.ctl.rollout.waiting import get_dependency_waits
+from swarmd.rpc.lists import get_status_name
 
 
-async def breakers_of(control: Control, service_ids: Iterable[str]) -> list[Breaker]:
+async def list_breakers(control: Control, service_ids: Iterable[str]) -> list[Breaker]:
     """The open breakers; managers of SwarmKit have none."""
     ids = list(service_ids)
     if not ids:
@@ -31,31 +31,31 @@ async def breakers_of(control: Control, service_ids: Iterable[str]) -> list[Brea
         request = ListBreakersRequest(service_ids=ids)
         reply: ListBreakersResponse = await control.governor.ListBreakers(request)
     except Exception as error:
-        if code_of(error) == "UNIMPLEMENTED":
+        if get_status_name(error) == "UNIMPLEMENTED":
             return []
         raise
     return list(reply.breakers)
 
 
-async def held_of(control: Control, service_ids: Iterable[str]) -> dict[str, str]:
+async def get_suspensions(control: Control, service_ids: Iterable[str]) -> dict[str, str]:
     """By service, what to tell of its breaker; those that none holds are left out."""
-    return sentences(await breakers_of(control, service_ids), time.time())
+    return describe_breakers(await list_breakers(control, service_ids), time.time())
 
 
-def sentences(found: Iterable[Breaker], now: float) -> dict[str, str]:
+def describe_breakers(found: Iterable[Breaker], now: float) -> dict[str, str]:
     """What to tell of each, by the service's id."""
     from swarmd.api import breakers  # noqa: PLC0415  few services are held
 
-    return {one.id: breakers.sentence(one, now) for one in found if breakers.is_open(one)}
+    return {one.id: breakers.describe(one, now) for one in found if breakers.is_open(one)}
 
 
-async def tell_held(control: Control, services: Iterable[api.Service]) -> None:
+async def report_blocked_services(control: Control, services: Iterable[api.Service]) -> None:
     """A line for each of these that is held or waits for another; to stderr, below a table."""
     found = list(services)
     names = {one.id: one.spec.annotations.name for one in found}
-    for service_id, sentence in (await waits_of(control, found)).items():
+    for service_id, sentence in (await get_dependency_waits(control, found)).items():
         click.echo(printable(f"{names[service_id]} {sentence}"), err=True)
-    for service_id, sentence in (await held_of(control, names)).items():
+    for service_id, sentence in (await get_suspensions(control, names)).items():
         name = names[service_id]
         hint = f"`swarmctl service resume {name}` starts it now"
         click.echo(printable(f"{name} is {sentence}; {hint}"), err=True)
@@ -66,7 +66,7 @@ async def tell_held(control: Control, services: Iterable[api.Service]) -> None:
     short_help="Start now what a breaker or a back-off holds",
     examples="swarmctl service resume web",
 )
-@click.argument("names", metavar="SERVICE...", **arguments("service"))
+@click.argument("names", metavar="SERVICE...", **name_arguments("service"))
 @with_control
 async def resume(control: Control, names: tuple[str, ...]) -> None:
     """Start now what waits after failures

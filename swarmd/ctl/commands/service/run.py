@@ -8,14 +8,14 @@ from swarmd import api
 from swarmd.api import runs, schedules, services
 from swarmd.api.schedules import Overlap, Schedule
 from swarmd.clock import time_limit
-from swarmd.ctl.aliases import SwarmCommand
+from swarmd.ctl.click_extensions import SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
 from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.client.updating import update_service
-from swarmd.ctl.commands.service.flags.definitions import waiting_options
-from swarmd.ctl.completion import completion_of
+from swarmd.ctl.commands.service.flags.definitions import wait_options
+from swarmd.ctl.completion import complete_names
 from swarmd.ctl.output.table import printable
-from swarmd.ctl.rollout.converge import changes, converge
+from swarmd.ctl.rollout.converge import converge, watch_changes
 from swarmd.errors import ExitStatus, FailedPreconditionError
 
 
@@ -26,8 +26,8 @@ from swarmd.errors import ExitStatus, FailedPreconditionError
     swarmctl service run --detach backup
     """,
 )
-@click.argument("service_name", metavar="SERVICE", shell_complete=completion_of("service"))
-@waiting_options
+@click.argument("service_name", metavar="SERVICE", shell_complete=complete_names("service"))
+@wait_options
 @with_control
 async def run(
     control: Control, service_name: str, *, detach: bool, quiet: bool, most_seconds: float | None
@@ -61,7 +61,7 @@ def _check(found: api.Service, schedule: Schedule | None) -> None:
             " tasks anew"
         )
     replaces = schedule is not None and schedule.overlap is Overlap.REPLACE
-    if runs.has_schedule(found) and runs.is_at_work(found) and not replaces:
+    if runs.has_schedule(found) and runs.is_running(found) and not replaces:
         raise FailedPreconditionError(
             f"{name} is at work: {found.update_status.message}; see `swarmctl service ps {name}`"
         )
@@ -71,7 +71,7 @@ async def _wait(control: Control, begun: api.Service, most_seconds: float | None
     """Until that run has ended; says how it did."""
     name, number = begun.spec.annotations.name, services.job_iteration(begun)
     try:
-        async with time_limit(most_seconds), changes(control, [begun.id]) as changed:
+        async with time_limit(most_seconds), watch_changes(control, [begun.id]) as changed:
             while True:
                 changed.clear()
                 request = api.GetServiceRequest(service_id=begun.id)
@@ -79,7 +79,7 @@ async def _wait(control: Control, begun: api.Service, most_seconds: float | None
                 if services.job_iteration(service) != number:
                     click.echo(f"{name}: another run took the place of run {number}", err=True)
                     return 1
-                if not runs.is_at_work(service):
+                if not runs.is_running(service):
                     click.echo(printable(f"{name}: {service.update_status.message}"), err=True)
                     return int(runs.has_failed(service))
                 await changed.wait()

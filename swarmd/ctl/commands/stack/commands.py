@@ -15,36 +15,36 @@ from swarmd.api import images, nodes
 from swarmd.api.labels import STACK
 from swarmd.api.words import counted
 from swarmd.clock import time_limit
-from swarmd.ctl.aliases import AliasedGroup, Late
+from swarmd.ctl.click_extensions import AliasedGroup, LazyCommand
 from swarmd.ctl.client.connection import Control, with_control
-from swarmd.ctl.client.image_digests import VARIABLE
-from swarmd.ctl.client.references import registry_login
-from swarmd.ctl.client.resolve import list_all, list_labelled, name_of, tasks_of
+from swarmd.ctl.client.image_digests import RESOLVE_IMAGE_ENV
+from swarmd.ctl.client.references import find_registry_auth
+from swarmd.ctl.client.resolve import display_name, list_all, list_labelled, list_tasks
 from swarmd.ctl.commands.service.listing import FILTERS, show_services
 from swarmd.ctl.commands.stack.deploy import (
     KINDS,
     dependents_first,
     deploy,
-    find,
+    list_stack_objects,
     network_warnings,
     remove,
 )
-from swarmd.ctl.completion import files
+from swarmd.ctl.completion import complete_files
 from swarmd.ctl.compose import host_services
-from swarmd.ctl.compose.carriers import in_cluster, left_out
-from swarmd.ctl.compose.project import Project, Surroundings, load, read_file
-from swarmd.ctl.compose.stack import Stack, stack_of
-from swarmd.ctl.compose.text import MOST_BYTES
-from swarmd.ctl.compose.writing import with_whole_paths, write
-from swarmd.ctl.output.filtering import filter_option, filtered
+from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks
+from swarmd.ctl.compose.project import LoadContext, Project, load, read_file
+from swarmd.ctl.compose.stack import Stack, build_stack
+from swarmd.ctl.compose.text import MAX_FILE_BYTES
+from swarmd.ctl.compose.yaml_writer import with_absolute_paths, write
+from swarmd.ctl.output.filtering import apply_filters, filter_option
 from swarmd.ctl.output.formats import list_format_option, show_list
 from swarmd.ctl.output.render import quiet_option
-from swarmd.ctl.output.rows import natural
+from swarmd.ctl.output.rows import natural_sort_key
 from swarmd.ctl.output.table import printable
 from swarmd.ctl.output.task_table import ps_options, show_ps
-from swarmd.ctl.rollout.advice import closed_ports, no_node_yet
-from swarmd.ctl.rollout.converge import changes, converge
-from swarmd.ctl.values import Strings, flat
+from swarmd.ctl.rollout.advice import check_constraints, check_listen_addresses
+from swarmd.ctl.rollout.converge import converge, watch_changes
+from swarmd.ctl.values import Strings, flatten
 from swarmd.errors import SwarmError
 
 Command = Callable[..., Any]
@@ -59,7 +59,7 @@ _files_option: Final = click.option(
     type=Strings(),
     multiple=True,
     required=True,
-    shell_complete=files,
+    shell_complete=complete_files,
     help="Compose file, or - for standard input; may be given again, the later over the earlier",
 )
 
@@ -83,19 +83,19 @@ class _StackGroup(AliasedGroup):
 
 
 _LATE: Final = {
-    "from-supervisor": Late(
+    "from-supervisor": LazyCommand(
         "swarmd.ctl.importers.commands",
         "Show a supervisord.conf as a compose file",
         "From other process managers",
         "from_supervisor",
     ),
-    "from-systemd": Late(
+    "from-systemd": LazyCommand(
         "swarmd.ctl.importers.commands",
         "Show systemd's services and timers as a compose file",
         "From other process managers",
         "from_systemd",
     ),
-    "from-crontab": Late(
+    "from-crontab": LazyCommand(
         "swarmd.ctl.importers.commands",
         "Show the lines of a crontab as jobs in a compose file",
         "From other process managers",
@@ -129,7 +129,7 @@ def stack() -> None:
     type=click.Choice(("always", "changed", "never")),
     default="always",
     show_default=True,
-    envvar=VARIABLE,
+    envvar=RESOLVE_IMAGE_ENV,
     show_envvar=True,
     help="When to ask the registry which image a tag means",
 )
@@ -150,15 +150,15 @@ async def deploy_command(
 ) -> int:
     """Make a stack so, new or there already, and wait until its services run"""
     members = await list_all(control, "node")
-    around = in_cluster(_surroundings(flat(files)), members)
-    wanted = await asyncio.to_thread(_read_stack, name, flat(files), around)
-    for notice in (*wanted.notices, *left_out(wanted, members)):
+    around = with_cluster_networks(_surroundings(flatten(files)), members)
+    wanted = await asyncio.to_thread(_read_stack, name, flatten(files), around)
+    for notice in (*wanted.notices, *excluded_node_warnings(wanted, members)):
         click.echo(f"warning: {printable(notice)}", err=True)
     credentials: dict[str, str] = {}
     if with_registry_auth:
         used = {spec.task.container.image for spec in wanted.services.values()}
         for image in filter(lambda one: not images.is_host(one), used):
-            credentials[image] = await asyncio.to_thread(registry_login, image)
+            credentials[image] = await asyncio.to_thread(find_registry_auth, image)
             if not credentials[image]:
                 click.echo(f"warning: --with-registry-auth: no login for {image}", err=True)
     say = (lambda _: None) if quiet else click.echo
@@ -170,31 +170,31 @@ async def deploy_command(
         resolve_image=resolve_image,
         say=say,
     )
-    for warning in network_warnings(wanted, await find(control, "network", name)):
+    for warning in network_warnings(wanted, await list_stack_objects(control, "network", name)):
         click.echo(f"warning: {printable(warning)}", err=True)
     for title, spec in wanted.services.items():
-        missing = await no_node_yet(control, spec.task.placement)
-        for doubt in (*missing, *await closed_ports(control, spec)):
+        missing = await check_constraints(control, spec.task.placement)
+        for doubt in (*missing, *await check_listen_addresses(control, spec)):
             click.echo(f"warning: {title}: {doubt}", err=True)
     return 0 if detach else await converge(control, services, most_seconds, quiet=quiet)
 
 
-def _read_stack(name: str, files: list[str], around: Surroundings) -> Stack:
+def _read_stack(name: str, files: list[str], around: LoadContext) -> Stack:
     project = _read_project(files, around)
-    found = stack_of(name, project, around)
+    found = build_stack(name, project, around)
     host_services.check(found, project, around)
     return found
 
 
-def _surroundings(files: list[str]) -> Surroundings:
+def _surroundings(files: list[str]) -> LoadContext:
     """Paths count from the first file's directory; from this one for standard input."""
     if not files:
         raise click.BadParameter("the file name is empty", param_hint="--compose-file")
     first = Path.cwd() if files[0] == _STDIN else Path(files[0]).absolute().parent
-    return Surroundings(first, os.environ, read_file)
+    return LoadContext(first, os.environ, read_file)
 
 
-def _read_project(files: list[str], around: Surroundings, *, interpolate: bool = True) -> Project:
+def _read_project(files: list[str], around: LoadContext, *, interpolate: bool = True) -> Project:
     contents = []
     for file in files:
         try:
@@ -206,7 +206,7 @@ def _read_project(files: list[str], around: Surroundings, *, interpolate: bool =
 
 
 def _read_stdin() -> bytes:
-    return sys.stdin.buffer.read(MOST_BYTES + 1)
+    return sys.stdin.buffer.read(MAX_FILE_BYTES + 1)
 
 
 @stack.command(
@@ -217,7 +217,7 @@ def _read_stdin() -> bytes:
 @click.option("--skip-interpolation", is_flag=True, help="Leave variables as they are written")
 def config(files: tuple[tuple[str, ...], ...], *, skip_interpolation: bool) -> None:
     """Show the files as one, merged and filled in"""
-    names = flat(files)
+    names = flatten(files)
     around = _surroundings(names)
     try:
         project = _read_project(names, around, interpolate=not skip_interpolation)
@@ -227,7 +227,7 @@ def config(files: tuple[tuple[str, ...], ...], *, skip_interpolation: bool) -> N
         click.echo(f"warning: {notice}", err=True)
     value = project.value
     if around.directory != Path.cwd() and not skip_interpolation:
-        value = with_whole_paths(value, around)
+        value = with_absolute_paths(value, around)
     click.echo(write(value, escape=not skip_interpolation), nl=False)
 
 
@@ -240,7 +240,10 @@ async def ls(control: Control, form: str) -> None:
         raise click.BadParameter("a stack is not an API object; use json", param_hint="--format")
     found = await list_labelled(control, "service", {STACK: ""})
     counts = Counter(one.spec.annotations.labels[STACK] for one in found)
-    rows = [{"Name": name, "Services": str(counts[name])} for name in sorted(counts, key=natural)]
+    rows = [
+        {"Name": name, "Services": str(counts[name])}
+        for name in sorted(counts, key=natural_sort_key)
+    ]
     show_list(form, _TITLES, rows)
 
 
@@ -250,9 +253,9 @@ async def ls(control: Control, form: str) -> None:
 @with_control
 async def ps_command(control: Control, name: str, **flags: Any) -> None:
     """List the tasks of a stack"""
-    services = await find(control, "service", name)
+    services = await list_stack_objects(control, "service", name)
     service_ids = [one.id for one in services.values()]
-    tasks = await tasks_of(control, service_ids=service_ids) if service_ids else []
+    tasks = await list_tasks(control, service_ids=service_ids) if service_ids else []
     if not tasks:
         raise SwarmError(f"nothing found in stack: {name}")
     await show_ps(control, tasks, **flags)
@@ -268,11 +271,11 @@ async def services_command(
     control: Control, name: str, filters: tuple[str, ...], quiet: bool, form: str
 ) -> None:
     """List the services of a stack"""
-    found = await find(control, "service", name)
+    found = await list_stack_objects(control, "service", name)
     if not found:
         click.echo(f"Nothing found in stack: {name}", err=True)
         return
-    wanted = filtered(list(found.values()), filters, FILTERS)
+    wanted = apply_filters(list(found.values()), filters, FILTERS)
     await show_services(control, wanted, form=form, quiet=quiet)
 
 
@@ -287,7 +290,7 @@ async def remove_command(
     status = 0
     detach = detach and most_seconds is None  # --timeout implies waiting
     for name in names:
-        found = {kind: await find(control, kind, name) for kind in KINDS}
+        found = {kind: await list_stack_objects(control, kind, name) for kind in KINDS}
         if not any(found.values()):
             click.echo(f"Nothing found in stack: {name}", err=True)
         for together in dependents_first(found.pop("service")):
@@ -316,12 +319,12 @@ async def _wait_ended(control: Control, service_ids: list[str], most_seconds: fl
     left: list[api.Task] = []
     announced = False
     try:
-        async with time_limit(most_seconds), changes(control, service_ids) as changed:
+        async with time_limit(most_seconds), watch_changes(control, service_ids) as changed:
             while True:
                 changed.clear()
-                found = await tasks_of(control, service_ids=service_ids)
+                found = await list_tasks(control, service_ids=service_ids)
                 left = [one for one in found if one.status.state <= api.TaskState.RUNNING]
-                down = {one.id: name_of(one) for one in await _down_nodes(control, left)}
+                down = {one.id: display_name(one) for one in await _down_nodes(control, left)}
                 if all(one.node_id in down for one in left):
                     _tell_unreachable(left, sorted(set(down.values())))
                     return 0

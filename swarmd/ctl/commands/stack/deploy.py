@@ -14,23 +14,23 @@ from swarmd import api
 from swarmd.api import dependencies, networks, service_warnings
 from swarmd.api.labels import STACK, VERSION_OF
 from swarmd.api.payload_versions import family, number
+from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control
-from swarmd.ctl.client.image_digests import keep, pin
+from swarmd.ctl.client.image_digests import keep_digest, pin_images
 from swarmd.ctl.client.resolve import list_labelled, list_named
 from swarmd.ctl.client.updating import update_service
-from swarmd.ctl.commands import secret_versions
-from swarmd.ctl.compose.objects import IMAGE, OF_NODES
+from swarmd.ctl.compose.objects import IMAGE_LABEL, LOCAL_NETWORKS
 from swarmd.ctl.compose.stack import Stack
 from swarmd.errors import InvalidArgumentError, NotFoundError, Status, SwarmError
 from swarmd.rpc.errors import from_rpc_error
 
 _PAYLOADS: Final = ("secret", "config")
-Say = Callable[[str], object]
+Reporter = Callable[[str], object]
 KINDS: Final = ("service", "secret", "config", "network")
 """What a stack is made of, in the order in which it is removed."""
 
 
-async def find(control: Control, kind: str, stack: str) -> dict[str, Any]:
+async def list_stack_objects(control: Control, kind: str, stack: str) -> dict[str, Any]:
     """The stack's objects of that kind, by full name."""
     found = await list_labelled(control, kind, {STACK: stack})
     return {one.spec.annotations.name: one for one in found}
@@ -43,7 +43,7 @@ async def deploy(
     prune: bool,
     credentials: Mapping[str, str],
     resolve_image: str = "never",
-    say: Say,
+    say: Reporter,
 ) -> dict[str, str]:
     """Do it; the services' names by id. Raises SwarmError, with the name of what went wrong.
 
@@ -52,7 +52,7 @@ async def deploy(
     """
     await _check_external(control, stack)
     if prune:
-        present = await find(control, "service", stack.name)
+        present = await list_stack_objects(control, "service", stack.name)
         gone = [one for name, one in sorted(present.items()) if name not in stack.services]
         for one in gone:
             await remove(control, "service", one, say)
@@ -71,12 +71,12 @@ async def _check_external(control: Control, stack: Stack) -> None:
             )
 
 
-async def _networks(control: Control, stack: Stack, say: Say) -> None:
-    present = await find(control, "network", stack.name)
+async def _networks(control: Control, stack: Stack, say: Reporter) -> None:
+    present = await list_stack_objects(control, "network", stack.name)
     for name, spec in stack.networks.items():
         if name not in present:
             say(f"Creating network {name}")
-            with named("create", "network", name):
+            with wrap_rpc_error("create", "network", name):
                 await control.api.CreateNetwork(api.CreateNetworkRequest(spec=spec))
 
 
@@ -104,14 +104,14 @@ def _network_settings(spec: api.NetworkSpec) -> dict[str, object]:
     }
 
 
-async def _payloads(control: Control, kind: str, stack: Stack, say: Say) -> None:
+async def _payloads(control: Control, kind: str, stack: Stack, say: Reporter) -> None:
     """Secrets or configs. A secret's data is never shown: only its update tells if it differs."""
     specs: Mapping[str, Any] = getattr(stack, f"{kind}s")
     present = await _newest(control, kind, specs)
     for name, spec in specs.items():
         if name not in present:
             say(f"Creating {kind} {name}")
-            with named("create", kind, name):
+            with wrap_rpc_error("create", kind, name):
                 await _call(control, "Create", kind, spec=spec)
         else:
             await _update_payload(control, kind, present[name], spec, say)
@@ -127,7 +127,7 @@ async def _newest(control: Control, kind: str, names: Iterable[str]) -> dict[str
     return found
 
 
-async def _update_payload(control: Control, kind: str, one: Any, spec: Any, say: Say) -> None:
+async def _update_payload(control: Control, kind: str, one: Any, spec: Any, say: Reporter) -> None:
     """Its labels change; other data makes the next version, which the services then read."""
     wanted = type(spec)()
     wanted.CopyFrom(spec)
@@ -137,11 +137,11 @@ async def _update_payload(control: Control, kind: str, one: Any, spec: Any, say:
     if one.spec == wanted:
         return
     try:
-        with named("update", kind, wanted.annotations.name):
+        with wrap_rpc_error("update", kind, wanted.annotations.name):
             fields = {f"{kind}_id": one.id, f"{kind}_version": one.meta.version}
             await _call(control, "Update", kind, spec=wanted, **fields)
     except InvalidArgumentError:
-        with named("create", kind, spec.annotations.name):
+        with wrap_rpc_error("create", kind, spec.annotations.name):
             made = await secret_versions.create_next(control, kind, spec, one)
         say(f"Creating {kind} {made.spec.annotations.name}: its data is another")
 
@@ -151,18 +151,18 @@ async def _services(
     stack: Stack,
     credentials: Mapping[str, str],
     resolve_image: str,
-    say: Say,
+    say: Reporter,
 ) -> dict[str, str]:
     ids = {kind: await _newest(control, kind, _referenced(stack, kind)) for kind in _PAYLOADS}
     on = {one.target for spec in stack.services.values() for one in spec.task.networks}
     own = await list_named(control, "network", on)
-    present = await find(control, "service", stack.name)
+    present = await list_stack_objects(control, "service", stack.name)
     wanted = {}
     for name, spec in stack.services.items():
         _fill_in_ids(spec, ids)
         _fill_in_networks(spec, own)
         login = credentials.get(spec.task.container.image, "")
-        wanted[name] = wanted_spec(spec, present.get(name), login)
+        wanted[name] = desired_spec(spec, present.get(name), login)
     await _pin(wanted, present, resolve_image)
     made, changed = {}, set[str]()
     for name, spec in wanted.items():  # each after those that it depends on
@@ -183,16 +183,16 @@ async def _pin(
     for name, spec in wanted.items():
         there = present[name].spec if name in present else None
         is_as_it_was = there is not None and (
-            there.annotations.labels.get(IMAGE) == spec.annotations.labels.get(IMAGE)
+            there.annotations.labels.get(IMAGE_LABEL) == spec.annotations.labels.get(IMAGE_LABEL)
         )
         if when == "always" or (when == "changed" and not is_as_it_was):
             asked.append((spec, there))
         elif is_as_it_was:
-            keep(spec, there)
-    await pin(asked)
+            keep_digest(spec, there)
+    await pin_images(asked)
 
 
-def wanted_spec(
+def desired_spec(
     spec: api.ServiceSpec, one: api.Service | None, credentials: str
 ) -> api.ServiceSpec:
     """The spec with what no compose file says: forced updates so far, and registry credentials."""
@@ -209,20 +209,20 @@ def wanted_spec(
 
 
 async def _service(
-    control: Control, one: api.Service | None, spec: api.ServiceSpec, say: Say
+    control: Control, one: api.Service | None, spec: api.ServiceSpec, say: Reporter
 ) -> str:
     """Created, updated or left as it is; its id."""
     name = spec.annotations.name
     if one is None:
         say(f"Creating service {name}")
-        with named("create", "service", name):
+        with wrap_rpc_error("create", "service", name):
             reply = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
         return str(reply.service.id)
     if one.spec == spec:
         say(f"Unchanged service {name} (id: {one.id})")
         return one.id
     say(f"Updating service {name} (id: {one.id})")
-    with named("update", "service", name):
+    with wrap_rpc_error("update", "service", name):
         await update_service(control, one, api.UpdateServiceRequest(spec=spec))
     return one.id
 
@@ -252,7 +252,9 @@ def _fill_in_ids(spec: api.ServiceSpec, ids: Mapping[str, Mapping[str, Any]]) ->
 
 def _fill_in_networks(spec: api.ServiceSpec, there: Mapping[str, api.Network]) -> None:
     """Managers of the first release have none of the nodes' own, and need none."""
-    found = [one for one in spec.task.networks if one.target in there or one.target not in OF_NODES]
+    found = [
+        one for one in spec.task.networks if one.target in there or one.target not in LOCAL_NETWORKS
+    ]
     for one in found:
         if one.target not in there:  # removed by somebody else meanwhile
             raise NotFoundError("network", one.target)
@@ -270,11 +272,11 @@ def dependents_first(found: Mapping[str, api.Service]) -> Iterator[list[api.Serv
         yield [left.pop(name) for name in together]
 
 
-async def remove(control: Control, kind: str, one: Any, say: Say) -> None:
+async def remove(control: Control, kind: str, one: Any, say: Reporter) -> None:
     """Remove it, and say so; raises SwarmError."""
     name = one.spec.annotations.name
     say(f"Removing {kind} {name}")
-    with named("remove", kind, name):
+    with wrap_rpc_error("remove", kind, name):
         await _call(control, "Remove", kind, **{f"{kind}_id": one.id})
 
 
@@ -285,7 +287,7 @@ async def _call(control: Control, verb: str, kind: str, **fields: Any) -> Any:
 
 
 @contextlib.contextmanager
-def named(verb: str, kind: str, name: str) -> Iterator[None]:
+def wrap_rpc_error(verb: str, kind: str, name: str) -> Iterator[None]:
     """An error of a call, with what it was to do in front."""
     try:
         yield

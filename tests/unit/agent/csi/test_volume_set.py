@@ -40,7 +40,7 @@ class Node:
             volumes.start(
                 group,
                 in_use=self.used.__contains__,
-                changed=self.changes.append,
+                on_change=self.changes.append,
                 secret=self.secrets.get,
             )
             reports = group.create_task(volumes.reports.run(self._report))
@@ -100,14 +100,14 @@ async def test_a_volume_is_mounted_for_its_task_and_let_go_when_it_is_taken_back
     data = attach(node.driver, "data")
     async with node.running() as volumes:
         with pytest.raises(TemporaryError, match="volume data: is not published to this node yet"):
-            volumes.of(task_with("data"))
-        volumes.take(told(data))
+            volumes.for_task(task_with("data"))
+        volumes.apply(told(data))
         await wait(lambda: node.changes)
-        (mounted,) = volumes.of(task_with("data"))
+        (mounted,) = volumes.for_task(task_with("data"))
         assert (str(node.path_of("data")), False) == (mounted.path, mounted.is_block)
         (Path(mounted.path) / "file").write_text("x")
         assert "x" == (node.driver.root / "volumes/vol-data/file").read_text()
-        volumes.take(told(removed=(data,)))
+        volumes.apply(told(removed=(data,)))
         await wait(lambda: node.reported)
         assert ["data"] == node.reported
         assert not node.path_of("data").exists()
@@ -118,14 +118,14 @@ async def test_a_volume_is_mounted_for_its_task_and_let_go_when_it_is_taken_back
 async def test_it_is_not_unmounted_while_a_task_uses_it(node: Node) -> None:
     data, other = attach(node.driver, "data"), attach(node.driver, "other")
     async with node.running() as volumes:
-        volumes.take(told(data))
+        volumes.apply(told(data))
         await wait(lambda: node.changes)
         node.used.add("data")
-        volumes.take(told(other, removed=(data,)))
+        volumes.apply(told(other, removed=(data,)))
         await wait(lambda: "other" in node.changes)
         assert node.path_of("data").exists()
         with pytest.raises(TemporaryError):
-            volumes.of(task_with("data"))  # a new task does not get it
+            volumes.for_task(task_with("data"))  # a new task does not get it
         node.used.clear()
         await wait(lambda: node.reported)
         assert not node.path_of("data").exists()
@@ -133,14 +133,14 @@ async def test_it_is_not_unmounted_while_a_task_uses_it(node: Node) -> None:
 
 async def test_what_the_plugin_refuses_is_said_and_tried_again(node: Node) -> None:
     data = attach(node.driver, "data")
-    node.driver.turn(NodePublishVolume={"fails": "INTERNAL"})
+    node.driver.set_faults(NodePublishVolume={"fails": "INTERNAL"})
     async with node.running() as volumes:
-        volumes.take(told(data))
+        volumes.apply(told(data))
         await wait(lambda: node.changes)
         wanted = "CSI plugin dirs refused NodePublishVolume: told to fail"
         with pytest.raises(TemporaryError, match=wanted):
-            volumes.of(task_with("data"))
-        node.driver.turn()
+            volumes.for_task(task_with("data"))
+        node.driver.set_faults()
         await wait(node.path_of("data").exists)
 
 
@@ -153,7 +153,7 @@ async def test_the_next_agent_unmounts_what_is_not_wanted_any_more(node: Node) -
     async with node.running() as volumes:
         await asyncio.sleep(0)
         assert node.path_of("dropped").exists()  # no session has said anything yet
-        volumes.take(told(kept, complete=True))
+        volumes.apply(told(kept, complete=True))
         await wait(lambda: node.reported and node.changes)
         assert (["dropped"], ["kept"]) == (node.reported, node.changes)
         assert node.path_of("kept").exists()
@@ -162,7 +162,7 @@ async def test_the_next_agent_unmounts_what_is_not_wanted_any_more(node: Node) -
 
 async def test_one_that_was_never_here_is_reported_at_once(node: Node) -> None:
     async with node.running() as volumes:
-        volumes.take(told(removed=(attach(node.driver, "data"),)))
+        volumes.apply(told(removed=(attach(node.driver, "data"),)))
         await wait(lambda: node.reported)
         assert [] == node.driver.calls
 
@@ -170,36 +170,36 @@ async def test_one_that_was_never_here_is_reported_at_once(node: Node) -> None:
 async def test_a_volume_that_comes_back_while_it_goes_is_mounted_again(node: Node) -> None:
     data = attach(node.driver, "data")
     async with node.running() as volumes:
-        volumes.take(told(data))
+        volumes.apply(told(data))
         await wait(lambda: node.changes)
-        node.driver.turn(NodeUnpublishVolume={"hangs": 0.2})
-        volumes.take(told(removed=(data,)))
+        node.driver.set_faults(NodeUnpublishVolume={"hangs": 0.2})
+        volumes.apply(told(removed=(data,)))
         await wait(lambda: "NodeUnpublishVolume" in node.driver.calls)
-        volumes.take(told(data))
+        volumes.apply(told(data))
         await wait(lambda: len(node.changes) == 2)
         assert [] == node.reported
-        assert volumes.of(task_with("data"))
+        assert volumes.for_task(task_with("data"))
 
 
 async def test_its_secrets_go_to_the_plugin(node: Node) -> None:
     data = attach(node.driver, "data")
     data.secrets.add(key="pass", secret="s1")
     async with node.running() as volumes:
-        volumes.take(told(data))
+        volumes.apply(told(data))
         await wait(lambda: node.changes)
         with pytest.raises(TemporaryError, match="secret s1 of the volume is not there"):
-            volumes.of(task_with("data"))
+            volumes.for_task(task_with("data"))
         node.secrets["s1"] = builders.secret(spec=api.SecretSpec(data=b"\xff"))
         await wait(lambda: len(node.changes) > 1)
         with pytest.raises(TemporaryError, match="is not UTF-8 text"):
-            volumes.of(task_with("data"))
+            volumes.for_task(task_with("data"))
         node.secrets["s1"] = builders.secret(spec=api.SecretSpec(data=b"1234"))
         await wait(node.path_of("data").exists)
 
 
 async def test_a_node_reports_the_plugins_that_answer(tmp_path: Path) -> None:
     drivers = Drivers([f"dirs={tmp_path}/csi.sock", f"gone={tmp_path}/none.sock"])
-    zoned = CsiDriver(tmp_path, tmp_path / "csi.sock", "host-1", zone="a", most_volumes=7)
+    zoned = CsiDriver(tmp_path, tmp_path / "csi.sock", "host-1", zone="a", max_volumes=7)
     async with zoned, VolumeSet(drivers, tmp_path / "csi", SystemClock(), Random(0)) as volumes:
         found = api.NodeDescription()
         await volumes.describe(found)

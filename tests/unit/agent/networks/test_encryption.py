@@ -8,8 +8,8 @@ from swarmd import api
 from tests.unit.agent.networks.test_wireguard import tunnel
 from workers.agent.networks.overlay import encryption
 from workers.agent.networks.overlay.encryption import Encryption
-from workers.agent.networks.overlay.kernel import KernelError
-from workers.agent.networks.overlay.observed import Found
+from workers.agent.networks.overlay.kernel import CommandError
+from workers.agent.networks.overlay.observed import HostState
 
 
 async def told(one: Encryption) -> tuple[str, str]:
@@ -60,8 +60,8 @@ async def test_what_is_not_installed_is_named_until_it_is(tmp_path, host, there,
     host.update(there)
     one = Encryption("n1", tmp_path / "key")
     assert ("NoWireGuard", f"not installed: {lacks}") == await told(one)
-    with pytest.raises(KernelError, match=f"cannot encrypt: not installed: {lacks}"):
-        await one.put(tunnel(), Found(), 1440)
+    with pytest.raises(CommandError, match=f"cannot encrypt: not installed: {lacks}"):
+        await one.apply(tunnel(), HostState(), 1440)
     host.update({"wg", "wireguard-go"})
     assert "WireGuard" == (await told(one))[0]
 

@@ -8,14 +8,14 @@ import pytest
 
 from workers.agent.networks.overlay import plan, wireguard
 from workers.agent.networks.overlay.desired import HostNetwork
-from workers.agent.networks.overlay.observed import Device, Found
+from workers.agent.networks.overlay.observed import Device, HostState
 
 FRONT = HostNetwork(
     id="front1",
     name="front",
     vxlan_id=4097,
-    own=IPv4Interface("10.0.1.5/24"),
-    guests=frozenset({"10.0.1.9"}),
+    node_address=IPv4Interface("10.0.1.5/24"),
+    task_addresses=frozenset({"10.0.1.9"}),
     peers=frozenset({"192.0.2.2"}),
 )
 BRIDGE = Device(
@@ -38,12 +38,12 @@ TUNNEL = Device(
 )
 
 
-def there(*devices: Device, peers: Sequence[str] = ("192.0.2.2",)) -> Found:
-    return Found({one.name: one for one in devices}, {"vx4097": frozenset(peers)})
+def there(*devices: Device, peers: Sequence[str] = ("192.0.2.2",)) -> HostState:
+    return HostState({one.name: one for one in devices}, {"vx4097": frozenset(peers)})
 
 
-def planned(found: Found, network: HostNetwork = FRONT, **given) -> plan.Plan:
-    return plan.plan(network, found, node_id="n1", size=1450, **given)
+def planned(found: HostState, network: HostNetwork = FRONT, **given) -> plan.Plan:
+    return plan.plan_network(network, found, node_id="n1", mtu=1450, **given)
 
 
 def test_nothing_is_done_where_all_is_well():
@@ -51,27 +51,27 @@ def test_nothing_is_done_where_all_is_well():
 
 
 def test_a_new_network_gets_its_bridge_its_addresses_and_its_way_to_others():
-    made = planned(Found())
+    made = planned(HostState())
     assert made.links[0] == "link add name sw4097 type bridge"
     assert "address add 10.0.1.5/24 dev sw4097" in made.links
     assert "link add name vx4097 type vxlan id 4097 dstport 4789" in made.links
     assert ("fdb append 00:00:00:00:00:00 dev vx4097 dst 192.0.2.2",) == made.peers
-    assert ("10.0.1.5", "10.0.1.9") == made.greets
+    assert ("10.0.1.5", "10.0.1.9") == made.announcements
 
 
 def test_a_host_does_not_lose_the_way_to_its_own_neighbours():
     lan = Device("eth0", addresses=("10.0.0.7/16",))
-    with pytest.raises(plan.TakenError, match=r"this host is on 10\.0\.0\.0/16 by eth0"):
+    with pytest.raises(plan.DeviceConflictError, match=r"this host is on 10\.0\.0\.0/16 by eth0"):
         planned(there(lan))
     assert plan.Plan() == planned(there(lan, BRIDGE, TUNNEL)), "what stands goes on"
 
 
 def test_what_somebody_removed_is_put_back_and_named():
     made = planned(there(BRIDGE))
-    assert ("VXLAN device vx4097",) == made.lacked
+    assert ("VXLAN device vx4097",) == made.missing
     assert made.peers
     made = planned(there(replace(BRIDGE, addresses=("10.0.1.9/32",)), TUNNEL))
-    assert ("address 10.0.1.5/24",) == made.lacked
+    assert ("address 10.0.1.5/24",) == made.missing
 
 
 def test_a_bridge_that_was_removed_gets_its_containers_back():
@@ -100,7 +100,7 @@ def test_a_peer_that_has_moved_is_reached_at_its_new_address():
 
 
 def test_an_address_that_ended_goes():
-    made = planned(there(BRIDGE, TUNNEL), replace(FRONT, guests=frozenset()))
+    made = planned(there(BRIDGE, TUNNEL), replace(FRONT, task_addresses=frozenset()))
     assert ("address del 10.0.1.9/32 dev sw4097",) == made.links
 
 
@@ -123,22 +123,22 @@ def test_an_encrypted_one_stands_on_the_tunnel_and_on_nothing_else():
 
 def test_a_tunnel_goes_after_the_devices_that_go_with_it():
     tunnel = Device("wg-n1", alias="swarmd:n1:wireguard")
-    removed = plan.removal(there(tunnel, BRIDGE, TUNNEL), "n1", set())
+    removed = plan.plan_removal(there(tunnel, BRIDGE, TUNNEL), "n1", set())
     assert "link del dev wg-n1" == removed[-1]
-    assert not plan.removal(there(tunnel), "n1", {wireguard.OWN})
+    assert not plan.plan_removal(there(tunnel), "n1", {wireguard.DEVICE_ID})
 
 
 @pytest.mark.parametrize("other", [{"kind": "dummy"}, {"alias": "swarmd:n2:front1"}])
 def test_somebody_elses_device_is_left_alone(other):
-    with pytest.raises(plan.TakenError, match="sw4097"):
+    with pytest.raises(plan.DeviceConflictError, match="sw4097"):
         planned(there(replace(BRIDGE, **other), TUNNEL))
 
 
 def test_devices_of_networks_that_are_over_go_and_no_others():
     others = replace(BRIDGE, name="sw9", alias="swarmd:n2:x"), Device("eth0")
     found = there(BRIDGE, TUNNEL, *others)
-    assert ["link del dev sw4097", "link del dev vx4097"] == plan.removal(found, "n1", set())
-    assert not plan.removal(found, "n1", {"front1"})
+    assert ["link del dev sw4097", "link del dev vx4097"] == plan.plan_removal(found, "n1", set())
+    assert not plan.plan_removal(found, "n1", {"front1"})
 
 
 @pytest.mark.parametrize(
@@ -146,7 +146,7 @@ def test_devices_of_networks_that_are_over_go_and_no_others():
     [(1500, 0, 1450), (9000, 0, 8950), (0, 0, 1450), (65536, 0, 1450), (1500, 1300, 1300)],
 )
 def test_packets_leave_room_for_vxlan(underlay, asked, size):
-    assert size == plan.mtu(replace(FRONT, mtu=asked), underlay)
+    assert size == plan.network_mtu(replace(FRONT, mtu=asked), underlay)
 
 
 @pytest.mark.parametrize(
@@ -154,4 +154,4 @@ def test_packets_leave_room_for_vxlan(underlay, asked, size):
 )
 def test_packets_leave_room_for_what_encryption_adds(underlay, tunnel, size):
     hidden = replace(FRONT, underlay="wg-n1")
-    assert (tunnel, size) == (plan.tunnel_mtu(underlay), plan.mtu(hidden, underlay))
+    assert (tunnel, size) == (plan.tunnel_mtu(underlay), plan.network_mtu(hidden, underlay))

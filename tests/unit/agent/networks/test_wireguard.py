@@ -26,14 +26,14 @@ DUMP = "\n".join(
 
 
 def tunnel() -> Tunnel:
-    found = wireguard.tunnel("n1", 4789, ["x"], OTHERS)
+    found = wireguard.desired_tunnel("n1", 4789, ["x"], OTHERS)
     assert found is not None
     return found
 
 
 def test_it_leads_to_the_nodes_on_its_networks_that_have_a_key():
     assert frozenset({Peer("k2", "192.0.2.2", THERE)}) == tunnel().peers
-    assert wireguard.tunnel("n1", 4789, [], OTHERS) is None, "nobody needs it"
+    assert wireguard.desired_tunnel("n1", 4789, [], OTHERS) is None, "nobody needs it"
 
 
 def test_no_packet_to_an_address_within_it_can_leave_by_another_device():
@@ -46,7 +46,7 @@ def test_a_device_is_named_after_its_node_as_the_kernel_allows():
 
 
 def test_a_new_device_gets_all_and_one_that_is_well_nothing():
-    made = list(wireguard.links(tunnel(), Device("wg-n1"), "swarmd:n1:wireguard", 1440))
+    made = list(wireguard.link_commands(tunnel(), Device("wg-n1"), "swarmd:n1:wireguard", 1440))
     assert ["link", "link", "link", "address"] == [line.split()[0] for line in made]
     assert f"address replace {tunnel().address}/64 dev wg-n1 nodad" == made[-1], "after it is up"
     there = Device(
@@ -56,23 +56,23 @@ def test_a_new_device_gets_all_and_one_that_is_well_nothing():
         is_up=True,
         link_local=[tunnel().address],
     )
-    assert [] == list(wireguard.links(tunnel(), there, there.alias, 1440))
+    assert [] == list(wireguard.link_commands(tunnel(), there, there.alias, 1440))
 
 
 def test_each_peer_may_send_from_its_own_address_alone():
-    said = wireguard.configuration(tunnel(), "secret")
+    said = wireguard.render_config(tunnel(), "secret")
     assert f"PublicKey = k2\nAllowedIPs = {THERE}/128\nEndpoint = 192.0.2.2:4790\n" in said
 
 
 @pytest.mark.parametrize("other", ["other-key", "k3", "192.0.2.9", "4791"])
 def test_what_differs_is_set_anew(other):
-    assert wireguard.is_set(tunnel(), "secret", DUMP)
-    assert not wireguard.is_set(tunnel(), "secret", "")
+    assert wireguard.is_configured(tunnel(), "secret", DUMP)
+    assert not wireguard.is_configured(tunnel(), "secret", "")
     old = {"other-key": "secret", "k3": "k2", "192.0.2.9": "192.0.2.2", "4791": "\t4790\t"}[other]
-    assert not wireguard.is_set(tunnel(), "secret", DUMP.replace(old, other))
+    assert not wireguard.is_configured(tunnel(), "secret", DUMP.replace(old, other))
 
 
 def test_a_peer_that_is_over_goes():
     alone = replace(tunnel(), peers=frozenset())
-    assert not wireguard.is_set(alone, "secret", DUMP)
-    assert wireguard.is_set(alone, "secret", DUMP.splitlines()[0])
+    assert not wireguard.is_configured(alone, "secret", DUMP)
+    assert wireguard.is_configured(alone, "secret", DUMP.splitlines()[0])

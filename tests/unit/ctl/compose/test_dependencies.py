@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.compose import refused, stack
+from tests.support.compose import stack, stack_error
 
 
 def file(**on: str) -> str:
@@ -49,7 +49,7 @@ def test_a_dependency_may_restart_its_dependents():
 def test_a_circle_in_the_long_form_is_refused_with_its_way():
     how = "{condition: service_started}"
     text = file(a=f"{{b: {how}}}", b=f"{{c: {how}}}", c=f"{{a: {how}}}")
-    assert "services wait for each other: a -> b -> c -> a" in refused(text)
+    assert "services wait for each other: a -> b -> c -> a" in stack_error(text)
 
 
 def test_a_circle_in_the_short_form_is_told_and_keeps_no_order():

@@ -3,8 +3,8 @@
 import pytest
 
 from swarmd.ctl.compose.errors import ComposeError
-from swarmd.ctl.compose.stack import stack_of
-from tests.support.compose import around, project, refused, refused_service
+from swarmd.ctl.compose.stack import build_stack
+from tests.support.compose import make_context, project, service_error, stack_error
 
 
 @pytest.mark.parametrize(
@@ -58,12 +58,12 @@ from tests.support.compose import around, project, refused, refused_service
     ],
 )
 def test_what_is_wrong_is_told_with_its_place(text: str, sentence: str):
-    assert sentence in refused_service(text)
+    assert sentence in service_error(text)
 
 
 def test_a_stack_that_no_service_can_be_called_after_is_refused():
     with pytest.raises(ComposeError) as caught:
-        stack_of("läden", project("services: {web: {image: host}}"), around())
+        build_stack("läden", project("services: {web: {image: host}}"), make_context())
     assert str(caught.value).startswith("'läden' is not a valid stack name: letters and digits")
 
 
@@ -85,4 +85,4 @@ def test_a_stack_that_no_service_can_be_called_after_is_refused():
     ],
 )
 def test_what_is_wrong_with_a_file_is_told(text: str, sentence: str):
-    assert sentence in refused(text)
+    assert sentence in stack_error(text)

@@ -7,7 +7,7 @@ import pytest
 
 from swarmd import api
 from tests.support.compose import stack
-from tests.support.reference import ROOT
+from tests.support.paths import ROOT
 
 Condition = api.RestartPolicy.RestartCondition
 Mount = api.Mount.Type

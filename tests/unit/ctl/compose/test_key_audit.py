@@ -10,13 +10,13 @@ import pytest
 import yaml
 
 from swarmd.api.options import OPTIONS
-from swarmd.ctl.compose import shapes
-from swarmd.ctl.compose.errors import ComposeError, Place, path
-from swarmd.ctl.compose.format import FILE
+from swarmd.ctl.compose import validators
+from swarmd.ctl.compose.errors import ComposeError, KeyPath, format_path
 from swarmd.ctl.compose.project import load
-from swarmd.ctl.compose.stack import Stack, stack_of
-from swarmd.ctl.compose.writing import write
-from tests.support.compose import around, project, refused_service, service, stack
+from swarmd.ctl.compose.schema import FILE
+from swarmd.ctl.compose.stack import Stack, build_stack
+from swarmd.ctl.compose.yaml_writer import write
+from tests.support.compose import make_context, project, service, service_error, stack
 
 EVERY_KEY = json.loads(
     json.dumps(
@@ -103,27 +103,27 @@ configs:
 
 
 def deployed(document: dict[str, Any]) -> Stack:
-    cluster = replace(around({"f": b"A=1"}), carriers={"overlay"})
-    return stack_of("st", load([("f.yml", json.dumps(document).encode())], cluster), cluster)
+    cluster = replace(make_context({"f": b"A=1"}), network_drivers={"overlay"})
+    return build_stack("st", load([("f.yml", json.dumps(document).encode())], cluster), cluster)
 
 
-def keys(shape: shapes.Shape, prefix: Place = ()) -> Iterator[Place]:
+def keys(shape: validators.Validator, prefix: KeyPath = ()) -> Iterator[KeyPath]:
     """Yield the path of each supported key, with "*" for names and list positions."""
     match shape:
-        case shapes.Fields():
+        case validators.Fields():
             for key in sorted(shape.known.keys() - {"version", "x-swarmd"}):
                 yield (*prefix, key)
                 yield from keys(shape.known[key], (*prefix, key))
-        case shapes.ListOf() | shapes.MapOf():
+        case validators.ListOf() | validators.MapOf():
             yield from keys(shape.item, (*prefix, "*"))
-        case shapes.Turned():
-            yield from keys(shape.shape, prefix)
-        case shapes.OneOf():
-            for alternative in shape.shapes.values():
+        case validators.Converted():
+            yield from keys(shape.validator, prefix)
+        case validators.OneOf():
+            for alternative in shape.validators.values():
                 yield from keys(alternative, prefix)
 
 
-def remove(value: Any, key: Place) -> bool:
+def remove(value: Any, key: KeyPath) -> bool:
     """Remove the first occurrence of the key; return whether there was one."""
     first, rest = key[0], key[1:]
     if first == "*":
@@ -137,12 +137,12 @@ def test_every_supported_key_changes_the_result():
     complete = deployed(EVERY_KEY)
     for key in keys(FILE):
         document = copy.deepcopy(EVERY_KEY)
-        assert remove(document, key), f"add {path(key)} to EVERY_KEY"
+        assert remove(document, key), f"add {format_path(key)} to EVERY_KEY"
         try:
             result = deployed(document)
         except ComposeError:
             continue  # the key is required
-        assert complete != result, path(key)
+        assert complete != result, format_path(key)
 
 
 def test_every_service_option_has_a_key():
@@ -242,6 +242,6 @@ def test_ineffective_key_is_reported(settings: str, sections: str, warning: str)
     ],
 )
 def test_invalid_key_is_rejected_with_its_line(text: str, error: str):
-    message = refused_service(text)
+    message = service_error(text)
     assert message.startswith("4: services.web.")
     assert error in message

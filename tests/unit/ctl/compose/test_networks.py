@@ -3,17 +3,17 @@
 from dataclasses import replace
 
 from swarmd import api
-from swarmd.ctl.compose.carriers import in_cluster, left_out
-from swarmd.ctl.compose.stack import Stack, stack_of
+from swarmd.ctl.compose.network_support import excluded_node_warnings, with_cluster_networks
+from swarmd.ctl.compose.stack import Stack, build_stack
 from tests.support import builders
-from tests.support.compose import around, project
+from tests.support.compose import make_context, project
 
 Mode = api.PortConfig.PublishMode
 
 
 def stack(text: str, *carriers: str) -> Stack:
     found = frozenset(carriers or ("overlay",))
-    return stack_of("st", project(text), replace(around(), carriers=found))
+    return build_stack("st", project(text), replace(make_context(), network_drivers=found))
 
 
 def on(found: Stack, name: str) -> dict[str, list[str]]:
@@ -66,10 +66,10 @@ def test_nodes_whose_containers_can_be_on_no_network_are_named():
     ours, engine = builders.node("ours"), builders.node("engine")
     ours.description.engine.plugins.add(type="Engine", name="docker")
     engine.description.engine.plugins.add(type="Network", name="overlay")
-    (line,) = left_out(stack("services: {web: {image: nginx}}"), [ours, engine])
+    (line,) = excluded_node_warnings(stack("services: {web: {image: nginx}}"), [ours, engine])
     assert line.startswith("no container on st_default runs on ours")
-    assert not list(left_out(stack("services: {web: {image: nginx}}"), [engine]))
-    assert not list(left_out(stack("services: {web: {image: host}}"), [ours, engine]))
+    assert not list(excluded_node_warnings(stack("services: {web: {image: nginx}}"), [engine]))
+    assert not list(excluded_node_warnings(stack("services: {web: {image: host}}"), [ours, engine]))
 
 
 def test_host_processes_are_on_networks_that_nodes_carry():
@@ -116,8 +116,8 @@ PROCESSES, CARRIES = ("Engine", "supervisor"), ("Network", "swarmd")
 def test_processes_join_by_themselves_once_all_their_nodes_carry_networks():
     """Else a stack could not use all the nodes any more that it is on."""
     one, other = node("one", PROCESSES, CARRIES), node("other", PROCESSES)
-    assert in_cluster(around(), [one]).joins_processes
-    assert not in_cluster(around(), [one, other]).joins_processes
+    assert with_cluster_networks(make_context(), [one]).attaches_host_processes
+    assert not with_cluster_networks(make_context(), [one, other]).attaches_host_processes
     text = "services: {web: {image: host, command: serve, networks: [default]}}"
-    (line,) = left_out(stack(text, "swarmd"), [one, other])
+    (line,) = excluded_node_warnings(stack(text, "swarmd"), [one, other])
     assert line.startswith("no task on st_default runs on other: `swarmd status` there says why")

@@ -6,7 +6,7 @@ import pytest
 from google.protobuf.json_format import MessageToDict
 
 from swarmd import api
-from tests.support.compose import refused, service, stack
+from tests.support.compose import service, stack, stack_error
 
 HOST = api.PortConfig.PublishMode.HOST
 
@@ -324,7 +324,7 @@ def test_what_is_set_to_nothing_is_empty_whatever_the_caller_has(text: str):
 
 @pytest.mark.parametrize("line", [b"=x", b"a b=c", b"\xff"])
 def test_a_damaged_env_file_is_told_with_its_line(line: bytes):
-    said = refused("services: {w: {image: host, env_file: e}}", files={"e": b"A=1\n" + line})
+    said = stack_error("services: {w: {image: host, env_file: e}}", files={"e": b"A=1\n" + line})
     assert said.startswith("/srv/e:2: ")
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.support.compose import project, refused, stack
+from tests.support.compose import project, stack, stack_error
 
 SERVICE = "services: {web: {image: host}}\n"
 LABELS = {"com.docker.stack.namespace": "st"}
@@ -87,7 +87,7 @@ def test_host_processes_have_the_hosts_network_already():
     ],
 )
 def test_what_is_wrong_is_told(text: str, sentence: str):
-    assert sentence in refused(SERVICE + text)
+    assert sentence in stack_error(SERVICE + text)
 
 
 BASE = """
@@ -163,4 +163,4 @@ def test_merging_a_file_with_itself_changes_nothing():
 
 
 def test_files_of_different_versions_do_not_merge():
-    assert "of different versions: 3.8, 3.7" in refused(BASE, BASE.replace("3.8", "3.7"))
+    assert "of different versions: 3.8, 3.7" in stack_error(BASE, BASE.replace("3.8", "3.7"))

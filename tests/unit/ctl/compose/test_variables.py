@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from swarmd.ctl.compose.errors import ComposeError
-from swarmd.ctl.compose.variables import fill_in, substitute
+from swarmd.ctl.compose.variables import interpolate, substitute
 
 SET = {"A": "x", "EMPTY": "", "_b1": "y"}
 NAMES = st.from_regex(r"[_a-zA-Z][_a-zA-Z0-9]{0,8}", fullmatch=True)
@@ -81,5 +81,5 @@ def test_a_value_is_taken_as_it_is_and_a_default_only_without_one(
 
 
 def test_every_value_is_filled_in_and_no_key():
-    found = fill_in({"$A": ["$A", {"b": "$A"}, 1, None]}, SET)
+    found = interpolate({"$A": ["$A", {"b": "$A"}, 1, None]}, SET)
     assert {"$A": ["x", {"b": "x"}, 1, None]} == found

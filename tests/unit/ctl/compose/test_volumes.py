@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from google.protobuf.json_format import MessageToDict
 
-from tests.support.compose import refused_service, service
+from tests.support.compose import service, service_error
 
 VOLUMES = """
 volumes:
@@ -133,4 +133,4 @@ def test_a_tmpfs_is_honoured_too():
     ],
 )
 def test_what_is_wrong_is_told(text: str, sentence: str):
-    assert sentence in refused_service(text, VOLUMES)
+    assert sentence in service_error(text, VOLUMES)

@@ -11,9 +11,9 @@ from swarmd import api
 from swarmd.api import network_addresses
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, stored
+from tests.support import builders, store_helpers
 from workers.manager.allocator.allocator import Allocator
-from workers.manager.ipam.address_pool import AddressBook
+from workers.manager.ipam.address_pool import AddressPool
 from workers.manager.scheduler.scheduler import Scheduler
 from workers.manager.startup.bootstrap import ingress_network
 
@@ -35,8 +35,8 @@ async def running(*objects) -> AsyncIterator[Store]:
     """Allocator and scheduler, as a leader has them."""
     clock = FakeClock()
     async with Store(MemoryBackend(), clock) as store:
-        await stored.add(store, *objects)
-        book = AddressBook()
+        await store_helpers.add(store, *objects)
+        book = AddressPool()
         parts = (Allocator(store, clock, Random(7), book), Scheduler(store, clock, Random(7), book))
         loops = [asyncio.create_task(part.run()) for part in parts]
         await settle()
@@ -84,7 +84,9 @@ def held(store: Store) -> list[str]:
 
 async def end(store: Store, *tasks: api.Task) -> None:
     for task in tasks:
-        await stored.edit(store, task, lambda own: setattr(own.status, "state", State.SHUTDOWN))
+        await store_helpers.edit(
+            store, task, lambda own: setattr(own.status, "state", State.SHUTDOWN)
+        )
     await settle()
 
 
@@ -115,7 +117,7 @@ async def test_without_an_engine_a_network_waits_and_is_had_when_one_joins():
     async with running(builders.node(), front, web, task) as store:
         assert "no node can carry network front" in store.view().tasks.get(task.id).status.err
         assert not store.view().networks.get(front.id).ipam.configs
-        await stored.add(store, engine())
+        await store_helpers.add(store, engine())
         await settle()
         now = store.view().tasks.get(task.id)
         assert (State.ASSIGNED, "") == (now.status.state, now.status.err)
@@ -135,11 +137,11 @@ async def test_an_update_moves_no_address():
     async with running(front, back, engine(), web) as store:
         (before,) = store.view().services.get(web.id).endpoint.virtual_ips
         join = api.NetworkAttachmentConfig(target=back.id)
-        await stored.edit(store, web, lambda own: own.spec.task.networks.append(join))
+        await store_helpers.edit(store, web, lambda own: own.spec.task.networks.append(join))
         await settle()
         both = store.view().services.get(web.id).endpoint.virtual_ips
         assert (before, back.id) == (both[0], both[1].network_id)
-        await stored.edit(store, web, lambda own: own.spec.task.ClearField("networks"))
+        await store_helpers.edit(store, web, lambda own: own.spec.task.ClearField("networks"))
         await settle()
         assert not store.view().services.get(web.id).endpoint.virtual_ips
 
@@ -183,11 +185,11 @@ async def test_an_old_virtual_address_is_nobodys_while_a_task_goes_by_it():
     (task,) = tasks_of(web)
     async with running(front, engine(), web, task) as store:
         (old,) = store.view().services.get(web.id).endpoint.virtual_ips
-        await stored.edit(store, web, lambda own: setattr(own.spec.endpoint, "mode", DNSRR))
+        await store_helpers.edit(store, web, lambda own: setattr(own.spec.endpoint, "mode", DNSRR))
         await settle()
         assert old in store.view().tasks.get(task.id).endpoint.virtual_ips
         wish = {"networks": [{"target": front.id, "addresses": [old.addr]}]}
-        await stored.add(store, other := builders.task(spec=wish))
+        await store_helpers.add(store, other := builders.task(spec=wish))
         await settle()
         assert "is taken" in store.view().tasks.get(other.id).status.err
         await end(store, task)
@@ -206,7 +208,7 @@ async def test_what_another_manager_allocated_stays_so():
     async with running(front, node, web, there) as store:
         before = held(store)
         assert {"10.0.5.2", "10.0.5.3", "10.0.5.4"} == {one.split()[1] for one in before}
-        await stored.add(store, *tasks_of(web))
+        await store_helpers.add(store, *tasks_of(web))
         await settle()
         assert "10.0.5.5" in {one.split()[1] for one in held(store)}
 
@@ -230,7 +232,7 @@ async def test_a_task_that_is_wanted_no_more_waits_for_no_address():
     async with running(front, engine(), web, *tasks) as store:
         (waiting, *_) = (t for t in store.view().tasks.find() if t.status.state == State.NEW)
         stop = lambda own: setattr(own, "desired_state", State.SHUTDOWN)  # noqa: E731
-        await stored.edit(store, waiting, stop)
+        await store_helpers.edit(store, waiting, stop)
         await end(store, next(t for t in store.view().tasks.find() if t.node_id))
         assert State.SHUTDOWN == store.view().tasks.get(waiting.id).status.state
 

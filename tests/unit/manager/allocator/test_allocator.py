@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.api import networks
 from swarmd.store import MemoryBackend, Store, by
 from tests.fakes.clock import FakeClock
-from tests.support import builders, stored
+from tests.support import builders, store_helpers
 from workers.manager.allocator.allocator import Allocator
 from workers.manager.startup.bootstrap import ingress_network
 
@@ -20,7 +20,7 @@ State = api.TaskState
 async def allocating(*objects) -> AsyncIterator[Store]:
     clock = FakeClock()
     async with Store(MemoryBackend(), clock) as store:
-        await stored.add(store, *objects)
+        await store_helpers.add(store, *objects)
         running = asyncio.create_task(Allocator(store, clock, Random(0)).run())
         await settle()
         yield store
@@ -70,7 +70,7 @@ async def test_services_can_be_on_the_networks_that_each_node_has():
     async with allocating() as store:
         for name, driver in (("host", "host"), ("bridge", "bridge"), ("none", "null")):
             web = on(named(store, name).id)
-            await stored.add(store, web, task := builders.task(web))
+            await store_helpers.add(store, web, task := builders.task(web))
             await settle()
             now = store.view().tasks.get(task.id)
             assert State.PENDING == now.status.state
@@ -81,7 +81,7 @@ async def test_services_can_be_on_the_networks_that_each_node_has():
 
 async def test_a_task_on_any_other_network_waits_and_says_why():
     async with allocating(front := builders.network("front")) as store:
-        await stored.add(store, web := on(front.id), task := builders.task(web))
+        await store_helpers.add(store, web := on(front.id), task := builders.task(web))
         await settle()
         now = store.view().tasks.get(task.id)
         assert (State.NEW, 0) == (now.status.state, len(now.networks))

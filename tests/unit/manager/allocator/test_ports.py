@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from swarmd import api
 from workers.manager.allocator.ports import (
     DYNAMIC_PORTS,
-    PortBook,
+    PortPool,
     PortUnavailableError,
     allocate,
     is_allocated,
@@ -22,7 +22,7 @@ def service(*ports: api.PortConfig, service_id: str = "s") -> api.Service:
     return one
 
 
-def settled(one: api.Service, book: PortBook) -> api.Service:
+def settled(one: api.Service, book: PortPool) -> api.Service:
     ports = allocate(one, book)
     one.ClearField("endpoint")
     one.endpoint.spec.CopyFrom(one.spec.endpoint)
@@ -40,19 +40,19 @@ def test_a_service_without_ports_needs_nothing():
 
 def test_a_host_port_is_copied():
     port = api.PortConfig(publish_mode=HOST, published_port=8080, target_port=80)
-    one = settled(service(port), PortBook())
+    one = settled(service(port), PortPool())
     assert [port] == list(one.endpoint.ports)
     assert is_allocated(one)
 
 
 def test_an_ingress_port_without_a_number_gets_a_dynamic_one():
-    one = settled(service(ingress()), PortBook())
+    one = settled(service(ingress()), PortPool())
     assert one.endpoint.ports[0].published_port in DYNAMIC_PORTS
     assert is_allocated(one)
 
 
 def test_a_dynamic_port_is_kept_when_another_port_is_added():
-    book = PortBook()
+    book = PortPool()
     one = settled(service(ingress()), book)
     before = one.endpoint.ports[0].published_port
     one.spec.endpoint.ports.append(ingress(published=443, target=443))
@@ -61,7 +61,7 @@ def test_a_dynamic_port_is_kept_when_another_port_is_added():
 
 
 def test_a_taken_port_is_refused_and_free_again_after_its_release():
-    book = PortBook()
+    book = PortPool()
     settled(service(ingress(8080)), book)
     other = service(ingress(9090), ingress(8080), service_id="other")
     with pytest.raises(PortUnavailableError, match="8080"):
@@ -73,23 +73,23 @@ def test_a_taken_port_is_refused_and_free_again_after_its_release():
 
 
 def test_protocols_have_ports_of_their_own():
-    book = PortBook()
+    book = PortPool()
     settled(service(ingress(53)), book)
     udp = api.PortConfig(published_port=53, protocol=api.PortConfig.Protocol.UDP)
     assert [udp] == list(settled(service(udp, service_id="other"), book).endpoint.ports)
 
 
 def test_a_new_book_holds_what_endpoints_say():
-    one = settled(service(ingress(8080)), PortBook())
-    book = PortBook()
-    book.hold(one)
+    one = settled(service(ingress(8080)), PortPool())
+    book = PortPool()
+    book.restore(one)
     with pytest.raises(PortUnavailableError):
         allocate(service(ingress(8080), service_id="other"), book)
 
 
 def test_a_changed_host_port_is_seen():
     port = api.PortConfig(publish_mode=HOST, published_port=8080, target_port=80)
-    one = settled(service(port), PortBook())
+    one = settled(service(port), PortPool())
     one.spec.endpoint.ports[0].published_port = 8081
     assert not is_allocated(one)
 
@@ -104,7 +104,7 @@ ports = st.builds(
 
 @given(st.lists(st.lists(ports, max_size=4), max_size=6))
 def test_no_two_services_ever_hold_the_same_ingress_port(specs: list[list[api.PortConfig]]):
-    book, held = PortBook(), set()
+    book, held = PortPool(), set()
     for index, spec in enumerate(specs):
         try:
             given_ports = allocate(service(*spec, service_id=str(index)), book)

@@ -11,7 +11,7 @@ from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from workers.manager.ca.server import CAServer
 from workers.manager.ca.signer import Signer
-from workers.manager.startup.bootstrap import first_cluster
+from workers.manager.startup.bootstrap import new_cluster
 
 
 @pytest.fixture
@@ -22,7 +22,7 @@ def clock():
 @pytest.fixture
 async def store(clock):
     async with Store(MemoryBackend(), clock) as store:
-        cluster = first_cluster(RootCA.create(clock.now()), NodeConfig(hostname="h"), Random(1))
+        cluster = new_cluster(RootCA.create(clock.now()), NodeConfig(hostname="h"), Random(1))
         await store.update(lambda tx: tx.clusters.create(cluster))
         yield store
 

@@ -13,40 +13,40 @@ from swarmd.errors import (
     NotFoundError,
     UnavailableError,
 )
-from swarmd.rpc.authorize import Standing
+from swarmd.rpc.authorize import NodeStatus
 from swarmd.security.certificates import NodeCertificates, new_request, parse_chain
 from swarmd.security.identity import MANAGER, WORKER, Identity
-from swarmd.security.reentry import QUORUM_HEADER
+from swarmd.security.rejoin import QUORUM_HEADER
 from tests.support import builders
-from tests.unit.manager.ca.asking import (
-    NOBODY,
-    ONE_OF_OURS,
+from tests.unit.manager.ca.helpers import (
+    ANONYMOUS,
+    QUORUM_CAPABLE,
+    anonymous,
+    as_node,
     cluster_of,
-    nobody,
-    of,
     request,
     status,
 )
-from workers.manager.ca.revocation import standing
+from workers.manager.ca.revocation import current_role
 from workers.manager.ca.server import CAServer
 
 State = api.IssuanceStatus.State
 
 
 async def test_anyone_gets_the_root(idle, store):
-    response = await idle.GetRootCACertificate(api.GetRootCACertificateRequest(), NOBODY)
+    response = await idle.GetRootCACertificate(api.GetRootCACertificateRequest(), ANONYMOUS)
     assert cluster_of(store).root_ca.ca_cert == response.certificate
 
 
 async def test_a_worker_token_makes_a_worker(ca, store):
     csr, key = new_request()
-    joined = await ca.IssueNodeCertificate(request(store, "worker", csr), NOBODY)
+    joined = await ca.IssueNodeCertificate(request(store, "worker", csr), ANONYMOUS)
     assert api.NodeSpec.Membership.ACCEPTED == joined.node_membership
     issued = await status(ca, joined.node_id)
     assert State.ISSUED == issued.status.state == issued.certificate.status.state
     assert api.NodeRole.WORKER == issued.certificate.role
     root = cluster_of(store).root_ca.ca_cert
-    node = NodeCertificates.of(root, issued.certificate.certificate, key)
+    node = NodeCertificates.from_pem(root, issued.certificate.certificate, key)
     assert Identity(joined.node_id, WORKER, cluster_of(store).id) == node.identity
     assert api.NodeRole.WORKER == store.view().nodes.get(joined.node_id).spec.desired_role
 
@@ -54,19 +54,19 @@ async def test_a_worker_token_makes_a_worker(ca, store):
 async def test_a_manager_token_is_refused_where_there_can_be_one_manager_alone(store, signer):
     ca = CAServer(store, signer, Random(3), lambda: "there is no etcd")
     with pytest.raises(FailedPreconditionError, match="there is no etcd"):
-        await ca.IssueNodeCertificate(request(store, "manager"), NOBODY)
+        await ca.IssueNodeCertificate(request(store, "manager"), ANONYMOUS)
     assert 0 == len(store.view().nodes)
 
 
 async def test_a_manager_token_makes_a_manager_of_a_node_that_can_be_one(ca, store):
     with pytest.raises(FailedPreconditionError, match="of another kind"):
-        await ca.IssueNodeCertificate(request(store, "manager"), NOBODY)
-    joined = await ca.IssueNodeCertificate(request(store, "manager"), ONE_OF_OURS)
+        await ca.IssueNodeCertificate(request(store, "manager"), ANONYMOUS)
+    joined = await ca.IssueNodeCertificate(request(store, "manager"), QUORUM_CAPABLE)
     assert api.NodeRole.MANAGER == store.view().nodes.get(joined.node_id).role
 
 
 async def test_a_manager_token_is_refused_to_a_node_that_says_why_it_can_be_none(ca, store):
-    lacking = nobody(b"", (QUORUM_HEADER, "there is no etcd on PATH"))
+    lacking = anonymous(b"", (QUORUM_HEADER, "there is no etcd on PATH"))
     with pytest.raises(FailedPreconditionError, match="manager: there is no etcd on PATH"):
         await ca.IssueNodeCertificate(request(store, "manager"), lacking)
     assert 0 == len(store.view().nodes)
@@ -76,7 +76,7 @@ async def test_a_manager_token_is_refused_to_a_node_that_says_why_it_can_be_none
 
 async def test_a_joining_node_says_its_availability(ca, store):
     asked = request(store, "worker", availability=api.NodeSpec.Availability.DRAIN)
-    joined = await ca.IssueNodeCertificate(asked, NOBODY)
+    joined = await ca.IssueNodeCertificate(asked, ANONYMOUS)
     node = store.view().nodes.get(joined.node_id)
     assert api.NodeSpec.Availability.DRAIN == node.spec.availability
 
@@ -84,7 +84,7 @@ async def test_a_joining_node_says_its_availability(ca, store):
 @pytest.mark.parametrize("token", ["", "x", "SWMTKN-1-" + "0" * 50 + "-" + "0" * 25, "tökén"])
 async def test_a_wrong_token_is_refused(ca, store, token):
     with pytest.raises(InvalidArgumentError, match="valid join token"):
-        await ca.IssueNodeCertificate(request(store, token), NOBODY)
+        await ca.IssueNodeCertificate(request(store, token), ANONYMOUS)
     assert 0 == len(store.view().nodes)
 
 
@@ -93,12 +93,12 @@ async def test_a_wrong_token_is_refused(ca, store, token):
 )
 async def test_an_unsound_request_is_refused_naming_the_field(ca, store, field, value):
     with pytest.raises(InvalidArgumentError, match=f"^{field}: "):
-        await ca.IssueNodeCertificate(request(store, "worker", **{field: value}), NOBODY)
+        await ca.IssueNodeCertificate(request(store, "worker", **{field: value}), ANONYMOUS)
     assert 0 == len(store.view().nodes)
 
 
 async def test_a_garbage_request_is_accepted_and_ends_failed(ca, store):
-    joined = await ca.IssueNodeCertificate(request(store, "worker", csr=b"garbage"), NOBODY)
+    joined = await ca.IssueNodeCertificate(request(store, "worker", csr=b"garbage"), ANONYMOUS)
     failed = await status(ca, joined.node_id)
     assert State.FAILED == failed.status.state
     assert "not a certificate request" in failed.status.err
@@ -106,9 +106,9 @@ async def test_a_garbage_request_is_accepted_and_ends_failed(ca, store):
 
 
 async def test_a_certificate_renews_its_own_node(ca, store):
-    joined = await ca.IssueNodeCertificate(request(store, "worker"), NOBODY)
+    joined = await ca.IssueNodeCertificate(request(store, "worker"), ANONYMOUS)
     first = await status(ca, joined.node_id)
-    renewed = await ca.IssueNodeCertificate(request(store), of(joined.node_id))
+    renewed = await ca.IssueNodeCertificate(request(store), as_node(joined.node_id))
     assert joined.node_id == renewed.node_id
     second = await status(ca, joined.node_id)
     assert State.ISSUED == second.status.state
@@ -118,7 +118,7 @@ async def test_a_certificate_renews_its_own_node(ca, store):
 async def test_a_renewal_follows_the_nodes_role(ca, store):
     node = builders.node(role=api.NodeRole.MANAGER)
     await store.update(lambda tx: tx.nodes.create(node))
-    await ca.IssueNodeCertificate(request(store), of(node.id, WORKER))
+    await ca.IssueNodeCertificate(request(store), as_node(node.id, WORKER))
     issued = await status(ca, node.id)
     subject = parse_chain(issued.certificate.certificate)[0].subject.rfc4514_string()
     assert f"CN={node.id},OU=swarm-manager,O={cluster_of(store).id}" == subject
@@ -126,7 +126,7 @@ async def test_a_renewal_follows_the_nodes_role(ca, store):
 
 async def test_a_certificate_of_no_known_node_renews_nothing(ca, store):
     with pytest.raises(NotFoundError, match="node gone not found"):
-        await ca.IssueNodeCertificate(request(store, "worker"), of("gone"))
+        await ca.IssueNodeCertificate(request(store, "worker"), as_node("gone"))
 
 
 async def test_a_changed_expiry_reaches_the_next_certificate(ca, store, clock):
@@ -136,14 +136,14 @@ async def test_a_changed_expiry_reaches_the_next_certificate(ca, store, clock):
         tx.clusters.update(cluster)
 
     await store.update(change)
-    joined = await ca.IssueNodeCertificate(request(store, "worker"), NOBODY)
+    joined = await ca.IssueNodeCertificate(request(store, "worker"), ANONYMOUS)
     issued = await status(ca, joined.node_id)
     end = parse_chain(issued.certificate.certificate)[0].not_valid_after_utc
     assert clock.now() + 7200 == end.timestamp()
 
 
 async def test_requests_made_while_nobody_signed_are_signed_at_the_next_start(idle, store, signer):
-    asked = [await idle.IssueNodeCertificate(request(store, "worker"), NOBODY) for _ in range(3)]
+    asked = [await idle.IssueNodeCertificate(request(store, "worker"), ANONYMOUS) for _ in range(3)]
     running = asyncio.create_task(signer.run())
     await asyncio.sleep(0)
     states = [(await status(idle, one.node_id)).status.state for one in asked]
@@ -152,7 +152,9 @@ async def test_requests_made_while_nobody_signed_are_signed_at_the_next_start(id
 
 
 async def test_many_requests_are_signed_in_few_commits(idle, store, signer):
-    asked = [await idle.IssueNodeCertificate(request(store, "worker"), NOBODY) for _ in range(100)]
+    asked = [
+        await idle.IssueNodeCertificate(request(store, "worker"), ANONYMOUS) for _ in range(100)
+    ]
     before = store.version
     running = asyncio.create_task(signer.run())
     await asyncio.sleep(0)
@@ -171,7 +173,7 @@ async def test_a_node_that_is_not_accepted_waits(idle, store, signer):
     )
     await store.update(lambda tx: tx.nodes.create(pending))
     running = asyncio.create_task(signer.run())
-    joined = await idle.IssueNodeCertificate(request(store, "worker"), NOBODY)
+    joined = await idle.IssueNodeCertificate(request(store, "worker"), ANONYMOUS)
     await status(idle, joined.node_id)
     running.cancel()
     node = store.view().nodes.get(pending.id)
@@ -189,7 +191,7 @@ async def test_status_without_an_id_is_refused(ca):
 
 
 async def test_status_does_not_wait_where_nobody_signs(idle, store):
-    joined = await idle.IssueNodeCertificate(request(store, "worker"), NOBODY)
+    joined = await idle.IssueNodeCertificate(request(store, "worker"), ANONYMOUS)
     with pytest.raises(UnavailableError):
         await status(idle, joined.node_id)
 
@@ -234,7 +236,7 @@ async def test_a_root_that_cannot_sign_is_tried_again(idle, store, signer, clock
         return store.update(change)
 
     await put(b"garbage")
-    joined = await idle.IssueNodeCertificate(request(store, "worker"), NOBODY)
+    joined = await idle.IssueNodeCertificate(request(store, "worker"), ANONYMOUS)
     running = asyncio.create_task(signer.run())
     await clock.wait_sleepers()
     waiting = asyncio.create_task(status(idle, joined.node_id))
@@ -246,7 +248,7 @@ async def test_a_root_that_cannot_sign_is_tried_again(idle, store, signer, clock
 
 
 async def test_the_unlock_key_is_empty_where_managers_are_not_locked(idle, store):
-    response = await idle.GetUnlockKey(api.GetUnlockKeyRequest(), of("m", MANAGER))
+    response = await idle.GetUnlockKey(api.GetUnlockKeyRequest(), as_node("m", MANAGER))
     assert b"" == response.unlock_key
     assert cluster_of(store).meta.version == response.version
 
@@ -261,5 +263,5 @@ async def test_what_a_node_is_now_is_known_by_the_store(store):
 
     await store.update(change)
     names = ("m", "w", "removed", "never there")
-    now = [standing(store, name) for name in names]
-    assert [Standing.MANAGER, Standing.WORKER, Standing.REMOVED, Standing.UNKNOWN] == now
+    now = [current_role(store, name) for name in names]
+    assert [NodeStatus.MANAGER, NodeStatus.WORKER, NodeStatus.REMOVED, NodeStatus.UNKNOWN] == now

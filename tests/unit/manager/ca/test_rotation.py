@@ -8,12 +8,17 @@ import pytest
 from swarmd import api
 from swarmd.api import defaults
 from swarmd.security import join_tokens
-from swarmd.security.certificates import issuer_of, parse_chain
+from swarmd.security.certificates import encode_issuer, parse_chain
 from swarmd.security.root_ca import RootCA, digest
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import START, FakeClock
 from tests.support import builders
-from workers.manager.ca.rotation import BATCH, PATIENCE_SECONDS, PERIOD_SECONDS, RootRotation
+from workers.manager.ca.rotation import (
+    ADOPTION_TIMEOUT_SECONDS,
+    BATCH_SIZE,
+    PERIOD_SECONDS,
+    RootRotation,
+)
 
 OLD, NEXT = RootCA.create(START), RootCA.create(START)
 State = api.IssuanceStatus.State
@@ -36,7 +41,7 @@ async def store(clock):
 
 
 def says(node: api.Node, root: RootCA) -> api.Node:
-    subject, key = issuer_of(parse_chain(root.certificate_pem)[0])
+    subject, key = encode_issuer(parse_chain(root.certificate_pem)[0])
     node.description.tls_info.cert_issuer_subject = subject
     node.description.tls_info.cert_issuer_public_key = key
     node.certificate.status.state = State.ISSUED
@@ -103,11 +108,11 @@ async def tick(clock: FakeClock, seconds: float = PERIOD_SECONDS) -> None:
 
 
 async def test_nodes_are_asked_batch_by_batch(store, clock, run):
-    await fill(store, BATCH + 5)
+    await fill(store, BATCH_SIZE + 5)
     await run()
-    assert BATCH == asked(store)
+    assert BATCH_SIZE == asked(store)
     await tick(clock)
-    assert BATCH + 5 == asked(store)
+    assert BATCH_SIZE + 5 == asked(store)
     assert root_of(store).HasField("root_rotation")
 
 
@@ -156,7 +161,7 @@ async def test_a_node_with_a_fresh_certificate_has_a_minute_to_say_so(store, clo
     await change(store, only, got_it)
     await run()
     assert 0 == asked(store)
-    for _ in range(int(PATIENCE_SECONDS / PERIOD_SECONDS) + 1):
+    for _ in range(int(ADOPTION_TIMEOUT_SECONDS / PERIOD_SECONDS) + 1):
         await tick(clock)
     assert 1 == asked(store)
     await change(store, only, lambda node: got_it(node, b"another\n"))

@@ -17,15 +17,15 @@ INVALID_ARGUMENT = (INVALID, "invalid argument")
 
 
 @dataclass(frozen=True)
-class OnlyMember:
+class SingleManager:
     """The managers as a group of one, which leads."""
 
     node_id: str
     addr: str = "10.0.0.1:4242"
-    alone: str = "this cluster's store is one manager's own"
+    reason: str = "this cluster's store is one manager's own"
 
-    def refusal(self) -> str:
-        return self.alone
+    def why_single_manager(self) -> str:
+        return self.reason
 
     def status(self, node_id: str) -> api.ManagerStatus | None:
         if node_id != self.node_id:
@@ -34,14 +34,14 @@ class OnlyMember:
         return api.ManagerStatus(raft_id=1, addr=self.addr, leader=True, reachability=reachable)
 
 
-async def refusal(call: Awaitable[Any]) -> tuple[Status, str]:
+async def call_error(call: Awaitable[Any]) -> tuple[Status, str]:
     """The status and the sentence with which the call is refused."""
     with pytest.raises(SwarmError) as caught:
         await call
     return caught.value.status, str(caught.value)
 
 
-def fault(check: Any, *arguments: Any) -> tuple[Status, str] | None:
+def check_error(check: Any, *arguments: Any) -> tuple[Status, str] | None:
     """The same of a plain check; None where it has no objection."""
     try:
         check(*arguments)

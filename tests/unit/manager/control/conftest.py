@@ -9,7 +9,7 @@ from swarmd import api
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders
-from tests.unit.manager.control.calls import OnlyMember
+from tests.unit.manager.control.calls import SingleManager
 from workers.manager.control.server import ControlServicer
 
 
@@ -43,4 +43,4 @@ async def manager(store: Store) -> api.Node:
 @pytest.fixture
 def control(store: Store, clock: FakeClock, manager: api.Node) -> ControlServicer:
     """With one manager."""
-    return ControlServicer(store, clock, Random(0), OnlyMember(manager.id))
+    return ControlServicer(store, clock, Random(0), SingleManager(manager.id))

@@ -9,7 +9,7 @@ from swarmd.errors import Status
 from swarmd.security import join_tokens, root_ca
 from swarmd.store import Store
 from tests.fakes.clock import START, FakeClock
-from tests.unit.manager.control.calls import INVALID, INVALID_ARGUMENT, names, refusal
+from tests.unit.manager.control.calls import INVALID, INVALID_ARGUMENT, call_error, names
 from workers.manager.control.server import ControlServicer
 
 UNIMPLEMENTED = Status.UNIMPLEMENTED
@@ -34,8 +34,8 @@ def stored(store: Store) -> api.Cluster:
 
 
 async def test_get_needs_an_id_that_exists(control: ControlServicer) -> None:
-    assert INVALID_ARGUMENT == await refusal(control.GetCluster(api.GetClusterRequest(), None))
-    told = await refusal(control.GetCluster(api.GetClusterRequest(cluster_id="default"), None))
+    assert INVALID_ARGUMENT == await call_error(control.GetCluster(api.GetClusterRequest(), None))
+    told = await call_error(control.GetCluster(api.GetClusterRequest(cluster_id="default"), None))
     assert (Status.NOT_FOUND, "cluster default not found") == told
 
 
@@ -99,10 +99,10 @@ async def test_update_needs_id_version_and_spec(
     for field in ("cluster_id", "cluster_version", "spec"):
         request = change(cluster)
         request.ClearField(field)
-        assert INVALID_ARGUMENT == await refusal(control.UpdateCluster(request, None))
+        assert INVALID_ARGUMENT == await call_error(control.UpdateCluster(request, None))
     request = change(cluster)
     request.cluster_id = "no"
-    told = await refusal(control.UpdateCluster(request, None))
+    told = await call_error(control.UpdateCluster(request, None))
     assert (Status.NOT_FOUND, "cluster no not found") == told
 
 
@@ -110,7 +110,7 @@ async def test_update_needs_the_version_that_it_changes(
     control: ControlServicer, cluster: api.Cluster
 ) -> None:
     await update(control, cluster)
-    told = await refusal(update(control, cluster))
+    told = await call_error(update(control, cluster))
     assert (Status.UNKNOWN, "update out of sequence") == told
 
 
@@ -141,7 +141,7 @@ async def test_update_needs_the_version_that_it_changes(
 async def test_a_fault_is_an_invalid_argument(
     control: ControlServicer, cluster: api.Cluster, fields: dict[str, Any], sentence: str
 ) -> None:
-    assert (INVALID, sentence) == await refusal(update(control, cluster, **fields))
+    assert (INVALID, sentence) == await call_error(update(control, cluster, **fields))
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ import pytest
 from google.protobuf.duration_pb2 import Duration
 
 from swarmd.errors import Status
-from tests.unit.manager.control.calls import fault
+from tests.unit.manager.control.calls import check_error
 from workers.manager.control.durations import nanos
 
 
@@ -27,5 +27,5 @@ def test_a_duration_is_counted_in_nanoseconds(seconds: int, fraction: int, lengt
     ],
 )
 def test_what_is_none_is_unknown(seconds: int, fraction: int, reason: str) -> None:
-    told = fault(nanos, Duration(seconds=seconds, nanos=fraction))
+    told = check_error(nanos, Duration(seconds=seconds, nanos=fraction))
     assert (Status.UNKNOWN, f"duration: seconds: {seconds}, nanos: {fraction}: {reason}") == told

@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.errors import Status
 from swarmd.store import Store
 from tests.support import builders
-from tests.unit.manager.control.calls import INVALID, put, refusal
+from tests.unit.manager.control.calls import INVALID, call_error, put
 from workers.manager.control.server import ControlServicer
 
 PAYLOAD = {"type_url": "t", "value": b"v"}
@@ -53,23 +53,23 @@ async def test_an_extension_is_created_as_sent(control: ControlServicer) -> None
 
 
 async def test_an_extension_needs_a_name_that_nobody_has(control: ControlServicer) -> None:
-    told = await refusal(extend(control, ""))
+    told = await call_error(extend(control, ""))
     assert (INVALID, "extension name must be provided") == told
     await extend(control, "disk")
     for name in ("DISK", "node", "service", "task", "secret", "resource", "volume"):
-        told = await refusal(extend(control, name))
+        told = await call_error(extend(control, name))
         assert (Status.ALREADY_EXISTS, f"extension {name} already exists") == told
     assert (await extend(control, "Node")).id
 
 
 async def test_an_extension_is_found_by_its_id(control: ControlServicer) -> None:
     no_id = INVALID, "extension ID must be provided"
-    assert no_id == await refusal(control.GetExtension(api.GetExtensionRequest(), None))
-    assert no_id == await refusal(remove_extension(control, ""))
+    assert no_id == await call_error(control.GetExtension(api.GetExtensionRequest(), None))
+    assert no_id == await call_error(remove_extension(control, ""))
     request = api.GetExtensionRequest(extension_id="no")
-    told = await refusal(control.GetExtension(request, None))
+    told = await call_error(control.GetExtension(request, None))
     assert (Status.NOT_FOUND, "extension no not found") == told
-    told = await refusal(remove_extension(control, "no"))
+    told = await call_error(remove_extension(control, "no"))
     assert (Status.NOT_FOUND, "could not find extension no") == told
 
 
@@ -78,7 +78,7 @@ async def test_an_extension_stays_while_there_are_resources_of_it(
 ) -> None:
     extension = await extend(control)
     resource = await create(control)
-    status, sentence = await refusal(remove_extension(control, extension.id))
+    status, sentence = await call_error(remove_extension(control, extension.id))
     assert Status.UNKNOWN == status
     assert sentence == (
         "cannot delete extension because objects of this type exist in the data store: resource d1"
@@ -91,7 +91,7 @@ async def test_an_extension_stays_while_there_are_resources_of_it(
 async def test_of_many_resources_ten_are_named(control: ControlServicer, store: Store) -> None:
     extension = await extend(control)
     await put(store, *(builders.resource("disk", f"d{n}") for n in range(12)))
-    _, sentence = await refusal(remove_extension(control, extension.id))
+    _, sentence = await call_error(remove_extension(control, extension.id))
     assert 10 == len(sentence.partition("resources ")[2].split(", "))
 
 
@@ -109,11 +109,11 @@ async def test_a_resource_is_created_as_sent(control: ControlServicer, store: St
 
 async def test_a_resource_needs_a_name_and_a_kind(control: ControlServicer) -> None:
     await extend(control)
-    told = await refusal(create(control, ""))
+    told = await call_error(create(control, ""))
     assert (INVALID, "Resource must have a name") == told
-    told = await refusal(create(control, kind=""))
+    told = await call_error(create(control, kind=""))
     assert (INVALID, "Resource must belong to an Extension") == told
-    told = await refusal(create(control, kind="tape"))
+    told = await call_error(create(control, kind="tape"))
     assert (INVALID, "Kind tape is not registered") == told
 
 
@@ -121,18 +121,18 @@ async def test_names_are_unique_over_all_kinds(control: ControlServicer) -> None
     await extend(control, "disk")
     await extend(control, "tape")
     await create(control, "d1", "disk")
-    told = await refusal(create(control, "D1", "tape"))
+    told = await call_error(create(control, "D1", "tape"))
     assert (Status.ALREADY_EXISTS, "A resource with name D1 already exists") == told
 
 
 async def test_a_resource_is_found_by_its_id(control: ControlServicer) -> None:
     no_id = INVALID, "resource ID must be present"
-    assert no_id == await refusal(control.GetResource(api.GetResourceRequest(), None))
-    assert no_id == await refusal(remove_resource(control, ""))
+    assert no_id == await call_error(control.GetResource(api.GetResourceRequest(), None))
+    assert no_id == await call_error(remove_resource(control, ""))
     missing = Status.NOT_FOUND, "resource no not found"
     request = api.GetResourceRequest(resource_id="no")
-    assert missing == await refusal(control.GetResource(request, None))
-    assert missing == await refusal(remove_resource(control, "no"))
+    assert missing == await call_error(control.GetResource(request, None))
+    assert missing == await call_error(remove_resource(control, "no"))
 
 
 async def test_labels_and_payload_can_be_updated(control: ControlServicer) -> None:
@@ -148,7 +148,7 @@ async def test_labels_and_payload_can_be_updated(control: ControlServicer) -> No
 async def test_a_resource_keeps_its_name(control: ControlServicer) -> None:
     await extend(control)
     one = await create(control)
-    told = await refusal(update(control, one, annotations={"name": "d2"}))
+    told = await call_error(update(control, one, annotations={"name": "d2"}))
     assert (INVALID, "cannot change resource name") == told
 
 
@@ -158,13 +158,13 @@ async def test_update_needs_id_and_the_version_that_it_changes(
     await extend(control)
     one = await create(control)
     both = INVALID, "must include ID and version"
-    assert both == await refusal(update(control, one, resource_id=""))
+    assert both == await call_error(update(control, one, resource_id=""))
     request = api.UpdateResourceRequest(resource_id=one.id)
-    assert both == await refusal(control.UpdateResource(request, None))
-    told = await refusal(update(control, one, resource_id="no"))
+    assert both == await call_error(control.UpdateResource(request, None))
+    told = await call_error(update(control, one, resource_id="no"))
     assert (Status.NOT_FOUND, "resource no not found") == told
     await update(control, one)
-    assert (INVALID, "update out of sequence") == await refusal(update(control, one))
+    assert (INVALID, "update out of sequence") == await call_error(update(control, one))
 
 
 async def test_a_resource_of_no_kind_cannot_be_updated(
@@ -172,7 +172,7 @@ async def test_a_resource_of_no_kind_cannot_be_updated(
 ) -> None:
     one = builders.resource("gone")
     await put(store, one)
-    told = await refusal(update(control, one))
+    told = await call_error(update(control, one))
     assert (Status.UNKNOWN, "object kind is unregistered") == told
 
 

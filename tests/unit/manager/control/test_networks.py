@@ -11,9 +11,9 @@ from tests.support import builders
 from tests.unit.manager.control.calls import (
     INVALID,
     INVALID_ARGUMENT,
+    call_error,
     names,
     put,
-    refusal,
     stored_service,
 )
 from workers.manager.control.server import ControlServicer
@@ -80,11 +80,11 @@ NO_DRIVER = (
 async def test_a_fault_is_an_invalid_argument(
     control: ControlServicer, fields: dict[str, Any], sentence: str
 ) -> None:
-    assert (INVALID, sentence) == await refusal(create(control, **fields))
+    assert (INVALID, sentence) == await call_error(create(control, **fields))
 
 
 async def test_create_needs_a_spec(control: ControlServicer) -> None:
-    told = await refusal(control.CreateNetwork(api.CreateNetworkRequest(), None))
+    told = await call_error(control.CreateNetwork(api.CreateNetworkRequest(), None))
     assert INVALID_ARGUMENT == told
 
 
@@ -95,20 +95,20 @@ async def test_addresses_of_both_families_are_taken(control: ControlServicer) ->
 
 async def test_predefined_networks_are_not_made_by_users(control: ControlServicer) -> None:
     annotations = {"name": "host", "labels": {PREDEFINED: ""}}
-    status, _ = await refusal(create(control, annotations=annotations))
+    status, _ = await call_error(create(control, annotations=annotations))
     assert Status.PERMISSION_DENIED == status
 
 
 async def test_a_name_that_is_taken_is_unknown(control: ControlServicer) -> None:
     await create(control, "net")
-    told = await refusal(create(control, "NET"))
+    told = await call_error(create(control, "NET"))
     assert (Status.UNKNOWN, "name conflicts with an existing object") == told
 
 
 async def test_there_is_one_ingress_network(control: ControlServicer) -> None:
     first = await create(control, ingress=True)
     sentence = f"ingress network ({first.id}) is already present"
-    told = await refusal(create(control, "other", ingress=True))
+    told = await call_error(create(control, "other", ingress=True))
     assert (Status.ALREADY_EXISTS, sentence) == told
 
 
@@ -121,8 +121,8 @@ async def test_get_and_remove_need_an_id_that_exists(control: ControlServicer) -
         (control.GetNetwork, api.GetNetworkRequest),
         (control.RemoveNetwork, api.RemoveNetworkRequest),
     ):
-        assert INVALID_ARGUMENT == await refusal(method(kind(), None))
-        told = await refusal(method(kind(network_id=network.id), None))
+        assert INVALID_ARGUMENT == await call_error(method(kind(), None))
+        told = await call_error(method(kind(network_id=network.id), None))
         assert (Status.NOT_FOUND, f"network {network.id} not found") == told
 
 
@@ -131,13 +131,13 @@ async def test_a_network_in_use_stays(control: ControlServicer, store: Store) ->
     spec = {"container": {"image": "i"}, "networks": [{"target": network.id}]}
     service = await stored_service(store, task_spec=api.TaskSpec(**spec))
     sentence = f"network {network.id} is in use by service {service.id}"
-    assert (PRECONDITION, sentence) == await refusal(removal(control, network))
+    assert (PRECONDITION, sentence) == await call_error(removal(control, network))
 
     await store.update(lambda tx: tx.services.delete(service.id))
     task = builders.task(spec=spec, state=api.TaskState.RUNNING)
     await put(store, task)
     sentence = f"network {network.id} is in use by task {task.id}"
-    assert (PRECONDITION, sentence) == await refusal(removal(control, network))
+    assert (PRECONDITION, sentence) == await call_error(removal(control, network))
 
     await store.update(lambda tx: tx.tasks.delete(task.id))
     await put(store, builders.task(spec=spec, state=api.TaskState.SHUTDOWN))
@@ -158,7 +158,7 @@ async def test_the_ingress_network_stays_while_a_port_needs_it(
 
     await store.update(publish)
     sentence = f"ingress network cannot be removed because service {service.id} depends on it"
-    assert (PRECONDITION, sentence) == await refusal(removal(control, network))
+    assert (PRECONDITION, sentence) == await call_error(removal(control, network))
     await store.update(lambda tx: tx.services.delete(service.id))
     await removal(control, network)
     assert [] == store.view().networks.find()
@@ -168,7 +168,7 @@ async def test_predefined_networks_stay(control: ControlServicer, store: Store) 
     network = builders.network("host", labels={PREDEFINED: "true"})
     await put(store, network)
     sentence = f"network {network.id} (host) is a swarm predefined network and cannot be removed"
-    assert (PRECONDITION, sentence) == await refusal(removal(control, network))
+    assert (PRECONDITION, sentence) == await call_error(removal(control, network))
 
 
 async def test_filters_of_several_kinds_must_all_be_met(control: ControlServicer) -> None:
@@ -216,4 +216,4 @@ async def test_a_driver_that_no_engine_has_is_refused_with_those_there(
         f"no Docker Engine here has the network driver {name}, but bridge, host, macvlan and"
         " overlay"
     )
-    assert (INVALID, sentence) == await refusal(create(control, driver_config={"name": name}))
+    assert (INVALID, sentence) == await call_error(create(control, driver_config={"name": name}))

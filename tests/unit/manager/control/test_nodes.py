@@ -15,7 +15,7 @@ from swarmd.rpc.forward import FORCE
 from swarmd.store import Store, WriteTx
 from tests.fakes.clock import START, FakeClock
 from tests.support import builders
-from tests.unit.manager.control.calls import INVALID_ARGUMENT, OnlyMember, put, refusal
+from tests.unit.manager.control.calls import INVALID_ARGUMENT, SingleManager, call_error, put
 from workers.manager.control.server import ControlServicer
 
 PRECONDITION = Status.FAILED_PRECONDITION
@@ -64,8 +64,8 @@ async def down(store: Store) -> api.Node:
 async def test_get_needs_an_id_that_exists(control: ControlServicer, worker: api.Node) -> None:
     answer = await control.GetNode(api.GetNodeRequest(node_id=worker.id), None)
     assert worker == answer.node
-    assert INVALID_ARGUMENT == await refusal(control.GetNode(api.GetNodeRequest(), None))
-    told = await refusal(control.GetNode(api.GetNodeRequest(node_id="w1"), None))
+    assert INVALID_ARGUMENT == await call_error(control.GetNode(api.GetNodeRequest(), None))
+    told = await call_error(control.GetNode(api.GetNodeRequest(node_id="w1"), None))
     assert (Status.NOT_FOUND, "node w1 not found") == told
 
 
@@ -131,10 +131,10 @@ async def test_update_needs_id_version_and_spec(control: ControlServicer, worker
     for field in ("node_id", "node_version", "spec"):
         request = change(worker)
         request.ClearField(field)
-        assert INVALID_ARGUMENT == await refusal(control.UpdateNode(request, None))
+        assert INVALID_ARGUMENT == await call_error(control.UpdateNode(request, None))
     request = change(worker)
     request.node_id = "no"
-    told = await refusal(control.UpdateNode(request, None))
+    told = await call_error(control.UpdateNode(request, None))
     assert (Status.NOT_FOUND, "node no not found") == told
 
 
@@ -143,20 +143,20 @@ async def test_update_needs_the_version_that_it_changes(
 ) -> None:
     request = change(worker)
     await control.UpdateNode(request, None)
-    told = await refusal(control.UpdateNode(request, None))
+    told = await call_error(control.UpdateNode(request, None))
     assert (Status.UNKNOWN, "update out of sequence") == told
 
 
 async def test_the_last_manager_is_not_demoted(control: ControlServicer, manager: api.Node) -> None:
     request = change(manager, desired_role=api.NodeRole.WORKER)
     sentence = "attempting to demote the last manager of the swarm"
-    assert (PRECONDITION, sentence) == await refusal(control.UpdateNode(request, None))
+    assert (PRECONDITION, sentence) == await call_error(control.UpdateNode(request, None))
 
 
 async def test_nobody_is_promoted_while_one_manager_owns_the_store(
     control: ControlServicer, worker: api.Node
 ) -> None:
-    status, sentence = await refusal(
+    status, sentence = await call_error(
         control.UpdateNode(change(worker, desired_role=api.NodeRole.MANAGER), None)
     )
     assert PRECONDITION == status
@@ -167,9 +167,9 @@ async def test_nobody_is_promoted_while_one_manager_owns_the_store(
 
 
 async def test_remove_needs_an_id_that_exists(control: ControlServicer) -> None:
-    told = await refusal(control.RemoveNode(api.RemoveNodeRequest(), None))
+    told = await call_error(control.RemoveNode(api.RemoveNodeRequest(), None))
     assert INVALID_ARGUMENT == told
-    told = await refusal(control.RemoveNode(api.RemoveNodeRequest(node_id="no"), None))
+    told = await call_error(control.RemoveNode(api.RemoveNodeRequest(node_id="no"), None))
     assert (Status.NOT_FOUND, "node no not found") == told
 
 
@@ -177,7 +177,7 @@ async def test_a_node_that_is_ready_goes_by_force_alone(
     control: ControlServicer, worker: api.Node, cluster: api.Cluster, store: Store
 ) -> None:
     sentence = f"node {worker.id} is not down and can't be removed"
-    assert (PRECONDITION, sentence) == await refusal(control.RemoveNode(removal(worker), None))
+    assert (PRECONDITION, sentence) == await call_error(control.RemoveNode(removal(worker), None))
     await control.RemoveNode(removal(worker, force=True), None)
     assert store.view().nodes.get(worker.id) is None
 
@@ -189,7 +189,7 @@ async def test_a_manager_is_demoted_before_it_goes(
         f"node {manager.id} is a cluster manager and is a member of the raft cluster. "
         "It must be demoted to worker before removal"
     )
-    told = await refusal(control.RemoveNode(removal(manager, force=True), None))
+    told = await call_error(control.RemoveNode(removal(manager, force=True), None))
     assert (PRECONDITION, sentence) == told
 
 
@@ -258,7 +258,7 @@ async def test_tasks_of_a_removed_node_are_orphans(
 async def test_a_store_without_its_cluster_is_told(
     control: ControlServicer, down: api.Node, store: Store
 ) -> None:
-    told = await refusal(control.RemoveNode(removal(down), None))
+    told = await call_error(control.RemoveNode(removal(down), None))
     assert (Status.INTERNAL, "could not fetch cluster object") == told
     assert store.view().nodes.get(down.id) is not None
 
@@ -269,7 +269,7 @@ async def test_another_manager_than_the_last_may_be_demoted(
     second = builders.node("m2", role=api.NodeRole.MANAGER)
     await put(store, second)
     await store.update(lambda tx: _reach(tx, manager.id))
-    members = OnlyMember(manager.id)
+    members = SingleManager(manager.id)
     control = ControlServicer(store, clock, Random(0), members)
     request = change(second, desired_role=api.NodeRole.WORKER)
     updated = (await control.UpdateNode(request, None)).node
@@ -293,11 +293,11 @@ async def test_a_node_is_promoted_only_where_its_host_has_what_a_manager_needs(
     for kind, name in plugins:
         worker.description.engine.plugins.add(type=kind, name=name)
     await put(store, worker)
-    members = OnlyMember("m", alone="")
+    members = SingleManager("m", reason="")
     control = ControlServicer(store, clock, Random(0), members)
     request = change(worker, desired_role=api.NodeRole.MANAGER)
     if why:
-        status, said = await refusal(control.UpdateNode(request, None))
+        status, said = await call_error(control.UpdateNode(request, None))
         assert PRECONDITION == status
         assert f"node {worker.id} cannot become a manager: {why}" in said
     else:
@@ -310,9 +310,9 @@ async def test_no_demotion_leaves_managers_without_a_quorum(
 ) -> None:
     second = builders.node("m2", role=api.NodeRole.MANAGER)
     await put(store, second)
-    control = ControlServicer(store, clock, Random(0), OnlyMember(manager.id))
+    control = ControlServicer(store, clock, Random(0), SingleManager(manager.id))
     request = change(second, desired_role=api.NodeRole.WORKER)
-    status, said = await refusal(control.UpdateNode(request, Saying()))
+    status, said = await call_error(control.UpdateNode(request, Saying()))
     assert Status.FAILED_PRECONDITION == status
     assert "of the 1 managers that would be left only 0 can be reached" in said
 
@@ -327,12 +327,12 @@ async def test_of_managers_that_are_demoted_at_once_the_last_stays_one(
     second = builders.node("m2", role=api.NodeRole.MANAGER)
     await put(store, second)
     await store.update(lambda tx: _reach(tx, manager.id))
-    control = ControlServicer(store, clock, Random(0), OnlyMember(manager.id))
+    control = ControlServicer(store, clock, Random(0), SingleManager(manager.id))
     await control.UpdateNode(change(second, desired_role=api.NodeRole.WORKER), None)
     (last,) = (one for one in store.view().nodes.find() if one.id == manager.id)
     request = change(last, desired_role=api.NodeRole.WORKER)
     sentence = "attempting to demote the last manager of the swarm"
-    assert (PRECONDITION, sentence) == await refusal(control.UpdateNode(request, Saying(FORCE)))
+    assert (PRECONDITION, sentence) == await call_error(control.UpdateNode(request, Saying(FORCE)))
 
 
 class Saying:

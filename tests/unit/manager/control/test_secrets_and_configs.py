@@ -12,9 +12,9 @@ from tests.support import builders
 from tests.unit.manager.control.calls import (
     INVALID,
     INVALID_ARGUMENT,
+    call_error,
     names,
     put,
-    refusal,
     stored_service,
 )
 from workers.manager.control.server import ControlServicer
@@ -116,7 +116,7 @@ async def test_internal_secrets_are_not_listed(control: ControlServicer, store: 
     ],
 )
 async def test_a_name_is_fit_for_a_file(kind: Kind, name: str, sentence: str) -> None:
-    assert (INVALID, sentence) == await refusal(kind.create(name))
+    assert (INVALID, sentence) == await call_error(kind.create(name))
 
 
 @pytest.mark.parametrize("name", ["a" * 64, "a.b_c-d", "1"])
@@ -126,36 +126,36 @@ async def test_such_names_are_taken(kind: Kind, name: str) -> None:
 
 async def test_data_has_a_size(kind: Kind) -> None:
     sentence = f"{kind.name} data must be larger than 0 and less than {kind.most_bytes + 1} bytes"
-    assert (INVALID, sentence) == await refusal(kind.create(data=b""))
-    assert (INVALID, sentence) == await refusal(kind.create(data=b"x" * (kind.most_bytes + 1)))
+    assert (INVALID, sentence) == await call_error(kind.create(data=b""))
+    assert (INVALID, sentence) == await call_error(kind.create(data=b"x" * (kind.most_bytes + 1)))
     assert (await kind.create(data=b"x" * kind.most_bytes)).id
 
 
 async def test_create_needs_a_spec(kind: Kind) -> None:
-    assert INVALID_ARGUMENT == await refusal(kind.call("Create"))
+    assert INVALID_ARGUMENT == await call_error(kind.call("Create"))
 
 
 async def test_names_are_unique_without_case(kind: Kind) -> None:
     await kind.create("one")
     sentence = f"{kind.name} ONE already exists"
-    assert (Status.ALREADY_EXISTS, sentence) == await refusal(kind.create("ONE"))
+    assert (Status.ALREADY_EXISTS, sentence) == await call_error(kind.create("ONE"))
 
 
 async def test_secret_drivers_are_not_there(control: ControlServicer, store: Store) -> None:
     kind = Kind("secret", 0, control, store)
-    told = await refusal(kind.create(driver={}))
+    told = await call_error(kind.create(driver={}))
     assert (INVALID, "secret driver must have a name") == told
-    status, sentence = await refusal(kind.create(driver={"name": "vault"}))
+    status, sentence = await call_error(kind.create(driver={"name": "vault"}))
     assert Status.UNKNOWN == status
     assert "plugin getter is nil" in sentence
 
 
 async def test_get_and_remove_need_an_id_that_exists(kind: Kind) -> None:
     no_id = INVALID, f"{kind.name} ID must be provided"
-    assert no_id == await refusal(kind.get(""))
-    assert no_id == await refusal(kind.remove(""))
-    assert (Status.NOT_FOUND, f"{kind.name} no not found") == await refusal(kind.get("no"))
-    told = await refusal(kind.remove("no"))
+    assert no_id == await call_error(kind.get(""))
+    assert no_id == await call_error(kind.remove(""))
+    assert (Status.NOT_FOUND, f"{kind.name} no not found") == await call_error(kind.get("no"))
+    told = await call_error(kind.remove("no"))
     assert (Status.NOT_FOUND, f"could not find {kind.name} no") == told
 
 
@@ -170,8 +170,8 @@ async def test_labels_can_be_updated(kind: Kind) -> None:
 
 async def test_nothing_else_can_be_updated(kind: Kind) -> None:
     one = await kind.create()
-    assert ONLY_LABELS == await refusal(kind.update(one, annotations={"name": "two"}))
-    assert ONLY_LABELS == await refusal(kind.update(one, data=b"other"))
+    assert ONLY_LABELS == await call_error(kind.update(one, annotations={"name": "two"}))
+    assert ONLY_LABELS == await call_error(kind.update(one, data=b"other"))
     assert (await kind.update(one, data=b"data")).id
 
 
@@ -181,15 +181,15 @@ async def test_update_needs_id_version_and_spec(kind: Kind) -> None:
     version = {f"{kind.name}_version": one.meta.version}
     spec = {"spec": one.spec}
     for fields in (version | spec, the_id | spec, the_id | version):
-        assert INVALID_ARGUMENT == await refusal(kind.call("Update", **fields))
-    told = await refusal(kind.call("Update", **{f"{kind.name}_id": "no"}, **version))
+        assert INVALID_ARGUMENT == await call_error(kind.call("Update", **fields))
+    told = await call_error(kind.call("Update", **{f"{kind.name}_id": "no"}, **version))
     assert (Status.NOT_FOUND, f"{kind.name} no not found") == told
 
 
 async def test_update_needs_the_version_that_it_changes(kind: Kind) -> None:
     one = await kind.create()
     await kind.update(one)
-    told = await refusal(kind.update(one))
+    told = await call_error(kind.update(one))
     assert (Status.UNKNOWN, "update out of sequence") == told
 
 
@@ -199,9 +199,9 @@ async def test_what_a_service_uses_stays(kind: Kind, store: Store) -> None:
     container = builders.container(**{f"{kind.name}s": [reference]})
     users = [await stored_service(store, name=n, container_spec=container) for n in ("a", "b")]
     used = f"{kind.name} 'one' is in use by the following "
-    assert (INVALID, used + "services: a, b") == await refusal(kind.remove(one.id))
+    assert (INVALID, used + "services: a, b") == await call_error(kind.remove(one.id))
     await store.update(lambda tx: tx.services.delete(users[0].id))
-    assert (INVALID, used + "service: b") == await refusal(kind.remove(one.id))
+    assert (INVALID, used + "service: b") == await call_error(kind.remove(one.id))
     await store.update(lambda tx: tx.services.delete(users[1].id))
     await kind.remove(one.id)
     assert kind.stored(one.id) is None

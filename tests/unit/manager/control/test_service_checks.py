@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from swarmd.errors import Status
-from tests.unit.manager.control.calls import INVALID, container, fault, spec
+from tests.unit.manager.control.calls import INVALID, check_error, container, spec
 from workers.manager.control.service_checks import check_service_spec
 
 CONFIG = {"config_id": "i", "config_name": "n", "file": {"name": "f"}}
@@ -165,7 +165,7 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
 
 @pytest.mark.parametrize(("fields", "sentence"), REFUSED)
 def test_a_fault_is_an_invalid_argument(fields: dict[str, Any], sentence: str) -> None:
-    assert (INVALID, sentence) == fault(check_service_spec, spec(**fields))
+    assert (INVALID, sentence) == check_error(check_service_spec, spec(**fields))
 
 
 @pytest.mark.parametrize(
@@ -196,7 +196,7 @@ def test_a_fault_is_an_invalid_argument(fields: dict[str, Any], sentence: str) -
 def test_some_faults_have_statuses_of_their_own(
     fields: dict[str, Any], status: Status, sentence: str
 ) -> None:
-    assert (status, sentence) == fault(check_service_spec, spec(**fields))
+    assert (status, sentence) == check_error(check_service_spec, spec(**fields))
 
 
 @pytest.mark.parametrize(
@@ -231,17 +231,17 @@ def test_some_faults_have_statuses_of_their_own(
     ],
 )
 def test_whatever_clients_send_and_swarmkit_takes_is_taken(fields: dict[str, Any]) -> None:
-    assert fault(check_service_spec, spec(**fields)) is None
+    assert check_error(check_service_spec, spec(**fields)) is None
 
 
 def test_the_first_of_several_faults_is_told() -> None:
     ports = endpoint({"published_port": 1}, {"published_port": 1})
     faulty = spec(**container(image=""), update={"max_failure_ratio": 3}, **ports)
-    told = [fault(check_service_spec, faulty)]
+    told = [check_error(check_service_spec, faulty)]
     faulty.task.container.image = "img"
-    told.append(fault(check_service_spec, faulty))
+    told.append(check_error(check_service_spec, faulty))
     faulty.update.max_failure_ratio = 0
-    told.append(fault(check_service_spec, faulty))
+    told.append(check_error(check_service_spec, faulty))
     assert [
         (INVALID, "ContainerSpec: image reference must be provided"),
         (INVALID, RATIO),
@@ -251,5 +251,5 @@ def test_the_first_of_several_faults_is_told() -> None:
 
 def test_references_are_looked_at_one_after_the_other() -> None:
     first, second = {"secret_id": "i", "secret_name": "n"}, {"secret_id": "i"}
-    told = fault(check_service_spec, spec(**container(secrets=[first, second])))
+    told = check_error(check_service_spec, spec(**container(secrets=[first, second])))
     assert (INVALID, "malformed secret reference, no target provided") == told

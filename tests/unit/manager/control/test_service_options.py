@@ -11,10 +11,10 @@ from swarmd.store import Store
 from tests.support import builders
 from tests.unit.manager.control.calls import (
     INVALID,
+    call_error,
     container,
     create_service,
     put,
-    refusal,
     service_change,
     spec,
     update_service,
@@ -63,11 +63,13 @@ def fields(*settings: str, image: str = "host") -> dict[str, Any]:
 @pytest.mark.parametrize("setting", INVALID_LABELS)
 async def test_invalid_value_is_rejected(control: ControlServicer, setting: str):
     name, _, text = setting.partition("=")
-    status, message = await refusal(create_service(control, **fields(setting)))
+    status, message = await call_error(create_service(control, **fields(setting)))
     assert status == INVALID
     assert message.startswith(f'invalid swarmd.{name} "{text}": ')
     service = await create_service(control, **fields())
-    assert (status, message) == await refusal(update_service(control, service, **fields(setting)))
+    assert (status, message) == await call_error(
+        update_service(control, service, **fields(setting))
+    )
 
 
 @pytest.mark.parametrize("setting", INVALID_LABELS)
@@ -78,7 +80,7 @@ async def test_stored_invalid_value_does_not_block_updates(
     service = store.view().services.get("old")
     service = await update_service(control, service, **fields(setting), replicated={"replicas": 3})
     assert (3, 0) == (service.spec.replicated.replicas, service.spec.task.force_update)
-    _, message = await refusal(update_service(control, service, **fields(setting, "notify=x")))
+    _, message = await call_error(update_service(control, service, **fields(setting, "notify=x")))
     assert message.startswith("invalid swarmd.notify ")
 
 
@@ -126,7 +128,7 @@ async def test_changing_a_scheduled_job_does_not_run_it(control: ControlServicer
 
 async def test_new_options_require_upgraded_managers(control: ControlServicer, store: Store):
     await put(store, builders.node("m2", role=api.NodeRole.MANAGER))
-    status, message = await refusal(create_service(control, **fields("pin=true")))
+    status, message = await call_error(create_service(control, **fields("pin=true")))
     assert status == Status.FAILED_PRECONDITION
     assert message.startswith("swarmd.pin: ")
     assert "needs swarmd 0.3.0 on every manager" in message

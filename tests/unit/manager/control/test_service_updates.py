@@ -12,10 +12,10 @@ from tests.support import builders
 from tests.unit.manager.control.calls import (
     INVALID,
     INVALID_ARGUMENT,
+    call_error,
     container,
     create_service,
     put,
-    refusal,
     service_change,
     spec,
     stored_service,
@@ -39,12 +39,12 @@ async def test_update_needs_id_version_and_spec(control: ControlServicer) -> Non
     for field in ("service_id", "service_version", "spec"):
         request = service_change(service)
         request.ClearField(field)
-        assert INVALID_ARGUMENT == await refusal(control.UpdateService(request, None))
+        assert INVALID_ARGUMENT == await call_error(control.UpdateService(request, None))
 
 
 async def test_update_needs_an_id_that_exists(control: ControlServicer) -> None:
     request = api.UpdateServiceRequest(service_id="no", service_version={}, spec=spec())
-    told = await refusal(control.UpdateService(request, None))
+    told = await call_error(control.UpdateService(request, None))
     assert (Status.NOT_FOUND, "service no not found") == told
 
 
@@ -54,7 +54,7 @@ async def test_update_needs_the_version_that_it_changes(
 ) -> None:
     request = service_change(await create_service(control))
     request.service_version.index = version
-    told = await refusal(control.UpdateService(request, None))
+    told = await call_error(control.UpdateService(request, None))
     assert (Status.UNKNOWN, "update out of sequence") == told
 
 
@@ -95,7 +95,7 @@ async def test_some_fields_cannot_be_changed(
     control: ControlServicer, fields: dict[str, Any], sentence: str
 ) -> None:
     service = await create_service(control)
-    told = await refusal(update_service(control, service, **fields))
+    told = await call_error(update_service(control, service, **fields))
     assert (Status.UNIMPLEMENTED, sentence) == told
 
 
@@ -106,13 +106,13 @@ async def test_more_tasks_than_a_cluster_can_hold_are_refused(control: ControlSe
     def wants(count: int) -> dict[str, Any]:
         return {"replicated": {"replicas": count}}
 
-    told = await refusal(create_service(control, **wants(1_000_000)))
+    told = await call_error(create_service(control, **wants(1_000_000)))
     assert (Status.INVALID_ARGUMENT, f"1000000 {REPLICAS}") == told
     service = await create_service(control, **wants(100_000))
-    told = await refusal(update_service(control, service, **wants(100_001)))
+    told = await call_error(update_service(control, service, **wants(100_001)))
     assert (Status.INVALID_ARGUMENT, f"100001 {REPLICAS}") == told
     job = {"replicated_job": {"max_concurrent": 1, "total_completions": 20_000_000}}
-    _, sentence = await refusal(create_service(control, name="batch", **job))
+    _, sentence = await call_error(create_service(control, name="batch", **job))
     assert sentence.startswith("20000000 completions are more than a cluster can hold")
 
 
@@ -135,7 +135,7 @@ async def test_a_service_that_is_taken_can_be_changed(control: ControlServicer) 
     def large(size: int, count: int) -> dict[str, Any]:
         return {"replicated": {"replicas": count}, **container(image="i", env=["A=" + "x" * size])}
 
-    status, sentence = await refusal(create_service(control, **large(800_000, 1)))
+    status, sentence = await call_error(create_service(control, **large(800_000, 1)))
     assert Status.RESOURCE_EXHAUSTED == status
     assert "is too large: 778240 is the most" in sentence
     service = await create_service(control, **large(770_000, 1))
@@ -155,7 +155,7 @@ async def test_a_stored_service_that_is_too_large_can_be_scaled(
 async def test_host_processes_that_no_node_can_run_are_refused_before_they_are_made(
     control: ControlServicer, store: Store
 ) -> None:
-    told = await refusal(create_service(control, **container(image="host")))
+    told = await call_error(create_service(control, **container(image="host")))
     assert (Status.INVALID_ARGUMENT, "command: a host process needs a command or args") == told
     assert [] == list(store.view().services.find())
 
@@ -167,7 +167,7 @@ async def test_a_stored_service_of_such_processes_can_be_scaled_and_mended(
     service = await stored_service(store, name="web", spec=spec("web", **faulty))
     scaled = await update_service(control, service, replicated={"replicas": 0}, **faulty)
     mended = await update_service(control, scaled, **sound)
-    told = await refusal(update_service(control, mended, **faulty))
+    told = await call_error(update_service(control, mended, **faulty))
     assert (Status.INVALID_ARGUMENT, "dir: . is not an absolute path") == told
 
 
@@ -203,7 +203,7 @@ async def test_a_roll_back_swaps_the_specs(control: ControlServicer) -> None:
 async def test_a_roll_back_needs_something_to_go_back_to(control: ControlServicer) -> None:
     service = await create_service(control)
     sentence = f"service {service.id} does not have a previous spec"
-    told = await refusal(roll_back(control, service))
+    told = await call_error(roll_back(control, service))
     assert (Status.FAILED_PRECONDITION, sentence) == told
 
 
@@ -214,7 +214,7 @@ async def test_the_spec_of_a_roll_back_is_checked_though_not_used(
         await update_service(control, await create_service(control)), **image("")
     )
     request.rollback = api.UpdateServiceRequest.Rollback.PREVIOUS
-    told = await refusal(control.UpdateService(request, None))
+    told = await call_error(control.UpdateService(request, None))
     assert (INVALID, "ContainerSpec: image reference must be provided") == told
 
 

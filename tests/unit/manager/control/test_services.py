@@ -12,11 +12,11 @@ from tests.support import builders
 from tests.unit.manager.control.calls import (
     INVALID,
     INVALID_ARGUMENT,
+    call_error,
     container,
     create_service,
     names,
     put,
-    refusal,
     spec,
     stored_service,
     update_service,
@@ -59,12 +59,12 @@ async def test_a_service_depends_on_what_is_there(
     await create_service(control, name="db")
     wanted = spec(name="web")
     wanted.annotations.labels["swarmd.depends-on"] = on
-    refused = await refusal(control.CreateService(api.CreateServiceRequest(spec=wanted), None))
+    refused = await call_error(control.CreateService(api.CreateServiceRequest(spec=wanted), None))
     assert (Status.INVALID_ARGUMENT, f"swarmd.depends-on: {why}") == refused
 
 
 async def test_create_needs_a_spec(control: ControlServicer) -> None:
-    assert INVALID_ARGUMENT == await refusal(
+    assert INVALID_ARGUMENT == await call_error(
         control.CreateService(api.CreateServiceRequest(), None)
     )
 
@@ -72,7 +72,9 @@ async def test_create_needs_a_spec(control: ControlServicer) -> None:
 async def test_names_are_unique_without_case(control: ControlServicer) -> None:
     await create_service(control, name="web")
     sentence = "name conflicts with an existing object: service WEB already exists"
-    assert (Status.ALREADY_EXISTS, sentence) == await refusal(create_service(control, name="WEB"))
+    assert (Status.ALREADY_EXISTS, sentence) == await call_error(
+        create_service(control, name="WEB")
+    )
 
 
 async def test_a_name_is_free_again_after_remove(control: ControlServicer) -> None:
@@ -96,9 +98,9 @@ async def test_what_a_service_refers_to_exists(
         return create_service(control, **container(**{f"{kind}s": refs}))
 
     missing = INVALID, f"{kind} not found: gone"
-    assert missing == await refusal(using((there.id, "there"), ("x", "gone")))
-    assert (INVALID, f"{kind}s not found: a, b") == await refusal(using(("x", "a"), ("y", "b")))
-    assert (INVALID, f"{kind} not found: other") == await refusal(using((there.id, "other")))
+    assert missing == await call_error(using((there.id, "there"), ("x", "gone")))
+    assert (INVALID, f"{kind}s not found: a, b") == await call_error(using(("x", "a"), ("y", "b")))
+    assert (INVALID, f"{kind} not found: other") == await call_error(using((there.id, "other")))
     assert (await using((there.id, "there"))).id
 
 
@@ -115,10 +117,10 @@ async def test_ports_of_one_service_are_not_given_to_another(
     in_mesh = await publishing("i", 81, "INGRESS")
     used = "port '{}' is already in use by service '{}' ({}) as {}"
     taken = INVALID, used.format(80, "h", on_host.id, "a host-published port")
-    assert taken == await refusal(publishing("x", 80, "INGRESS"))
+    assert taken == await call_error(publishing("x", 80, "INGRESS"))
     taken = INVALID, used.format(81, "i", in_mesh.id, "an ingress port")
-    assert taken == await refusal(publishing("x", 81, "HOST"))
-    assert taken == await refusal(publishing("x", 81, "INGRESS"))
+    assert taken == await call_error(publishing("x", 81, "HOST"))
+    assert taken == await call_error(publishing("x", 81, "INGRESS"))
     assert (await publishing("same-host-port", 80, "HOST")).id
     assert (await publishing("other-protocol", 81, "INGRESS", "UDP")).id
     assert (await publishing("any-port", 0, "INGRESS")).id
@@ -131,13 +133,13 @@ async def test_ports_that_the_allocator_gave_are_taken_too(
     other = await stored_service(store, name="other", endpoint={"ports": [port]})
     sentence = f"port '30000' is already in use by service 'other' ({other.id}) as an ingress port"
     wanted = create_service(control, endpoint={"ports": [port]})
-    assert (INVALID, sentence) == await refusal(wanted)
+    assert (INVALID, sentence) == await call_error(wanted)
 
 
 async def test_the_routing_mesh_needs_its_network(control: ControlServicer) -> None:
     wanted = create_service(control, endpoint={"ports": [{"target_port": 80}]})
     sentence = "service needs ingress network, but no ingress network is present"
-    assert (Status.FAILED_PRECONDITION, sentence) == await refusal(wanted)
+    assert (Status.FAILED_PRECONDITION, sentence) == await call_error(wanted)
 
 
 async def test_nobody_attaches_to_the_ingress_network(
@@ -147,7 +149,7 @@ async def test_nobody_attaches_to_the_ingress_network(
     await put(store, ingress)
     task = {"container": {"image": "i"}, "networks": [{"target": ingress.id}]}
     sentence = 'Service cannot be explicitly attached to the ingress network "mesh"'
-    assert (INVALID, sentence) == await refusal(create_service(control, task=task))
+    assert (INVALID, sentence) == await call_error(create_service(control, task=task))
 
 
 # get
@@ -160,8 +162,8 @@ async def test_get_needs_an_id_that_exists(control: ControlServicer) -> None:
         return control.GetService(api.GetServiceRequest(service_id=service_id), None)
 
     assert service == (await get(service.id)).service
-    assert INVALID_ARGUMENT == await refusal(get(""))
-    assert (Status.NOT_FOUND, "service web not found") == await refusal(get("web"))
+    assert INVALID_ARGUMENT == await call_error(get(""))
+    assert (Status.NOT_FOUND, "service web not found") == await call_error(get("web"))
 
 
 async def test_defaults_are_shown_when_asked_for_and_never_stored(
@@ -182,8 +184,8 @@ async def test_remove_needs_an_id_that_exists(control: ControlServicer) -> None:
     def remove(service_id: str) -> Any:
         return control.RemoveService(api.RemoveServiceRequest(service_id=service_id), None)
 
-    assert INVALID_ARGUMENT == await refusal(remove(""))
-    assert (Status.NOT_FOUND, "service no not found") == await refusal(remove("no"))
+    assert INVALID_ARGUMENT == await call_error(remove(""))
+    assert (Status.NOT_FOUND, "service no not found") == await call_error(remove("no"))
 
 
 # list

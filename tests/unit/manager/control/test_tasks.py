@@ -8,7 +8,7 @@ from swarmd import api
 from swarmd.errors import Status
 from swarmd.store import Store
 from tests.support import builders
-from tests.unit.manager.control.calls import INVALID_ARGUMENT, put, refusal, stored_service
+from tests.unit.manager.control.calls import INVALID_ARGUMENT, call_error, put, stored_service
 from workers.manager.control.server import ControlServicer
 
 State = api.TaskState
@@ -25,8 +25,8 @@ async def test_get_and_remove_need_an_id_that_exists(
         (control.GetTask, api.GetTaskRequest),
         (control.RemoveTask, api.RemoveTaskRequest),
     ):
-        assert INVALID_ARGUMENT == await refusal(method(request(), None))
-        told = await refusal(method(request(task_id=task.id), None))
+        assert INVALID_ARGUMENT == await call_error(method(request(), None))
+        told = await call_error(method(request(task_id=task.id), None))
         assert (Status.NOT_FOUND, f"task {task.id} not found") == told
 
 

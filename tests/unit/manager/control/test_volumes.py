@@ -7,8 +7,8 @@ import pytest
 from swarmd import api
 from swarmd.errors import Status
 from swarmd.store import Store
-from tests.support import builders, stored
-from tests.unit.manager.control.calls import INVALID, refusal
+from tests.support import builders, store_helpers
+from tests.unit.manager.control.calls import INVALID, call_error
 from workers.manager.control.server import ControlServicer
 
 SOUND = {
@@ -42,7 +42,7 @@ async def test_a_fault_is_told_first(
     control: ControlServicer, spec: dict[str, Any] | None, sentence: str
 ) -> None:
     call = control.CreateVolume(api.CreateVolumeRequest(spec=spec), None)
-    assert (INVALID, sentence) == await refusal(call)
+    assert (INVALID, sentence) == await call_error(call)
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ async def test_what_no_plugin_could_ever_make_is_refused(
     control: ControlServicer, fields: dict[str, Any], sentence: str
 ) -> None:
     call = control.CreateVolume(api.CreateVolumeRequest(spec=SOUND | fields), None)
-    assert (INVALID, sentence) == await refusal(call)
+    assert (INVALID, sentence) == await call_error(call)
 
 
 async def create(control: ControlServicer, name: str = "v", **fields: Any) -> api.Volume:
@@ -75,7 +75,7 @@ async def test_a_sound_one_is_kept_and_can_be_had(control: ControlServicer) -> N
     got = await control.GetVolume(api.GetVolumeRequest(volume_id=made.id), None)
     assert made == got.volume
     again = control.CreateVolume(api.CreateVolumeRequest(spec=SOUND), None)
-    assert Status.ALREADY_EXISTS == (await refusal(again))[0]
+    assert Status.ALREADY_EXISTS == (await call_error(again))[0]
 
 
 async def test_they_are_listed_by_what_all_filters_say(control: ControlServicer) -> None:
@@ -113,11 +113,11 @@ async def test_only_labels_and_availability_can_be_updated(control: ControlServi
         ("secrets", [{"key": "k"}], "Secrets"),
         ("capacity_range", {"required_bytes": 1}, "CapacityRange"),
     ):
-        assert (INVALID, f"{name} cannot be updated") == await refusal(update(**{field: value}))
+        assert (INVALID, f"{name} cannot be updated") == await call_error(update(**{field: value}))
     changed = await update(annotations={"name": "v", "labels": {"a": "b"}}, availability="DRAIN")
     assert {"a": "b"} == dict(changed.spec.annotations.labels)
     assert api.VolumeSpec.VolumeAvailability.DRAIN == changed.spec.availability
-    assert (Status.UNKNOWN, "update out of sequence") == await refusal(update())
+    assert (Status.UNKNOWN, "update out of sequence") == await call_error(update())
 
 
 async def test_one_in_use_cannot_be_removed_but_by_force(
@@ -125,14 +125,16 @@ async def test_one_in_use_cannot_be_removed_but_by_force(
 ) -> None:
     made = await create(control)
     task = builders.task(state=api.TaskState.ASSIGNED, volumes=[{"id": made.id}])
-    await stored.add(store, task)
+    await store_helpers.add(store, task)
     request = api.RemoveVolumeRequest(volume_id=made.id)
     used = Status.FAILED_PRECONDITION, "volume is still in use"
-    assert used == await refusal(control.RemoveVolume(request, None))
-    await stored.edit(store, task, lambda own: setattr(own.status, "state", api.TaskState.FAILED))
-    await stored.edit(store, made, lambda own: own.publish_status.add(node_id="n"))
-    assert used == await refusal(control.RemoveVolume(request, None))
-    await stored.edit(store, made, lambda own: own.publish_status.pop())
+    assert used == await call_error(control.RemoveVolume(request, None))
+    await store_helpers.edit(
+        store, task, lambda own: setattr(own.status, "state", api.TaskState.FAILED)
+    )
+    await store_helpers.edit(store, made, lambda own: own.publish_status.add(node_id="n"))
+    assert used == await call_error(control.RemoveVolume(request, None))
+    await store_helpers.edit(store, made, lambda own: own.publish_status.pop())
     await control.RemoveVolume(request, None)
     marked = store.view().volumes.get(made.id)
     assert marked is not None
@@ -145,11 +147,11 @@ async def test_a_secret_stays_for_as_long_as_a_volume_needs_it(
     control: ControlServicer, store: Store
 ) -> None:
     secret = builders.secret("password")
-    await stored.add(store, secret)
+    await store_helpers.add(store, secret)
     made = await create(control, secrets=[{"key": "k", "secret": secret.id}])
     remove = api.RemoveSecretRequest(secret_id=secret.id)
     used = INVALID, "secret 'password' is in use by the following volume: v"
-    assert used == await refusal(control.RemoveSecret(remove, None))
+    assert used == await call_error(control.RemoveSecret(remove, None))
     await control.RemoveVolume(api.RemoveVolumeRequest(volume_id=made.id, force=True), None)
     await control.RemoveSecret(remove, None)
 
@@ -157,8 +159,8 @@ async def test_a_secret_stays_for_as_long_as_a_volume_needs_it(
 async def test_what_is_not_there_is_not_found(control: ControlServicer) -> None:
     assert [] == list((await control.ListVolumes(api.ListVolumesRequest(), None)).volumes)
     get, remove = api.GetVolumeRequest(volume_id="v"), api.RemoveVolumeRequest(volume_id="v")
-    assert MISSING == await refusal(control.GetVolume(get, None))
-    assert MISSING == await refusal(control.RemoveVolume(remove, None))
+    assert MISSING == await call_error(control.GetVolume(get, None))
+    assert MISSING == await call_error(control.RemoveVolume(remove, None))
 
 
 async def test_update_needs_id_spec_and_version(control: ControlServicer) -> None:
@@ -168,9 +170,9 @@ async def test_update_needs_id_spec_and_version(control: ControlServicer) -> Non
         ("spec", "Spec must not be empty"),
         ("volume_version", "VolumeVersion must not be empty"),
     ):
-        assert (INVALID, sentence) == await refusal(control.UpdateVolume(request, None))
+        assert (INVALID, sentence) == await call_error(control.UpdateVolume(request, None))
         if field == "volume_id":
             request.volume_id = "v"
         else:
             getattr(request, field).SetInParent()
-    assert MISSING == await refusal(control.UpdateVolume(request, None))
+    assert MISSING == await call_error(control.UpdateVolume(request, None))

@@ -12,7 +12,7 @@ from swarmd.clock import SystemClock
 from swarmd.csi.driver import Drivers
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.csi_driver import CsiDriver
-from tests.support import builders, stored
+from tests.support import builders, store_helpers
 from workers.manager.csi.volume_manager import VolumeManager
 
 State = api.VolumePublishStatus.State
@@ -78,18 +78,18 @@ class Cluster:
         return list(found.get("nodes", ()))
 
     async def add(self, *objects: Any) -> None:
-        await stored.add(self.store, *objects)
+        await store_helpers.add(self.store, *objects)
 
     async def edit(self, one: Any, how: Callable[[Any], object]) -> None:
-        await stored.edit(self.store, one, how)
+        await store_helpers.edit(self.store, one, how)
 
-    async def end(self, one: api.Task) -> None:
+    async def complete(self, one: api.Task) -> None:
         await self.edit(one, lambda own: setattr(own.status, "state", api.TaskState.COMPLETE))
 
     async def remove(self, one: Any) -> None:
-        await self.store.update(lambda tx: stored.table(tx, one).delete(one.id))
+        await self.store.update(lambda tx: store_helpers.table(tx, one).delete(one.id))
 
-    async def let_go(self, one: api.Volume, node_id: str = "n1") -> None:
+    async def report_unpublished(self, one: api.Volume, node_id: str = "n1") -> None:
         """Say what the dispatcher says once the node reported it."""
 
         def change(own: api.Volume) -> None:
@@ -107,10 +107,10 @@ class Cluster:
     async def wait_states(self, one: api.Volume, **states: int) -> None:
         await self.wait(lambda: self.states(one) == states)
 
-    async def wait_gone(self, one: api.Volume) -> None:
+    async def wait_deleted(self, one: api.Volume) -> None:
         await self.wait(lambda: self.volume(one) is None)
 
-    async def wait_made(self, one: api.Volume) -> None:
+    async def wait_created(self, one: api.Volume) -> None:
         def is_made() -> bool:
             found = self.volume(one)
             return found is not None and found.HasField("volume_info")

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from swarmd import api
 from tests.unit.manager.csi.cluster import Scope, Sharing, State, task, volume
 from workers.manager.csi import outcomes, plan
-from workers.manager.csi.plan import Act
+from workers.manager.csi.plan import Action
 
 NODES = ("n1", "n2", "n3")
 
@@ -26,7 +26,7 @@ class World:
         """Whether that changed anything."""
         before = list(self.volume.publish_status)
         wanted = plan.publish_statuses(self.volume, self.needed, self.nodes.__contains__)
-        outcomes.settled(self.volume, wanted)
+        outcomes.set_statuses(self.volume, wanted)
         return before != wanted
 
     def act(self, *, answer_lost: bool = False) -> bool:
@@ -35,21 +35,21 @@ class World:
         if not steps:
             return False
         step = steps[0]
-        match step.act:
-            case Act.CREATE:
+        match step.action:
+            case Action.CREATE:
                 self.exists = True
                 if not answer_lost:
-                    outcomes.created(self.volume, api.VolumeInfo(volume_id="disk"))
-            case Act.PUBLISH:
+                    outcomes.mark_created(self.volume, api.VolumeInfo(volume_id="disk"))
+            case Action.PUBLISH:
                 self.attached.add(step.node_id)
                 if not answer_lost:
-                    outcomes.published(self.volume, step.node_id, {})
-            case Act.UNPUBLISH:
+                    outcomes.mark_published(self.volume, step.node_id, {})
+            case Action.UNPUBLISH:
                 assert step.node_id not in self.mounted, "detached under a node that has it mounted"
                 self.attached.discard(step.node_id)
                 if not answer_lost:
-                    outcomes.unpublished(self.volume, step.node_id)
-            case Act.DELETE:
+                    outcomes.mark_unpublished(self.volume, step.node_id)
+            case Action.DELETE:
                 raise AssertionError("nobody asked for it")
         return True
 
@@ -121,7 +121,7 @@ def test_only_tasks_that_may_touch_it_need_it() -> None:
     data = volume()
     states = api.TaskState
     found = {
-        state: bool(plan.users([task(data, state=state)]))
+        state: bool(plan.nodes_in_use([task(data, state=state)]))
         for state in (states.PENDING, states.ASSIGNED, states.RUNNING, states.COMPLETE)
     }
     expected = {

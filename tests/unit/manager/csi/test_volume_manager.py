@@ -42,7 +42,7 @@ async def test_a_volume_is_made_as_its_spec_says(here: Cluster) -> None:
     )
     await here.add(secret, data)
     async with here.leading():
-        await here.wait_made(data)
+        await here.wait_created(data)
     made = here.driver.volumes["vol-data"]
     assert {"speed": "high"} == made["parameters"]
     assert {"pass": "1234"} == made["secrets"]
@@ -67,10 +67,10 @@ async def test_it_is_attached_where_a_task_needs_it_and_detached_when_none_does(
         found = here.volume(data)
         assert found is not None
         assert {"on": "csi-n1"} == dict(found.publish_status[0].publish_context)
-        await here.end(web)
+        await here.complete(web)
         await here.wait_states(data, n1=State.PENDING_NODE_UNPUBLISH)
         assert ["csi-n1"] == here.attached()  # the node has it mounted
-        await here.let_go(data)
+        await here.report_unpublished(data)
         await here.wait_states(data)
         assert [] == here.attached()
 
@@ -81,10 +81,10 @@ async def test_a_task_that_is_restarted_on_its_node_finds_it_there_still(here: C
     await here.add(node(), data, first)
     async with here.leading(linger_seconds=60):
         await here.wait_states(data, n1=State.PUBLISHED)
-        await here.end(first)
+        await here.complete(first)
         await here.add(task(data))
         await here.add(other := volume("other"))
-        await here.wait_made(other)  # time has passed
+        await here.wait_created(other)  # time has passed
         assert {"n1": State.PUBLISHED} == here.states(data)
         assert 1 == here.driver.calls.count("ControllerPublishVolume")
 
@@ -95,10 +95,10 @@ async def test_one_for_a_single_node_waits_until_the_other_node_let_go(here: Clu
     await here.add(node(), node("n2"), data, first)
     async with here.leading():
         await here.wait_states(data, n1=State.PUBLISHED)
-        await here.end(first)
+        await here.complete(first)
         await here.add(second)
         await here.wait_states(data, n1=State.PENDING_NODE_UNPUBLISH, n2=State.PENDING_PUBLISH)
-        await here.let_go(data)
+        await here.report_unpublished(data)
         await here.wait_states(data, n2=State.PUBLISHED)
         assert ["csi-n2"] == here.attached()
 
@@ -127,17 +127,17 @@ async def test_one_for_many_nodes_is_attached_to_each_and_one_failure_holds_up_n
 async def test_what_failed_is_said_and_tried_again(here: Cluster) -> None:
     data = volume()
     await here.add(node(), data, task(data))
-    here.driver.turn(CreateVolume={"fails": "RESOURCE_EXHAUSTED"})
+    here.driver.set_faults(CreateVolume={"fails": "RESOURCE_EXHAUSTED"})
     async with here.leading():
         await here.wait(lambda: bool(here.failure(data)))
         assert (
             "error creating volume: CSI plugin dirs refused CreateVolume: told to fail"
             == here.failure(data)
         )
-        here.driver.turn(ControllerPublishVolume={"fails": "INTERNAL"})
+        here.driver.set_faults(ControllerPublishVolume={"fails": "INTERNAL"})
         await here.wait(lambda: bool(here.states(data)) and bool(here.message(data)))
         assert "" == here.failure(data)
-        here.driver.turn()
+        here.driver.set_faults()
         await here.wait_states(data, n1=State.PUBLISHED)
         assert "" == here.message(data)
 
@@ -146,23 +146,23 @@ async def test_a_removed_volume_is_deleted_once_nobody_has_it(here: Cluster) -> 
     data = volume()
     await here.add(data)
     async with here.leading():
-        await here.wait_made(data)
-        here.driver.turn(DeleteVolume={"fails": "UNAVAILABLE"})
+        await here.wait_created(data)
+        here.driver.set_faults(DeleteVolume={"fails": "UNAVAILABLE"})
         await here.edit(data, lambda own: setattr(own, "pending_delete", True))
         await here.wait(lambda: "error deleting volume" in here.failure(data))
-        here.driver.turn()
-        await here.wait_gone(data)
+        here.driver.set_faults()
+        await here.wait_deleted(data)
     assert {} == here.driver.volumes
 
 
 async def test_a_volume_that_can_never_be_made_can_be_removed(here: Cluster) -> None:
     data = volume()
-    here.driver.turn(CreateVolume={"fails": "INVALID_ARGUMENT"})
+    here.driver.set_faults(CreateVolume={"fails": "INVALID_ARGUMENT"})
     await here.add(data)
     async with here.leading():
         await here.wait(lambda: bool(here.failure(data)))
         await here.edit(data, lambda own: setattr(own, "pending_delete", True))
-        await here.wait_gone(data)
+        await here.wait_deleted(data)
 
 
 async def test_a_node_that_is_removed_lets_go_by_that(here: Cluster) -> None:
@@ -171,7 +171,7 @@ async def test_a_node_that_is_removed_lets_go_by_that(here: Cluster) -> None:
     await here.add(first, node("n2"), data, web)
     async with here.leading():
         await here.wait_states(data, n1=State.PUBLISHED)
-        await here.end(web)
+        await here.complete(web)
         await here.remove(first)
         await here.wait_states(data)
     assert [] == here.attached()
@@ -205,18 +205,18 @@ async def test_a_leader_killed_in_the_middle_of_a_call_is_taken_over_from(
 
     async def live() -> None:
         await here.wait_states(data, n1=State.PUBLISHED)
-        await here.end(web)
+        await here.complete(web)
         await here.wait_states(data, n1=State.PENDING_NODE_UNPUBLISH)
-        await here.let_go(data)
+        await here.report_unpublished(data)
         await here.wait_states(data)
         await here.edit(data, lambda own: setattr(own, "pending_delete", True))
-        await here.wait_gone(data)
+        await here.wait_deleted(data)
 
-    here.driver.turn(**{method: {"hangs": 60}})
+    here.driver.set_faults(**{method: {"hangs": 60}})
     living = asyncio.create_task(live())
     async with here.leading():
         await here.wait(lambda: method in here.driver.calls)
-    here.driver.turn()
+    here.driver.set_faults()
     async with here.leading():
         await living
     assert {} == here.driver.volumes
@@ -230,7 +230,7 @@ async def test_a_plugin_that_is_gone_and_back_is_found_again(here: Cluster, tmp_
         await here.wait(lambda: bool(here.failure(data)))
         assert f"CSI plugin dirs does not answer at {tmp_path}/csi.sock" in here.failure(data)
         async with here.driver:
-            await here.wait_made(data)
+            await here.wait_created(data)
 
 
 async def test_what_the_store_does_not_take_is_written_once_it_does(here: Cluster) -> None:
@@ -246,7 +246,7 @@ async def test_what_the_store_does_not_take_is_written_once_it_does(here: Cluste
     async with here.leading():
         await here.wait(lambda: here.driver.calls.count("CreateVolume") > 1)
         disk.commit = taken  # type: ignore[method-assign]
-        await here.wait_made(data)
+        await here.wait_created(data)
 
 
 async def test_a_plugin_that_nobody_named_is_told_by_name(here: Cluster) -> None:

@@ -11,8 +11,8 @@ from swarmd.security.identity import WORKER, Caller
 from swarmd.store import Select, Store, WriteTx
 from tests.fakes.clock import FakeClock
 from tests.support import builders
-from workers.manager.dispatcher.attention import no_calls_wait
 from workers.manager.dispatcher.server import Dispatcher
+from workers.manager.dispatcher.serving_clock import no_pending_calls
 
 DOWN, READY, UNKNOWN = (
     api.NodeStatus.State.DOWN,
@@ -49,11 +49,11 @@ class Agent:
         if description:
             request.description.CopyFrom(api.NodeDescription(**description))
         self.session = self.dispatcher.Session(request, self.context)
-        message = await soon(anext(self.session))
+        message = await with_timeout(anext(self.session))
         self.session_id = message.session_id
         return message
 
-    async def beat(self) -> float:
+    async def heartbeat(self) -> float:
         request = api.HeartbeatRequest(session_id=self.session_id)
         return times.seconds((await self.dispatcher.Heartbeat(request, self.context)).period)
 
@@ -80,21 +80,26 @@ class Cluster:
     def __init__(self, store: Store, clock: FakeClock) -> None:
         self.store = store
         self.clock = clock
-        self.hear = no_calls_wait  # tests put calls here that are yet to be taken
+        self.drain_calls = no_pending_calls  # tests put calls here that are yet to be taken
         self.work: asyncio.Task[None] | None = None
         self.make_dispatcher()
 
-    def make_dispatcher(self, reached_port: int = 0) -> None:
+    def make_dispatcher(self, wildcard_port: int = 0) -> None:
         async def hear() -> None:
-            await self.hear()
+            await self.drain_calls()
 
         self.dispatcher = Dispatcher(
-            self.store, self.clock, Random(0), "manager", reached_port=reached_port, hear=hear
+            self.store,
+            self.clock,
+            Random(0),
+            "manager",
+            wildcard_port=wildcard_port,
+            drain_calls=hear,
         )
 
     async def start(self) -> None:
         self.work = asyncio.create_task(self.dispatcher.run())
-        await soon(self.dispatcher.wait_running())
+        await with_timeout(self.dispatcher.wait_running())
 
     async def stop(self) -> None:
         if self.work is not None:
@@ -137,12 +142,12 @@ class Cluster:
                 while not condition():
                     await watcher.next()
 
-    async def pass_time(self, seconds: float) -> None:
+    async def advance(self, seconds: float) -> None:
         """Let it pass in small steps, so that what is due happens in order."""
-        await turn()  # whoever is about to sleep does so at the old time
+        await run_pending()  # whoever is about to sleep does so at the old time
         for _ in range(round(seconds)):
             self.clock.advance(seconds=1)
-            await turn()
+            await run_pending()
 
     async def agent(self, name: str = "n1", *, state: int = UNKNOWN) -> Agent:
         """An agent of a node that is in the store."""
@@ -153,12 +158,12 @@ class Cluster:
         return Agent(self.dispatcher, name)
 
 
-async def soon(awaitable: Any) -> Any:
+async def with_timeout(awaitable: Any) -> Any:
     async with asyncio.timeout(60):
         return await awaitable
 
 
-async def turn() -> None:
+async def run_pending() -> None:
     for _ in range(20):
         await asyncio.sleep(0)
 
@@ -167,7 +172,7 @@ def assigned(node_id: str = "n1", *, state: int = ASSIGNED, **fields: Any) -> ap
     return builders.task(state=api.TaskState.ValueType(state), node_id=node_id, **fields)
 
 
-def told_tasks(message: api.AssignmentsMessage) -> set[str]:
+def sent_task_ids(message: api.AssignmentsMessage) -> set[str]:
     return {change.assignment.task.id for change in message.changes}
 
 

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from swarmd import api
 from tests.support import builders
-from workers.manager.dispatcher.assignments import AssignmentSet, is_news
+from workers.manager.dispatcher.assignments import AssignmentSet, affects_agent
 
 ASSIGNED, RUNNING, COMPLETE = (
     api.TaskState.ASSIGNED,
@@ -114,13 +114,13 @@ def test_new_status_alone_is_not_told_and_a_new_goal_is() -> None:
 def test_news_is_what_changes_the_assignments() -> None:
     pending, assigned = task("t", state=api.TaskState.PENDING), task("t")
     running, ended = task("t", state=RUNNING), task("t", state=COMPLETE)
-    assert is_news(pending, assigned)
-    assert not is_news(assigned, running)
-    assert is_news(running, ended)
+    assert affects_agent(pending, assigned)
+    assert not affects_agent(assigned, running)
+    assert affects_agent(running, ended)
     other = builders.task()
     other.CopyFrom(running)
     other.endpoint.ports.add(published_port=80)
-    assert is_news(running, other)
+    assert affects_agent(running, other)
 
 
 TASKS = st.builds(

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from workers.manager.dispatcher.concurrency import A_PASS, ConcurrencyLimit
+from workers.manager.dispatcher.concurrency import MAX_PER_ITERATION, ConcurrencyLimit
 
 
 async def test_no_more_than_a_few_work_in_one_pass_of_the_loop() -> None:
@@ -14,12 +14,12 @@ async def test_no_more_than_a_few_work_in_one_pass_of_the_loop() -> None:
             done += 1
 
     async with asyncio.TaskGroup() as group:
-        for _ in range(10 * A_PASS):
+        for _ in range(10 * MAX_PER_ITERATION):
             group.create_task(work())
         before = 0
-        while done < 10 * A_PASS:
+        while done < 10 * MAX_PER_ITERATION:
             await asyncio.sleep(0)
-            assert done - before <= A_PASS
+            assert done - before <= MAX_PER_ITERATION
             before = done
 
 

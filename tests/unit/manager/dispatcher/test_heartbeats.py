@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.fakes.clock import FakeClock
-from workers.manager.dispatcher.heartbeats import Deadlines, jittered
+from workers.manager.dispatcher.heartbeats import Deadlines, add_jitter
 
 
 async def due_after(deadlines: Deadlines, clock: FakeClock, seconds: float) -> list[str]:
@@ -110,7 +110,7 @@ def test_each_key_is_due_at_its_last_time_and_once(steps) -> None:
 
 @given(period=st.floats(0.1, 60), seed=st.integers(0, 99))
 def test_jitter_is_half_a_second_at_most_and_keeps_the_period_positive(period, seed) -> None:
-    got = jittered(period, Random(seed), now=seed / 7)
+    got = add_jitter(period, Random(seed), now=seed / 7)
     assert abs(got - period) <= 0.5
     assert got > 0
 
@@ -118,5 +118,5 @@ def test_jitter_is_half_a_second_at_most_and_keeps_the_period_positive(period, s
 def test_heartbeats_of_many_nodes_arrive_in_a_few_batches() -> None:
     random = Random(1)
     moments = [random.uniform(0, 1) for _ in range(1000)]
-    arrivals = {round(now + jittered(5, random, now), 6) for now in moments}
+    arrivals = {round(now + add_jitter(5, random, now), 6) for now in moments}
     assert 15 <= len(arrivals) <= 20

@@ -19,8 +19,8 @@ from tests.unit.manager.dispatcher.agents import (
     RUNNING,
     Cluster,
     assigned,
-    soon,
-    turn,
+    run_pending,
+    with_timeout,
 )
 
 
@@ -63,7 +63,7 @@ async def test_foreign_task_refuses_the_whole_batch(cluster: Cluster) -> None:
     await cluster.create("tasks", own, foreign)
     with pytest.raises(PermissionDeniedError, match="not assigned this node"):
         await agent.report((own, RUNNING), (foreign, RUNNING))
-    await turn()
+    await run_pending()
     assert ASSIGNED == cluster.task(own).status.state
 
 
@@ -171,10 +171,10 @@ async def test_a_report_that_the_store_refuses_is_written_once_it_takes_it() -> 
         disk.full = True
         await agent.report((first, api.TaskState.PREPARING), (second, RUNNING))
         await clock.wait_sleepers()
-        await turn()
+        await run_pending()
         await agent.report((first, RUNNING))  # later than what waits, and what waits stays
         disk.full = False
-        await cluster.pass_time(10)
+        await cluster.advance(10)
         await cluster.wait(lambda: cluster.task(first).status.state == RUNNING)
         assert RUNNING == cluster.task(second).status.state
         await cluster.stop()
@@ -192,7 +192,7 @@ async def test_unpublished_volume_waits_to_be_unpublished(cluster: Cluster) -> N
     request.updates.add(id=volume.id, unpublished=True)
     await cluster.dispatcher.UpdateVolumeStatus(request, agent.context)
     for _ in range(5):
-        await turn()
+        await run_pending()
     found = cluster.store.view().volumes.get(volume.id)
     assert found is not None
     states = [each.state for each in found.publish_status]
@@ -209,15 +209,15 @@ async def test_registering_again_with_nothing_new_writes_nothing(cluster: Cluste
 
 async def test_many_nodes_register_at_once(cluster: Cluster) -> None:
     agents = [await cluster.agent(f"node-{number}") for number in range(200)]
-    await soon(asyncio.gather(*(agent.register() for agent in agents)))
+    await with_timeout(asyncio.gather(*(agent.register() for agent in agents)))
     assert all(READY == node.status.state for node in cluster.store.view().nodes.find())
 
 
 async def test_a_heartbeat_says_how_the_node_fares(cluster):
     agent = await cluster.agent()
     await agent.register()
-    agent.context.metadata = (vitals.said(Vitals(35, 1 << 30, 7, 8)),)
-    await agent.beat()
+    agent.context.metadata = (vitals.to_metadata(Vitals(35, 1 << 30, 7, 8)),)
+    await agent.heartbeat()
     assert {"n1": Vitals(35, 1 << 30, 7, 8)} == cluster.dispatcher.vitals()
 
 
@@ -229,5 +229,5 @@ async def test_nonsense_about_that_counts_as_nothing(cluster, text):
     agent = await cluster.agent()
     await agent.register()
     agent.context.metadata = (("swarmd-vitals", text),)
-    await agent.beat()
+    await agent.heartbeat()
     assert {} == cluster.dispatcher.vitals()

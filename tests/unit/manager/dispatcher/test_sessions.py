@@ -108,10 +108,10 @@ class Hosts:
 
     def come(self, host: str) -> str:
         """Register, and use the session; or where the node runs, for a copy of it."""
-        first = self.sessions.at_home("n1", self.have.get(host, ""), host)
+        first = self.sessions.find_original("n1", self.have.get(host, ""), host)
         if not first:
             self.have[host] = self.sessions.register("n1", host)
-            self.sessions.hear("n1")
+            self.sessions.touch("n1")
         return first
 
 
@@ -142,7 +142,7 @@ def test_a_node_whose_address_changes_is_no_copy(sessions: Sessions, clock: Fake
     hosts.come("10.0.0.1")
     for host in ("10.0.0.2", "10.0.0.1", "10.0.0.3"):
         session = hosts.have["10.0.0.1"]  # one agent, whichever way it comes
-        assert not sessions.at_home("n1", session, host)
+        assert not sessions.find_original("n1", session, host)
         sessions.resume("n1", host)
         clock.advance(seconds=1)
 

@@ -2,7 +2,7 @@
 
 from swarmd import api
 from tests.support import builders
-from tests.unit.manager.dispatcher.agents import Agent, Cluster, soon, turn
+from tests.unit.manager.dispatcher.agents import Agent, Cluster, run_pending, with_timeout
 
 State = api.VolumePublishStatus.State
 Action = api.AssignmentChange.AssignmentAction
@@ -57,22 +57,22 @@ async def test_a_volume_is_sent_once_it_is_published_and_taken_back_with_all_of_
     await cluster.create("secrets", secret)
     await cluster.create("volumes", data)
     stream = agent.assignments()
-    assert [] == told(await soon(anext(stream)))
+    assert [] == told(await with_timeout(anext(stream)))
     cluster.clock.advance(seconds=1)
     await move(cluster, data, State.PUBLISHED)
-    message = await soon(anext(stream))
+    message = await with_timeout(anext(stream))
     assert ["+secret", "+volume"] == sorted(told(message))
     assigned = next(x.assignment.volume for x in message.changes if x.assignment.volume.id)
     assert (data.id, "disk", "d") == (assigned.id, assigned.volume_id, assigned.driver.name)
     assert {"made": "yes"} == dict(assigned.volume_context)
     cluster.clock.advance(seconds=1)
     await move(cluster, data, State.PENDING_NODE_UNPUBLISH)
-    message = await soon(anext(stream))
+    message = await with_timeout(anext(stream))
     assert ["-volume"] == told(message)
     assert "disk" == message.changes[0].assignment.volume.volume_id
     cluster.clock.advance(seconds=1)
     await move(cluster, data, State.PENDING_UNPUBLISH)
-    assert ["-secret"] == told(await soon(anext(stream)))
+    assert ["-secret"] == told(await with_timeout(anext(stream)))
 
 
 async def test_a_new_stream_says_what_is_published_and_what_is_to_go(cluster: Cluster) -> None:
@@ -80,7 +80,7 @@ async def test_a_new_stream_says_what_is_published_and_what_is_to_go(cluster: Cl
     here, going = volume(n1=State.PUBLISHED), volume(n1=State.PENDING_NODE_UNPUBLISH)
     gone, far = volume(n1=State.PENDING_UNPUBLISH), volume(n2=State.PUBLISHED)
     await cluster.create("volumes", here, going, gone, far)
-    message = await soon(anext(agent.assignments()))
+    message = await with_timeout(anext(agent.assignments()))
     assert ["+volume", "-volume"] == told(message)
     assert [here.id, going.id] == [each.assignment.volume.id for each in message.changes]
     assert "n1" == message.changes[0].assignment.volume.publish_context["on"]
@@ -90,10 +90,10 @@ async def test_a_volume_removed_by_force_is_taken_back(cluster: Cluster) -> None
     agent, data = await registered(cluster), volume(n1=State.PUBLISHED)
     await cluster.create("volumes", data)
     stream = agent.assignments()
-    assert ["+volume"] == told(await soon(anext(stream)))
+    assert ["+volume"] == told(await with_timeout(anext(stream)))
     cluster.clock.advance(seconds=1)
     await cluster.change(lambda tx: tx.volumes.delete(data.id))
-    assert ["-volume"] == told(await soon(anext(stream)))
+    assert ["-volume"] == told(await with_timeout(anext(stream)))
 
 
 async def test_what_changes_for_other_nodes_is_not_told(cluster: Cluster) -> None:
@@ -101,11 +101,11 @@ async def test_what_changes_for_other_nodes_is_not_told(cluster: Cluster) -> Non
     other = volume(n1=State.PENDING_PUBLISH)
     await cluster.create("volumes", data, other)
     stream = agent.assignments()
-    assert ["+volume"] == told(await soon(anext(stream)))
+    assert ["+volume"] == told(await with_timeout(anext(stream)))
     cluster.clock.advance(seconds=1)
     await move(cluster, data, State.PUBLISHED, on="n2")
     await move(cluster, other, State.PUBLISHED)
-    message = await soon(anext(stream))
+    message = await with_timeout(anext(stream))
     assert [other.id] == [each.assignment.volume.id for each in message.changes]
 
 
@@ -125,6 +125,6 @@ async def test_a_late_word_on_an_earlier_round_changes_nothing(cluster: Cluster)
         return found.publish_status[0].state
 
     for _ in range(5):
-        await turn()
+        await run_pending()
     assert State.PENDING_UNPUBLISH == state(probe)
     assert State.PUBLISHED == state(data)

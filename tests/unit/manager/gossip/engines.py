@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
-from workers.manager.gossip.messages import Members, read
+from workers.manager.gossip.messages import Members, parse_members
 
 ALIVE, DEAD = 0, 2
 
@@ -104,14 +104,14 @@ def address_of(host: str) -> bytes:
 class Engine:
     """At one address, under one name; `knows` is its list, with itself in it."""
 
-    def __init__(self, host: str, life: int = 1) -> None:
-        self.name = f"{host}-{life}"
-        self.knows = {self.name: address_of(host)}
+    def __init__(self, host: str, generation: int = 1) -> None:
+        self.name = f"{host}-{generation}"
+        self.members = {self.name: address_of(host)}
 
-    def hear(self, told: bytes) -> Members:
+    def push_pull(self, told: bytes) -> Members:
         """Its list as it was, while it adds what it is told."""
-        answer = read(members(self.knows))
-        for name in read(told).names:
+        answer = parse_members(members(self.members))
+        for name in parse_members(told).names:
             found = name.decode()
-            self.knows[found] = address_of(found.rpartition("-")[0])
+            self.members[found] = address_of(found.rpartition("-")[0])
         return answer

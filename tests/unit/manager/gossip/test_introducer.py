@@ -11,9 +11,9 @@ from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
 from tests.support import builders
 from tests.unit.manager.gossip.engines import Engine
-from workers.manager.gossip.introducer import Introducer, engine_at
-from workers.manager.gossip.messages import ring
-from workers.manager.key_manager import first_keys, newest, rotate
+from workers.manager.gossip.introducer import Introducer, engine_address
+from workers.manager.gossip.messages import keyring
+from workers.manager.key_manager import initial_keys, latest_lamport_time, rotate
 
 READY, DOWN = api.NodeStatus.State.READY, api.NodeStatus.State.DOWN
 
@@ -40,7 +40,7 @@ class World:
         self.keys = list(keys)
         if host not in self.engines:
             raise ConnectionRefusedError("refused")
-        return self.engines[host].hear(message)
+        return self.engines[host].push_pull(message)
 
     async def add(self, kind: str, *objects) -> None:
         await self.store.update(lambda tx: [getattr(tx, kind).create(one) for one in objects])
@@ -64,7 +64,7 @@ class World:
 async def world():
     made = World()
     async with made.store:
-        await made.add("clusters", builders.cluster(network_bootstrap_keys=first_keys(Random(1))))
+        await made.add("clusters", builders.cluster(network_bootstrap_keys=initial_keys(Random(1))))
         introducer = Introducer(made.store, made.clock, Random(1), made.exchange)
         running = asyncio.create_task(introducer.run())
         await made.settle()
@@ -96,8 +96,8 @@ async def test_the_keys_are_those_of_now(world):
     await world.settle()
     cluster = world.store.view().clusters.find()[0]
     before = list(cluster.network_bootstrap_keys)
-    assert ring(before) == world.keys
-    after = rotate(before, newest(before), Random(2))
+    assert keyring(before) == world.keys
+    after = rotate(before, latest_lamport_time(before), Random(2))
 
     def change(tx):
         own = tx.clusters.copy(cluster.id)
@@ -107,7 +107,7 @@ async def test_the_keys_are_those_of_now(world):
 
     await world.store.update(change)
     await world.pass_time(20)
-    assert ring(after) == world.keys
+    assert keyring(after) == world.keys
 
 
 async def test_an_engine_that_never_answers_is_named_once_and_holds_up_nobody(world, caplog):
@@ -134,4 +134,4 @@ async def test_an_engine_that_never_answers_is_named_once_and_holds_up_nobody(wo
     ],
 )
 def test_who_is_an_engine_to_be_introduced(address, state, plugin, host):
-    assert host == engine_at(engine_node(address, state, plugin))
+    assert host == engine_address(engine_node(address, state, plugin))

@@ -23,7 +23,7 @@ _Availability = api.NodeSpec.Availability
 class Written(Cluster):
     """A cluster whose leader keeps a journal."""
 
-    async def lead(self) -> None:
+    async def start_leader(self) -> None:
         await super().lead()
         self._journal = asyncio.create_task(Journal(self.store, self.clock, Random(7)).run())
         await self.settle()
@@ -53,7 +53,7 @@ def service(replicas: int | None = 2, **policy):
 @asynccontextmanager
 async def cluster_of(web: api.Service, *nodes: api.Node) -> AsyncIterator[Written]:
     async with Written() as cluster:
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.create(*(nodes or [builders.node()]))
         await cluster.create(web)
         await cluster.advance(1)
@@ -91,7 +91,7 @@ async def test_a_restart_says_how_the_task_ended_and_who_follows(web):
         await cluster.change(failed, _failed(3))
         told = await cluster.told(task_id=failed.id)
         assert "1 restarted: failed: exit code 3" in told
-        successor = next(task for task in cluster.wanted(web) if task.slot == failed.slot)
+        successor = next(task for task in cluster.desired(web) if task.slot == failed.slot)
         assert "1 restarted: failed: exit code 3" in await cluster.told(task_id=successor.id)
 
 
@@ -169,7 +169,7 @@ async def test_a_held_service_says_so_when_tried_and_when_released():
 async def test_a_new_manager_knows_what_the_old_one_wrote(web):
     async with cluster_of(web) as cluster:
         before = await cluster.told(service_id=web.id)
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.change(cluster.running(web)[0], _failed(3))
         after = await cluster.told(service_id=web.id)
         assert before == after[: len(before)]
@@ -198,7 +198,7 @@ async def test_a_watcher_sees_entries_as_they_are_written_each_once(web):
 async def test_a_placement_says_what_the_scheduler_said_of_it():
     web = service(1)
     async with Written(agent=False) as cluster:
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.create(web)
         await cluster.settle()
         (task,) = cluster.tasks(web)
@@ -210,7 +210,7 @@ async def test_a_placement_says_what_the_scheduler_said_of_it():
 async def test_ten_thousand_alike_decisions_are_few_entries():
     web = service(10_000)
     async with Written(agent=False) as cluster:
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.create(web)
         await cluster.advance(1)
         pages = cluster.store.view().journal.find()

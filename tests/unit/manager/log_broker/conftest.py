@@ -6,13 +6,13 @@ import pytest
 
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.unit.manager.log_broker.conversation import Conversation
+from tests.unit.manager.log_broker.helpers import BrokerHarness
 
 
 @pytest.fixture
-async def talk() -> AsyncIterator[Conversation]:
+async def talk() -> AsyncIterator[BrokerHarness]:
     clock = FakeClock()
     async with Store(MemoryBackend(), clock) as store:
-        conversation = Conversation(store, clock)
+        conversation = BrokerHarness(store, clock)
         yield conversation
-        await conversation.end()
+        await conversation.close()

@@ -11,14 +11,14 @@ from swarmd import api
 from swarmd.api import services, tasks, times
 from swarmd.store import MemoryBackend, Store, WriteTx, by
 from tests.fakes.clock import FakeClock
-from tests.support import builders, stored
+from tests.support import builders, store_helpers
 from workers.manager.orchestrators.orchestrator import Orchestrator
 
 State = api.TaskState
 Behaviour = Callable[[api.Task], int]
 
 
-def runs(task: api.Task) -> int:
+def keep_running(task: api.Task) -> int:
     """The behaviour of a task that comes up and stays up."""
     return State.RUNNING
 
@@ -33,9 +33,9 @@ class Cluster(AbstractAsyncContextManager["Cluster"]):
     def __init__(self, *, agent: bool = True) -> None:
         self.clock = FakeClock()
         self.store = Store(MemoryBackend(), self.clock)
-        self.behaviour: Behaviour = runs
-        self.stubborn: set[str] = set()
-        self.most_running: dict[Any, int] = {}
+        self.behaviour: Behaviour = keep_running
+        self.ignores_stop: set[str] = set()
+        self.max_running: dict[Any, int] = {}
         self._agent = agent
         self._seeds = itertools.count()
         self._leader: asyncio.Task[None] | None = None
@@ -49,7 +49,7 @@ class Cluster(AbstractAsyncContextManager["Cluster"]):
         await self.stop()
         await self.store.__aexit__(None, None, None)
 
-    async def lead(self) -> None:
+    async def start_leader(self) -> None:
         """A (new) leader begins."""
         await self.stop()
         orchestrator = Orchestrator(self.store, self.clock, Random(next(self._seeds)))
@@ -63,15 +63,15 @@ class Cluster(AbstractAsyncContextManager["Cluster"]):
             await asyncio.gather(leader, return_exceptions=True)
 
     async def create(self, *objects: Any) -> None:
-        await stored.add(self.store, *objects)
+        await store_helpers.add(self.store, *objects)
 
     async def change(self, one: Any, edit: Callable[[Any], None]) -> Any:
-        changed = await stored.edit(self.store, one, edit)
+        changed = await store_helpers.edit(self.store, one, edit)
         await self.settle()
         return changed
 
     async def delete(self, one: Any) -> None:
-        await self.store.update(lambda tx: stored.table(tx, one).delete(one.id))
+        await self.store.update(lambda tx: store_helpers.table(tx, one).delete(one.id))
         await self.settle()
 
     async def report(self, task: api.Task, state: int, seconds_ago: float = 0) -> None:
@@ -126,14 +126,14 @@ class Cluster(AbstractAsyncContextManager["Cluster"]):
         found = self.store.view().tasks.find(by.service(service.id))
         return sorted(found, key=lambda task: (task.slot, task.node_id, tasks.created(task)))
 
-    def wanted(self, service: api.Service) -> list[api.Task]:
+    def desired(self, service: api.Service) -> list[api.Task]:
         return [task for task in self.tasks(service) if tasks.is_wanted_job(task)]
 
     def running(self, service: api.Service) -> list[api.Task]:
         return [task for task in self.tasks(service) if tasks.is_running(task)]
 
     def get(self, one: Any) -> Any:
-        return stored.table(self.store.view(), one).get(one.id)
+        return store_helpers.table(self.store.view(), one).get(one.id)
 
     def _fail_with_leader(self) -> None:
         if self._leader is not None and self._leader.done():
@@ -154,7 +154,7 @@ class Cluster(AbstractAsyncContextManager["Cluster"]):
         if tasks.is_terminal(task):
             return task.status.state
         if not tasks.is_wanted_job(task):
-            held = task.id in self.stubborn
+            held = task.id in self.ignores_stop
             assigned = task.status.state >= State.ASSIGNED
             return task.status.state if held or not assigned else State.SHUTDOWN
         if task.desired_state == State.READY:
@@ -181,4 +181,4 @@ class Cluster(AbstractAsyncContextManager["Cluster"]):
             key = (task.service_id, task.slot, "" if task.slot else task.node_id)
             now[key] = now.get(key, 0) + 1
         for key, count in now.items():
-            self.most_running[key] = max(count, self.most_running.get(key, 0))
+            self.max_running[key] = max(count, self.max_running.get(key, 0))

@@ -24,7 +24,7 @@ async def test_a_service_with_no_replicas_runs_by_its_labels():
     async with Cluster() as cluster:
         cluster.behaviour = lambda task: State.COMPLETE
         await cluster.create(backup := of_cronjob())
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.advance(39)
         assert [] == cluster.tasks(backup)
         await cluster.advance(1)
@@ -36,7 +36,7 @@ async def test_a_service_with_no_replicas_runs_by_its_labels():
 async def test_as_many_replicas_run_as_its_label_says():
     async with Cluster() as cluster:
         await cluster.create(backup := of_cronjob("14 22 * * *", replicas="3"))
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.advance(MINUTE)
         assert 3 == len(cluster.running(backup))
 
@@ -45,7 +45,7 @@ async def test_as_many_replicas_run_as_its_label_says():
 async def test_what_runs_still_is_replaced_unless_it_is_to_be_skipped(skips, expected):
     async with Cluster() as cluster:
         await cluster.create(backup := of_cronjob(skip_running=skips))
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.advance(3 * MINUTE)
         assert expected == runs(cluster, backup)
         (at_work,) = cluster.running(backup)
@@ -57,13 +57,13 @@ async def test_a_new_leader_neither_doubles_a_run_nor_makes_up_for_old_ones():
     async with Cluster() as cluster:
         cluster.behaviour = lambda task: State.COMPLETE
         await cluster.create(backup := of_cronjob())
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.advance(MINUTE)
-        await cluster.lead()
+        await cluster.start_leader()
         assert 1 == runs(cluster, backup)
         await cluster.stop()
         await cluster.advance(600)
-        await cluster.lead()
+        await cluster.start_leader()
         assert 2 == runs(cluster, backup)  # the one that was due within the last minute
 
 
@@ -75,6 +75,6 @@ async def test_where_swarm_cronjob_runs_itself_ours_stands_back(replicas, expect
             "docker.io/crazymax/swarm-cronjob:latest@sha256:" + "0" * 64
         )
         await cluster.create(itself, backup := of_cronjob())
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.advance(MINUTE)
         assert expected == runs(cluster, backup)

@@ -37,7 +37,7 @@ def behaves(**states):
 async def test_a_task_waits_prepared_until_its_dependency_is_so_far(condition, at_first, then):
     async with Cluster() as cluster:
         cluster.behaviour = behaves(db=at_first)
-        await cluster.lead()
+        await cluster.start_leader()
         db = job("db") if condition == "completed" else service("db")
         await cluster.create(db, web := service("web", on=f"db={condition}", replicas=2))
         await cluster.advance(60)
@@ -51,20 +51,20 @@ async def test_a_new_leader_waits_on_and_then_goes_on():
     async with Cluster() as cluster:
         cluster.behaviour = behaves(db=State.STARTING)
         await cluster.create(service("db"), web := service("web", on="db=healthy"))
-        await cluster.lead()
-        await cluster.lead()
+        await cluster.start_leader()
+        await cluster.start_leader()
         assert [] == cluster.running(web)
         await cluster.stop()
         cluster.behaviour = behaves()
         await cluster.settle()
-        await cluster.lead()
+        await cluster.start_leader()
         assert 1 == len(cluster.running(web))
 
 
 async def test_failed_dependency_neither_stops_a_task_nor_blocks_its_restart():
     async with Cluster() as cluster:
         await cluster.create(db := service("db"), web := service("web", on="db=healthy"))
-        await cluster.lead()
+        await cluster.start_leader()
         (first,) = cluster.running(web)
         cluster.behaviour = behaves(db=State.STARTING)
         await cluster.report(cluster.running(db)[0], State.FAILED)
@@ -79,7 +79,7 @@ async def test_a_dependency_that_is_removed_or_has_no_replicas_holds_nobody(gone
     async with Cluster() as cluster:
         cluster.behaviour = behaves(db=State.STARTING)
         await cluster.create(db := service("db"), web := service("web", on="db=healthy"))
-        await cluster.lead()
+        await cluster.start_leader()
         assert [] == cluster.running(web)
         if gone:
             await cluster.delete(db)
@@ -94,7 +94,7 @@ async def test_an_update_goes_to_dependencies_first_and_old_tasks_run_meanwhile(
         await cluster.create(
             migrate := job("migrate"), web := service("web", on="migrate=completed")
         )
-        await cluster.lead()
+        await cluster.start_leader()
         (old,) = cluster.running(web)
         cluster.behaviour = behaves()
 
@@ -115,7 +115,7 @@ async def test_a_task_starts_when_its_service_depends_on_nobody_any_more():
     async with Cluster() as cluster:
         web = builders.service("web", labels={"swarmd.depends-on": "db=completed"})
         await cluster.create(builders.service("db"), web)
-        await cluster.lead()
+        await cluster.start_leader()
         assert [] == cluster.running(web)
         await cluster.change(web, lambda own: own.spec.annotations.labels.clear())
         assert 1 == len(cluster.running(web))

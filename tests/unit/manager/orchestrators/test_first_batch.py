@@ -48,7 +48,7 @@ async def test_a_new_leader_watches_the_first_task_no_longer_than_was_left():
         await begin(cluster, web := unspoken(3))
         await cluster.update(web, image("new"))
         await cluster.advance(3)
-        await cluster.lead()
+        await cluster.start_leader()
         assert 1 == images(cluster.running(web)).count("new")
         await cluster.advance(2.1)
         assert ["new"] * 3 == images(cluster.running(web))

@@ -5,7 +5,7 @@ from swarmd.api import times
 from tests.support import builders
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from workers.manager.orchestrators import new_task
-from workers.manager.orchestrators.global_services import succeed
+from workers.manager.orchestrators.global_services import add_unless_replaced
 
 Availability = api.NodeSpec.Availability
 NodeState = api.NodeStatus.State
@@ -74,14 +74,14 @@ async def test_constraints_that_change_move_the_tasks():
             web, lambda spec: spec.task.placement.constraints.append("node.labels.zone==a")
         )
         assert ["a"] == places(cluster.running(web))
-        assert ["a"] == places(cluster.wanted(web))
+        assert ["a"] == places(cluster.desired(web))
 
 
 async def test_a_drained_node_loses_its_task_and_gets_it_back():
     async with Cluster() as cluster:
         await begin(cluster, node := builders.node(id="a"), web := builders.service(replicas=None))
         await cluster.change(node, availability(Availability.DRAIN))
-        assert [] == cluster.wanted(web)
+        assert [] == cluster.desired(web)
         assert [State.SHUTDOWN] == [task.status.state for task in cluster.tasks(web)]
         await cluster.change(node, availability(Availability.ACTIVE))
         assert ["a"] == places(cluster.running(web))
@@ -90,13 +90,13 @@ async def test_a_drained_node_loses_its_task_and_gets_it_back():
 async def test_a_node_that_is_active_again_waits_for_the_task_that_stops_there_still():
     async with Cluster() as cluster:
         await begin(cluster, node := builders.node(id="a"), web := builders.service(replicas=None))
-        cluster.stubborn.add(cluster.running(web)[0].id)
+        cluster.ignores_stop.add(cluster.running(web)[0].id)
         await cluster.change(node, availability(Availability.DRAIN))
         await cluster.change(node, availability(Availability.ACTIVE))
-        assert [State.READY] == [task.desired_state for task in cluster.wanted(web)]
-        cluster.stubborn.clear()
+        assert [State.READY] == [task.desired_state for task in cluster.desired(web)]
+        cluster.ignores_stop.clear()
         await cluster.settle()
-        assert cluster.wanted(web) == cluster.running(web)
+        assert cluster.desired(web) == cluster.running(web)
 
 
 async def test_a_lost_nodes_task_is_shut_down_and_made_anew_when_it_is_back():
@@ -107,7 +107,7 @@ async def test_a_lost_nodes_task_is_shut_down_and_made_anew_when_it_is_back():
             web := builders.service(container_spec=NGINX, replicas=None),
         )
         await cluster.change(node, state(NodeState.DOWN))
-        assert [] == cluster.wanted(web)
+        assert [] == cluster.desired(web)
         await cluster.change(node, state(NodeState.READY))
         assert ["a"] == places(cluster.running(web))
 
@@ -120,7 +120,7 @@ async def test_a_task_that_is_never_restarted_stays_away_when_its_node_is_back()
         await begin(cluster, node := builders.node(id="a"), web)
         await cluster.change(node, state(NodeState.DOWN))
         await cluster.change(node, state(NodeState.READY))
-        assert [] == cluster.wanted(web)
+        assert [] == cluster.desired(web)
         await cluster.update(web, lambda spec: setattr(spec.task, "force_update", 1))
         assert ["a"] == places(cluster.running(web))
 
@@ -200,7 +200,7 @@ async def test_a_new_leader_shuts_down_tasks_on_nodes_that_may_not_have_them():
         there = builders.task(web, slot=0, node_id="a", state=State.RUNNING)
         nowhere = builders.task(web, slot=0, node_id="gone", state=State.RUNNING)
         await begin(cluster, web, drained, there, nowhere)
-        assert [] == cluster.wanted(web)
+        assert [] == cluster.desired(web)
 
 
 async def test_a_new_leader_leaves_one_task_on_each_node():
@@ -208,7 +208,7 @@ async def test_a_new_leader_leaves_one_task_on_each_node():
         web = builders.service(replicas=None)
         twice = [builders.task(web, slot=0, node_id="a", state=State.RUNNING) for _ in range(2)]
         await begin(cluster, web, builders.node(id="a"), *twice)
-        assert ["a"] == places(cluster.wanted(web))
+        assert ["a"] == places(cluster.desired(web))
 
 
 async def test_a_new_leader_restarts_what_failed_meanwhile():
@@ -225,9 +225,9 @@ async def test_a_node_that_changes_gets_no_second_task_beside_the_updaters():
         await begin(cluster, node := builders.node(id="a"), web := builders.service(replicas=None))
         (old,) = cluster.running(web)
         changed = await cluster.update(web, lambda spec: spec.task.container.args.append("new"))
-        (new,) = cluster.wanted(web)
+        (new,) = cluster.desired(web)
         template = new_task.template(changed, None, 0.0)
         add = partial(new_task.create, template=template, task_id="second", node_id="a")
-        change = partial(succeed, add=add, template=template, node=node, known={old.id})
+        change = partial(add_unless_replaced, add=add, template=template, node=node, known={old.id})
         assert await cluster.store.update(change) is None
-        assert [new.id] == [task.id for task in cluster.wanted(web)]
+        assert [new.id] == [task.id for task in cluster.desired(web)]

@@ -133,16 +133,16 @@ async def test_a_drained_node_keeps_a_jobs_running_task():
 async def test_a_global_job_waits_on_a_node_for_the_task_that_stops_there_still():
     async with Cluster() as cluster:
         await begin(cluster, node := builders.node(id="a"), batch := global_job())
-        cluster.stubborn.add(cluster.running(batch)[0].id)
+        cluster.ignores_stop.add(cluster.running(batch)[0].id)
         drain, active = Availability.DRAIN, Availability.ACTIVE
         await cluster.change(node, lambda own: setattr(own.spec, "availability", drain))
-        await cluster.lead()  # who looks at every job, and so at this node
+        await cluster.start_leader()  # who looks at every job, and so at this node
         await cluster.change(node, lambda own: setattr(own.spec, "availability", active))
-        await cluster.lead()
-        assert [State.READY] == [task.desired_state for task in cluster.wanted(batch)]
-        cluster.stubborn.clear()
+        await cluster.start_leader()
+        assert [State.READY] == [task.desired_state for task in cluster.desired(batch)]
+        cluster.ignores_stop.clear()
         await cluster.settle()
-        assert cluster.wanted(batch) == cluster.running(batch)
+        assert cluster.desired(batch) == cluster.running(batch)
 
 
 async def test_tasks_of_a_removed_job_are_to_be_removed():
@@ -159,7 +159,7 @@ async def test_a_new_leader_goes_on_with_a_job():
         await cluster.report(cluster.running(batch)[0], State.FAILED)
         await cluster.report(cluster.running(batch)[0], State.COMPLETE)
         cluster.behaviour = lambda task: State.COMPLETE
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.advance(60)
         assert [0, 1, 2, 3] == numbers(done(cluster, batch))
 

@@ -104,7 +104,7 @@ async def live_through(web, events):
         watching = asyncio.create_task(watch_direction(cluster.store, backward))
         await cluster.create(builders.node(id="a"), builders.node(id="b"), web)
         world = World(cluster, web)
-        await cluster.lead()
+        await cluster.start_leader()
         for event, value in events:
             await world.happen(event, value)
         await world.calm_down()
@@ -137,7 +137,7 @@ def test_a_replicated_service_ends_as_asked_for(events, order, parallelism):
     assert len(running) == len({task.slot for task in running})
     assert {asked.spec.task.container.image} >= {t.spec.container.image for t in running}
     assert [] == backward
-    assert max(cluster.most_running.values(), default=0) <= (1 if order == Order.STOP_FIRST else 2)
+    assert max(cluster.max_running.values(), default=0) <= (1 if order == Order.STOP_FIRST else 2)
 
 
 @settings(max_examples=30)
@@ -153,7 +153,7 @@ def test_a_global_service_ends_as_asked_for(events, parallelism):
 
 async def test_what_the_store_refuses_is_done_once_it_works_again():
     async with Cluster() as cluster:
-        await cluster.lead()
+        await cluster.start_leader()
         real, broken = cluster.store.batch, True
 
         async def batch(changes):
@@ -170,7 +170,7 @@ async def test_what_the_store_refuses_is_done_once_it_works_again():
 
 async def test_ten_thousand_tasks_take_no_time_to_speak_of():
     async with Cluster(agent=False) as cluster:
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.create(web := builders.service(replicas=10_000))
         await cluster.settle()
         assert 10_000 == len(cluster.tasks(web))

@@ -6,7 +6,7 @@ from swarmd import api
 from swarmd.api import breakers, services, times
 from swarmd.api.protos.governor_pb2 import ListBreakersRequest, ResumeServiceRequest
 from tests.support import builders
-from tests.unit.manager.orchestrators.cluster import Cluster, State, runs
+from tests.unit.manager.orchestrators.cluster import Cluster, State, keep_running
 from workers.manager.orchestrators import restart_governor, restarts
 from workers.manager.orchestrators.restart_api import RESUMED, GovernorApi
 from workers.manager.orchestrators.restart_breaker import State as BreakerState
@@ -28,7 +28,7 @@ def service(replicas: int | None = 3, delay: float = 1.0, **fields):
 
 async def begin(cluster: Cluster, web: api.Service) -> None:
     await cluster.create(web, *(builders.node() for _ in range(NODES)))
-    await cluster.lead()
+    await cluster.start_leader()
 
 
 def breaker(cluster: Cluster, web: api.Service):
@@ -57,7 +57,7 @@ async def test_a_service_that_dies_everywhere_is_held_and_says_why():
         held = breaker(cluster, web)
         assert BreakerState.OPEN == held.state
         assert (3, held.failures >= 5) == (held.slots, True)
-        assert [State.READY] * 3 == [task.desired_state for task in cluster.wanted(web)]
+        assert [State.READY] * 3 == [task.desired_state for task in cluster.desired(web)]
 
 
 async def test_a_start_that_was_decided_just_before_it_was_held_does_not_happen():
@@ -66,9 +66,9 @@ async def test_a_start_that_was_decided_just_before_it_was_held_does_not_happen(
         await begin(cluster, web := service())
         await until_held(cluster, web)
         await cluster.settle()
-        late = cluster.wanted(web)[0]
+        late = cluster.desired(web)[0]
         now = cluster.clock.now()
-        await cluster.store.update(lambda tx: restarts.start_unheld(tx, late.id, now))
+        await cluster.store.update(lambda tx: restarts.start_unless_held(tx, late.id, now))
         assert State.READY == cluster.get(late).desired_state
 
 
@@ -83,7 +83,7 @@ async def test_while_it_is_held_only_a_probe_starts_now_and_then():
         for _ in range(600):
             await cluster.advance(1)
             probes.add(breaker(cluster, web).probe_task_id)
-            assert sum(task.desired_state == State.RUNNING for task in cluster.wanted(web)) <= 1
+            assert sum(task.desired_state == State.RUNNING for task in cluster.desired(web)) <= 1
         assert breaker(cluster, web).times_opened in range(4, 9)
 
 
@@ -93,10 +93,10 @@ async def test_a_probe_that_runs_lets_all_of_them_go():
         web = service()
         await begin(cluster, web)
         await until_held(cluster, web)
-        cluster.behaviour = runs
+        cluster.behaviour = keep_running
         await cluster.advance(120)
         held = breaker(cluster, web)
-        assert (BreakerState.CLOSED, restart_governor.RAN_WELL) == (held.state, held.reason)
+        assert (BreakerState.CLOSED, restart_governor.RECOVERED) == (held.state, held.reason)
         assert 3 == len(cluster.running(web))
 
 
@@ -124,7 +124,7 @@ async def test_an_update_lets_it_go_and_runs_as_any_other():
         web = service()
         await begin(cluster, web)
         await until_held(cluster, web)
-        cluster.behaviour = runs
+        cluster.behaviour = keep_running
         web = await cluster.update(web, lambda spec: spec.task.container.env.append("A=1"))
         await cluster.advance(30)
         assert not is_held(cluster, web)
@@ -154,7 +154,7 @@ async def test_a_new_leader_holds_on_and_goes_on_counting():
         await begin(cluster, web)
         await until_held(cluster, web)
         before = breaker(cluster, web)
-        await cluster.lead()
+        await cluster.start_leader()
         assert before == breaker(cluster, web)
         await cluster.advance(600)
         assert breaker(cluster, web).times_opened > before.times_opened
@@ -167,7 +167,7 @@ async def test_a_change_of_leader_between_failures_does_not_hide_them():
         await begin(cluster, web)
         for _ in range(100):
             await cluster.advance(1)
-            await cluster.lead()
+            await cluster.start_leader()
         assert is_held(cluster, web)
 
 
@@ -178,7 +178,7 @@ async def test_resuming_starts_what_waits_at_once():
         await begin(cluster, web)
         await until_held(cluster, web)
         await cluster.settle()
-        cluster.behaviour = runs
+        cluster.behaviour = keep_running
         governor = GovernorApi(cluster.store, cluster.clock)
         listed = await governor.ListBreakers(ListBreakersRequest(), None)
         assert [web.id] == [one.id for one in listed.breakers]
@@ -198,9 +198,9 @@ async def test_tasks_that_are_added_while_it_is_held_wait_as_well():
         await begin(cluster, web)
         await until_held(cluster, web)
         await cluster.settle()
-        gone = cluster.wanted(web)[0]
+        gone = cluster.desired(web)[0]
         await cluster.delete(gone)
-        assert [State.READY] * 3 == [task.desired_state for task in cluster.wanted(web)]
+        assert [State.READY] * 3 == [task.desired_state for task in cluster.desired(web)]
 
 
 async def test_a_probe_that_is_taken_away_is_followed_by_another():
@@ -236,7 +236,7 @@ async def test_breaker_closes_after_the_clock_is_set_back(state):
         cluster.behaviour = dies
         await begin(cluster, web := service())
         await until_held(cluster, web)
-        cluster.behaviour = runs
+        cluster.behaviour = keep_running
         while breaker(cluster, web).state != state:
             await cluster.advance(1)
         cluster.clock.set(seconds=-3600)

@@ -43,7 +43,7 @@ def job():
 
 def restarted(web, state, slot=()):
     task = ended(web, state)
-    return restart_policy.is_restarted(task, [*slot, task])
+    return restart_policy.should_restart(task, [*slot, task])
 
 
 def test_without_a_policy_any_end_is_restarted():
@@ -69,17 +69,17 @@ def test_a_jobs_completed_task_is_never_restarted():
 def test_attempts_are_counted_from_the_slots_first_task():
     web = service(condition=Condition.ANY, max_attempts=2)
     fresh, second = ended(web), ended(web, restart=Restart(2, 0, 0))
-    assert restart_policy.is_restarted(fresh, [fresh])
-    assert not restart_policy.is_restarted(second, [fresh, second])
+    assert restart_policy.should_restart(fresh, [fresh])
+    assert not restart_policy.should_restart(second, [fresh, second])
 
 
 def test_only_restarts_in_the_window_count():
     web = service(condition=Condition.ANY, max_attempts=1, window=times.duration(30))
     old = ended(web, created=100, restart=Restart(1, 0, 0))
     new = ended(web, created=200, restart=Restart(2, 0, 0), after=100)
-    assert restart_policy.is_restarted(new, [old, new])
+    assert restart_policy.should_restart(new, [old, new])
     soon = ended(web, created=200, restart=Restart(2, 0, 0), after=10)
-    assert not restart_policy.is_restarted(soon, [old, soon])
+    assert not restart_policy.should_restart(soon, [old, soon])
 
 
 def test_a_new_version_begins_to_count_anew():
@@ -93,9 +93,9 @@ def test_a_new_version_begins_to_count_anew():
 def test_a_replacement_tells_how_it_came_to_be():
     task = builders.task()
     restart_policy.mark(task, Restart(4, 4, 20.25))
-    assert Restart(4, 4, 20.25) == restart_policy.of(task)
+    assert Restart(4, 4, 20.25) == restart_policy.read_restart(task)
     assert "created: restart 4 in 20 s (crash-looping)" == task.status.message
-    assert Restart() == restart_policy.of(builders.task())
+    assert Restart() == restart_policy.read_restart(builders.task())
 
 
 def test_an_ordinary_restart_is_no_news():
@@ -124,16 +124,16 @@ def test_what_ran_well_or_completed_was_no_failure():
 def test_who_died_with_its_host_is_no_nearer_to_a_crash_loop():
     web, loop = service(), Restart(4, 1, 5)
     task = ended(web, restart=loop)
-    task.status.err = tasks.gone(task.id)
+    task.status.err = tasks.engine_lost_message(task.id)
     assert Restart(4, 1, 5) == restart_policy.next_restart(task, web, None, Random(0))
 
 
 def test_who_died_with_its_engine_is_started_again_after_the_last_attempt():
     web = service(condition=Condition.ON_FAILURE, max_attempts=2)
     task = ended(web, restart=Restart(2, 0, 0))
-    assert not restart_policy.is_restarted(task, [task])
-    task.status.err = tasks.gone(task.id, "Docker Engine")
-    assert restart_policy.is_restarted(task, [task])
+    assert not restart_policy.should_restart(task, [task])
+    task.status.err = tasks.engine_lost_message(task.id, "Docker Engine")
+    assert restart_policy.should_restart(task, [task])
     assert 2 == restart_policy.next_restart(task, web, None, Random(0)).attempt
 
 
@@ -180,18 +180,18 @@ def test_a_crash_loop_slows_down_step_by_step(seed):
 
 
 def test_a_slot_without_tasks_lacks_one():
-    assert [] == restart_policy.filling([], service())
+    assert [] == restart_policy.occupants([], service())
 
 
 def test_what_is_to_be_removed_fills_nothing():
     web = service(condition=Condition.NONE)
     going = builders.task(web, state=State.RUNNING, desired_state=State.REMOVE)
-    assert [] == restart_policy.filling([going], web)
+    assert [] == restart_policy.occupants([going], web)
 
 
 def test_what_ended_for_good_fills_its_slot_but_not_in_a_rollback():
     web = service(condition=Condition.NONE)
     task = builders.task(web, state=State.FAILED, desired_state=State.SHUTDOWN)
-    assert [task] == restart_policy.filling([task], web)
+    assert [task] == restart_policy.occupants([task], web)
     web.update_status.state = api.UpdateStatus.UpdateState.ROLLBACK_STARTED
-    assert [] == restart_policy.filling([task], web)
+    assert [] == restart_policy.occupants([task], web)

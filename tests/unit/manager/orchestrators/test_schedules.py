@@ -66,7 +66,7 @@ async def test_a_run_is_at_work_until_each_of_its_tasks_has_ended():
         assert "run 1 began by its schedule" == said(cluster, backup)
         first, second = cluster.running(backup)
         await cluster.report(first, State.COMPLETE)
-        assert runs.is_at_work(cluster.get(backup))
+        assert runs.is_running(cluster.get(backup))
         await cluster.advance(5)
         await cluster.report(second, State.COMPLETE)
         assert "run 1 completed after 25s" == said(cluster, backup)
@@ -101,7 +101,7 @@ async def test_a_failed_run_has_its_command_run_once_where_it_failed():
             *after.spec.container.args,
         ]
         assert f"SWARMD_FAILURE={said(cluster, backup)}" in after.spec.container.env
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.report(after, State.FAILED)
         await cluster.advance(MINUTE)
         assert 2 == len(cluster.tasks(backup))  # not restarted, and not run again
@@ -117,7 +117,7 @@ async def test_a_command_after_a_failure_that_hangs_gives_way_to_the_next():
         for _ in range(3):
             await cluster.advance(MINUTE)
             run = number(cluster, backup)
-            mine = [one for one in cluster.running(backup) if not runs.is_aftermath(one)]
+            mine = [one for one in cluster.running(backup) if not runs.is_failure_hook(one)]
             assert [run] == [one.job_iteration.index for one in mine]
             await cluster.report(mine[0], State.FAILED)
         assert [3] == [one.job_iteration.index for one in cluster.running(backup)]
@@ -166,11 +166,11 @@ async def test_a_run_that_replaces_another_waits_until_that_has_stopped():
         await begin(cluster, builders.node(id="a"), backup := job(overlap="replace"))
         await cluster.advance(MINUTE)
         old = cluster.running(backup)[0]
-        cluster.stubborn.add(old.id)
+        cluster.ignores_stop.add(old.id)
         await cluster.advance(MINUTE)
         assert [1] == [task.job_iteration.index for task in cluster.running(backup)]
         assert State.SHUTDOWN == cluster.get(old).desired_state
-        cluster.stubborn.clear()
+        cluster.ignores_stop.clear()
         await cluster.settle()
         assert [2] == [task.job_iteration.index for task in cluster.running(backup)]
         assert [(1, State.SHUTDOWN), (2, State.RUNNING)] == ran(cluster, backup)
@@ -192,9 +192,9 @@ async def test_a_new_leader_neither_skips_a_run_nor_doubles_one():
         await begin(cluster, backup := job())
         await cluster.stop()
         await cluster.advance(50)  # it was due 10 s ago
-        await cluster.lead()
+        await cluster.start_leader()
         assert 1 == number(cluster, backup)
-        await cluster.lead()
+        await cluster.start_leader()
         assert 1 == number(cluster, backup)
         await cluster.advance(MINUTE)
         assert 2 == number(cluster, backup)
@@ -207,7 +207,7 @@ async def test_a_run_that_nobody_was_there_to_begin(missed, expected):
         await begin(cluster, backup := job("*/20 * * * *", missed=missed))
         await cluster.stop()
         await cluster.advance(3 * HOUR)  # nine were due
-        await cluster.lead()
+        await cluster.start_leader()
         assert expected == number(cluster, backup)
         await cluster.advance(20 * MINUTE)
         assert expected + 1 == number(cluster, backup)
@@ -217,11 +217,11 @@ async def test_a_run_in_the_middle_goes_on_under_the_next_leader():
     async with Cluster() as cluster:
         await begin(cluster, backup := job("14 22 * * *", timeout="5m"))
         await cluster.advance(MINUTE)
-        await cluster.lead()
+        await cluster.start_leader()
         assert 1 == number(cluster, backup)
         await cluster.stop()
         await cluster.report(cluster.running(backup)[0], State.COMPLETE)
-        await cluster.lead()
+        await cluster.start_leader()
         assert said(cluster, backup).startswith("run 1 completed")
 
 
@@ -241,7 +241,7 @@ async def test_a_run_moves_to_another_node_when_its_own_is_lost():
         lost = cluster.get(
             next(one for one in nodes if one.id == cluster.running(backup)[0].node_id)
         )
-        cluster.stubborn.add(cluster.running(backup)[0].id)
+        cluster.ignores_stop.add(cluster.running(backup)[0].id)
 
         def go_down(own):
             own.status.state = api.NodeStatus.State.DOWN
@@ -259,7 +259,7 @@ async def test_without_a_restart_a_run_fails_with_its_node():
     async with Cluster() as cluster:
         await begin(cluster, node := builders.node(id="a"), backup := job("14 22 * * *"))
         await cluster.advance(MINUTE)
-        cluster.stubborn.add(cluster.running(backup)[0].id)
+        cluster.ignores_stop.add(cluster.running(backup)[0].id)
         await cluster.change(
             node, lambda own: setattr(own.status, "state", api.NodeStatus.State.DOWN)
         )
@@ -340,7 +340,7 @@ async def test_a_new_leader_does_not_wait_for_the_clock_of_the_one_before():
         await begin(cluster, backup := job("*/10 * * * *"))
         await cluster.stop()
         cluster.clock.set(seconds=-24 * HOUR)
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.advance(10 * MINUTE)
         assert 1 == number(cluster, backup)
 

@@ -87,7 +87,7 @@ async def test_a_task_that_went_with_its_engine_is_no_failure_of_the_update():
 
         def gone(own):
             own.status.state = State.FAILED
-            own.status.err = tasks.gone(own.id, "Docker Engine")
+            own.status.err = tasks.engine_lost_message(own.id, "Docker Engine")
 
         await cluster.change(new, gone)
         await cluster.advance(20)
@@ -113,7 +113,7 @@ async def test_while_an_update_is_paused_a_slot_that_works_gets_no_second_task()
         web.update_status.state = Update.PAUSED
         old, new = (builders.task(web, state=State.RUNNING) for _ in range(2))
         await cluster.create(web, old, new)
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.report(new, State.FAILED)
         await cluster.advance(60)
         assert {old.id, new.id} == {one.id for one in cluster.tasks(web)}

@@ -5,7 +5,7 @@ from swarmd import api
 from swarmd.api import times
 from tests.support import builders
 from workers.manager.orchestrators import new_task
-from workers.manager.orchestrators.update_plan import MOVES, Rollout
+from workers.manager.orchestrators.update_plan import TRANSITIONS, Rollout
 
 Action = api.UpdateConfig.FailureAction
 State = api.TaskState
@@ -27,7 +27,7 @@ class Field:
         self.service.update_status.started_at.CopyFrom(times.timestamp(self.now))
 
     def rollout(self, heard_since=0.0):
-        found = Rollout(self.service, heard_since=heard_since)
+        found = Rollout(self.service, observing_since=heard_since)
         for number in self.slots:
             self.see(found, number)
         return found
@@ -73,12 +73,12 @@ class Field:
 
 
 def test_an_update_that_is_paused_or_complete_waits_for_the_user_and_none_goes_round():
-    told = {state for moves in MOVES.values() for state in moves.values()}
-    resting = {state for state in Update.values() if state not in MOVES}
+    told = {state for moves in TRANSITIONS.values() for state in moves.values()}
+    resting = {state for state in Update.values() if state not in TRANSITIONS}
     ended = {Update.COMPLETED, Update.ROLLBACK_COMPLETED}
     assert {Update.PAUSED, Update.ROLLBACK_PAUSED} | ended == resting
     assert told | {Update.UNKNOWN} == set(Update.values())
-    back = MOVES[Update.ROLLBACK_STARTED].values()
+    back = TRANSITIONS[Update.ROLLBACK_STARTED].values()
     assert {Update.ROLLBACK_STARTED, Update.UPDATING}.isdisjoint(back)
 
 
@@ -214,10 +214,10 @@ def test_a_rollout_ends_and_keeps_to_its_limits(replicas, parallelism, delay, fo
             field.see(rollout, slot[0].slot)
         assert len(field.under_way()) <= (parallelism or replicas)
         if field.under_way():
-            number = data.draw(st.sampled_from(field.under_way()))
-            field.report(number, data.draw(OUTCOMES))
+            number = data.choose_behaviour(st.sampled_from(field.under_way()))
+            field.report(number, data.choose_behaviour(OUTCOMES))
             field.see(rollout, number)
-        field.now += data.draw(st.sampled_from([0.5, 1.0, 5.0]))
+        field.now += data.choose_behaviour(st.sampled_from([0.5, 1.0, 5.0]))
     assert verdict is not None
     assert Update.COMPLETED == verdict.state
     versions = [[task.spec_version.index for task in slot] for slot in field.slots.values()]

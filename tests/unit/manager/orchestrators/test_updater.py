@@ -55,7 +55,7 @@ async def test_an_update_replaces_every_task_and_tells_of_its_progress():
         assert (Update.COMPLETED, "update completed") == (status.state, status.message)
         assert status.HasField("started_at")
         assert status.HasField("completed_at")
-        assert {1} == set(cluster.most_running.values())
+        assert {1} == set(cluster.max_running.values())
 
 
 async def test_one_slot_at_a_time_with_the_delay_between():
@@ -109,11 +109,11 @@ async def test_start_first_keeps_the_old_task_until_the_new_one_runs():
         )
         await cluster.update(web, image("new"))
         assert ["host"] == images(cluster.running(web))
-        assert ["host", "new"] == images(cluster.wanted(web))
+        assert ["host", "new"] == images(cluster.desired(web))
         cluster.behaviour = lambda task: State.RUNNING
         await cluster.settle()
         assert ["new"] == images(cluster.running(web))
-        assert ["new"] == images(cluster.wanted(web))
+        assert ["new"] == images(cluster.desired(web))
 
 
 async def test_a_slot_never_has_more_than_two_tasks_however_often_it_starts_first():
@@ -124,20 +124,20 @@ async def test_a_slot_never_has_more_than_two_tasks_however_often_it_starts_firs
         await begin(cluster, web := service(1, config(order=Order.START_FIRST)))
         await cluster.update(web, image("stuck"))
         await cluster.update(web, image("stuck too"))
-        assert ["host", "stuck too"] == images(cluster.wanted(web))
+        assert ["host", "stuck too"] == images(cluster.desired(web))
 
 
 async def test_stop_first_waits_for_the_old_task_to_stop():
     async with Cluster() as cluster:
         await cluster.create(builders.node())
         await begin(cluster, web := service(1))
-        cluster.stubborn = {cluster.running(web)[0].id}
+        cluster.ignores_stop = {cluster.running(web)[0].id}
         await cluster.update(web, image("new"))
         assert ["host"] == images(cluster.running(web))
-        cluster.stubborn = set()
+        cluster.ignores_stop = set()
         await cluster.settle()
         assert ["new"] == images(cluster.running(web))
-        assert {1} == set(cluster.most_running.values())
+        assert {1} == set(cluster.max_running.values())
 
 
 async def test_a_failure_pauses_the_update_and_names_the_task():
@@ -257,7 +257,7 @@ async def test_a_rollback_is_never_rolled_back():
     async with Cluster() as cluster:
         back = config(failure_action=Action.ROLLBACK, monitor=5)
         await begin(cluster, web := service(4, back, back))
-        cluster.behaviour = lambda task: State.FAILED if cluster.wanted(web) else State.RUNNING
+        cluster.behaviour = lambda task: State.FAILED if cluster.desired(web) else State.RUNNING
         await cluster.update(web, image("bad"))
         status = cluster.get(web).update_status
         assert Update.ROLLBACK_PAUSED == status.state
@@ -272,7 +272,7 @@ async def test_without_a_previous_spec_a_failed_update_is_paused():
         await cluster.stop()
         changed = await cluster.update(web, image("bad"))
         await cluster.change(changed, lambda own: own.ClearField("previous_spec"))
-        await cluster.lead()
+        await cluster.start_leader()
         assert Update.PAUSED == cluster.get(web).update_status.state
 
 
@@ -281,15 +281,15 @@ async def test_another_leader_goes_on_where_the_first_one_stopped():
         await begin(cluster, web := service(4, config(delay=10, monitor=3)))
         await cluster.update(web, image("new"))
         await cluster.advance(4)
-        await cluster.lead()
+        await cluster.start_leader()
         assert 1 == images(cluster.running(web)).count("new")
         await cluster.advance(6.1)
         assert 2 == images(cluster.running(web)).count("new")
-        await cluster.lead()
+        await cluster.start_leader()
         await cluster.advance(30)
         assert ["new"] * 4 == images(cluster.running(web))
         assert Update.COMPLETED == cluster.get(web).update_status.state
-        assert {1} == set(cluster.most_running.values())
+        assert {1} == set(cluster.max_running.values())
 
 
 async def test_another_leader_counts_the_failures_of_the_first():
@@ -297,7 +297,7 @@ async def test_another_leader_counts_the_failures_of_the_first():
         await begin(cluster, web := service(10, config(delay=10, max_failure_ratio=0.1)))
         cluster.behaviour = fails("bad")
         await cluster.update(web, image("bad"))
-        await cluster.lead()
+        await cluster.start_leader()
         assert Update.UPDATING == cluster.get(web).update_status.state
         await cluster.advance(10.1)
         assert Update.PAUSED == cluster.get(web).update_status.state
@@ -320,7 +320,7 @@ async def test_scaling_down_during_an_update_does_not_bring_tasks_back():
         await cluster.change(web, lambda own: setattr(own.spec.replicated, "replicas", 2))
         await cluster.advance(60)
         assert ["new", "new"] == images(cluster.running(web))
-        assert ["new", "new"] == images(cluster.wanted(web))
+        assert ["new", "new"] == images(cluster.desired(web))
 
 
 async def test_tasks_added_by_an_update_that_scales_up_do_not_hold_it_up():
@@ -381,7 +381,7 @@ async def test_a_global_service_is_updated_node_by_node():
         await cluster.advance(25)
         assert ["new"] * 3 == images(cluster.running(web))
         assert {"a", "b", "c"} == {task.node_id for task in cluster.running(web)}
-        assert {1} == set(cluster.most_running.values())
+        assert {1} == set(cluster.max_running.values())
 
 
 async def test_a_paused_node_keeps_the_old_task_until_it_is_active_again():

@@ -16,10 +16,10 @@ from swarmd.store import MemoryBackend, Store
 from swarmd.store.backend import AlwaysHeld
 from tests.fakes.clock import FakeClock
 from tests.support import builders
-from tests.support.stored import add, edit
+from tests.support.store_helpers import add, edit
 from workers.manager.quorum.addresses import AddressBook
-from workers.manager.quorum.forced import Forced
-from workers.manager.quorum.members import KeepMembers, Member
+from workers.manager.quorum.forced import ForcedClusterCleanup
+from workers.manager.quorum.members import Member, MemberReconciler
 from workers.manager.quorum.roles import RoleManager
 
 MANAGER, WORKER = api.NodeRole.MANAGER, api.NodeRole.WORKER
@@ -60,7 +60,7 @@ class NoKeys:
 class Lease(AlwaysHeld):
     given = False
 
-    def give_away(self) -> None:
+    def step_down(self) -> None:
         self.given = True
 
 
@@ -159,7 +159,7 @@ async def test_a_leader_whose_role_was_taken_by_force_gives_the_lead_away_to_ano
     own.role = own.spec.desired_role = WORKER
     async with led_by_a(own, manager("b")) as (store, clock, members, lease):
         members.names = list(names)
-        keeping = asyncio.create_task(KeepMembers(store, members, NoKeys(), "a", clock).run())
+        keeping = asyncio.create_task(MemberReconciler(store, members, NoKeys(), "a", clock).run())
         await settle()
         assert given == lease.given
         keeping.cancel()
@@ -173,6 +173,6 @@ async def test_who_goes_on_alone_is_a_manager_whatever_was_asked_of_it(tmp_path:
     own.spec.desired_role = WORKER
     async with Store(MemoryBackend(), FakeClock()) as store, store.lead():
         await add(store, own, manager("b"))
-        await Forced(store, AddressBook(state_dir), "a").run()
+        await ForcedClusterCleanup(store, AddressBook(state_dir), "a").run()
         found = {one.id: (one.role, one.spec.desired_role) for one in store.view().nodes.find()}
     assert {"a": (MANAGER, MANAGER), "b": (WORKER, WORKER)} == found

@@ -15,7 +15,7 @@ from swarmd.api.protos.explain_pb2 import (
 from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import MemoryBackend, Store
 from tests.fakes.clock import FakeClock
-from tests.support import builders, stored
+from tests.support import builders, store_helpers
 from tests.unit.manager.scheduler.cluster import node, reserving, tasks
 from workers.manager.scheduler import verdicts
 from workers.manager.scheduler.explain_api import ExplainApi
@@ -47,7 +47,7 @@ def host_port(task: api.Task) -> api.Task:
 
 async def refusals(store: Store, task: api.Task, *there: object) -> dict[str, dict[str, str]]:
     """By node: the filters that refuse, and their details."""
-    await stored.add(store, task, *there)
+    await store_helpers.add(store, task, *there)
     reply = await ExplainApi(store).ExplainTask(ExplainTaskRequest(task_id=task.id), None)
     assert reply.waits
     return {
@@ -134,7 +134,7 @@ async def test_all_filters_are_asked_and_the_closest_node_comes_first(
     store,
 ):
     task = placed(constraints=["node.labels.zone==a"])
-    await stored.add(store, task, node("far", state=api.NodeStatus.State.DOWN), node("near"))
+    await store_helpers.add(store, task, node("far", state=api.NodeStatus.State.DOWN), node("near"))
     reply = await ExplainApi(store).ExplainTask(ExplainTaskRequest(task_id=task.id), None)
     assert ["near", "far"] == [one.hostname for one in reply.placement.nodes]
     assert [False, True, False] == [each.passes for each in reply.placement.nodes[1].filters]
@@ -145,9 +145,9 @@ async def test_all_filters_are_asked_and_the_closest_node_comes_first(
 async def test_the_sentence_is_the_one_that_the_scheduler_gives():
     waiting = tasks(3, placement=api.Placement(constraints=["node.labels.zone==a"]))
     found = [node(f"n{number}") for number in range(4)]
-    picture = verdicts.picture(found, (), ())
-    question = verdicts.Question(waiting[0], picture.demand(waiting[0]), picture, str)
-    explained = verdicts.placement(question, list(picture), most=2)
+    picture = verdicts.build_node_set(found, (), ())
+    question = verdicts.Query(waiting[0], picture.demand(waiting[0]), picture, str)
+    explained = verdicts.explain_placement(question, list(picture), most=2)
     assert place(picture, waiting, 0.0).reason == explained.reason
     assert (2, 4) == (len(explained.nodes), explained.node_count)
 
@@ -183,7 +183,7 @@ async def test_every_filter_has_its_detail():
     task.spec.container.mounts.add(type=api.Mount.Type.CLUSTER, source="v", target="/v")
     task.spec.log_driver.name = "splunk"
     task.spec.resources.reservations.nano_cpus = 1
-    picture = verdicts.picture([node("n1")], (), ())
+    picture = verdicts.build_node_set([node("n1")], (), ())
     asked = named_filters(task, picture.demand(task), picture.volumes)
     assert set(verdicts._DETAILS) == {*asked, "pin", "version"}
 
@@ -194,8 +194,8 @@ async def test_ten_thousand_replicas_of_an_impossible_service_are_one_answer(sto
     waiting = tasks(10_000, placement=api.Placement(constraints=["node.labels.zone==a"]))
     nodes = [node(f"n{number}") for number in range(500)]
     for start in range(0, len(waiting), 2_000):
-        await stored.add(store, *waiting[start : start + 2_000])
-    await stored.add(store, web, *nodes)
+        await store_helpers.add(store, *waiting[start : start + 2_000])
+    await store_helpers.add(store, web, *nodes)
     begun = time.process_time()
     reply = await ExplainApi(store).ExplainService(ExplainServiceRequest(service_id="web"), None)
     assert time.process_time() - begun < 5
@@ -208,7 +208,7 @@ async def test_ten_thousand_replicas_of_an_impossible_service_are_one_answer(sto
 async def test_a_node_tells_its_reservations_and_what_it_could_not_take(store):
     (holder,) = tasks(1, service_id="db", **reserving(nano_cpus=3 * 10**9))
     (waiting,) = tasks(1, **reserving(nano_cpus=2 * 10**9))
-    await stored.add(store, node("n1", cpus=4), running(host_port(holder), "n1"), waiting)
+    await store_helpers.add(store, node("n1", cpus=4), running(host_port(holder), "n1"), waiting)
     reply = await ExplainApi(store).ExplainNode(ExplainNodeRequest(node_id="n1"), None)
     assert ("", 4 * 10**9, 10**9) == (reply.closed, reply.nano_cpus, reply.free_nano_cpus)
     assert [("db", 1, 3 * 10**9)] == [(s.service_id, s.tasks, s.nano_cpus) for s in reply.shares]

@@ -9,8 +9,8 @@ from hypothesis import strategies as st
 from swarmd import api
 from swarmd.api.resources import discrete, named
 from tests.unit.manager.scheduler.cluster import counts, node, node_set, reserving, tasks
-from workers.manager.scheduler.node_info import FAILURES_SECONDS, MAX_FAILURES, kind_of
-from workers.manager.scheduler.placement import place, place_here
+from workers.manager.scheduler.node_info import FAILURE_WINDOW_SECONDS, MAX_FAILURES, group_key
+from workers.manager.scheduler.placement import place, place_on_node
 
 GIB = 1 << 30
 DOWN = api.NodeStatus.State.DOWN
@@ -35,19 +35,19 @@ def test_alike_tasks_are_spread_evenly() -> None:
     nodes = node_set(node("n1"), node("n2"), node("n3"))
     got = place(nodes, tasks(7), now=0)
     assert [2, 2, 3] == sorted(counts(got).values())
-    assert not got.left
+    assert not got.unassigned
 
 
 def test_nodes_with_fewer_tasks_of_the_service_come_first() -> None:
     nodes = node_set(node("n1"), node("n2"))
     place(node_set(), tasks(1), now=0)
-    nodes.hold(assigned(tasks(1)[0], "n1"))
+    nodes.add_task(assigned(tasks(1)[0], "n1"))
     assert {"n2": 1} == counts(place(nodes, tasks(2)[1:], now=0))
 
 
 def test_of_equal_nodes_the_one_with_fewer_tasks_of_any_service_comes_first() -> None:
     nodes = node_set(node("n1"), node("n2"))
-    nodes.hold(assigned(tasks(1, service_id="other")[0], "n1"))
+    nodes.add_task(assigned(tasks(1, service_id="other")[0], "n1"))
     assert {"n2": 1} == counts(place(nodes, tasks(1), now=0))
 
 
@@ -56,7 +56,7 @@ def test_task_that_is_to_stop_does_not_count_but_keeps_its_resources() -> None:
     spec = reserving(nano_cpus=10**9)
     stopping = assigned(tasks(1, **spec)[0], "n1")
     stopping.desired_state = api.TaskState.SHUTDOWN
-    nodes.hold(stopping)
+    nodes.add_task(stopping)
     assert {"n2": 1} == counts(place(nodes, tasks(3, **spec)[1:], now=0))
 
 
@@ -65,16 +65,16 @@ def test_resources_are_exact() -> None:
     got = place(nodes, tasks(9, **reserving(nano_cpus=10**9, memory_bytes=GIB)), now=0)
     assert {"n1": 2, "n2": 3} == counts(got)
     assert "insufficient resources on 2 nodes" == got.reason
-    assert 4 == len(got.left)
+    assert 4 == len(got.unassigned)
 
 
 def test_named_resources_are_given_to_one_task_each() -> None:
     nodes = node_set(with_generic("n1", named("gpu", "a"), named("gpu", "b")))
     got = place(nodes, tasks(3, **reserving(generic=[discrete("gpu", 1)])), now=0)
     assert [[named("gpu", "a")], [named("gpu", "b")]] == [list(a.generic) for a in got.assigned]
-    assert 1 == len(got.left)
-    assert nodes.let_go(got.assigned[0].task.id, "n1")
-    again = place(nodes, got.left, now=0)
+    assert 1 == len(got.unassigned)
+    assert nodes.remove_task(got.assigned[0].task.id, "n1")
+    again = place(nodes, got.unassigned, now=0)
     assert [named("gpu", "a")] == list(again.assigned[0].generic)
 
 
@@ -182,8 +182,8 @@ def test_host_port_is_taken_once_a_node_and_free_again_after_its_task() -> None:
     got = place(nodes, group, now=0)
     assert {"n1": 1, "n2": 1} == counts(got)
     assert "host-mode port already in use on 2 nodes" == got.reason
-    nodes.let_go(got.assigned[1].task.id, "n2")
-    assert {"n2": 1} == counts(place(nodes, got.left, now=0))
+    nodes.remove_task(got.assigned[1].task.id, "n2")
+    assert {"n2": 1} == counts(place(nodes, got.unassigned, now=0))
 
 
 def test_volume_plugin_must_be_there() -> None:
@@ -252,34 +252,34 @@ def test_node_where_the_service_failed_five_times_comes_last() -> None:
     sick = nodes.get("n1")
     group = tasks(3, **reserving(nano_cpus=10**9))
     for _ in range(MAX_FAILURES):
-        sick.record_failure(kind_of(group[0]), now=10)
+        sick.record_failure(group_key(group[0]), now=10)
     assert {"n2": 1} == counts(place(nodes, group[:1], now=11))
     assert {"n1": 1} == counts(place(nodes, group[1:2], now=11))
-    assert 0 == sick.recent_failures(kind_of(group[0]), now=10 + FAILURES_SECONDS)
+    assert 0 == sick.recent_failures(group_key(group[0]), now=10 + FAILURE_WINDOW_SECONDS)
 
 
 def test_four_failures_and_those_of_other_kinds_are_forgiven() -> None:
     nodes = node_set(node("n1"), node("n2"))
-    nodes.hold(assigned(tasks(1)[0], "n2"))
+    nodes.add_task(assigned(tasks(1)[0], "n2"))
     group = tasks(2)[1:]
     for _ in range(MAX_FAILURES - 1):
-        nodes.get("n1").record_failure(kind_of(group[0]), now=0)
+        nodes.get("n1").record_failure(group_key(group[0]), now=0)
     for _ in range(MAX_FAILURES):
-        nodes.get("n1").record_failure(kind_of(tasks(1, service_id="other")[0]), now=0)
+        nodes.get("n1").record_failure(group_key(tasks(1, service_id="other")[0]), now=0)
     assert {"n1": 1} == counts(place(nodes, group, now=1))
 
 
 def test_global_task_stays_on_its_node_or_says_why_not() -> None:
     nodes = node_set(node("n1"), node("n2", cpus=1))
     task = assigned(tasks(1, **reserving(nano_cpus=2 * 10**9))[0], "n2")
-    assert "insufficient resources on 1 node" == place_here(nodes, task).reason
+    assert "insufficient resources on 1 node" == place_on_node(nodes, task).reason
     nodes.put(node("n2", cpus=2))
-    assert {"n2": 1} == counts(place_here(nodes, task))
+    assert {"n2": 1} == counts(place_on_node(nodes, task))
 
 
 def test_global_task_of_a_node_that_is_gone_waits_in_silence() -> None:
-    got = place_here(node_set(), assigned(tasks(1)[0], "gone"))
-    assert ("", 1) == (got.reason, len(got.left))
+    got = place_on_node(node_set(), assigned(tasks(1)[0], "gone"))
+    assert ("", 1) == (got.reason, len(got.unassigned))
 
 
 @given(
@@ -294,19 +294,19 @@ def test_no_node_is_ever_given_more_than_it_has(free, groups, gone) -> None:
         spec = reserving(nano_cpus=cpus * 10**9)
         got = place(nodes, tasks(count, service_id=f"s{number}", **spec), now=0)
         held += [(each.task.id, each.node.id, cpus) for each in got.assigned]
-        assert count == len(got.assigned) + len(got.left)
+        assert count == len(got.assigned) + len(got.unassigned)
         for each in gone[:number]:
             if held:
                 task_id, node_id, _ = held.pop(each % len(held))
-                assert nodes.let_go(task_id, node_id)
+                assert nodes.remove_task(task_id, node_id)
         for i, cpus_there in enumerate(free):
             used = sum(c for _, node_id, c in held if node_id == f"n{i}")
             assert cpus_there >= used
             assert (cpus_there - used) * 10**9 == nodes.get(f"n{i}").free_cpus
     for task_id, node_id, _ in held:
-        nodes.let_go(task_id, node_id)
+        nodes.remove_task(task_id, node_id)
     assert [cpus * 10**9 for cpus in free] == [each.free_cpus for each in nodes]
-    assert all(not each.by_service and not each.tasks and not each.wanted_tasks for each in nodes)
+    assert all(not each.by_service and not each.tasks and not each.desired_tasks for each in nodes)
 
 
 @given(old=st.lists(st.integers(0, 4), min_size=1, max_size=6), count=st.integers(1, 20))
@@ -315,7 +315,7 @@ def test_where_all_fit_the_nodes_that_got_tasks_differ_by_one_at_most(old, count
     before = iter(tasks(100))
     for i, each in enumerate(old):
         for _ in range(each):
-            nodes.hold(assigned(next(before), f"n{i}"))
+            nodes.add_task(assigned(next(before), f"n{i}"))
     group = list(before)[:count]
     got = counts(place(nodes, group, now=0))
     assert count == sum(got.values())

@@ -117,7 +117,7 @@ async def test_why_a_task_is_not_on_other_nodes_is_told_beside_its_status(runnin
         await running.put(web, node("n1"), node("n2", cpus=0.5), task)
         (assigned, _) = await watcher.next()
     assert isinstance(assigned, Updated)
-    assert "not on others: insufficient resources on 1 node" == assigned.why
+    assert "not on others: insufficient resources on 1 node" == assigned.reason
     assert "scheduler assigned task to node" == assigned.object.status.message
 
 

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from workers.manager.scheduler.spread import shares
+from workers.manager.scheduler.spread import split_evenly
 
 PLACES = st.lists(
     st.tuples(st.integers(0, 8), st.integers(0, 8), st.integers(0, 8)), min_size=1, max_size=8
@@ -24,12 +24,12 @@ def one_at_a_time(counts: list[int], room: list[int], n: int, ties: list[int]) -
 @given(places=PLACES, n=st.integers(0, 70))
 def test_shares_are_those_of_dealing_one_at_a_time(places, n: int) -> None:
     counts, room, ties = (list(column) for column in zip(*places, strict=True))
-    assert one_at_a_time(counts, room, n, ties) == shares(counts, room, n, ties)
+    assert one_at_a_time(counts, room, n, ties) == split_evenly(counts, room, n, ties)
 
 
 @given(counts=st.lists(st.integers(0, 5), min_size=1, max_size=9), n=st.integers(0, 40))
 def test_counts_differ_by_one_at_most_once_the_emptiest_are_filled_up(counts, n: int) -> None:
-    given_ = shares(counts, [1 << 62] * len(counts), n, counts)
+    given_ = split_evenly(counts, [1 << 62] * len(counts), n, counts)
     assert n == sum(given_)
     grown = [count + part for count, part in zip(counts, given_, strict=True)]
     reached = [total for total, part in zip(grown, given_, strict=True) if part]
@@ -39,6 +39,6 @@ def test_counts_differ_by_one_at_most_once_the_emptiest_are_filled_up(counts, n:
 @given(places=PLACES, n=st.integers(0, 100))
 def test_no_place_gets_more_than_its_room(places, n: int) -> None:
     counts, room, ties = (list(column) for column in zip(*places, strict=True))
-    given_ = shares(counts, room, n, ties)
+    given_ = split_evenly(counts, room, n, ties)
     assert all(0 <= part <= free for part, free in zip(given_, room, strict=True))
     assert min(n, sum(room)) == sum(given_)

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from swarmd import api
 from tests.unit.manager.scheduler.cluster import counts, node, node_set, tasks
 from workers.manager.scheduler.node_set import NodeSet
-from workers.manager.scheduler.placement import Placement, place, place_here
+from workers.manager.scheduler.placement import Placement, place, place_on_node
 
 SINGLE, MULTI = api.VolumeAccessMode.Scope.SINGLE_NODE, api.VolumeAccessMode.Scope.MULTI_NODE
 Sharing = api.VolumeAccessMode.Sharing
@@ -180,7 +180,7 @@ def test_a_task_that_ended_gives_its_volume_to_the_next() -> None:
     first, second = wanting(2, "data")
     placed = place(nodes, [first], now=0)
     assert not place(nodes, [second], now=0).assigned
-    assert nodes.let_go(first.id, placed.assigned[0].node.id)
+    assert nodes.remove_task(first.id, placed.assigned[0].node.id)
     assert {"n1": 1} == counts(place(nodes, [second], now=0))
 
 
@@ -189,10 +189,10 @@ def test_a_task_of_a_node_that_is_gone_holds_its_volume_until_it_ended() -> None
     lost = wanting(1, "data")[0]
     lost.node_id = "gone"
     lost.volumes.add(id="data", source="data", target="/0")
-    nodes.hold(lost)
+    nodes.add_task(lost)
     waiting = wanting(1, "data", of="next")
     assert not place(nodes, waiting, now=0).assigned
-    assert nodes.let_go(lost.id, "gone")
+    assert nodes.remove_task(lost.id, "gone")
     assert {"n1": 1} == counts(place(nodes, waiting, now=0))
 
 
@@ -200,9 +200,9 @@ def test_a_preassigned_task_gets_its_volume_too() -> None:
     nodes = there(having("n1"), node("n2"), volume())
     task = wanting(1, "data")[0]
     task.node_id = "n2"
-    assert NONE_FITS + "1 node" == place_here(nodes, task).reason
+    assert NONE_FITS + "1 node" == place_on_node(nodes, task).reason
     task.node_id = "n1"
-    assert [["data"]] == given_volumes(place_here(nodes, task))
+    assert [["data"]] == given_volumes(place_on_node(nodes, task))
 
 
 def test_a_dropped_volume_cannot_be_had_and_a_new_one_of_its_name_can() -> None:
@@ -235,4 +235,4 @@ def test_no_volume_is_ever_used_beyond_its_scope_and_sharing(
             assert sharing != Sharing.ONE_WRITER or sum(not ro for _, ro in uses) <= 1
         if ends and live:
             ended = next(iter(live))
-            nodes.let_go(ended, live.pop(ended)[1])
+            nodes.remove_task(ended, live.pop(ended)[1])

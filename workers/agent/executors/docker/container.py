@@ -13,7 +13,7 @@ from docker.utils import parse_repository_tag
 from swarmd import api
 from swarmd.api import defaults, networks, resources, tasks, times
 from swarmd.api.enums import enum_name
-from workers.agent.executors import JoinedNetwork, MountedVolume
+from workers.agent.executors import AttachedNetwork, MountedVolume
 from workers.agent.executors.docker import mounts, ports
 from workers.agent.executors.errors import RejectedError
 
@@ -50,13 +50,13 @@ def config(
     volumes: Sequence[MountedVolume] = (),
     files: Sequence[Mapping[str, Any]] = (),
     *,
-    joined: Sequence[JoinedNetwork] = (),
+    overlays: Sequence[AttachedNetwork] = (),
 ) -> dict[str, Any]:
     """All of it, in the words of the engine's API; `files` are further mounts.
 
     It begins on the first of the networks that it `joined`: older engines take one.
     """
-    host = _host_config(task, spec, volumes, joined)
+    host = _host_config(task, spec, volumes, overlays)
     host["Mounts"] = [*host["Mounts"], *files]
     found: dict[str, Any] = {
         "Image": full_name(spec.image),
@@ -71,7 +71,7 @@ def config(
         "ExposedPorts": {port: {} for port in host["PortBindings"]},
         "HostConfig": host,
     }
-    for one in joined[:1]:
+    for one in overlays[:1]:
         place = {"IPAMConfig": {"IPv4Address": one.address}}
         found["NetworkingConfig"] = {"EndpointsConfig": {network_name(one): place}}
     if spec.command:
@@ -105,12 +105,12 @@ def environment(task: api.Task, spec: api.ContainerSpec) -> list[str]:
     return [*spec.env, *(f"{name}={value}" for name, value in given.items())]
 
 
-def network_name(network: JoinedNetwork) -> str:
+def network_name(network: AttachedNetwork) -> str:
     """As `docker network ls` on this host shows it: no other network has that name."""
     return f"{network.name}.{network.id[:8]}"
 
 
-def network(task: api.Task, joined: Sequence[JoinedNetwork] = ()) -> str:
+def network(task: api.Task, joined: Sequence[AttachedNetwork] = ()) -> str:
     """host, bridge, none, the engine's default, or the first of those that it joined.
 
     Raises RejectedError for any other.
@@ -145,7 +145,7 @@ def _host_config(
     task: api.Task,
     spec: api.ContainerSpec,
     volumes: Sequence[MountedVolume],
-    joined: Sequence[JoinedNetwork],
+    joined: Sequence[AttachedNetwork],
 ) -> dict[str, Any]:
     mode = network(task, joined)
     binds, devices = mounts.mounts(spec, volumes)
@@ -174,7 +174,7 @@ def _host_config(
     return {**found, **_dns(spec, joined), **_log_config(task), **_limits(task, spec)}
 
 
-def _dns(spec: api.ContainerSpec, joined: Sequence[JoinedNetwork]) -> dict[str, list[str]]:
+def _dns(spec: api.ContainerSpec, joined: Sequence[AttachedNetwork]) -> dict[str, list[str]]:
     """This node answers for the names of services, unless the spec has servers of its own."""
     dns = spec.dns_config
     return {

@@ -12,14 +12,14 @@ from swarmd import api
 from swarmd.api import defaults, tasks
 from swarmd.clock import Clock, time_limit
 from swarmd.logs import fields, get_logger
-from swarmd.state.dns_clients import Askers
+from swarmd.state.dns_clients import DnsClients
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import container, images, output, ports, requirements, state
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError
 from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.docker.networks import BridgeNetworks
-from workers.agent.executors.docker.requirements import Facts
+from workers.agent.executors.docker.requirements import EngineFeatures
 from workers.agent.executors.docker.run_markers import RunMarker
 from workers.agent.executors.docker.state import ContainerState
 from workers.agent.executors.errors import (
@@ -29,7 +29,7 @@ from workers.agent.executors.errors import (
     RejectedError,
     TemporaryError,
 )
-from workers.agent.networks.dns_scope import asker_of
+from workers.agent.networks.dns_scope import dns_client_for
 from workers.agent.tasks.payloads import Payloads
 from workers.agent.tasks.templates import expand_spec
 
@@ -40,22 +40,22 @@ _RESTARTS_WITHIN: Final = 3.0  # seconds
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class ControllerContext:
     """What all controllers of one engine share."""
 
     engine: Engine
     files: TaskFiles
     networks: BridgeNetworks
-    askers: Askers
+    dns_clients: DnsClients
     owner: str
     clock: Clock
     node: Callable[[], api.Node]
-    facts: Callable[[], Facts]
-    ended: Callable[[str], None]
+    features: Callable[[], EngineFeatures]
+    on_exit: Callable[[str], None]
     """Called with the id of a task that ended: its container stays, but is not to run."""
-    reset: Callable[[str], None]
+    on_reset: Callable[[str], None]
     """Called with the ID of an exited task whose container may run again."""
-    forget: Callable[[str], None]
+    on_remove: Callable[[str], None]
     """Called with the id of a task of which nothing is left."""
 
 
@@ -63,7 +63,7 @@ class DockerController:
     """Drives one container; the Controller of executors/__init__.py."""
 
     def __init__(
-        self, task: api.Task, dependencies: Dependencies, directory: Path, around: Surroundings
+        self, task: api.Task, dependencies: Dependencies, directory: Path, around: ControllerContext
     ) -> None:
         self._task = task
         self._dependencies = dependencies
@@ -77,15 +77,15 @@ class DockerController:
 
     async def prepare(self) -> None:
         """Check the spec against this engine, bring the image, and create the container."""
-        await self._engine.connected()
+        await self._engine.wait_connected()
         spec = expand_spec(self._task, self._around.node())
-        requirements.check(self._task, spec, self._around.facts())
+        requirements.check(self._task, spec, self._around.features())
         self._config(spec)  # raises before anything is done
         if not (await self._exists() and await self._reuse_container(spec)):
-            await images.provide(self._engine, spec)
-            with self._around.networks.kept(self._dependencies.networks):
+            await images.ensure(self._engine, spec)
+            with self._around.networks.reserve(self._dependencies.networks):
                 for one in self._dependencies.networks:
-                    await self._around.networks.provide(one)
+                    await self._around.networks.ensure(one)
                 await self._create(spec)
         if self._dependencies.networks:
             await self._around.networks.connect(self._name, self._dependencies.networks)
@@ -95,18 +95,18 @@ class DockerController:
         found = await self._state()
         if found.is_created or await self._is_marked(RunMarker.DISCARDED, found):
             await self._start()
-        elif found.has_ended or found.health != "starting":
+        elif found.has_exited or found.health != "starting":
             raise AlreadyStartedError(f"task {self._task.id} was started before")
-        found = await self._wait(lambda s: s.has_ended or s.health != "starting")
+        found = await self._wait(lambda s: s.has_exited or s.health != "starting")
         if found.has_health_check:
             await self._judge(found)
 
     async def wait(self) -> None:
         """Return when it ended with status 0; an unhealthy one is stopped and fails."""
         try:
-            found = await self._wait(lambda s: s.has_ended or s.health == "unhealthy")
-            while found.has_ended and await self._is_restarted():
-                found = await self._wait(lambda s: s.has_ended or s.health == "unhealthy")
+            found = await self._wait(lambda s: s.has_exited or s.health == "unhealthy")
+            while found.has_exited and await self._is_restarted():
+                found = await self._wait(lambda s: s.has_exited or s.health == "unhealthy")
         except GoneError:  # it may go on under another name
             await self._note_end()
             raise
@@ -137,14 +137,14 @@ class DockerController:
             await asyncio.to_thread(RunMarker.DISCARDED.write, self._directory, await self._state())
         except GoneError:
             log.debug("no container to reset", extra=fields(task=self._name))
-        self._around.reset(self._task.id)
+        self._around.on_reset(self._task.id)
 
     async def remove(self) -> None:
         """The container, its anonymous volumes and its files."""
         await self._remove_container()
         await self._note_end()
         await asyncio.to_thread(shutil.rmtree, self._directory, ignore_errors=True)
-        self._around.forget(self._task.id)
+        self._around.on_remove(self._task.id)
         if self._task.networks:
             await self._around.networks.prune()
 
@@ -163,7 +163,7 @@ class DockerController:
             found = await self._engine.inspect(self._name)
         except GoneError:
             return api.PortStatus()
-        return ports.reported(self._task, found["NetworkSettings"].get("Ports") or {})
+        return ports.to_status(self._task, found["NetworkSettings"].get("Ports") or {})
 
     async def logs(self, options: api.LogSubscriptionOptions) -> AsyncIterator[api.LogMessage]:
         """Its output; to follow it is to wait for its start first."""
@@ -245,14 +245,16 @@ class DockerController:
     ) -> dict[str, Any]:
         volumes = self._dependencies.volumes
         joined = self._dependencies.networks
-        return container.config(self._task, spec, self._around.owner, volumes, files, joined=joined)
+        return container.config(
+            self._task, spec, self._around.owner, volumes, files, overlays=joined
+        )
 
     def _write_files(self, spec: api.ContainerSpec) -> list[dict[str, object]]:
-        if asker := asker_of(self._task):
+        if asker := dns_client_for(self._task):
             own = [one.address for one in self._dependencies.networks]
-            self._around.askers.note(self._directory, asker, own)
+            self._around.dns_clients.register(self._directory, asker, own)
         payloads = Payloads(self._task, spec, self._around.node(), self._dependencies)
-        root = self._around.facts().root
+        root = self._around.features().root
         return self._around.files.write(self._task.id, spec, payloads, root)
 
     async def _start(self) -> None:
@@ -270,7 +272,7 @@ class DockerController:
             return False
         try:
             async with time_limit(_RESTARTS_WITHIN):
-                await self._wait(lambda s: not s.has_ended)
+                await self._wait(lambda s: not s.has_exited)
         except TimeoutError:
             return False
         log.info("container was restarted by hand", extra=fields(task=self._name))
@@ -278,23 +280,23 @@ class DockerController:
 
     async def _judge(self, found: ContainerState) -> None:
         """Raise how it ended, or stop it where it is unhealthy."""
-        if found.has_ended and (
+        if found.has_exited and (
             await self._is_marked(RunMarker.INTERRUPTED, found)
-            or await self._engine.took_along(found)
+            or await self._engine.was_stopped_by_engine(found)
         ):
             await self._note_end()
-            raise ExecutorError(tasks.gone(self._task.id, "Docker Engine"))
-        is_unhealthy = not found.has_ended and found.health == "unhealthy"
+            raise ExecutorError(tasks.engine_lost_message(self._task.id, "Docker Engine"))
+        is_unhealthy = not found.has_exited and found.health == "unhealthy"
         if is_unhealthy:
             log.info("stopping an unhealthy container", extra=fields(task=self._name))
             await self.shutdown()
-            found = replace(await self._state(), said=found.said)
-        if found.has_ended and (error := state.exit_error(found, is_unhealthy=is_unhealthy)):
+            found = replace(await self._state(), health_output=found.health_output)
+        if found.has_exited and (error := state.exit_error(found, is_unhealthy=is_unhealthy)):
             await self._note_end()
             raise error
 
     async def _stop(self, found: ContainerState) -> None:
-        if found.has_ended or found.is_created:
+        if found.has_exited or found.is_created:
             return
         await self._kill(found.stop_signal or _STOP_SIGNAL)
         if not await self._ends_within(defaults.stop_grace(self._task.spec)):
@@ -320,7 +322,7 @@ class DockerController:
             timing.cancel()
 
     async def _wait_started(self) -> None:
-        with self._engine.watched(self._task.id) as changed:
+        with self._engine.watch(self._task.id) as changed:
             while True:
                 changed.clear()
                 try:
@@ -331,7 +333,7 @@ class DockerController:
                 await changed.wait()
 
     async def _wait_ended(self) -> ContainerState:
-        return await self._wait(lambda s: s.has_ended or s.is_created)
+        return await self._wait(lambda s: s.has_exited or s.is_created)
 
     async def _wait(self, until: Callable[[ContainerState], bool]) -> ContainerState:
         return await self._engine.wait(self._name, self._task.id, until)
@@ -341,5 +343,5 @@ class DockerController:
 
     async def _note_end(self) -> None:
         """It ended, or never began."""
-        self._around.ended(self._task.id)
+        self._around.on_exit(self._task.id)
         await asyncio.to_thread(self._around.files.remove, self._task.id)

@@ -31,13 +31,13 @@ from workers.agent.executors.docker import lifetime, state, stream
 from workers.agent.executors.docker.container import TASK_ID_LABEL, TASK_LABEL
 from workers.agent.executors.docker.errors import (
     ENGINE_ERRORS,
-    NONSENSE,
-    SilentEngineError,
-    nonsense,
-    translated,
+    PARSE_ERRORS,
+    EngineUnreachableError,
+    describe_invalid_response,
+    translate,
 )
-from workers.agent.executors.docker.moments import Moment
 from workers.agent.executors.docker.state import ContainerState
+from workers.agent.executors.docker.timestamps import Timestamp
 from workers.agent.executors.errors import ExecutorError, TemporaryError
 
 log = get_logger(__name__)
@@ -89,13 +89,13 @@ class Engine:
                     await self._follow()
                 except ExecutorError as error:
                     self._lose(error)
-                except NONSENSE as error:
-                    self._lose(TemporaryError(nonsense(error)))
+                except PARSE_ERRORS as error:
+                    self._lose(TemporaryError(describe_invalid_response(error)))
                 await self._clock.sleep(self._backoff.next())
         finally:
             self._pool.shutdown(wait=False, cancel_futures=True)
 
-    async def connected(self) -> None:
+    async def wait_connected(self) -> None:
         """Return when the engine answers; raises TemporaryError when it does not."""
         try:
             async with time_limit(_CONNECT_SECONDS):
@@ -106,7 +106,7 @@ class Engine:
 
     async def call(self, do: Callable[[APIClient], _T]) -> _T:
         """What the engine answers; raises the errors of ../errors.py."""
-        await self.connected()
+        await self.wait_connected()
         with self._named():
             return await self._in_thread(partial(do, self._connection()))
 
@@ -114,15 +114,15 @@ class Engine:
         self, method: str, path: str, params: Mapping[str, Any], headers: Mapping[str, str] | None
     ) -> AsyncGenerator[bytes, None]:
         """A body that comes in pieces; raises as `call` does."""
-        await self.connected()
-        body = stream.pieces(partial(_open, self._connection(), method, path, params, headers))
+        await self.wait_connected()
+        body = stream.read_chunks(partial(_open, self._connection(), method, path, params, headers))
         with self._named():
             try:
                 async with contextlib.aclosing(body):
                     async for piece in body:
                         yield piece
             except ENGINE_ERRORS as error:
-                raise translated(error) from error
+                raise translate(error) from error
 
     async def inspect(self, name: str) -> dict[str, Any]:
         """All that the engine knows of a container; raises GoneError where it has none."""
@@ -133,8 +133,8 @@ class Engine:
         found = await self.inspect(name)
         try:
             return state.read(found)
-        except NONSENSE as error:
-            raise TemporaryError(nonsense(error)) from error
+        except PARSE_ERRORS as error:
+            raise TemporaryError(describe_invalid_response(error)) from error
 
     def was_signalled(self, task_id: str) -> bool:
         """Whether its container was sent a signal since this was asked last; then forget that."""
@@ -142,7 +142,7 @@ class Engine:
         self._signalled.discard(task_id)
         return was
 
-    async def took_along(self, ended: ContainerState) -> bool:
+    async def was_stopped_by_engine(self, ended: ContainerState) -> bool:
         """Whether its engine ended it, by stopping itself; raises TemporaryError while it stops.
 
         On connections that stand an engine answers to the last, but it takes no new one: so a new
@@ -155,7 +155,7 @@ class Engine:
         self, name: str, task_id: str, until: Callable[[ContainerState], bool]
     ) -> ContainerState:
         """Its state, as soon as that is so; raises GoneError when it is not there any more."""
-        with self.watched(task_id) as changed:
+        with self.watch(task_id) as changed:
             while True:
                 changed.clear()
                 found = await self.state(name)
@@ -164,7 +164,7 @@ class Engine:
                 await changed.wait()
 
     @contextlib.contextmanager
-    def watched(self, task_id: str) -> Iterator[asyncio.Event]:
+    def watch(self, task_id: str) -> Iterator[asyncio.Event]:
         """An event that is set whenever the task's container may have changed."""
         changed = asyncio.Event()
         watchers = self._watchers.setdefault(task_id, set())
@@ -186,7 +186,7 @@ class Engine:
         """Say which engine is gone, where a call notices it first."""
         try:
             yield
-        except SilentEngineError as error:
+        except EngineUnreachableError as error:
             raise self._no_answer(str(error)) from error
 
     def _no_answer(self, reason: str) -> TemporaryError:
@@ -196,7 +196,7 @@ class Engine:
         try:
             return await asyncio.get_running_loop().run_in_executor(self._pool, do)
         except ENGINE_ERRORS as error:
-            raise translated(error) from error
+            raise translate(error) from error
 
     async def _follow(self) -> None:
         """Connect, and tell of all changes until the connection is lost; raises TemporaryError."""
@@ -248,7 +248,7 @@ class Engine:
                 {"type": ["container"], "label": [TASK_LABEL], "event": list(_EVENTS)}
             ),
         }
-        body = stream.pieces(partial(_open, client, "GET", "/events", params, None))
+        body = stream.read_chunks(partial(_open, client, "GET", "/events", params, None))
         try:
             async for event in stream.json_lines(body):
                 task_id = event["Actor"]["Attributes"].get(TASK_ID_LABEL, "")
@@ -256,7 +256,7 @@ class Engine:
                     self._signalled.add(task_id)
                 self._wake(task_id)
         except ENGINE_ERRORS as error:
-            raise translated(error) from error
+            raise translate(error) from error
         raise TemporaryError("it closed the connection")
 
     async def _look(self, client: APIClient) -> dict[str, str] | None:
@@ -325,9 +325,9 @@ def connect(address: str, timeout: int = _CALL_SECONDS, version: str = "") -> AP
     return client
 
 
-def _began(address: str, info: Mapping[str, Any], version: str) -> Moment | None:
+def _began(address: str, info: Mapping[str, Any], version: str) -> Timestamp | None:
     with contextlib.closing(connect(address, version=version)) as client:
-        return lifetime.began(client, address, info)
+        return lifetime.start_time(client, address, info)
 
 
 def _knock(path: str) -> None:

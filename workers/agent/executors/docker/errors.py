@@ -14,7 +14,7 @@ from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryEr
 ENGINE_ERRORS: Final = (DockerException, urllib3.exceptions.HTTPError, OSError)
 """All that the SDK raises; those of requests are OSErrors."""
 
-NONSENSE: Final = (LookupError, TypeError, ValueError, AttributeError)
+PARSE_ERRORS: Final = (LookupError, TypeError, ValueError, AttributeError)
 """What comes of reading an answer that no Docker engine gives: another program listens there."""
 
 _CONFLICT: Final = 409
@@ -25,14 +25,14 @@ class ConflictError(ExecutorError):
     """The name is taken, or the container is in a state in which that cannot be done."""
 
 
-class SilentEngineError(TemporaryError):
+class EngineUnreachableError(TemporaryError):
     """It was not reached, or ended before it answered."""
 
 
-def translated(error: Exception) -> ExecutorError:
+def translate(error: Exception) -> ExecutorError:
     """The executor's error for an error of the SDK."""
     if not isinstance(error, APIError):
-        return SilentEngineError(reason(error))
+        return EngineUnreachableError(reason(error))
     sentence = str(error.explanation or error)
     if isinstance(error, NotFound):
         return GoneError(sentence)
@@ -43,7 +43,7 @@ def translated(error: Exception) -> ExecutorError:
     return ExecutorError(sentence)
 
 
-def nonsense(error: Exception) -> str:
+def describe_invalid_response(error: Exception) -> str:
     """The error message for such an answer."""
     return f"its answer is not a Docker engine's ({type(error).__name__}: {error})"
 

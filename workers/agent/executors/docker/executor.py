@@ -13,18 +13,18 @@ from swarmd.api.engines import EngineKind, engine_of
 from swarmd.clock import Clock
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
-from swarmd.state.dns_clients import Askers
+from swarmd.state.dns_clients import DnsClients
 from swarmd.state.state_dir import StateDir
 from workers.agent.executors import Dependencies
 from workers.agent.executors.docker import container, description, ownership, requirements
-from workers.agent.executors.docker.controller import DockerController, Surroundings
-from workers.agent.executors.docker.ended import Ended
+from workers.agent.executors.docker.controller import ControllerContext, DockerController
+from workers.agent.executors.docker.description_cache import DescriptionCache
 from workers.agent.executors.docker.engine import Engine
-from workers.agent.executors.docker.errors import NONSENSE, nonsense
+from workers.agent.executors.docker.errors import PARSE_ERRORS, describe_invalid_response
 from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.docker.networks import BridgeNetworks
-from workers.agent.executors.docker.requirements import Facts
-from workers.agent.executors.docker.seen import Seen
+from workers.agent.executors.docker.requirements import EngineFeatures
+from workers.agent.executors.docker.restart_guard import RestartGuard
 from workers.agent.executors.errors import ExecutorError, RejectedError, TemporaryError
 
 log = get_logger(__name__)
@@ -37,30 +37,30 @@ class DockerExecutor:
         """Raises CannotBootError for an invalid address."""
         self.address = address
         self._is_local = _is_local(address)
-        self._owner = ownership.owner(state_dir, random)
-        ownership.remember_engine(state_dir, address)
+        self._owner = ownership.ensure_owner(state_dir, random)
+        ownership.record_engine(state_dir, address)
         self._files = TaskFiles(self._owner)
-        self._seen = Seen(state_dir.container_engines_seen, address, clock)
+        self._seen = DescriptionCache(state_dir.container_engines_seen, address, clock)
         self._node = api.Node()
         self._known: set[str] = set()
         self._may_sweep = asyncio.Event()
         self._found = asyncio.Event()
         self._engine = Engine(address, clock, random)
         self._engine.on_connect(self._found.set)
-        self._ended = Ended(self._engine)
+        self._ended = RestartGuard(self._engine)
         self._networks = BridgeNetworks(self._engine, self._owner)
-        self._around = Surroundings(
+        self._around = ControllerContext(
             engine=self._engine,
             files=self._files,
             networks=self._networks,
-            askers=Askers(state_dir.askers),
+            dns_clients=DnsClients(state_dir.dns_clients),
             owner=self._owner,
             clock=clock,
             node=lambda: self._node,
-            facts=self._facts,
-            ended=self._ended.add,
-            reset=self._reset,
-            forget=self._forget,
+            features=self._facts,
+            on_exit=self._ended.add,
+            on_reset=self._reset,
+            on_remove=self._forget,
         )
 
     async def run(self) -> None:
@@ -72,17 +72,17 @@ class DockerExecutor:
     async def describe(self, description_: api.NodeDescription) -> None:
         """Add the engine's description, or its last one; raises TemporaryError without either."""
         try:
-            await self._engine.connected()
+            await self._engine.wait_connected()
             info = await self._engine.call(lambda client: client.info())
             found = description.from_info(info, await self._managed_plugins())
         except ExecutorError:
-            if (last := self._seen.last()) is None:
+            if (last := self._seen.load()) is None:
                 raise
             found = last
-        except NONSENSE as error:
-            raise TemporaryError(nonsense(error)) from error
+        except PARSE_ERRORS as error:
+            raise TemporaryError(describe_invalid_response(error)) from error
         else:
-            await asyncio.to_thread(self._seen.note, found)
+            await asyncio.to_thread(self._seen.save, found)
         description.describe(description_, found)
 
     async def configure(self, node: api.Node) -> None:
@@ -112,11 +112,11 @@ class DockerExecutor:
         self._reset(task_id)
 
     def _reset(self, task_id: str) -> None:
-        self._ended.forget(task_id)
+        self._ended.discard(task_id)
         self._engine.was_signalled(task_id)
 
-    def _facts(self) -> Facts:
-        return requirements.facts(
+    def _facts(self) -> EngineFeatures:
+        return requirements.parse_features(
             self._engine.info, self._engine.api_version, is_local=self._is_local
         )
 
@@ -128,7 +128,7 @@ class DockerExecutor:
             self._found.clear()
             try:
                 await self._sweep()
-            except (ExecutorError, *NONSENSE) as error:
+            except (ExecutorError, *PARSE_ERRORS) as error:
                 log.warning("cannot look for orphaned containers", extra=fields(reason=error))
 
     async def _sweep(self) -> None:
@@ -141,7 +141,7 @@ class DockerExecutor:
         found = await self._engine.call(
             lambda client: client.containers(all=True, filters={"label": [label]})
         )
-        have_files = await asyncio.to_thread(self._files.found)
+        have_files = await asyncio.to_thread(self._files.task_ids)
         for each in found:
             if each["Labels"].get(container.TASK_ID_LABEL) not in self._known:
                 await self._remove_orphan(each["Id"], each["Names"][0])

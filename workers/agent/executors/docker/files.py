@@ -18,7 +18,7 @@ from typing import Any, Final
 from swarmd import api
 from workers.agent.executors.docker import mounts
 from workers.agent.executors.errors import RejectedError
-from workers.agent.executors.memory import MemoryDirectory, NoMemoryError
+from workers.agent.executors.memory import MemoryDirectory, NoTmpfsError
 from workers.agent.tasks.payloads import Payloads
 
 _PLACES: Final = (Path("/run"), Path("/dev/shm"))  # noqa: S108  our directory there is private
@@ -67,7 +67,7 @@ class TaskFiles:
                 shutil.rmtree(place / task_id, ignore_errors=True)
             self._memory.close()  # with the last task, the directory goes too
 
-    def found(self) -> set[str]:
+    def task_ids(self) -> set[str]:
         """The tasks that have files, now."""
         with self._lock:
             return {
@@ -76,8 +76,8 @@ class TaskFiles:
 
     def _directory(self) -> Path:
         try:
-            return self._memory.opened()
-        except (NoMemoryError, OSError) as error:
+            return self._memory.create()
+        except (NoTmpfsError, OSError) as error:
             raise RejectedError(
                 f"secrets and configs: this host has no memory to keep them in: {error}"
             ) from error

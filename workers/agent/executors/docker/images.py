@@ -31,7 +31,7 @@ log = get_logger(__name__)
 _OFFLINE: Final = "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE"  # Docker Engine's own switch
 
 
-async def provide(engine: Engine, spec: api.ContainerSpec) -> None:
+async def ensure(engine: Engine, spec: api.ContainerSpec) -> None:
     """Pull the newest image of that name; raises RejectedError where there is none."""
     image = full_name(spec.image)
     if is_image_id(image) or os.environ.get(_OFFLINE) == "1":

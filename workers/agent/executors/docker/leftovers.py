@@ -21,10 +21,15 @@ from swarmd.state.state_dir import StateDir
 from workers.agent.executors.docker import networks, ownership, state
 from workers.agent.executors.docker.container import OWNER_LABEL, TASK_ID_LABEL
 from workers.agent.executors.docker.engine import connect
-from workers.agent.executors.docker.errors import ENGINE_ERRORS, NONSENSE, nonsense, translated
+from workers.agent.executors.docker.errors import (
+    ENGINE_ERRORS,
+    PARSE_ERRORS,
+    describe_invalid_response,
+    translate,
+)
 from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.docker.run_markers import RunMarker
-from workers.agent.networks.overlay.kernel import KernelError
+from workers.agent.networks.overlay.kernel import CommandError
 
 _AT_ONCE: Final = 32
 _GRACE_SECONDS: Final = 24 * 3600  # the caller ends it when it takes too long
@@ -32,23 +37,23 @@ _GRACE_SECONDS: Final = 24 * 3600  # the caller ends it when it takes too long
 
 def main(verb: str, state_dir: StateDir) -> int:
     """The exit status: 1 where an engine did not do all of it, which stderr then says."""
-    owner = ownership.known_owner(state_dir)
+    owner = ownership.read_owner(state_dir)
     failed = False
     for address in ownership.engines(state_dir):
         try:
             _end_all(address, owner, state_dir.tasks, is_removed=verb == "remove")
         except ENGINE_ERRORS as error:
             failed = True
-            sys.stderr.write(f"Docker engine {address}: {translated(error)}\n")
-        except KernelError as error:
+            sys.stderr.write(f"Docker engine {address}: {translate(error)}\n")
+        except CommandError as error:
             failed = True
             sys.stderr.write(f"{error}\n")
-        except NONSENSE as error:
+        except PARSE_ERRORS as error:
             failed = True
-            sys.stderr.write(f"Docker engine {address}: {nonsense(error)}\n")
+            sys.stderr.write(f"Docker engine {address}: {describe_invalid_response(error)}\n")
     if verb == "remove" and not failed:
         files = TaskFiles(owner)
-        for task_id in files.found():
+        for task_id in files.task_ids():
             files.remove(task_id)
     return int(failed)
 
@@ -84,7 +89,7 @@ def _mark_interrupted(client: APIClient, tasks_dir: Path, container: str) -> Non
     inspected = client.inspect_container(container)
     current = state.read(inspected)
     task_id = inspected["Config"]["Labels"].get(TASK_ID_LABEL, "")
-    if task_id.isalnum() and not current.has_ended:
+    if task_id.isalnum() and not current.has_exited:
         with contextlib.suppress(OSError):  # a full disk must not prevent the stop
             RunMarker.INTERRUPTED.write(tasks_dir / task_id, current)
 

@@ -17,15 +17,15 @@ import psutil
 from docker import APIClient
 from docker.errors import NotFound
 
-from workers.agent.executors.docker import moments
-from workers.agent.executors.docker.moments import Moment
+from workers.agent.executors.docker import timestamps
+from workers.agent.executors.docker.timestamps import Timestamp
 
 _UNIX: Final = "unix://"
 _PEER: Final = struct.Struct("3i")  # pid, uid, gid
 _INIT: Final = 1  # systemd: it listens in the engine's place
 
 
-def began(client: APIClient, address: str, info: Mapping[str, Any]) -> Moment | None:
+def start_time(client: APIClient, address: str, info: Mapping[str, Any]) -> Timestamp | None:
     """The time before which no container still alive began; None where unknown. Blocks."""
     started = _started(client, address)
     if started is None or not info.get("LiveRestoreEnabled"):
@@ -35,14 +35,14 @@ def began(client: APIClient, address: str, info: Mapping[str, Any]) -> Moment | 
     return min(started, booted) if booted else None
 
 
-def _started(client: APIClient, address: str) -> Moment | None:
+def _started(client: APIClient, address: str) -> Timestamp | None:
     try:
-        return moments.parse(client.inspect_network("bridge")["Created"])
+        return timestamps.parse(client.inspect_network("bridge")["Created"])
     except NotFound:
         return _process_started(address.removeprefix(_UNIX)) if address.startswith(_UNIX) else None
 
 
-def _process_started(path: str) -> Moment | None:
+def _process_started(path: str) -> Timestamp | None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as visitor:
         visitor.connect(path)
         asked = visitor.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)

@@ -13,12 +13,12 @@ from docker import APIClient
 from docker.types import IPAMConfig, IPAMPool
 
 from swarmd.logs import fields, get_logger
-from workers.agent.executors import JoinedNetwork
+from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.docker.container import OWNER_LABEL, network_name
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
-from workers.agent.networks.overlay.kernel import KernelError, remove_unmarked
+from workers.agent.networks.overlay.kernel import CommandError, remove_unmarked
 
 log = get_logger(__name__)
 _BRIDGE: Final = "com.docker.network.bridge.name"
@@ -34,7 +34,7 @@ class BridgeNetworks:
         self._in_hand: Counter[str] = Counter()
 
     @contextlib.contextmanager
-    def kept(self, networks: Sequence[JoinedNetwork]) -> Iterator[None]:
+    def reserve(self, networks: Sequence[AttachedNetwork]) -> Iterator[None]:
         """None of these is removed until the block ends: by then it has its container."""
         names = [network_name(one) for one in networks]
         self._in_hand.update(names)
@@ -43,7 +43,7 @@ class BridgeNetworks:
         finally:
             self._in_hand.subtract(names)
 
-    async def provide(self, network: JoinedNetwork) -> None:
+    async def ensure(self, network: AttachedNetwork) -> None:
         """Have the engine know it; raises ExecutorError."""
         name = network_name(network)
         with contextlib.suppress(GoneError):
@@ -76,7 +76,7 @@ class BridgeNetworks:
         except ExecutorError as error:  # containers from before are on it still
             raise TemporaryError(f"network {name} is of another subnet: {error}") from error
 
-    async def connect(self, container: str, networks: Sequence[JoinedNetwork]) -> None:
+    async def connect(self, container: str, networks: Sequence[AttachedNetwork]) -> None:
         """Put it on those that it is not on yet: engines take one with a new container."""
         found = await self._engine.inspect(container)
         there = found["NetworkSettings"].get("Networks") or {}
@@ -84,7 +84,7 @@ class BridgeNetworks:
             if network_name(one) not in there:
                 await self._connect(container, one)
 
-    async def _connect(self, container: str, network: JoinedNetwork) -> None:
+    async def _connect(self, container: str, network: AttachedNetwork) -> None:
         await self._engine.call(
             lambda client: client.connect_container_to_network(
                 container, network_name(network), ipv4_address=network.address
@@ -100,7 +100,7 @@ class BridgeNetworks:
             )
             for one in found:
                 await self._remove_unused(one)
-        except (ExecutorError, KernelError) as error:
+        except (ExecutorError, CommandError) as error:
             log.warning("cannot remove an engine's unused networks", extra=fields(reason=error))
 
     async def _remove_unused(self, network: Mapping[str, Any]) -> None:
@@ -124,7 +124,7 @@ def remove(client: APIClient, network: Mapping[str, Any]) -> None:
     client.remove_network(network["Name"])
 
 
-def _fits(found: Mapping[str, Any], network: JoinedNetwork) -> bool:
+def _fits(found: Mapping[str, Any], network: AttachedNetwork) -> bool:
     pools = found["IPAM"].get("Config") or [{}]
     return bool(
         found["Options"].get(_BRIDGE) == network.bridge

@@ -12,7 +12,7 @@ from typing import Any, Final
 from urllib.parse import unquote_plus
 
 from swarmd import api
-from workers.agent.executors.docker import moments
+from workers.agent.executors.docker import timestamps
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.errors import ExecutorError
 
@@ -24,13 +24,13 @@ _STREAMS: Final = {1: api.LogStream.LOG_STREAM_STDOUT, 2: api.LogStream.LOG_STRE
 Frame = tuple[api.LogStream.ValueType, bytes]
 
 
-class Frames:
+class FrameDecoder:
     """Cuts what comes into frames."""
 
     def __init__(self) -> None:
         self._begun = b""
 
-    def take(self, piece: bytes) -> Iterable[Frame]:
+    def feed(self, piece: bytes) -> Iterable[Frame]:
         """The complete frames so far; raises ExecutorError where the engine gives up."""
         data, start = self._begun + piece, 0
         while len(data) - start >= _HEADER.size:
@@ -45,24 +45,24 @@ class Frames:
             start = end
         self._begun = data[start:]
 
-    def rest(self) -> Iterable[Frame]:
+    def flush(self) -> Iterable[Frame]:
         """What is left at the end: half a frame is nothing."""
         return ()
 
 
-class Lines:
+class LineDecoder:
     """Cuts a terminal's output into lines."""
 
     def __init__(self) -> None:
         self._begun = b""
 
-    def take(self, piece: bytes) -> Iterable[Frame]:
+    def feed(self, piece: bytes) -> Iterable[Frame]:
         """The complete lines so far."""
         *lines, self._begun = (self._begun + piece).split(b"\n")
         for line in lines:
             yield api.LogStream.LOG_STREAM_STDOUT, line + b"\n"
 
-    def rest(self) -> Iterable[Frame]:
+    def flush(self) -> Iterable[Frame]:
         """The last line, even without a line end: often it is the error."""
         if self._begun:
             yield api.LogStream.LOG_STREAM_STDOUT, self._begun
@@ -72,24 +72,27 @@ async def read(
     engine: Engine, name: str, options: api.LogSubscriptionOptions, *, tty: bool
 ) -> AsyncGenerator[api.LogMessage, None]:
     """Its messages, as the options ask; raises as an engine's calls do."""
-    cutter = Lines() if tty else Frames()
+    cutter = LineDecoder() if tty else FrameDecoder()
     to_skip = max(0, options.tail)
     async with aclosing(_frames(engine, f"/containers/{name}/logs", options, cutter)) as frames:
         async for stream, text in frames:
             if to_skip:
                 to_skip -= 1
             else:
-                yield message(stream, text)
+                yield parse_message(stream, text)
 
 
 async def _frames(
-    engine: Engine, path: str, options: api.LogSubscriptionOptions, cutter: Frames | Lines
+    engine: Engine,
+    path: str,
+    options: api.LogSubscriptionOptions,
+    cutter: FrameDecoder | LineDecoder,
 ) -> AsyncGenerator[Frame, None]:
     async with aclosing(engine.stream("GET", path, parameters(options), None)) as body:
         async for piece in body:
-            for frame in cutter.take(piece):
+            for frame in cutter.feed(piece):
                 yield frame
-    for frame in cutter.rest():
+    for frame in cutter.flush():
         yield frame
 
 
@@ -109,13 +112,13 @@ def parameters(options: api.LogSubscriptionOptions) -> dict[str, Any]:
     return found
 
 
-def message(stream: api.LogStream.ValueType, text: bytes) -> api.LogMessage:
+def parse_message(stream: api.LogStream.ValueType, text: bytes) -> api.LogMessage:
     """Of `<time> <details> <line>`, as the engine writes it when asked for all.
 
     What has no time is the engine's own word about the container, and comes as it is.
     """
     written, _, rest = text.partition(b" ")
-    moment = moments.parse(written.decode(errors="replace"))
+    moment = timestamps.parse(written.decode(errors="replace"))
     if moment is None:
         return api.LogMessage(stream=stream, data=text)
     details, _, line = rest.partition(b" ")

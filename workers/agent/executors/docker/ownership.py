@@ -7,20 +7,20 @@ from swarmd import ids
 from swarmd.state.state_dir import StateDir, replace_file
 
 
-def owner(state_dir: StateDir, random: Random) -> str:
+def ensure_owner(state_dir: StateDir, random: Random) -> str:
     """One name for as long as this state directory lives; raises OSError."""
-    if not (found := known_owner(state_dir)):
+    if not (found := read_owner(state_dir)):
         found = ids.new_id(random)
-        _write(state_dir.containers_of, found)
+        _write(state_dir.container_owner, found)
     return found
 
 
-def known_owner(state_dir: StateDir) -> str:
+def read_owner(state_dir: StateDir) -> str:
     """The name that was given; empty where no engine was ever used."""
-    return _read(state_dir.containers_of)
+    return _read(state_dir.container_owner)
 
 
-def remember_engine(state_dir: StateDir, address: str) -> None:
+def record_engine(state_dir: StateDir, address: str) -> None:
     """From now on containers may be there; raises OSError."""
     found = engines(state_dir)
     if address not in found:

@@ -18,7 +18,7 @@ def bindings(task: api.Task, network: str) -> Bindings:
     """What to publish, by `80/tcp`; without a host port, the engine chooses one."""
     found: Bindings = {}
     listen = task.service_annotations.labels.get(labels.LISTEN, "")
-    for port in checked(task, network):
+    for port in validate(task, network):
         if network != "host":  # there, what a container listens on is the host's port
             published = str(port.published_port) if port.published_port else ""
             own = _address(listening.bind_address(listen, port))
@@ -32,7 +32,7 @@ def _address(where: str) -> dict[str, str]:
     return {"HostIp": where} if where else {}
 
 
-def checked(task: api.Task, network: str) -> Sequence[api.PortConfig]:
+def validate(task: api.Task, network: str) -> Sequence[api.PortConfig]:
     """The ports to publish; raises RejectedError for what cannot be.
 
     Those of the ingress network are the mesh's, which finds the container there.
@@ -60,7 +60,7 @@ def checked(task: api.Task, network: str) -> Sequence[api.PortConfig]:
     return [port for port in task.endpoint.ports if port.publish_mode == _HOST]
 
 
-def reported(task: api.Task, found: Mapping[str, Any]) -> api.PortStatus:
+def to_status(task: api.Task, found: Mapping[str, Any]) -> api.PortStatus:
     """Where the task's ports are now; `found` is the engine's own list of them."""
     status = api.PortStatus()
     seen: set[tuple[str, int]] = set()

@@ -43,7 +43,7 @@ _SINCE: Final[tuple[tuple[_Version, str, _Asked], ...]] = (
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class EngineFeatures:
     """What is known of an engine; the defaults are a host that can all."""
 
     api_version: _Version = (1, 99)
@@ -56,7 +56,7 @@ class Facts:
     """The host's user for root in containers: another one where user namespaces are remapped."""
 
 
-def facts(info: Mapping[str, Any], api_version: str, *, is_local: bool) -> Facts:
+def parse_features(info: Mapping[str, Any], api_version: str, *, is_local: bool) -> EngineFeatures:
     """Read it from the engine's /info."""
     flags = {"memory": "MemoryLimit", "swap": "SwapLimit", "cpu": "CpuCfsQuota"}
     missing = {limit for limit, flag in flags.items() if not info.get(flag)}
@@ -65,7 +65,7 @@ def facts(info: Mapping[str, Any], api_version: str, *, is_local: bool) -> Facts
     if info.get("CgroupVersion", "1") != "1":
         missing.add("swappiness")  # the second version has none
     security = {text.split(",")[0].removeprefix("name=") for text in info["SecurityOptions"] or ()}
-    return Facts(
+    return EngineFeatures(
         api_version=tuple(int(part) for part in api_version.split(".")),
         os=info.get("OSType", "linux"),
         is_local=is_local,
@@ -75,13 +75,13 @@ def facts(info: Mapping[str, Any], api_version: str, *, is_local: bool) -> Facts
     )
 
 
-def check(task: api.Task, spec: api.ContainerSpec, facts: Facts) -> None:
+def check(task: api.Task, spec: api.ContainerSpec, facts: EngineFeatures) -> None:
     """Raises RejectedError, naming the field, for what this engine cannot give the task."""
     for problem in (*_problems(spec, facts), *_missing_limits(task, spec, facts)):
         raise RejectedError(problem)
 
 
-def _problems(spec: api.ContainerSpec, facts: Facts) -> Iterator[str]:
+def _problems(spec: api.ContainerSpec, facts: EngineFeatures) -> Iterator[str]:
     if not spec.image:
         yield "image: missing"
     for version, name, is_asked in _SINCE:
@@ -99,7 +99,7 @@ def _problems(spec: api.ContainerSpec, facts: Facts) -> Iterator[str]:
     yield from _privileges(spec.privileges, facts)
 
 
-def _privileges(privileges: api.Privileges, facts: Facts) -> Iterator[str]:
+def _privileges(privileges: api.Privileges, facts: EngineFeatures) -> Iterator[str]:
     if privileges.HasField("credential_spec") and facts.os != "windows":
         yield "privileges.credential_spec: exists on Windows only"
     context = privileges.selinux_context
@@ -110,7 +110,9 @@ def _privileges(privileges: api.Privileges, facts: Facts) -> Iterator[str]:
         yield "privileges.seccomp: the engine's host has no seccomp"
 
 
-def _missing_limits(task: api.Task, spec: api.ContainerSpec, facts: Facts) -> Iterator[str]:
+def _missing_limits(
+    task: api.Task, spec: api.ContainerSpec, facts: EngineFeatures
+) -> Iterator[str]:
     resources = task.spec.resources
     asked = {
         "memory": ("resources.limits.memory_bytes", resources.limits.memory_bytes > 0),
@@ -143,5 +145,5 @@ def _text(version: _Version) -> str:
     return ".".join(map(str, version))
 
 
-def _here(facts: Facts) -> str:
+def _here(facts: EngineFeatures) -> str:
     return f"this one has {_text(facts.api_version)}"

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from swarmd import api
-from workers.agent.executors.docker import moments
-from workers.agent.executors.docker.moments import Moment
+from workers.agent.executors.docker import timestamps
+from workers.agent.executors.docker.timestamps import Timestamp
 from workers.agent.executors.errors import ExecutorError, ExitError
 
 _ENDED: Final = ("exited", "dead")
@@ -22,12 +22,12 @@ class ContainerState:
     pid: int
     exit_code: int
     health: str = ""  # starting, healthy, unhealthy; empty or none where nothing is checked
-    said: str = ""  # what the last health check printed
+    health_output: str = ""  # what the last health check printed
     out_of_memory: bool = False
     failure: str = ""
     stop_signal: str = ""
     tty: bool = False
-    started: Moment = (0, 0)
+    started: Timestamp = (0, 0)
 
     @property
     def is_created(self) -> bool:
@@ -35,7 +35,7 @@ class ContainerState:
         return self.status == "created"
 
     @property
-    def has_ended(self) -> bool:
+    def has_exited(self) -> bool:
         return self.status in _ENDED
 
     @property
@@ -57,12 +57,12 @@ def read(found: Mapping[str, Any]) -> ContainerState:
         pid=state["Pid"],
         exit_code=state["ExitCode"],
         health=_health(health, config.get("Healthcheck") or {}),
-        said=checks[-1].get("Output", "").strip(),
+        health_output=checks[-1].get("Output", "").strip(),
         out_of_memory=state.get("OOMKilled", False),
         failure=state.get("Error", ""),
         stop_signal=config.get("StopSignal") or "",
         tty=config.get("Tty", False),
-        started=moments.parse(state.get("StartedAt", "")) or (0, 0),
+        started=timestamps.parse(state.get("StartedAt", "")) or (0, 0),
     )
 
 
@@ -87,7 +87,11 @@ def exit_error(state: ContainerState, *, is_unhealthy: bool = False) -> Executor
 
 def _cause(state: ContainerState, *, is_unhealthy: bool) -> str:
     if is_unhealthy:
-        return f"unhealthy container: {state.said}" if state.said else "unhealthy container"
+        return (
+            f"unhealthy container: {state.health_output}"
+            if state.health_output
+            else "unhealthy container"
+        )
     if state.out_of_memory:
         return "out of memory: it reached its memory limit"
     return state.failure

@@ -19,7 +19,7 @@ from requests import Response
 _MOST_AHEAD: Final = 1 << 20
 
 
-async def pieces(open_response: Callable[[], Response]) -> AsyncGenerator[bytes, None]:
+async def read_chunks(open_response: Callable[[], Response]) -> AsyncGenerator[bytes, None]:
     """The body, piece by piece as it comes; raises what opening and reading raise."""
     reader = _Reader(open_response, asyncio.get_running_loop())
     threading.Thread(target=reader.read, name="docker-stream", daemon=True).start()

@@ -48,7 +48,7 @@ def parse_mounts(text: str) -> list[Hierarchy]:
     return found
 
 
-def settings_of(version: int, controller: str, limits: Limits) -> list[tuple[str, str]]:
+def limit_files(version: int, controller: str, limits: Limits) -> list[tuple[str, str]]:
     """The files that hold a limit, and what to write; a name with `?` may be missing."""
     quota, memory = max(_SHORTEST_QUOTA, round(limits.cpus * _PERIOD)), limits.memory_bytes
     if controller == "pids":
@@ -69,7 +69,7 @@ def parse_own(text: str) -> str:
     return found[0].strip("/") if found else ""
 
 
-def delegated(root: Path, own: str) -> Path | None:
+def find_delegated(root: Path, own: str) -> Path | None:
     """The cgroup that systemd gave to our unit, in the hierarchy mounted at that root."""
     here = root / own
     unit = here.parent if here.name == _OURSELVES else here
@@ -157,12 +157,12 @@ class CgroupTree:
     instance: str
     hierarchies: list[Hierarchy]
     tracker: tuple[int, Path] | None = None
-    holders: dict[str, tuple[int, Path]] = field(default_factory=dict)
+    controller_roots: dict[str, tuple[int, Path]] = field(default_factory=dict)
     unavailable: dict[str, str] = field(default_factory=dict)
     own: str = ""  # the cgroup that we are in, on v2
 
     @classmethod
-    def of_this_host(cls, instance: str) -> "CgroupTree":
+    def detect(cls, instance: str) -> "CgroupTree":
         tree = cls(instance, parse_mounts(Path("/proc/mounts").read_text()))
         tree.own = parse_own(Path("/proc/self/cgroup").read_text())
         tree.open()
@@ -179,13 +179,13 @@ class CgroupTree:
                 for controller in CONTROLLERS:
                     self.unavailable.setdefault(controller, f"{error.filename}: {error.strerror}")
         for controller in CONTROLLERS:
-            if controller in self.holders:
+            if controller in self.controller_roots:
                 self.unavailable.pop(controller, None)
             else:
                 self.unavailable.setdefault(controller, f"no {controller} cgroup is mounted here")
 
     def _needs(self, hierarchy: Hierarchy) -> bool:
-        wanted = set(CONTROLLERS) - self.holders.keys()
+        wanted = set(CONTROLLERS) - self.controller_roots.keys()
         return (
             self.tracker is None or hierarchy.version == V2 or bool(wanted & hierarchy.controllers)
         )
@@ -197,10 +197,10 @@ class CgroupTree:
         self.tracker = self.tracker or (hierarchy.version, base)
         held = hierarchy.controllers if hierarchy.version == 1 else self._hand_down(root, base)
         for controller in set(CONTROLLERS) & held:
-            self.holders.setdefault(controller, (hierarchy.version, base))
+            self.controller_roots.setdefault(controller, (hierarchy.version, base))
 
     def _root(self, hierarchy: Hierarchy) -> Path:
-        unit = delegated(hierarchy.path, self.own) if hierarchy.version == V2 else None
+        unit = find_delegated(hierarchy.path, self.own) if hierarchy.version == V2 else None
         if unit:
             _make_room(unit)
         return unit or hierarchy.path
@@ -228,16 +228,16 @@ class CgroupTree:
         for _, path in group.hierarchies:
             path.mkdir(parents=True, exist_ok=True)
         for controller in limits.controllers():
-            version, base = self.holders[controller]
-            for name, value in settings_of(version, controller, limits):
+            version, base = self.controller_roots[controller]
+            for name, value in limit_files(version, controller, limits):
                 _write(base / task_id / name.rstrip("?"), value, optional=name.endswith("?"))
         return group
 
     def _holders(self, limits: Limits) -> list[tuple[int, Path]]:
-        missing = [name for name in limits.controllers() if name not in self.holders]
+        missing = [name for name in limits.controllers() if name not in self.controller_roots]
         if missing:
             raise OSError(f"{missing[0]} limit: {self.unavailable[missing[0]]}")
-        return [self.holders[name] for name in limits.controllers()]
+        return [self.controller_roots[name] for name in limits.controllers()]
 
     def leftovers(self) -> list[TaskCgroup]:
         """The cgroups that an earlier start of the same supervisord left here, in a unit or not."""
@@ -258,7 +258,7 @@ class CgroupTree:
                 base.parent.rmdir()  # of all instances: only the last one can
 
     def _bases(self) -> list[tuple[int, Path]]:
-        return [self.tracker, *self.holders.values()] if self.tracker else []
+        return [self.tracker, *self.controller_roots.values()] if self.tracker else []
 
 
 def _preference(hierarchy: Hierarchy) -> tuple[bool, bool]:

@@ -28,7 +28,7 @@ from workers.agent.executors.supervisor.plugin.child import (
     reset_signals,
 )
 
-KEPT: Final = 1024  # bytes of a check's output that are shown
+MAX_OUTPUT_BYTES: Final = 1024  # bytes of a check's output that are shown
 _PIECE: Final = 1 << 16  # as much as a pipe holds
 _IN: Final = 0
 _OUT: Final = 1
@@ -115,7 +115,7 @@ class Runner:
 
     def _read(self, check: _Running) -> None:
         piece = _available(check.output)
-        check.said = (check.said + piece)[-KEPT:]
+        check.said = (check.said + piece)[-MAX_OUTPUT_BYTES:]
         if not piece:
             self._selector.unregister(check.output)
 
@@ -131,7 +131,7 @@ class Runner:
         """The end of its process counts: what it left running may hold its output open."""
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(check.pid, signal.SIGKILL)
-        said = (check.said + _available(check.output))[-KEPT:]
+        said = (check.said + _available(check.output))[-MAX_OUTPUT_BYTES:]
         why_not = _available(check.why_not)
         if check.output in self._selector.get_map():
             self._selector.unregister(check.output)

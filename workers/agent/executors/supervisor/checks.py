@@ -8,15 +8,19 @@ from dataclasses import replace
 from typing import Any
 
 from workers.agent.executors.errors import TemporaryError
-from workers.agent.executors.supervisor import command, lookup, own_supervisord
+from workers.agent.executors.supervisor import command, lookup, private_supervisord
 from workers.agent.executors.supervisor.health import HealthCheck, Result
-from workers.agent.executors.supervisor.leftovers import INSTANCE_MARK, TASK_MARK, instance_of
+from workers.agent.executors.supervisor.leftovers import (
+    INSTANCE_VARIABLE,
+    TASK_VARIABLE,
+    instance_id,
+)
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
 from workers.agent.executors.supervisor.plugin.child import Child
 from workers.agent.executors.supervisor.program import DEFAULT_PATH
 
 
-def child_of(
+def build_child(
     check: HealthCheck,
     task: ProgramSettings,
     status: ProgramStatus,
@@ -37,7 +41,7 @@ def child_of(
             directory=directory,
             argv=list(check.argv),
         ),
-        marks={TASK_MARK: task.id, INSTANCE_MARK: instance_of(supervisord)},
+        marks={TASK_VARIABLE: task.id, INSTANCE_VARIABLE: instance_id(supervisord)},
         join_files=status.cgroups,
         sees_mounts_of=status.pid if has_mounts else 0,
     )
@@ -107,7 +111,7 @@ async def _start() -> asyncio.subprocess.Process:
             stdout=asyncio.subprocess.PIPE,
             start_new_session=True,
             cwd="/",
-            env=own_supervisord.environment(),
+            env=private_supervisord.environment(),
         )
     except OSError as error:
         raise TemporaryError(f"cannot run health checks: {error.strerror}") from error
@@ -120,7 +124,7 @@ def _send(requests: asyncio.StreamWriter, **request: Any) -> None:
 
 def _result(check: HealthCheck, answer: dict[str, Any]) -> Result:
     if answer.get("is_late"):
-        return Result(passed=False, said=f"no answer in {check.timeout:g} s")
+        return Result(passed=False, output=f"no answer in {check.timeout:g} s")
     if why_not := answer["why_not"]:
-        return Result(passed=False, said=why_not)
-    return Result(passed=answer["code"] == 0, said=answer["said"])
+        return Result(passed=False, output=why_not)
+    return Result(passed=answer["code"] == 0, output=answer["said"])

@@ -24,12 +24,12 @@ from workers.agent.executors.errors import (
     TemporaryError,
 )
 from workers.agent.executors.supervisor import command, health, lookup, output, program
-from workers.agent.executors.supervisor.checks import Checks, child_of
+from workers.agent.executors.supervisor.checks import Checks, build_child
 from workers.agent.executors.supervisor.credentials import TaskCredentials
-from workers.agent.executors.supervisor.health import Health, HealthCheck, Verdict
+from workers.agent.executors.supervisor.health import Health, HealthCheck, HealthState
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import HostInfo, ProgramSettings, ProgramStatus
-from workers.agent.executors.supervisor.own_network import OwnNetwork
+from workers.agent.executors.supervisor.task_network import TaskNetwork
 
 log = get_logger(__name__)
 
@@ -61,7 +61,7 @@ class SupervisorController:
         expand: Expand,
         credentials: TaskCredentials,
         checks: Checks,
-        network: OwnNetwork,
+        network: TaskNetwork,
         volumes: Sequence[MountedVolume] = (),
     ) -> None:
         self._task = task
@@ -99,36 +99,36 @@ class SupervisorController:
         if not was_started:
             if service.node_env_file and self._plan:
                 await self._reload_env_files()
-            client = await self._link.connected()
+            client = await self._link.wait_connected()
             await client.start(self._task.id)
         status = await self._link.wait(self._task.id, lambda s: s.ended or s.state == "RUNNING")
         if status.failure or (status.ended and service.notify):
             await self._raise_for_exit(await self._ended())
         if not status.ended:
-            await self._watch(Health(), {Verdict.HEALTHY, Verdict.UNHEALTHY})
+            await self._watch(Health(), {HealthState.HEALTHY, HealthState.UNHEALTHY})
         if was_started:
             raise AlreadyStartedError(f"task {self._task.id} was started before")
 
     async def wait(self) -> None:
         """Return when it ended with status 0; an unhealthy one is stopped and fails."""
         if not (await self._known()).ended:
-            await self._watch(Health(Verdict.HEALTHY), {Verdict.UNHEALTHY})
+            await self._watch(Health(HealthState.HEALTHY), {HealthState.UNHEALTHY})
         await self._raise_for_exit(await self._ended())
 
     async def shutdown(self) -> None:
         """The stop signal, then after its grace period SIGKILL; returns when nothing is left."""
-        client = await self._link.connected()
+        client = await self._link.wait_connected()
         await self._end(client.stop)
 
     async def terminate(self) -> None:
-        client = await self._link.connected()
+        client = await self._link.wait_connected()
         await self._end(client.kill)
 
     async def reset(self) -> None:
         """Discard the last run so that the task can run again, with the same logs and port."""
         await self.terminate()
         await self._link.release_id(self._task.id)
-        await asyncio.to_thread((self._directory / program.STARTED_MARK).unlink, missing_ok=True)
+        await asyncio.to_thread((self._directory / program.STARTED_MARKER).unlink, missing_ok=True)
         self._plan, self._stop_requested = None, False
 
     async def remove(self) -> None:
@@ -136,7 +136,7 @@ class SupervisorController:
         await self._link.remove(self._task.id)
         await self._credentials.discard()
         await asyncio.to_thread(shutil.rmtree, self._directory, ignore_errors=True)
-        self._network.forget()
+        self._network.release()
 
     async def close(self) -> None:
         """Nothing is held."""
@@ -165,7 +165,7 @@ class SupervisorController:
             )
 
     async def _host(self) -> HostInfo:
-        await self._link.connected()
+        await self._link.wait_connected()
         assert self._link.info is not None
         return self._link.info
 
@@ -186,13 +186,13 @@ class SupervisorController:
             await self._add_program(plan)
 
     async def _add_program(self, plan: _Plan) -> None:
-        await self._credentials.keep(plan.container, plan.context.account)
+        await self._credentials.write(plan.container, plan.context.account)
         await self._link.add(plan.settings)
         self._plan = plan
 
     def _prepare_files(self, host: HostInfo) -> _Plan:
         """Resolve the spec against this host and create the task's directory. Blocks."""
-        self._network.choose_port()
+        self._network.allocate_port()
         container = self._expand(self._task, self._network.port)
         program.check(self._task, container)
         context = lookup.for_new_task(container, options.of_task(self._task), host)
@@ -243,7 +243,7 @@ class SupervisorController:
         if was_interrupted:
             raise ExitError(status.exit_code, "task: stopped through supervisord")
 
-    async def _watch(self, known: Health, verdicts: set[Verdict]) -> None:
+    async def _watch(self, known: Health, verdicts: set[HealthState]) -> None:
         """Return at one of the verdicts, or raise how it ended; stop it where it is unhealthy."""
         check = health.parse(self._task.spec.container.healthcheck)
         if check is None:
@@ -260,34 +260,36 @@ class SupervisorController:
             await self._raise_for_exit(ending.result())
             return
         found = judging.result()
-        if found.verdict is Verdict.UNHEALTHY:
+        if found.state is HealthState.UNHEALTHY:
             await self.shutdown()
             raise ExecutorError(_unhealthy(found))
 
-    async def _judge(self, check: HealthCheck, known: Health, verdicts: set[Verdict]) -> Health:
+    async def _judge(self, check: HealthCheck, known: Health, verdicts: set[HealthState]) -> Health:
         status = await self._link.wait(self._task.id, lambda s: s.started)
         probe = partial(self._probe, check)
         async with aclosing(
-            health.follow(known, check, probe, self._clock, status.started_at)
+            health.monitor(known, check, probe, self._clock, status.started_at)
         ) as course:
             async for found in course:
-                if found.verdict in verdicts:
+                if found.state in verdicts:
                     return found
         return known
 
     async def _probe(self, check: HealthCheck) -> health.Result:
         while True:
-            status, client = await self._known(), await self._link.connected()
+            status, client = await self._known(), await self._link.wait_connected()
             try:
                 if self._plan is None:
                     host = await self._host()
                     self._plan = await asyncio.to_thread(self._adopt, host, status.pid)
-                has_mounts = program.has_volumes(self._plan.container) or self._network.has_names
-                make_child = partial(child_of, supervisord=client.url, has_mounts=has_mounts)
+                has_mounts = (
+                    program.has_volumes(self._plan.container) or self._network.uses_service_dns
+                )
+                make_child = partial(build_child, supervisord=client.url, has_mounts=has_mounts)
                 child = await asyncio.to_thread(make_child, check, self._plan.settings, status)
                 return await self._checks.run(check, child)
             except RejectedError as error:
-                return health.Result(passed=False, said=str(error))
+                return health.Result(passed=False, output=str(error))
             except TemporaryError as error:  # which says nothing of the task
                 log.warning("cannot run a health check", extra=fields(reason=str(error)))
                 await self._clock.sleep(_CHECK_AGAIN_SECONDS)
@@ -369,9 +371,9 @@ def _signal_name(number: int) -> str:
 
 
 def _unhealthy(found: Health) -> str:
-    said = f": {found.said}" if found.said else ""
+    said = f": {found.output}" if found.output else ""
     return f"task: unhealthy: {found.failures} health checks failed in a row{said}"
 
 
 def _gone(task_id: str) -> GoneError:
-    return GoneError(tasks.gone(task_id))
+    return GoneError(tasks.engine_lost_message(task_id))

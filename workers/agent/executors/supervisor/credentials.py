@@ -20,7 +20,7 @@ from typing import Final
 
 from swarmd import api
 from workers.agent.executors.errors import RejectedError
-from workers.agent.executors.memory import MemoryDirectory, NoMemoryError
+from workers.agent.executors.memory import MemoryDirectory, NoTmpfsError
 from workers.agent.executors.supervisor.account import Account
 from workers.agent.executors.supervisor.leftovers import remove_tree
 from workers.agent.executors.supervisor.program import CREDENTIALS
@@ -45,7 +45,7 @@ class Credential:
     gid: int
 
 
-def are_wanted(container: api.ContainerSpec) -> bool:
+def are_required(container: api.ContainerSpec) -> bool:
     """Whether the task is to find any files."""
     return bool(container.secrets) or any(one.HasField("file") for one in container.configs)
 
@@ -121,7 +121,7 @@ class CredentialStore:
         with self._lock:
             try:
                 return self._directory(task_id)
-            except (NoMemoryError, OSError) as error:
+            except (NoTmpfsError, OSError) as error:
                 raise RejectedError(
                     f"secrets: this host has no memory to keep them in: {error}"
                 ) from error
@@ -131,9 +131,9 @@ class CredentialStore:
             if (base / task_id).exists():
                 return base / task_id
         self._awaited.add(task_id)
-        return self._memory.opened() / task_id
+        return self._memory.create() / task_id
 
-    def keep(self, task_id: str, files: Iterable[Credential], account: Account) -> None:
+    def write(self, task_id: str, files: Iterable[Credential], account: Account) -> None:
         """Write a task's files, replacing earlier ones; raises RejectedError."""
         directory = self.directory(task_id)
         with self._lock:
@@ -156,7 +156,7 @@ class CredentialStore:
             if not self._awaited:
                 self._memory.close()  # with the last task, the directory goes too
 
-    def found(self) -> set[str]:
+    def task_ids(self) -> set[str]:
         """The tasks that have files, now."""
         return {path.name for base in self._memory.existing() for path in _entries(base)}
 
@@ -179,17 +179,17 @@ class TaskCredentials:
         self._store = store
         self._task_id = task.id
         self._payloads = payloads
-        self._are_wanted = are_wanted(task.spec.container)
+        self._are_wanted = are_required(task.spec.container)
 
     def directory(self) -> str:
         """Where its files are, or would be; empty where it has none. Raises RejectedError."""
         return str(self._store.directory(self._task_id)) if self._are_wanted else ""
 
-    async def keep(self, container: api.ContainerSpec, account: Account) -> None:
+    async def write(self, container: api.ContainerSpec, account: Account) -> None:
         """Write its files, for this account; raises RejectedError."""
         if self._are_wanted:
             files = plan(container, self._payloads(container), account)
-            await asyncio.to_thread(self._store.keep, self._task_id, files, account)
+            await asyncio.to_thread(self._store.write, self._task_id, files, account)
 
     async def discard(self) -> None:
         """The task has ended, or never will begin: nothing of them stays."""

@@ -10,29 +10,29 @@ from swarmd import api
 from swarmd.clock import Clock, time_limit
 from swarmd.errors import CannotBootError
 from swarmd.logs import fields, get_logger
-from swarmd.state.dns_clients import Askers
-from swarmd.state.dynamic_ports import ChosenPorts
+from swarmd.state.dns_clients import DnsClients
+from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.state_dir import (
-    LONGEST_SOCKET,
+    MAX_SOCKET_PATH_BYTES,
     StateDir,
     make_socket_directory,
     supervisord_socket,
 )
 from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import ExecutorError, TemporaryError
-from workers.agent.executors.supervisor import own_supervisord, program
+from workers.agent.executors.supervisor import private_supervisord, program
 from workers.agent.executors.supervisor.checks import Checks
 from workers.agent.executors.supervisor.controller import SupervisorController
 from workers.agent.executors.supervisor.credentials import CredentialStore, TaskCredentials
 from workers.agent.executors.supervisor.link import Link
 from workers.agent.executors.supervisor.messages import ProgramStatus
-from workers.agent.executors.supervisor.own_network import OwnNetwork, keep_resolvers
-from workers.agent.executors.supervisor.own_ports import OwnPorts
+from workers.agent.executors.supervisor.port_allocator import PortAllocator
 from workers.agent.executors.supervisor.rpc import (
     NoPluginError,
     SupervisorClient,
     UnreachableError,
 )
+from workers.agent.executors.supervisor.task_network import TaskNetwork, maintain_resolvers
 from workers.agent.tasks.payloads import Payloads
 from workers.agent.tasks.templates import expand_spec
 
@@ -58,21 +58,21 @@ class SupervisorExecutor:
         self._credentials = CredentialStore(state_dir.root)
         self._checks = Checks()
         self._tasks = state_dir.tasks
-        self._ports = OwnPorts(state_dir.tasks, random)
-        self._askers = Askers(state_dir.askers)
-        self._noted = ChosenPorts(state_dir.chosen_ports)
+        self._ports = PortAllocator(state_dir.tasks, random)
+        self._askers = DnsClients(state_dir.dns_clients)
+        self._noted = DynamicPorts(state_dir.dynamic_ports)
         self._clock = clock
         self._node = api.Node()
         doorbell = make_socket_directory(self._own).with_name("agent.sock")
         self._link = Link(self._connect, doorbell, clock, random)
 
     async def run(self) -> None:
-        left = await asyncio.to_thread(self._credentials.found)
+        left = await asyncio.to_thread(self._credentials.task_ids)
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._link.run())
                 group.create_task(self._sweep(left))
-                group.create_task(keep_resolvers(self._link, self._tasks, self._clock))
+                group.create_task(maintain_resolvers(self._link, self._tasks, self._clock))
         finally:
             await self._checks.close()
             await self._end_own_if_idle()
@@ -80,7 +80,7 @@ class SupervisorExecutor:
     async def describe(self, description: api.NodeDescription) -> None:
         """Name the engine, where it answers: a node without one gets no host processes."""
         try:
-            await self._link.connected()
+            await self._link.wait_connected()
         except TemporaryError as error:
             log.warning("host processes cannot run here", extra=fields(reason=str(error)))
             return
@@ -111,7 +111,7 @@ class SupervisorExecutor:
             expand=self._expand,
             credentials=TaskCredentials(self._credentials, task, payloads),
             checks=self._checks,
-            network=OwnNetwork(task, directory, self._ports, self._askers, self._noted),
+            network=TaskNetwork(task, directory, self._ports, self._askers, self._noted),
             volumes=dependencies.volumes,
         )
 
@@ -157,7 +157,7 @@ class SupervisorExecutor:
             if self._chosen != self._own_url():
                 client.close()
                 raise
-            await own_supervisord.start(self._own)
+            await private_supervisord.start(self._own)
         except BaseException:
             client.close()
             raise
@@ -187,8 +187,8 @@ def _socket_url(address: str) -> str:
     path = address.removeprefix(_SCHEME)
     if not address.startswith(_SCHEME) or (path and not path.startswith("/")):
         raise CannotBootError(f"engine address {address} is not supervisor:///path/to.sock")
-    if len(os.fsencode(path)) > LONGEST_SOCKET:
+    if len(os.fsencode(path)) > MAX_SOCKET_PATH_BYTES:
         raise CannotBootError(
-            f"engine address {address}: a unix socket's path has at most {LONGEST_SOCKET} bytes"
+            f"engine address {address}: a unix socket's path has at most {MAX_SOCKET_PATH_BYTES} bytes"
         )
     return f"unix://{path}" if path else ""

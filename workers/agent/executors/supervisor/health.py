@@ -47,7 +47,7 @@ def parse(config: api.HealthConfig) -> HealthCheck | None:
     )
 
 
-class Verdict(enum.Enum):
+class HealthState(enum.Enum):
     STARTING = "starting"
     HEALTHY = "healthy"
     UNHEALTHY = "unhealthy"
@@ -57,9 +57,9 @@ class Verdict(enum.Enum):
 class Health:
     """Where a task stands."""
 
-    verdict: Verdict = Verdict.STARTING
+    state: HealthState = HealthState.STARTING
     failures: int = 0  # in a row
-    said: str = ""  # the end of what the last failed check printed
+    output: str = ""  # the end of what the last failed check printed
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,23 +67,23 @@ class Result:
     """How one check went."""
 
     passed: bool
-    said: str = ""
+    output: str = ""
 
 
-def after(health: Health, check: HealthCheck, result: Result, age: float) -> Health:
+def apply_result(health: Health, check: HealthCheck, result: Result, age: float) -> Health:
     """The health after one more check, which began when the task was `age` seconds old."""
     if result.passed:
-        return Health(Verdict.HEALTHY)
-    if health.verdict is Verdict.STARTING and age < check.start_period:
-        return replace(health, said=result.said)
+        return Health(HealthState.HEALTHY)
+    if health.state is HealthState.STARTING and age < check.start_period:
+        return replace(health, output=result.output)
     failures = health.failures + 1
-    verdict = Verdict.UNHEALTHY if failures >= check.retries else health.verdict
-    return Health(verdict, failures, result.said)
+    verdict = HealthState.UNHEALTHY if failures >= check.retries else health.state
+    return Health(verdict, failures, result.output)
 
 
-def pause(health: Health, check: HealthCheck, age: float) -> float:
+def next_delay(health: Health, check: HealthCheck, age: float) -> float:
     """Seconds until the next check."""
-    early = health.verdict is Verdict.STARTING and age < check.start_period
+    early = health.state is HealthState.STARTING and age < check.start_period
     return check.start_interval if early else check.interval
 
 
@@ -92,12 +92,12 @@ class Probe(Protocol):
         """Run the check once."""
 
 
-async def follow(
+async def monitor(
     health: Health, check: HealthCheck, probe: Probe, clock: Clock, started_at: float
 ) -> AsyncGenerator[Health, None]:
     """The health after each check, until the caller has seen enough; `started_at` is wall time."""
     while True:
-        await clock.sleep(pause(health, check, clock.now() - started_at))
+        await clock.sleep(next_delay(health, check, clock.now() - started_at))
         age = clock.now() - started_at
-        health = after(health, check, await probe(), age)
+        health = apply_result(health, check, await probe(), age)
         yield health

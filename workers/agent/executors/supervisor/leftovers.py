@@ -16,21 +16,21 @@ from typing import Final
 
 from workers.agent.executors.supervisor.cgroup import CgroupTree
 
-TASK_MARK: Final = "SWARMD_TASK_ID"
-INSTANCE_MARK: Final = "SWARMD_SUPERVISOR"
+TASK_VARIABLE: Final = "SWARMD_TASK_ID"
+INSTANCE_VARIABLE: Final = "SWARMD_SUPERVISOR"
 _SWEEP_SECONDS: Final = 2.0
 _OWNER_WRITES: Final = 0o700
 
 
-def instance_of(address: str) -> str:
+def instance_id(address: str) -> str:
     """What the tasks of the supervisord at that server URL are marked with."""
     return hashlib.sha256(address.encode()).hexdigest()[:12]
 
 
-def marked(instance: str) -> Iterator[tuple[int, str]]:
+def find_processes(instance: str) -> Iterator[tuple[int, str]]:
     """The pid and task id of every process that this supervisord's tasks started."""
-    ours = f"{INSTANCE_MARK}={instance}".encode()
-    task = f"{TASK_MARK}=".encode()
+    ours = f"{INSTANCE_VARIABLE}={instance}".encode()
+    task = f"{TASK_VARIABLE}=".encode()
     for pid in _pids():
         try:
             environment = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
@@ -41,10 +41,10 @@ def marked(instance: str) -> Iterator[tuple[int, str]]:
             yield pid, ids[0].decode(errors="replace") if ids else ""
 
 
-def kill_marked(instance: str, task_ids: set[str] | None = None) -> set[str]:
+def kill_processes(instance: str, task_ids: set[str] | None = None) -> set[str]:
     """SIGKILL to what is left of these tasks, or of all; the ids of those that had something."""
     found = set()
-    for pid, task_id in marked(instance):
+    for pid, task_id in find_processes(instance):
         if task_ids is None or task_id in task_ids:
             found.add(task_id)
             with contextlib.suppress(ProcessLookupError, PermissionError):
@@ -74,7 +74,7 @@ def sweep(instance: str, tree: CgroupTree) -> bool:
         for group in groups:
             group.kill()
         removed = [group.remove() for group in groups]
-        if not kill_marked(instance) and all(removed):
+        if not kill_processes(instance) and all(removed):
             return True
         time.sleep(0.01)
     return False

@@ -15,7 +15,7 @@ _FINEST_SECONDS: Final = 0.001
 _SPARE_BYTES: Final = 64 << 10  # beyond these, marks take no more room than the log itself
 
 
-class Marks:
+class IndexWriter:
     """The marks of a log that is being written. Trouble with them is no trouble for the log."""
 
     def __init__(self, log: str) -> None:
@@ -24,7 +24,7 @@ class Marks:
         self._bytes = 0
         self._last = 0.0
 
-    def note(self, offset: int, now: float) -> None:
+    def record(self, offset: int, now: float) -> None:
         """What is written at this offset is printed now."""
         if abs(now - self._last) < _FINEST_SECONDS or self._bytes > offset + _SPARE_BYTES:
             return
@@ -57,7 +57,7 @@ def move(log: str, to: str) -> None:
             os.unlink(path(to))  # noqa: PTH108
 
 
-class LineTimes:
+class IndexReader:
     """The marks of a log that is read from its beginning to its end."""
 
     def __init__(self, log: Path) -> None:
@@ -72,7 +72,7 @@ class LineTimes:
             with contextlib.suppress(OSError):
                 self._file = Path(self._path).open("rb")  # noqa: SIM115 - closed by close()
 
-    def at(self, offset: int) -> float:
+    def time_at(self, offset: int) -> float:
         """When this was printed; 0 where nothing tells. Each call asks for a later offset."""
         while (mark := self._peek()) and mark[0] <= offset:
             self._time = mark[1]

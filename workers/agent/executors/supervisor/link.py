@@ -26,7 +26,7 @@ from workers.agent.executors.supervisor.messages import (
     ProgramSettings,
     ProgramStatus,
 )
-from workers.agent.executors.supervisor.older_plugin import fitted
+from workers.agent.executors.supervisor.plugin_compat import adapt_settings
 from workers.agent.executors.supervisor.rpc import SupervisorClient, UnreachableError
 
 log = get_logger(__name__)
@@ -76,7 +76,7 @@ class Link:
                         )
                     await self._clock.sleep(self._backoff.next())
 
-    async def connected(self) -> SupervisorClient:
+    async def wait_connected(self) -> SupervisorClient:
         """The client, as soon as there is one; raises TemporaryError after a while without."""
         if not self._connected.is_set():
             await self._wait_connected()
@@ -95,15 +95,15 @@ class Link:
 
         Raises RejectedError for what this supervisord's plugin is too old for.
         """
-        client = await self.connected()
-        settings = fitted(settings, self.plugin)
+        client = await self.wait_connected()
+        settings = adapt_settings(settings, self.plugin)
         await client.add(settings)
         namespec = f"{settings.group}:{settings.name}"
         fresh = ProgramStatus(id=settings.id, namespec=namespec, state="STOPPED")
         self._programs.setdefault(settings.id, fresh)
 
     async def remove(self, task_id: str) -> None:
-        client = await self.connected()
+        client = await self.wait_connected()
         await client.remove(task_id)
         self._programs.pop(task_id, None)
 
@@ -111,12 +111,12 @@ class Link:
         """Remove a program that is not running, and return once its ID can be added again."""
         await self.remove(task_id)
         # The plugin drops a program in its next loop iteration, and reports it until then.
-        await (await self.connected()).info()
+        await (await self.wait_connected()).info()
         self._programs.pop(task_id, None)
 
     async def is_shutting_down(self) -> bool:
         """Return whether the supervisord that reported the current states is exiting or gone."""
-        boot, client = self._boot, await self.connected()
+        boot, client = self._boot, await self.wait_connected()
         try:
             return await client.is_shutting_down(boot)
         except UnreachableError:
@@ -124,12 +124,12 @@ class Link:
 
     async def status(self, task_id: str) -> ProgramStatus | None:
         """What is known of it; none where supervisord has no such task."""
-        await self.connected()
+        await self.wait_connected()
         return self._programs.get(task_id)
 
     async def running(self) -> list[ProgramStatus]:
         """The programs that have a process; raises TemporaryError where nobody knows."""
-        await self.connected()
+        await self.wait_connected()
         return [status for status in self._programs.values() if status.pid and not status.ended]
 
     async def wait(self, task_id: str, until: Callable[[ProgramStatus], bool]) -> ProgramStatus:
@@ -137,7 +137,7 @@ class Link:
         while True:
             status = await self.status(task_id)
             if status is None:
-                raise GoneError(tasks.gone(task_id))
+                raise GoneError(tasks.engine_lost_message(task_id))
             if until(status):
                 return status
             await self._next_change(task_id)

@@ -82,7 +82,7 @@ class ProgramSettings:
         limits = Limits(**_known(Limits, received.get("limits", {})))
         return cls(**_known(cls, received) | {"limits": limits})
 
-    def beyond(self, known: frozenset[str]) -> list[str]:
+    def unsupported_fields(self, known: frozenset[str]) -> list[str]:
         """The settings that this task needs, and a plugin that knows only those does not have."""
         return [name for name in _changed(self) if name not in known]
 
@@ -139,7 +139,7 @@ class PluginInfo:
     settings: frozenset[str]
 
     @classmethod
-    def of_this(cls, version: str) -> Self:
+    def current(cls, version: str) -> Self:
         return cls(version, frozenset(one.name for one in fields(ProgramSettings)))
 
     def to_json(self) -> str:
@@ -158,7 +158,7 @@ _LATER: Final = frozenset(  # the settings that came after 0.1.0
     }
 )
 FIRST_PLUGIN: Final = PluginInfo(  # it has no `getPlugin`
-    "0.1.0", PluginInfo.of_this("").settings - _LATER
+    "0.1.0", PluginInfo.current("").settings - _LATER
 )
 
 

@@ -14,7 +14,7 @@ from typing import BinaryIO, Final
 from swarmd import api
 from swarmd.api import times
 from swarmd.clock import Clock
-from workers.agent.executors.supervisor.line_times import LineTimes
+from workers.agent.executors.supervisor.line_times import IndexReader
 
 _LOOK_SECONDS: Final = 0.25
 _PIECE: Final = 64 << 10
@@ -110,7 +110,7 @@ class _Reader:
     since: float
     lines: deque[Line] = field(default_factory=deque, init=False)
     _file: BinaryIO | None = field(default=None, init=False)
-    _times: LineTimes | None = field(default=None, init=False)
+    _times: IndexReader | None = field(default=None, init=False)
     _offset: int = field(default=0, init=False)  # of what is read next
     _begun: bytes = field(default=b"", init=False)
 
@@ -161,7 +161,7 @@ class _Reader:
 
     def _time(self, offset: int) -> float:
         """A log that has no marks tells by its own time, which is that of its last line."""
-        if self._times and (time := self._times.at(offset)):
+        if self._times and (time := self._times.time_at(offset)):
             return time
         return os.fstat(self._file.fileno()).st_mtime if self._file else 0.0
 
@@ -180,7 +180,7 @@ class _Reader:
         except FileNotFoundError:
             return False  # it was rotated just now: look again
         self.close()
-        self._file, self._times, self._offset = following, LineTimes(files[0][1]), 0
+        self._file, self._times, self._offset = following, IndexReader(files[0][1]), 0
         return True
 
 

@@ -18,7 +18,7 @@ from workers.agent.executors.supervisor.messages import Limits, ProgramSettings
 
 CREDENTIALS: Final = "CREDENTIALS_DIRECTORY"  # systemd's name for it
 DEFAULT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-STARTED_MARK: Final = "started"
+STARTED_MARKER: Final = "started"
 _HOST: Final = api.PortConfig.PublishMode.HOST
 _OWN_NETWORK: Final = "host"
 _NANO: Final = 1_000_000_000
@@ -198,7 +198,7 @@ def settings(
         groups=list(account.groups),
         stdout=str(directory / "stdout.log") if kept else "",
         stderr=str(directory / "stderr.log") if kept else "",
-        started_mark=str(directory / STARTED_MARK),
+        started_mark=str(directory / STARTED_MARKER),
         log_bytes=log_bytes,
         log_backups=log_backups,
         stop_signal=stop_signal(container.stop_signal),

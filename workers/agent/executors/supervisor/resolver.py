@@ -22,7 +22,7 @@ _OURS: Final = "options ndots:0 timeout:2 attempts:5"
 """A name without a dot is asked as it is, and a server that restarts is waited for."""
 
 
-def text(address: str, of_host: str) -> str:
+def render(address: str, of_host: str) -> str:
     """For a task that asks at that address, on a host with that file (pure)."""
     kept = [line for line in of_host.splitlines() if line.startswith(_KEPT)]
     return "\n".join([f"nameserver {address}", *kept, _OURS, ""])
@@ -56,7 +56,7 @@ def environment() -> dict[str, str]:
 
 def write(directory: Path, address: str) -> list[tuple[str, str, bool]]:
     """Write the task's files and return their mounts. Raise OSError without a host resolv.conf."""
-    files = {RESOLV_CONF: text(address, RESOLV_CONF.read_text(errors="replace"))}
+    files = {RESOLV_CONF: render(address, RESOLV_CONF.read_text(errors="replace"))}
     nsswitch = _read_optional(NSSWITCH_CONF)
     if (reordered := prefer_dns(nsswitch)) != nsswitch:
         files[NSSWITCH_CONF] = reordered
@@ -71,7 +71,7 @@ def version() -> object:
     return _inode(RESOLV_CONF), _inode(NSSWITCH_CONF)
 
 
-def mount_again(directory: Path, pid: int) -> list[Sequence[str]]:
+def remount_commands(directory: Path, pid: int) -> list[Sequence[str]]:
     """Return the commands that restore the mounts that a process has lost."""
     commands: list[Sequence[str]] = []
     for target in (RESOLV_CONF, NSSWITCH_CONF):

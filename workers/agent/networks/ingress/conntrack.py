@@ -25,13 +25,13 @@ from workers.agent.networks.ingress.netlink import (
     NESTED,
     NETFILTER,
     REQUEST,
-    attribute,
-    attributes,
-    message,
-    messages,
+    pack_attribute,
+    pack_message,
+    parse_attributes,
+    parse_messages,
 )
-from workers.agent.networks.ingress.plan import Gone
-from workers.agent.networks.ingress.ruleset import ELSEWHERE, mark_of
+from workers.agent.networks.ingress.plan import Backend
+from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS, address_mark
 
 _GET, _DELETE = (1 << 8) | 1, (1 << 8) | 2
 _ORIGINAL, _REPLY, _STATUS, _PROTOCOL_INFO, _MARK, _ID, _FILTER = 1, 2, 3, 4, 8, 12, 25
@@ -52,21 +52,21 @@ class Entry:
     protocol: int
     address: str
     port: int
-    asked_port: int
-    opening: bool
+    original_port: int
+    in_handshake: bool
     """A TCP connection whose two sides have not yet agreed."""
     mark: int
-    led: bool
+    is_dnat: bool
     """A rule led it elsewhere than where it was sent."""
     key: bytes
 
 
-def forget(gone: Iterable[Gone]) -> int:
+def delete_stale(gone: Iterable[Backend]) -> int:
     """Forget what waits for these; returns how many connections those were."""
     count = 0
-    wanted: dict[str, list[Gone]] = {}
+    wanted: dict[str, list[Backend]] = {}
     for one in gone:
-        wanted.setdefault(ELSEWHERE if one.node else one.address, []).append(one)
+        wanted.setdefault(FORWARD_ADDRESS if one.node else one.address, []).append(one)
     with _connected() as connection:
         for address, places in wanted.items():
             found = [entry for entry in _entries(connection, address) if _waits(entry, places)]
@@ -74,31 +74,31 @@ def forget(gone: Iterable[Gone]) -> int:
     return count
 
 
-def forget_unled(protocol: str, ports: Iterable[int]) -> int:
+def delete_untranslated(protocol: str, ports: Iterable[int]) -> int:
     """Forget what was sent to these ports of this host while no rule led it anywhere."""
     wanted, number = set(ports), _PROTOCOLS[protocol]
     with _connected() as connection:
         found = [
             entry
             for entry in _entries(connection)
-            if entry.protocol == number and entry.asked_port in wanted and not entry.led
+            if entry.protocol == number and entry.original_port in wanted and not entry.is_dnat
         ]
         return sum(_delete(connection, entry) for entry in found)
 
 
-def opening(address: str) -> int:
+def count_handshakes(address: str) -> int:
     """How many TCP connections to that address are still being made."""
     with _connected() as connection:
-        return sum(entry.opening for entry in _entries(connection, address))
+        return sum(entry.in_handshake for entry in _entries(connection, address))
 
 
-def _waits(entry: Entry, places: Iterable[Gone]) -> bool:
+def _waits(entry: Entry, places: Iterable[Backend]) -> bool:
     return any(
         entry.protocol == _PROTOCOLS[one.protocol]
-        and entry.led
+        and entry.is_dnat
         and one.port in (0, entry.port)
-        and (not one.node or entry.mark == mark_of(one.node))
-        and (one.is_dead or entry.opening or one.protocol == "udp")
+        and (not one.node or entry.mark == address_mark(one.node))
+        and (one.is_dead or entry.in_handshake or one.protocol == "udp")
         for one in places
     )
 
@@ -115,14 +115,14 @@ def _entries(connection: socket.socket, address: str = "") -> Iterator[Entry]:
     """Those answered from that address, or all. Older kernels tell all in any case."""
     asked = b""
     if address:
-        source = attribute(_SOURCE_V4, socket.inet_aton(address))
-        asked = attribute(_REPLY | NESTED, attribute(_IP | NESTED, source))
-        asked += attribute(
-            _FILTER | NESTED, attribute(_FILTER_REPLY, struct.pack("=I", _BY_SOURCE))
+        source = pack_attribute(_SOURCE_V4, socket.inet_aton(address))
+        asked = pack_attribute(_REPLY | NESTED, pack_attribute(_IP | NESTED, source))
+        asked += pack_attribute(
+            _FILTER | NESTED, pack_attribute(_FILTER_REPLY, struct.pack("=I", _BY_SOURCE))
         )
-    connection.send(message(_GET, REQUEST | DUMP, asked))
+    connection.send(pack_message(_GET, REQUEST | DUMP, asked))
     while True:
-        for kind, payload in messages(connection.recv(_BUFFER)):
+        for kind, payload in parse_messages(connection.recv(_BUFFER)):
             if kind == DONE:
                 return
             if kind == ERROR:
@@ -133,30 +133,30 @@ def _entries(connection: socket.socket, address: str = "") -> Iterator[Entry]:
 
 
 def _entry(payload: bytes) -> Entry | None:
-    found = attributes(payload[FAMILY_LENGTH:])
-    original, reply = attributes(found[_ORIGINAL]), attributes(found[_REPLY])
-    source = attributes(reply[_IP]).get(_SOURCE_V4)
-    answering, asking = attributes(reply[_PROTOCOL]), attributes(original[_PROTOCOL])
+    found = parse_attributes(payload[FAMILY_LENGTH:])
+    original, reply = parse_attributes(found[_ORIGINAL]), parse_attributes(found[_REPLY])
+    source = parse_attributes(reply[_IP]).get(_SOURCE_V4)
+    answering, asking = parse_attributes(reply[_PROTOCOL]), parse_attributes(original[_PROTOCOL])
     if source is None or _SOURCE_PORT not in answering:
         return None
-    tcp = attributes(attributes(found.get(_PROTOCOL_INFO, b"")).get(1, b""))
+    tcp = parse_attributes(parse_attributes(found.get(_PROTOCOL_INFO, b"")).get(1, b""))
     (status,) = struct.unpack("!I", found[_STATUS])
     return Entry(
         protocol=answering[_NUMBER][0],
         address=socket.inet_ntoa(source),
         port=int.from_bytes(answering[_SOURCE_PORT]),
-        asked_port=int.from_bytes(asking[_TARGET_PORT]),
-        opening=tcp.get(1, b"\0")[0] in _OPENING,
+        original_port=int.from_bytes(asking[_TARGET_PORT]),
+        in_handshake=tcp.get(1, b"\0")[0] in _OPENING,
         mark=int.from_bytes(found.get(_MARK, b"")),
-        led=bool(status & _LED),
-        key=attribute(_ORIGINAL | NESTED, found[_ORIGINAL]) + attribute(_ID, found[_ID]),
+        is_dnat=bool(status & _LED),
+        key=pack_attribute(_ORIGINAL | NESTED, found[_ORIGINAL]) + pack_attribute(_ID, found[_ID]),
     )
 
 
 def _delete(connection: socket.socket, entry: Entry) -> bool:
     """Whether it was still there."""
-    connection.send(message(_DELETE, REQUEST | ACKNOWLEDGE, entry.key))
-    for kind, payload in messages(connection.recv(_BUFFER)):
+    connection.send(pack_message(_DELETE, REQUEST | ACKNOWLEDGE, entry.key))
+    for kind, payload in parse_messages(connection.recv(_BUFFER)):
         if kind == ERROR and (error := _error(payload)).errno:
             if error.errno != errno.ENOENT:
                 raise error

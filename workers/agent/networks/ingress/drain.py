@@ -15,12 +15,12 @@ from swarmd.api import networks
 from swarmd.clock import Clock, time_limit
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import conntrack
-from workers.agent.networks.ingress.listeners import listeners
+from workers.agent.networks.ingress.listeners import list_listeners
 
 _TOLD_SECONDS: Final = 1.0
 
 
-async def forgotten(task: api.Task, discovery: Discovery, clock: Clock) -> None:
+async def wait_dns_expired(task: api.Task, discovery: Discovery, clock: Clock) -> None:
     """Return once no answer holds any more that had its address.
 
     At once where no other task of its service could take over, and where it has no name.
@@ -32,9 +32,9 @@ async def forgotten(task: api.Task, discovery: Discovery, clock: Clock) -> None:
             async for _ in discovery.changes():
                 if task.id not in discovery.tasks:
                     break
-    others = (one for one in discovery.tasks_of(task.service_id) if one.id != task.id)
+    others = (one for one in discovery.service_tasks(task.service_id) if one.id != task.id)
     if task.service_id in discovery.services and any(others):
-        await clock.sleep(networks.NAMED_SECONDS)
+        await clock.sleep(networks.DNS_TTL_SECONDS)
 
 
 def _is_named(network: api.Network) -> bool:
@@ -45,7 +45,7 @@ _LOOK_SECONDS: Final = 0.02
 _QUIET_LOOKS: Final = 2  # a packet may have passed the old rules while they were replaced
 
 
-async def settle(address: str, pid: int, clock: Clock) -> None:
+async def wait_drained(address: str, pid: int, clock: Clock) -> None:
     """Return once nobody is on the way to that address, or waits for that process."""
     quiet = 0
     while quiet < _QUIET_LOOKS:
@@ -54,5 +54,5 @@ async def settle(address: str, pid: int, clock: Clock) -> None:
 
 
 def _is_awaited(address: str, pid: int) -> bool:
-    waiting = pid and any(one.waiting for one in listeners("tcp", str(pid)))
-    return bool(waiting) or conntrack.opening(address) > 0
+    waiting = pid and any(one.backlog for one in list_listeners("tcp", str(pid)))
+    return bool(waiting) or conntrack.count_handshakes(address) > 0

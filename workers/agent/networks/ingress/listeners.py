@@ -29,7 +29,7 @@ class Listener:
     address: str
     port: int
     inode: str
-    waiting: int = 0
+    backlog: int = 0
     """Connections that its program has not accepted yet."""
 
 
@@ -44,7 +44,7 @@ class Owner:
         return f"{self.name} (process {self.pid})"
 
 
-def listeners(protocol: str, process: str = "self") -> Iterator[Listener]:
+def list_listeners(protocol: str, process: str = "self") -> Iterator[Listener]:
     """All of that process's network; IPv6 ones where they take IPv4 too."""
     for name in _FILES.get(protocol, ()):
         try:
@@ -89,7 +89,7 @@ def _address(text: str) -> str:
     return socket.inet_ntoa(int(text, 16).to_bytes(4, sys.byteorder))
 
 
-def owners(inodes: Collection[str]) -> dict[str, Owner]:
+def find_owners(inodes: Collection[str]) -> dict[str, Owner]:
     """The process of each socket; a look at every process, so only for what is new."""
     found: dict[str, Owner] = {}
     wanted = {f"socket:[{inode}]": inode for inode in inodes}
@@ -116,7 +116,7 @@ def _name(process: Path) -> str:
         return "a process"
 
 
-def belongs(pid: int, roots: Mapping[int, str]) -> str:
+def find_service(pid: int, roots: Mapping[int, str]) -> str:
     """What `roots` says of the process or its nearest ancestor there; else empty."""
     for _ in range(_MOST_ANCESTORS):
         if pid in roots:

@@ -15,25 +15,25 @@ from workers.agent.networks.ingress.plan import Peer
 from workers.agent.networks.ingress.ruleset import mac
 from workers.agent.networks.overlay import arp
 
-ASK_SECONDS: Final = 0.2
+PROBE_INTERVAL: Final = 0.2
 _MOST_MISSED: Final = 3
 
 
-class Pulse:
+class LivenessTracker:
     """Who did not answer lately (pure): counts questions, as this node may be slow itself."""
 
     def __init__(self) -> None:
         self._missed: dict[str, int] = {}
 
     @property
-    def silent(self) -> frozenset[str]:
+    def unreachable(self) -> frozenset[str]:
         """The ingress addresses of the nodes that do not answer."""
         return frozenset(one for one, missed in self._missed.items() if missed >= _MOST_MISSED)
 
-    def turn(self, heard: Collection[str], asked: Collection[str]) -> None:
+    def record_round(self, replied: Collection[str], probed: Collection[str]) -> None:
         """These have answered since the last turn; these are asked now."""
-        before = {one: missed + 1 for one, missed in self._missed.items() if one not in heard}
-        self._missed = {one: before.get(one, 0) for one in asked}
+        before = {one: missed + 1 for one, missed in self._missed.items() if one not in replied}
+        self._missed = {one: before.get(one, 0) for one in probed}
 
 
 async def watch(
@@ -44,22 +44,22 @@ async def watch(
     clock: Clock,
 ) -> None:
     """Ask again and again, and say who is silent each time that this changes, until cancelled."""
-    pulse = Pulse()
+    pulse = LivenessTracker()
     reported: frozenset[str] | None = None
     with _listening(device) as link:
         for turn in itertools.count():
             heard = set(_heard(link))
             peers = asked()
-            pulse.turn(heard, [peer.address for peer in peers])
+            pulse.record_round(heard, [peer.address for peer in peers])
             # Always report the first full result: the caller may still hold one from an earlier
             # run. Reporting sooner would briefly put dead peers back into load balancing.
-            if turn >= _MOST_MISSED and reported != pulse.silent:
-                reported = pulse.silent
+            if turn >= _MOST_MISSED and reported != pulse.unreachable:
+                reported = pulse.unreachable
                 changed(reported)
             for peer in peers:
                 with contextlib.suppress(BlockingIOError):
-                    link.send(arp.question(mac(me), me.address, peer.address, to=mac(peer)))
-            await clock.sleep(ASK_SECONDS)
+                    link.send(arp.build_request(mac(me), me.address, peer.address, to=mac(peer)))
+            await clock.sleep(PROBE_INTERVAL)
 
 
 def _listening(device: str) -> socket.socket:
@@ -73,5 +73,5 @@ def _heard(link: socket.socket) -> Iterator[str]:
     """The addresses that answered since the last time."""
     with contextlib.suppress(BlockingIOError):
         while True:
-            if address := arp.answered(link.recv(arp.SIZE)):
+            if address := arp.parse_reply(link.recv(arp.SIZE)):
                 yield address

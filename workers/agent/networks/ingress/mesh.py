@@ -17,14 +17,21 @@ from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import conntrack, liveness, plan, routes, ruleset
-from workers.agent.networks.ingress.drain import forgotten, settle
-from workers.agent.networks.ingress.plan import Entrance, Gone, Here, Peer, Place, Plan
-from workers.agent.networks.ingress.port_conflicts import Neighbours, Taken
-from workers.agent.networks.ingress.readiness import Deaf, Hearing
-from workers.agent.networks.ingress.rules import Rules
+from workers.agent.networks.ingress.drain import wait_dns_expired, wait_drained
+from workers.agent.networks.ingress.plan import (
+    Attachment,
+    Backend,
+    LocalState,
+    Peer,
+    Plan,
+    PublishedPort,
+)
+from workers.agent.networks.ingress.port_conflicts import ConflictDetector, Conflicts
+from workers.agent.networks.ingress.readiness import ReadinessTracker, TaskPort
+from workers.agent.networks.ingress.rules import ManagedTable
 from workers.agent.session.session import first_error
 from workers.agent.tasks import task_steps
-from workers.agent.tasks.task_manager import Door
+from workers.agent.tasks.task_manager import TrafficRouter
 
 log = get_logger(__name__)
 _UPKEEP_SECONDS: Final = 5.0
@@ -36,7 +43,7 @@ _DEAF_SECONDS: Final = 0.05
 LocalTasks = Callable[[], Iterable[tuple[api.Task, api.TaskStatus]]]
 
 
-class Mesh(Door):
+class RoutingMesh(TrafficRouter):
     """This node's published ports. `run` ends when cancelled, and leaves the rules."""
 
     def __init__(self, node_id: str, discovery: Discovery, clock: Clock) -> None:
@@ -44,29 +51,29 @@ class Mesh(Door):
         self._discovery = discovery
         self._tasks: LocalTasks = tuple
         self._clock = clock
-        self._neighbours = Neighbours()
-        self._hearing = Hearing(clock)
-        self._deaf: set[Deaf] = set()
-        self.why_not = ""
+        self._neighbours = ConflictDetector()
+        self._hearing = ReadinessTracker(clock)
+        self._deaf: set[TaskPort] = set()
+        self.unavailable_reason = ""
         """Why published ports are not open here; for people."""
         self._closing: set[str] = set()
         self._silent: frozenset[str] = frozenset()
         self._asked: tuple[Peer, ...] = ()
-        self._there: tuple[Entrance, ...] = ()
+        self._there: tuple[PublishedPort, ...] = ()
         self._buried: set[str] = set()
         self._addresses: Mapping[str, Sequence[str]] = {}
         self._stands = False
         self._peers: tuple[Peer, ...] = ()
         self._is_upkeep = True  # what others may have changed is looked at, not what we know of
-        self._taken: Taken = frozenset()
+        self._taken: Conflicts = frozenset()
         self._news = asyncio.Event()
         self._wanted = self._done = 0
         self._turn = asyncio.Event()
 
     @property
-    def taken(self) -> str:
+    def port_conflicts(self) -> str:
         """Published ports that other programs of this host have, and who they are."""
-        return self._neighbours.said
+        return self._neighbours.summary
 
     async def run(self, tasks: LocalTasks) -> None:
         self._tasks = tasks
@@ -78,22 +85,22 @@ class Mesh(Door):
                     await self._keep()
                 except Exception as error:
                     known = isinstance(error, SwarmError | OSError)
-                    if str(error) != self.why_not:
+                    if str(error) != self.unavailable_reason:
                         log.warning(
                             "cannot lead connections to published ports",
                             extra=fields(reason=error, retry_seconds=_UPKEEP_SECONDS),
                             exc_info=None if known else error,
                         )
-                    self.why_not = str(error)
+                    self.unavailable_reason = str(error)
                     self._finish(self._wanted)
                     await self._clock.sleep(_UPKEEP_SECONDS)
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Something changed on this node: a task has ended, perhaps."""
         self._wanted += 1
         self._news.set()
 
-    async def close(self, task: api.Task) -> None:
+    async def drain(self, task: api.Task) -> None:
         """Return once no new connection comes to the task, and those on their way have arrived.
 
         At once for a task that has neither published ports nor a name.
@@ -101,8 +108,8 @@ class Mesh(Door):
         address = _ingress_address(task) if self._stands else ""
         if address:
             self._closing.add(task.id)
-            self.look()
-        await forgotten(task, self._discovery, self._clock)
+            self.refresh()
+        await wait_dns_expired(task, self._discovery, self._clock)
         if address:
             await self._settle(task, address)
 
@@ -111,7 +118,7 @@ class Mesh(Door):
             async with time_limit(_CLOSED_SECONDS):
                 await self._wait_done(self._wanted)
                 pid = next((pid for one, pid in self._processes() if one.id == task.id), 0)
-                await settle(address, pid, self._clock)
+                await wait_drained(address, pid, self._clock)
 
     async def _wait_done(self, wanted: int) -> None:
         while self._done < wanted:
@@ -119,17 +126,17 @@ class Mesh(Door):
 
     async def _follow(self) -> None:
         async for _ in self._discovery.changes():
-            self.look()
+            self.refresh()
 
     async def _look_now_and_then(self) -> None:
         while True:
             await self._clock.sleep(_UPKEEP_SECONDS)
             self._is_upkeep = True
-            self.look()
+            self.refresh()
 
     async def _keep(self) -> None:
         """Wait until this node is in the ingress network, then keep its rules until it is not."""
-        rules = Rules(ruleset.NAME)
+        rules = ManagedTable(ruleset.NAME)
         try:
             while True:
                 place = await self._place()
@@ -141,30 +148,30 @@ class Mesh(Door):
         finally:
             rules.close()
 
-    async def _place(self) -> Place | None:
-        me = plan.peers(self._discovery).get(self._node_id)
+    async def _place(self) -> Attachment | None:
+        me = plan.list_peers(self._discovery).get(self._node_id)
         if me is None:
             return None
-        self._addresses = await routes.addresses()
-        return plan.place(me, self._addresses)
+        self._addresses = await routes.read_addresses()
+        return plan.find_attachment(me, self._addresses)
 
     async def _wait_place(self) -> None:
         """Its devices are made at the same time as we hear of them."""
-        is_member = self._node_id in plan.peers(self._discovery)
+        is_member = self._node_id in plan.list_peers(self._discovery)
         if is_member and plan.is_used(self._discovery):
             await self._clock.sleep(_DEVICE_SECONDS)
         else:
             await self._news.wait()
             self._news.clear()
 
-    async def _leave(self, rules: Rules) -> None:
+    async def _leave(self, rules: ManagedTable) -> None:
         if self._stands:
-            await routes.take_up()
+            await routes.remove()
             await rules.remove()
             self._there, self._stands = (), False
         self._finish(self._wanted)
 
-    async def _keep_at(self, place: Place, rules: Rules) -> None:
+    async def _keep_at(self, place: Attachment, rules: ManagedTable) -> None:
         try:
             await self._keep_together(place, rules)
         except BaseExceptionGroup as failures:
@@ -172,7 +179,7 @@ class Mesh(Door):
                 raise first_error(failures) from None
             # Its devices went while they were used, as they do after the last service.
 
-    async def _keep_together(self, place: Place, rules: Rules) -> None:
+    async def _keep_together(self, place: Attachment, rules: ManagedTable) -> None:
         async with asyncio.TaskGroup() as group:
             watching = [
                 group.create_task(self._watch_nodes(place)),
@@ -192,50 +199,52 @@ class Mesh(Door):
         self._turn.set()
         self._turn = asyncio.Event()
 
-    async def _set(self, place: Place, rules: Rules) -> None:
-        found = plan.entrances(self._discovery, self._here())
-        everybody = plan.peers(self._discovery)
+    async def _set(self, place: Attachment, rules: ManagedTable) -> None:
+        found = plan.list_published_ports(self._discovery, self._here())
+        everybody = plan.list_peers(self._discovery)
         others = (peer for node_id, peer in everybody.items() if node_id != self._node_id)
         peers = tuple(sorted(others, key=lambda one: one.address))
-        elsewhere = plan.asked_elsewhere(found)
+        elsewhere = plan.forwarding_targets(found)
         self._asked = tuple(peer for peer in peers if peer.address in elsewhere)
-        entrances = plan.answering(found, self._silent)
+        entrances = plan.exclude_unreachable(found, self._silent)
         names = {one.key: one.service for one in entrances}
         if self._is_upkeep or names.keys() - {one.key for one in self._there}:
-            self._taken = await asyncio.to_thread(self._neighbours.look, names, self._roots())
+            self._taken = await asyncio.to_thread(self._neighbours.scan, names, self._roots())
         wanted = Plan(
-            place=place,
+            attachment=place,
             peers=peers,
-            entrances=entrances,
-            taken=self._taken,
+            ports=entrances,
+            conflicts=self._taken,
         )
         if peers != self._peers or self._is_upkeep:
-            await routes.lay(wanted)
+            await routes.install(wanted)
             self._peers = peers
         self._is_upkeep = False
-        rules.look()
-        if rules.lost:
+        rules.read_events()
+        if rules.modified_by:
             log.warning(
                 "published ports were taken out of the kernel: putting them back",
-                extra=fields(by=rules.lost),
+                extra=fields(by=rules.modified_by),
             )
-        await rules.set(ruleset.table(wanted))
-        self.why_not, self._stands = "", True
+        await rules.apply(ruleset.build_table(wanted))
+        self.unavailable_reason, self._stands = "", True
         before, self._there = self._there, entrances
         await asyncio.to_thread(_forget, before, entrances, self._newly_dead(peers))
 
-    def _here(self) -> Here:
+    def _here(self) -> LocalState:
         tasks = list(self._tasks())
         here = {task.id for task, _ in tasks}
         self._closing &= here | self._discovery.tasks.keys()
-        ended = {task.id for task, status in tasks if task_steps.has_ended(status.state)}
+        ended = {task.id for task, status in tasks if task_steps.is_terminal(status.state)}
         # A task that is still desired may be restarted under the same ID.
         self._closing -= {task.id for task, _ in tasks if task.id in ended and is_wanted_job(task)}
         processes = {task.id for task, _ in tasks if engine_of(task) is EngineKind.SUPERVISOR}
         running = ((task.id, status.container.pid) for task, status in tasks)
-        self._deaf = self._hearing.deaf(running, plan.tcp_ports(self._discovery, self._node_id))
+        self._deaf = self._hearing.unready_ports(
+            running, plan.tcp_ports(self._discovery, self._node_id)
+        )
         closed = frozenset(ended | self._closing)
-        return Here(self._node_id, frozenset(processes), closed, self._deaf, self._addresses)
+        return LocalState(self._node_id, frozenset(processes), closed, self._deaf, self._addresses)
 
     def _processes(self) -> Iterable[tuple[api.Task, int]]:
         return ((task, status.container.pid) for task, status in self._tasks())
@@ -256,7 +265,7 @@ class Mesh(Door):
         self._buried = dead
         return sorted(new)
 
-    async def _watch_nodes(self, place: Place) -> None:
+    async def _watch_nodes(self, place: Attachment) -> None:
         def changed(silent: frozenset[str]) -> None:
             for address in silent - self._silent:
                 log.warning(
@@ -265,14 +274,14 @@ class Mesh(Door):
             for address in self._silent - silent:
                 log.info("a node answers again", extra=fields(address=address))
             self._silent = silent
-            self.look()
+            self.refresh()
 
-        await liveness.watch(place.device, place.me, lambda: self._asked, changed, self._clock)
+        await liveness.watch(place.device, place.node, lambda: self._asked, changed, self._clock)
 
-    async def _watch_rules(self, rules: Rules) -> None:
+    async def _watch_rules(self, rules: ManagedTable) -> None:
         while True:
-            await rules.wait_lost()
-            self.look()
+            await rules.wait_modified()
+            self.refresh()
             await self._clock.sleep(_FIRST_RETRY_SECONDS)  # two that undo each other's work
 
 
@@ -282,13 +291,15 @@ def _ingress_address(task: api.Task) -> str:
     return next((one.addresses[0].partition("/")[0] for one in own), "")
 
 
-def _forget(old: Iterable[Entrance], new: Iterable[Entrance], dead: Iterable[str]) -> None:
+def _forget(
+    old: Iterable[PublishedPort], new: Iterable[PublishedPort], dead: Iterable[str]
+) -> None:
     """Have the kernel ask the new rules about what waits, or goes, where nobody takes it."""
-    places = plan.gone(old, new)
-    places |= {Gone("tcp", node=address, is_dead=True) for address in dead}
+    places = plan.removed_backends(old, new)
+    places |= {Backend("tcp", node=address, is_dead=True) for address in dead}
     if places:
-        conntrack.forget(places)
+        conntrack.delete_stale(places)
     known = {one.key for one in old}
     opened = [one.port for one in new if one.protocol == "udp" and one.key not in known]
     if opened:
-        conntrack.forget_unled("udp", opened)
+        conntrack.delete_untranslated("udp", opened)

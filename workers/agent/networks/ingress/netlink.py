@@ -15,13 +15,13 @@ _IPV4: Final = struct.pack("=BBH", socket.AF_INET, 0, 0)
 FAMILY_LENGTH: Final = len(_IPV4)
 
 
-def message(kind: int, flags: int, attributes: bytes) -> bytes:
+def pack_message(kind: int, flags: int, attributes: bytes) -> bytes:
     """A request about IPv4."""
     body = _IPV4 + attributes
     return _HEADER.pack(_HEADER.size + len(body), kind, flags, 0, 0) + body
 
 
-def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
+def parse_messages(data: bytes) -> Iterator[tuple[int, bytes]]:
     """The kind and the payload of each."""
     start = 0
     while start + _HEADER.size <= len(data):
@@ -32,12 +32,12 @@ def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
         start += _aligned(length)
 
 
-def attribute(kind: int, value: bytes) -> bytes:
+def pack_attribute(kind: int, value: bytes) -> bytes:
     length = 4 + len(value)
     return struct.pack("=HH", length, kind) + value + b"\0" * (_aligned(length) - length)
 
 
-def attributes(data: bytes) -> dict[int, bytes]:
+def parse_attributes(data: bytes) -> dict[int, bytes]:
     found, start = {}, 0
     while start + 4 <= len(data):
         length, kind = struct.unpack_from("=HH", data, start)

@@ -16,7 +16,7 @@ INGRESS: Final = api.PortConfig.PublishMode.INGRESS
 _PROTOCOLS: Final = {number: name.lower() for name, number in api.PortConfig.Protocol.items()}
 
 
-def number(address: str) -> int:
+def node_number(address: str) -> int:
     """Says which node has that ingress address, on every node and for as long as it has it."""
     return int(IPv4Address(address)) & 0xFFFF
 
@@ -30,19 +30,19 @@ class Peer:
 
     @property
     def number(self) -> int:
-        return number(self.address)
+        return node_number(self.address)
 
 
 @dataclass(frozen=True, slots=True)
-class Entrance:
+class PublishedPort:
     """One published port on this node, and who takes its connections."""
 
     protocol: str
     port: int
     service: str
-    own: tuple[tuple[str, int], ...] = ()
+    local_tasks: tuple[tuple[str, int], ...] = ()
     """The addresses and ports of this node's tasks. If there are any, nobody else is asked."""
-    others: tuple[tuple[str, int], ...] = ()
+    remote_nodes: tuple[tuple[str, int], ...] = ()
     """The addresses of nodes with tasks, and how many each has."""
     is_process: bool = False
     """This node's tasks are host processes."""
@@ -55,26 +55,26 @@ class Entrance:
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class Attachment:
     """Where this node is in the ingress network."""
 
     device: str
-    me: Peer
+    node: Peer
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
     """All that the rules of this node are made of."""
 
-    place: Place
+    attachment: Attachment
     peers: tuple[Peer, ...] = ()
-    entrances: tuple[Entrance, ...] = ()
-    taken: frozenset[tuple[str, str, int]] = field(default_factory=frozenset)
+    ports: tuple[PublishedPort, ...] = ()
+    conflicts: frozenset[tuple[str, str, int]] = field(default_factory=frozenset)
     """Address, protocol and port of other programs here; 0.0.0.0 is every address."""
 
 
 @dataclass(frozen=True, slots=True)
-class Here:
+class LocalState:
     """What only this node knows, and earlier than any manager."""
 
     node_id: str
@@ -82,14 +82,14 @@ class Here:
     """The ids of its tasks that are host processes."""
     closed: AbstractSet[str] = frozenset()
     """… of those that take no new connections: they have ended, or are about to."""
-    deaf: AbstractSet[tuple[str, int]] = frozenset()
+    unready: AbstractSet[tuple[str, int]] = frozenset()
     """… and ports at which they do not listen yet, by TCP."""
     addresses: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """Its own, by interface."""
 
 
 @dataclass(frozen=True, slots=True)
-class Gone:
+class Backend:
     """Where new connections of a protocol are not led any more; without a port: all of it."""
 
     protocol: str
@@ -113,7 +113,7 @@ def is_used(discovery: Discovery) -> bool:
     return any(one.id == network for each in discovery.services.values() for one in each.networks)
 
 
-def peers(discovery: Discovery) -> dict[str, Peer]:
+def list_peers(discovery: Discovery) -> dict[str, Peer]:
     """The nodes in the ingress network, this one too, by id."""
     network = ingress_id(discovery)
     return {
@@ -123,7 +123,7 @@ def peers(discovery: Discovery) -> dict[str, Peer]:
     }
 
 
-def place(me: Peer, addresses: Mapping[str, Sequence[str]]) -> Place | None:
+def find_attachment(me: Peer, addresses: Mapping[str, Sequence[str]]) -> Attachment | None:
     """`addresses` are this host's, by interface; None until it has the one of the network.
 
     Others may reach it at an address that it has not itself: then it sends from another one.
@@ -138,22 +138,22 @@ def place(me: Peer, addresses: Mapping[str, Sequence[str]]) -> Place | None:
         for address in own
     ]
     if me.host in outside:
-        return Place(device, me)
-    return Place(device, replace(me, host=outside[0] if outside else me.address))
+        return Attachment(device, me)
+    return Attachment(device, replace(me, host=outside[0] if outside else me.address))
 
 
-def entrances(discovery: Discovery, here: Here) -> tuple[Entrance, ...]:
+def list_published_ports(discovery: Discovery, here: LocalState) -> tuple[PublishedPort, ...]:
     """Every published port that leads somewhere. The rest is refused, as if nobody listened."""
     network = ingress_id(discovery)
-    nodes = {node_id: peer.address for node_id, peer in peers(discovery).items()}
+    nodes = {node_id: peer.address for node_id, peer in list_peers(discovery).items()}
     found = (
-        _entrance(service, port, discovery.tasks_of(service.id), nodes, network, here)
+        _entrance(service, port, discovery.service_tasks(service.id), nodes, network, here)
         for service in discovery.services.values()
         if any(one.id == network for one in service.networks)
         for port in service.ports
         if port.publish_mode == INGRESS and port.published_port
     )
-    kept = (one for one in found if one.own or one.others)
+    kept = (one for one in found if one.local_tasks or one.remote_nodes)
     return tuple(sorted(kept, key=lambda one: one.key))
 
 
@@ -163,11 +163,11 @@ def _entrance(  # noqa: PLR0917  one question
     tasks: Iterable[FoundTask],
     nodes: Mapping[str, str],
     network: str,
-    here: Here,
-) -> Entrance:
+    here: LocalState,
+) -> PublishedPort:
     where = listening.bind_address(service.listen, port)
     reached = [task for task in tasks if network in task.addresses and task.id not in here.closed]
-    deaf = here.deaf if port.protocol == api.PortConfig.TCP else frozenset()
+    deaf = here.unready if port.protocol == api.PortConfig.TCP else frozenset()
     own = [
         task
         for task in reached
@@ -178,12 +178,12 @@ def _entrance(  # noqa: PLR0917  one question
         for task in reached
         if task.node_id != here.node_id and task.node_id in nodes
     )
-    return Entrance(
+    return PublishedPort(
         protocol=_PROTOCOLS[port.protocol],
         port=port.published_port,
         service=service.name,
-        own=tuple((task.addresses[network], _own_port(task, port)) for task in own),
-        others=tuple(sorted(elsewhere.items())),
+        local_tasks=tuple((task.addresses[network], _own_port(task, port)) for task in own),
+        remote_nodes=tuple(sorted(elsewhere.items())),
         is_process=any(task.id in here.processes for task in own),
         listen=tuple(listening.addresses(where, here.addresses)) if where else None,
     )
@@ -203,38 +203,47 @@ def tcp_ports(discovery: Discovery, node_id: str) -> dict[str, set[int]]:
             for port in service.ports
             if port.publish_mode == INGRESS and port.protocol == api.PortConfig.TCP
         }
-        for task in discovery.tasks_of(service.id) if targets else ():
+        for task in discovery.service_tasks(service.id) if targets else ():
             if task.node_id == node_id:
                 found[task.id] = {task.chosen_ports.get(port, port) for port in targets}
     return found
 
 
-def asked_elsewhere(found: Iterable[Entrance]) -> frozenset[str]:
+def forwarding_targets(found: Iterable[PublishedPort]) -> frozenset[str]:
     """The addresses of the nodes that this one leads connections to."""
-    return frozenset(address for one in found if not one.own for address, _ in one.others)
+    return frozenset(
+        address for one in found if not one.local_tasks for address, _ in one.remote_nodes
+    )
 
 
-def answering(found: Iterable[Entrance], silent: AbstractSet[str]) -> tuple[Entrance, ...]:
+def exclude_unreachable(
+    found: Iterable[PublishedPort], silent: AbstractSet[str]
+) -> tuple[PublishedPort, ...]:
     """Without the nodes that are silent, except where none is left: perhaps it is our own fault."""
     kept = []
     for one in found:
-        others = tuple(other for other in one.others if other[0] not in silent)
-        kept.append(replace(one, others=others or one.others))
+        others = tuple(other for other in one.remote_nodes if other[0] not in silent)
+        kept.append(replace(one, remote_nodes=others or one.remote_nodes))
     return tuple(kept)
 
 
-def gone(old: Iterable[Entrance], new: Iterable[Entrance]) -> frozenset[Gone]:
+def removed_backends(
+    old: Iterable[PublishedPort], new: Iterable[PublishedPort]
+) -> frozenset[Backend]:
     """Where connections were led before, and are not now."""
     return _places(old) - _places(new)
 
 
-def _places(found: Iterable[Entrance]) -> frozenset[Gone]:
+def _places(found: Iterable[PublishedPort]) -> frozenset[Backend]:
     places = set()
     for one in found:
-        if not one.own:
-            places |= {Gone(one.protocol, port=one.port, node=address) for address, _ in one.others}
+        if not one.local_tasks:
+            places |= {
+                Backend(one.protocol, port=one.port, node=address)
+                for address, _ in one.remote_nodes
+            }
         elif one.is_process and one.protocol == "udp":  # it is asked at any address of its host
-            places |= {Gone(one.protocol, port=port) for _, port in one.own}
+            places |= {Backend(one.protocol, port=port) for _, port in one.local_tasks}
         else:
-            places |= {Gone(one.protocol, address, port) for address, port in one.own}
+            places |= {Backend(one.protocol, address, port) for address, port in one.local_tasks}
     return frozenset(places)

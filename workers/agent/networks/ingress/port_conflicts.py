@@ -3,13 +3,19 @@
 from collections.abc import Iterable, Iterator, Mapping
 
 from swarmd.logs import fields, get_logger
-from workers.agent.networks.ingress.listeners import Listener, Owner, belongs, listeners, owners
+from workers.agent.networks.ingress.listeners import (
+    Listener,
+    Owner,
+    find_owners,
+    find_service,
+    list_listeners,
+)
 
 log = get_logger(__name__)
-Taken = frozenset[tuple[str, str, int]]
+Conflicts = frozenset[tuple[str, str, int]]
 
 
-class Neighbours:
+class ConflictDetector:
     """Who else listens here. What is known of a socket stays true for as long as it is there."""
 
     def __init__(self) -> None:
@@ -17,12 +23,12 @@ class Neighbours:
         self._said: dict[tuple[str, int], str] = {}
 
     @property
-    def said(self) -> str:
+    def summary(self) -> str:
         return ", ".join(
             f"{port}/{protocol}: {who}" for (protocol, port), who in self._said.items()
         )
 
-    def look(self, published: Mapping[tuple[str, int], str], tasks: Mapping[int, str]) -> Taken:
+    def scan(self, published: Mapping[tuple[str, int], str], tasks: Mapping[int, str]) -> Conflicts:
         """Address, protocol and port of each. `published` and `tasks` name services.
 
         A task that listens on the port that its own service publishes is no other program.
@@ -30,12 +36,12 @@ class Neighbours:
         found = [one for one in _listening(published) if (one.protocol, one.port) in published]
         new = {one.inode for one in found} - self._owners.keys()
         self._owners = {one.inode: self._owners.get(one.inode) for one in found}
-        self._owners |= owners(new)
+        self._owners |= find_owners(new)
         others = {
             one: owner
             for one in found
             if (owner := self._owners[one.inode]) is None
-            or belongs(owner.pid, tasks) != published[one.protocol, one.port]
+            or find_service(owner.pid, tasks) != published[one.protocol, one.port]
         }
         self._say(
             {
@@ -66,4 +72,4 @@ class Neighbours:
 
 def _listening(published: Iterable[tuple[str, int]]) -> Iterator[Listener]:
     for protocol in {protocol for protocol, _ in published}:
-        yield from listeners(protocol)
+        yield from list_listeners(protocol)

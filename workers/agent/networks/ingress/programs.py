@@ -10,7 +10,7 @@ from swarmd.errors import SwarmError
 _SECONDS: Final = 20.0
 
 
-class ProgramError(SwarmError):
+class CommandError(SwarmError):
     """A program refused; the sentence is what it said."""
 
 
@@ -31,19 +31,19 @@ async def _run(command: tuple[str, ...], text: str) -> tuple[int, str]:
             *command, stdin=pipe, stdout=pipe, stderr=pipe
         )
     except OSError as error:
-        raise ProgramError(f"cannot run {command[0]}: {error.strerror}") from error
+        raise CommandError(f"cannot run {command[0]}: {error.strerror}") from error
     try:
         async with time_limit(_SECONDS):
             output, complaint = await process.communicate(text.encode())
     except TimeoutError as error:
-        raise ProgramError(f"{' '.join(command)} took more than {_SECONDS:.0f} s") from error
+        raise CommandError(f"{' '.join(command)} took more than {_SECONDS:.0f} s") from error
     finally:
         if process.returncode is None:
             process.kill()
             await process.wait()
     if process.returncode:
         first = next(iter(complaint.decode(errors="replace").splitlines()), "no reason given")
-        raise ProgramError(f"{' '.join(command)}: {first}")
+        raise CommandError(f"{' '.join(command)}: {first}")
     return process.pid, output.decode()
 
 

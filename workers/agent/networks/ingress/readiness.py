@@ -8,26 +8,28 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from swarmd.clock import Clock
-from workers.agent.networks.ingress.listeners import listeners
+from workers.agent.networks.ingress.listeners import list_listeners
 
 _LONGEST_SECONDS: Final = 30.0
 
-Deaf = tuple[str, int]
+TaskPort = tuple[str, int]
 """A task, and a port of its."""
 
 
-class Hearing:
+class ReadinessTracker:
     """Remembers who was heard, and since when the others are waited for."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._since: dict[Deaf, float] = {}
+        self._since: dict[TaskPort, float] = {}
 
-    def deaf(self, tasks: Iterable[tuple[str, int]], ports: Mapping[str, set[int]]) -> set[Deaf]:
+    def unready_ports(
+        self, tasks: Iterable[tuple[str, int]], ports: Mapping[str, set[int]]
+    ) -> set[TaskPort]:
         """`tasks` by id and process; `ports` are those that each is to listen on, by TCP."""
         now = self._clock.monotonic()
-        found: set[Deaf] = set()
-        since: dict[Deaf, float] = {}
+        found: set[TaskPort] = set()
+        since: dict[TaskPort, float] = {}
         for task_id, pid in tasks:
             own = ((task_id, port) for port in ports.get(task_id, ()) if pid)
             begun = {one: self._since.get(one, now) for one in own}
@@ -41,4 +43,4 @@ class Hearing:
 
 
 def _open(pid: int) -> frozenset[int]:
-    return frozenset(one.port for one in listeners("tcp", str(pid)))
+    return frozenset(one.port for one in list_listeners("tcp", str(pid)))

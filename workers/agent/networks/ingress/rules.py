@@ -13,8 +13,13 @@ from typing import Final
 
 from swarmd.clock import wait_readable
 from workers.agent.networks.ingress import tables
-from workers.agent.networks.ingress.netlink import FAMILY_LENGTH, NETFILTER, attributes, messages
-from workers.agent.networks.ingress.programs import ProgramError, run_known
+from workers.agent.networks.ingress.netlink import (
+    FAMILY_LENGTH,
+    NETFILTER,
+    parse_attributes,
+    parse_messages,
+)
+from workers.agent.networks.ingress.programs import CommandError, run_known
 from workers.agent.networks.ingress.tables import Table
 
 _GROUP: Final = 1 << 6  # NFNLGRP_NFTABLES
@@ -25,7 +30,7 @@ _BUFFER: Final = 1 << 18
 _SEES_ALL_PROCESSES: Final = "4026531836" in str(Path("/proc/self/ns/pid").readlink())
 
 
-class Rules:
+class ManagedTable:
     """One table of ours. `lost` says who changed it since it was last set."""
 
     def __init__(self, name: str) -> None:
@@ -34,62 +39,62 @@ class Rules:
         self._changes = _listening()
         self._touched = False
         self._writing = asyncio.Lock()  # until nft has ended, its changes look like a stranger's
-        self.lost = ""
+        self.modified_by = ""
 
-    async def set(self, wanted: Table) -> bool:
+    async def apply(self, wanted: Table) -> bool:
         """Make it so, in one step; whether anything had to change. Raises ProgramError."""
-        self.look()
-        there = None if self.lost else self._there
-        text = tables.whole(wanted) if there is None else tables.changes(there, wanted)
+        self.read_events()
+        there = None if self.modified_by else self._there
+        text = tables.render_replace(wanted) if there is None else tables.render_diff(there, wanted)
         if text:
-            self._there, self.lost = None, ""
+            self._there, self.modified_by = None, ""
             try:
                 await self._run(text)
-            except ProgramError:
+            except CommandError:
                 if there is None:
                     raise
-                await self._run(tables.whole(wanted))  # it was not as we knew it
+                await self._run(tables.render_replace(wanted))  # it was not as we knew it
             self._there = wanted
         return bool(text)
 
     async def remove(self) -> None:
-        await self._run(tables.removal(self._name))
-        self._there, self.lost = None, ""
+        await self._run(tables.render_delete(self._name))
+        self._there, self.modified_by = None, ""
 
-    async def wait_lost(self) -> None:
+    async def wait_modified(self) -> None:
         """Return once somebody else changed the table."""
-        while not self.lost:
+        while not self.modified_by:
             await wait_readable(self._changes.fileno())
             async with self._writing:
-                self.look()
+                self.read_events()
 
     def close(self) -> None:
         self._changes.close()
 
-    def look(self, own: int = 0) -> None:
+    def read_events(self, own: int = 0) -> None:
         """Read what was told; `own` is the process that changed it for us."""
         try:
             for program in self._strangers(own):
-                self.lost = program
+                self.modified_by = program
         except OSError as error:
             if error.errno != errno.ENOBUFS:
                 raise
-            self.look(own)  # what did fit is still to be read
+            self.read_events(own)  # what did fit is still to be read
             self._touched = False
             if not own:
-                self.lost = "a program with more changes than could be told"
+                self.modified_by = "a program with more changes than could be told"
 
     async def _run(self, text: str) -> None:
         async with self._writing:
-            self.look()
-            self.look(await run_known("nft", "-f", "-", text=text))
+            self.read_events()
+            self.read_events(await run_known("nft", "-f", "-", text=text))
 
     def _strangers(self, own: int) -> Iterator[str]:
         """Who changed our table, of all transactions that we were told of."""
         try:
             while True:
-                for kind, payload in messages(self._changes.recv(_BUFFER)):
-                    found = attributes(payload[FAMILY_LENGTH:])
+                for kind, payload in parse_messages(self._changes.recv(_BUFFER)):
+                    found = parse_attributes(payload[FAMILY_LENGTH:])
                     if kind >> 8 != _NFTABLES:
                         continue
                     if kind & 0xFF != _GENERATION:

@@ -21,15 +21,15 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from workers.agent.networks.ingress import plan
-from workers.agent.networks.ingress.plan import Entrance, Peer, Plan
+from workers.agent.networks.ingress.plan import Peer, Plan, PublishedPort
 from workers.agent.networks.ingress.tables import Chain, Elements, Table
 from workers.agent.networks.overlay import desired
 
 NAME: Final = "swarmd"
 MARK: Final = 0x5D000000
 MARK_MASK: Final = 0xFF000000
-EVERYWHERE: Final = "0.0.0.0"  # noqa: S104  nothing is bound here
-ELSEWHERE: Final = "240.93.0.1"
+ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104  nothing is bound here
+FORWARD_ADDRESS: Final = "240.93.0.1"
 _FROM_HERE: Final = 0xFFFF  # by a container of this node
 _PORT: Final = "meta l4proto . th dport"
 _PASSED_ON: Final = f"ct direction original ct mark & {MARK_MASK:#x} == {MARK:#x}"
@@ -42,20 +42,20 @@ def mac(peer: Peer) -> str:
 
 def mark(peer: Peer) -> int:
     """Leads packets to that node."""
-    return mark_of(peer.address)
+    return address_mark(peer.address)
 
 
-def mark_of(address: str) -> int:
-    return MARK | plan.number(address)
+def address_mark(address: str) -> int:
+    return MARK | plan.node_number(address)
 
 
-def table(plan: Plan) -> Table:
+def build_table(plan: Plan) -> Table:
     """All rules of this node."""
-    ways = {_name(one): Chain(tuple(_way(one, plan))) for one in plan.entrances}
+    ways = {_name(one): Chain(tuple(_way(one, plan))) for one in plan.ports}
     return Table(NAME, sets=_sets(plan), chains={**ways, **_hooks(plan)})
 
 
-def _name(entrance: Entrance) -> str:
+def _name(entrance: PublishedPort) -> str:
     return f"{entrance.protocol}-{entrance.port}"
 
 
@@ -63,20 +63,22 @@ def _key(protocol: str, port: int) -> str:
     return f"{protocol} . {port}"
 
 
-def _way(entrance: Entrance, plan: Plan) -> Iterator[str]:
+def _way(entrance: PublishedPort, plan: Plan) -> Iterator[str]:
     """Where the connections of one port go, in turn."""
     protocol = f"meta l4proto {entrance.protocol}"
     said = f'comment "{entrance.service}"'
-    if not entrance.own:
-        yield f"ct mark set {_shares(entrance.others)} goto onward {said}"
+    if not entrance.local_tasks:
+        yield f"ct mark set {_shares(entrance.remote_nodes)} goto onward {said}"
     elif entrance.is_process and entrance.protocol == "udp":
         # It answers from the address that its host sends from, whichever it was asked at.
-        port = entrance.own[0][1]
-        yield f'iifname "{plan.place.device}" {protocol} dnat to {plan.place.me.host}:{port} {said}'
+        port = entrance.local_tasks[0][1]
+        yield f'iifname "{plan.attachment.device}" {protocol} dnat to {plan.attachment.node.host}:{port} {said}'
         yield f"{protocol} dnat to :{port} {said}"
     else:
-        places = (f"{turn} : {where} . {port}" for turn, (where, port) in enumerate(entrance.own))
-        turns = f"numgen inc mod {len(entrance.own)} map {{ {', '.join(places)} }}"
+        places = (
+            f"{turn} : {where} . {port}" for turn, (where, port) in enumerate(entrance.local_tasks)
+        )
+        turns = f"numgen inc mod {len(entrance.local_tasks)} map {{ {', '.join(places)} }}"
         yield f"{protocol} dnat ip to {turns} {said}"
 
 
@@ -85,20 +87,20 @@ def _shares(others: Iterable[tuple[str, int]]) -> str:
     places, total = [], 0
     for address, count in others:
         turns = f"{total}-{total + count - 1}" if count > 1 else f"{total}"
-        places.append(f"{turns} : {mark_of(address):#x}")
+        places.append(f"{turns} : {address_mark(address):#x}")
         total += count
     return f"numgen inc mod {total} map {{ {', '.join(places)} }}"
 
 
 def _sets(plan: Plan) -> dict[str, Elements]:
-    peers, taken = plan.peers, plan.taken
-    everywhere = {_key(protocol, port) for where, protocol, port in taken if where == EVERYWHERE}
+    peers, taken = plan.peers, plan.conflicts
+    everywhere = {_key(protocol, port) for where, protocol, port in taken if where == ANY_ADDRESS}
     somewhere = {
         f"{where} . {_key(protocol, port)}"
         for where, protocol, port in taken
-        if where != EVERYWHERE
+        if where != ANY_ADDRESS
     }
-    leads = {one: f"{_key(*one.key)} : goto {_name(one)}" for one in plan.entrances}
+    leads = {one: f"{_key(*one.key)} : goto {_name(one)}" for one in plan.ports}
     at = {
         f"{address} . {lead}"
         for one, lead in leads.items()
@@ -124,9 +126,9 @@ def _of(kind: str, elements: Iterable[str]) -> Elements:
 
 
 def _hooks(plan: Plan) -> dict[str, Chain]:
-    outside = f'oifname "{plan.place.device}"'
-    own_address = f"snat to {plan.place.me.host}"
-    led = (f"ip daddr {ELSEWHERE} {_PORT} vmap @ports", "fib daddr type local jump lead")
+    outside = f'oifname "{plan.attachment.device}"'
+    own_address = f"snat to {plan.attachment.node.host}"
+    led = (f"ip daddr {FORWARD_ADDRESS} {_PORT} vmap @ports", "fib daddr type local jump lead")
     ways = (f"{_PASSED_ON} meta mark set ct mark", *_back(plan))
     return {
         "lead": Chain(
@@ -140,7 +142,7 @@ def _hooks(plan: Plan) -> dict[str, Chain]:
         "onward": Chain(
             (
                 "ether saddr . ct mark @back drop",  # neither of the two nodes has a task now
-                f"meta mark set ct mark dnat to {ELSEWHERE}",
+                f"meta mark set ct mark dnat to {FORWARD_ADDRESS}",
             )
         ),
         "arriving": Chain(led, "type nat hook prerouting priority -105;"),
@@ -178,7 +180,7 @@ def _zones(plan: Plan) -> Iterator[str]:
     """From which node it comes. Two may pass on connections that differ in nothing but that."""
     if plan.peers:
         zones = ", ".join(f"{mac(peer)} : {peer.number}" for peer in plan.peers)
-        device = plan.place.device
+        device = plan.attachment.device
         yield f'iifname "{device}" ct original zone set ether saddr map {{ {zones} }}'
 
 

@@ -32,19 +32,19 @@ class Table:
     chains: Mapping[str, Chain] = field(default_factory=dict)
 
 
-def removal(name: str) -> str:
+def render_delete(name: str) -> str:
     """Works whether it is there or not."""
     return f"add table ip {name}\ndelete table ip {name}\n"
 
 
-def whole(table: Table) -> str:
+def render_replace(table: Table) -> str:
     """The table anew, in place of what is there."""
-    return removal(table.name) + f"add table ip {table.name}\n" + _lines(_additions(table))
+    return render_delete(table.name) + f"add table ip {table.name}\n" + _lines(_additions(table))
 
 
-def changes(old: Table, new: Table) -> str:
+def render_diff(old: Table, new: Table) -> str:
     """From one to the other; empty where nothing differs. Both are of one name."""
-    return _lines(_steps(old, new)) if _frame(old) == _frame(new) else whole(new)
+    return _lines(_steps(old, new)) if _frame(old) == _frame(new) else render_replace(new)
 
 
 def _frame(table: Table) -> tuple[dict[str, str], dict[str, str]]:

@@ -12,13 +12,13 @@ from collections.abc import Iterable
 from typing import Final
 
 PROTOCOL: Final = 0x0806
-EVERYONE: Final = "ff:ff:ff:ff:ff:ff"
+BROADCAST: Final = "ff:ff:ff:ff:ff:ff"
 _PACKET: Final = struct.Struct("!6s6sH HHBBH 6s4s6s4s")
 SIZE: Final = _PACKET.size
 _ASKS, _ANSWERS = 1, 2
 
 
-def question(mac: str, address: str, wanted: str, to: str = EVERYONE) -> bytes:
+def build_request(mac: str, address: str, wanted: str, to: str = BROADCAST) -> bytes:
     """By who has that MAC and address, to one device or all."""
     own = _bytes(mac)
     ethernet_and_ipv4 = (1, 0x0800, 6, 4)
@@ -29,7 +29,7 @@ def question(mac: str, address: str, wanted: str, to: str = EVERYONE) -> bytes:
     )
 
 
-def answered(packet: bytes) -> str:
+def parse_reply(packet: bytes) -> str:
     """The address that an answer comes from; empty for what is none."""
     if len(packet) < SIZE:
         return ""
@@ -46,4 +46,4 @@ def announce(bridge: str, mac: str, addresses: Iterable[str]) -> None:
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW) as wire:
         wire.bind((bridge, 0))
         for one in addresses:
-            wire.send(question(mac, one, wanted=one))
+            wire.send(build_request(mac, one, wanted=one))

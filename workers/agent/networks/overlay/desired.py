@@ -23,9 +23,9 @@ class HostNetwork:
     id: str
     name: str
     vxlan_id: int
-    own: IPv4Interface
+    node_address: IPv4Interface
     """This node's own address there, which is its containers' gateway."""
-    guests: frozenset[str] = frozenset()
+    task_addresses: frozenset[str] = frozenset()
     """The addresses of host tasks."""
     peers: frozenset[str] = frozenset()
     """Where the other nodes that are on it are reached; in the tunnel, where it is encrypted."""
@@ -41,13 +41,13 @@ class HostNetwork:
         return f"sw{self.vxlan_id}"
 
     @property
-    def tunnel(self) -> str:
+    def vxlan_device(self) -> str:
         return f"vx{self.vxlan_id}"
 
     @property
     def mac(self) -> str:
         """Of its bridge: others can tell by it from which node a packet comes."""
-        return mac(self.own.ip.packed)
+        return mac(self.node_address.ip.packed)
 
 
 def mac(address: bytes) -> str:
@@ -60,7 +60,7 @@ def container_mac(address: str) -> str:
     return ":".join(f"{byte:02x}" for byte in b"\x02\x42" + IPv4Address(address).packed)
 
 
-def wanted(
+def desired_networks(
     node: api.Node,
     tasks: Iterable[api.Task],
     others: Mapping[str, FoundNode],
@@ -75,25 +75,25 @@ def wanted(
     ingress = {one.network.id for one in node.attachments if networks.is_ingress(one.network)}
     used = {each.id for one in services for each in one.networks if each.id in ingress}
     for task in tasks:
-        for one in filter(is_ours, task.networks):
+        for one in filter(is_managed, task.networks):
             used.add(one.network.id)
             if engine_of(task) is EngineKind.SUPERVISOR:
                 guests.setdefault(one.network.id, set()).add(_plain(one.addresses[0]))
     return {
         one.network.id: _network(node, one, guests.get(one.network.id, ()), others)
-        for one in filter(is_ours, node.attachments)
+        for one in filter(is_managed, node.attachments)
         if one.network.id in used
     }
 
 
-def used(tasks: Iterable[api.Task]) -> set[str]:
+def networks_in_use(tasks: Iterable[api.Task]) -> set[str]:
     """What devices on this host are there for: the networks of these tasks, and their tunnel."""
-    found = [one.network for task in tasks for one in filter(is_ours, task.networks)]
-    tunnel = {wireguard.OWN for one in found if networks.is_encrypted(one.spec)}
+    found = [one.network for task in tasks for one in filter(is_managed, task.networks)]
+    tunnel = {wireguard.DEVICE_ID for one in found if networks.is_encrypted(one.spec)}
     return {one.id for one in found} | tunnel
 
 
-def is_ours(attachment: api.NetworkAttachment) -> bool:
+def is_managed(attachment: api.NetworkAttachment) -> bool:
     """Whoever has it is on a network that swarmd's nodes carry, with an address."""
     return attachment.network.driver_state.name == networks.NODES and bool(attachment.addresses)
 
@@ -115,8 +115,8 @@ def _network(
         id=network.id,
         name=network.spec.annotations.name,
         vxlan_id=int(options[VXLAN_IDS].partition(",")[0]),
-        own=IPv4Interface(own.addresses[0]),
-        guests=frozenset(guests),
+        node_address=IPv4Interface(own.addresses[0]),
+        task_addresses=frozenset(guests),
         peers=frozenset(peers),
         port=node.VXLANUDPPort or DEFAULT_PORT,
         mtu=int(mtu) if mtu.isdecimal() else 0,

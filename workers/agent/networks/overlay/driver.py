@@ -20,16 +20,16 @@ from swarmd.clock import Clock, wait_event
 from swarmd.errors import SwarmError
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import replace_file
-from workers.agent.executors import JoinedNetwork
-from workers.agent.executors.errors import NotYetError, RejectedError, TemporaryError
+from workers.agent.executors import AttachedNetwork
+from workers.agent.executors.errors import NotReadyError, RejectedError, TemporaryError
 from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.overlay import arp, desired, firewall, plan, wireguard
-from workers.agent.networks.overlay.desired import HostNetwork, is_ours
+from workers.agent.networks.overlay.desired import HostNetwork, is_managed
 from workers.agent.networks.overlay.encryption import Encryption
 from workers.agent.networks.overlay.kernel import Kernel
-from workers.agent.networks.overlay.link_monitor import rung
-from workers.agent.networks.overlay.observed import Found
-from workers.agent.networks.overlay.peer_addresses import reached
+from workers.agent.networks.overlay.link_monitor import watch_links
+from workers.agent.networks.overlay.observed import HostState
+from workers.agent.networks.overlay.peer_addresses import resolve_peers
 from workers.agent.networks.overlay.wireguard import Tunnel
 
 log = get_logger(__name__)
@@ -40,7 +40,7 @@ _LOCK: Final = "\0swarmd-networks"
 _OFF: Final = "--networks off"
 
 
-class Carrier:
+class OverlayDriver:
     """This node on the networks between nodes."""
 
     def __init__(
@@ -51,12 +51,12 @@ class Carrier:
         clock: Clock,
         *,
         encryption: Encryption,
-        is_off: bool = False,
+        disabled: bool = False,
     ) -> None:
         """`path` keeps this node's addresses, for a start without a manager."""
-        self.why_not = _OFF if is_off else ""
+        self.unavailable_reason = _OFF if disabled else ""
         """Why this node carries none; for people."""
-        self._is_checked = is_off
+        self._is_checked = disabled
         self._host_subnets: list[str] = []
         self._node = _load(path, node_id)
         self._discovery = discovery
@@ -80,7 +80,7 @@ class Carrier:
         """What was asked for when all of it was in place."""
         self._hosts: dict[str, str] = {}
         self._mtus: dict[str, int] = {}
-        self._live: Callable[[], Iterable[api.Task]] = tuple
+        self._active_tasks: Callable[[], Iterable[api.Task]] = tuple
         self._changed: Callable[[], None] = lambda: None
 
     @property
@@ -91,13 +91,15 @@ class Carrier:
     async def describe(self, description: api.NodeDescription) -> None:
         """Say that tasks here can be on such networks, where they can."""
         if not self._is_checked:
-            self.why_not = await self._kernel.why_not() or self._taken()
+            self.unavailable_reason = await self._kernel.check_support() or self._taken()
             self._is_checked = True
-            if self.why_not:
-                log.info("this node carries no networks", extra=fields(reason=self.why_not))
+            if self.unavailable_reason:
+                log.info(
+                    "this node carries no networks", extra=fields(reason=self.unavailable_reason)
+                )
             else:
                 self._host_subnets = await self._look_at_host()
-        if not self.why_not:
+        if not self.unavailable_reason:
             description.engine.plugins.add(type="Network", name=networks.NODES)
             for subnet in self._host_subnets:
                 description.engine.plugins.add(type=networks.HOST_SUBNET, name=subnet)
@@ -106,7 +108,7 @@ class Carrier:
     async def _look_at_host(self) -> list[str]:
         """The networks that it is on itself: none between nodes may have their addresses."""
         try:
-            return sorted({str(one) for one in (await self._kernel.look()).subnets().values()})
+            return sorted({str(one) for one in (await self._kernel.inspect()).subnets().values()})
         except SwarmError as error:
             log.warning("cannot tell this host's own networks", extra=fields(reason=error))
             return []
@@ -120,12 +122,12 @@ class Carrier:
             if kept.attachments or self._path.exists():
                 await asyncio.to_thread(_save, self._path, kept)
 
-    def of(self, task: api.Task) -> list[JoinedNetwork]:
+    def task_networks(self, task: api.Task) -> list[AttachedNetwork]:
         """The task's networks between nodes, as they stand here.
 
         Raises TemporaryError until they do, and RejectedError where this node carries none.
         """
-        return [self._joined(task, one) for one in filter(is_ours, task.networks)]
+        return [self._joined(task, one) for one in filter(is_managed, task.networks)]
 
     async def run(
         self, live: Callable[[], Iterable[api.Task]], changed: Callable[[], None]
@@ -133,13 +135,13 @@ class Carrier:
         """Until cancelled. `live` are the tasks here that have not ended; `changed` hears when more
         of them can start.
         """
-        self._live, self._changed = live, changed
-        with rung(self._ring), self._holding():
+        self._active_tasks, self._changed = live, changed
+        with watch_links(self._ring), self._holding():
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._follow_others())
                 while True:
                     self._news.clear()
-                    await self._try()
+                    await self._reconcile()
                     await self._clock.sleep(_REST_SECONDS)
                     is_idle = not (self._stands or self._errors)
                     await wait_event(self._news, self._clock, None if is_idle else _LOOK_SECONDS)
@@ -154,7 +156,7 @@ class Carrier:
             if self._lock is not None:
                 self._lock.close()
 
-    def look(self) -> None:
+    def wake(self) -> None:
         """A task here has ended."""
         self._news.set()
 
@@ -180,50 +182,52 @@ class Carrier:
         self._lock = lock
         return ""
 
-    def _joined(self, task: api.Task, own: api.NetworkAttachment) -> JoinedNetwork:
+    def _joined(self, task: api.Task, own: api.NetworkAttachment) -> AttachedNetwork:
         name, address = own.network.spec.annotations.name, own.addresses[0].partition("/")[0]
-        if self.why_not:
-            raise RejectedError(f"network {name}: this node carries none: {self.why_not}")
+        if self.unavailable_reason:
+            raise RejectedError(
+                f"network {name}: this node carries none: {self.unavailable_reason}"
+            )
         found = self._stands.get(own.network.id)
         is_guest = engine_of(task) is EngineKind.SUPERVISOR
-        if found is None or (is_guest and address not in found.guests):
+        if found is None or (is_guest and address not in found.task_addresses):
             self._news.set()
             if error := self._errors.get(own.network.id):
                 raise TemporaryError(f"network {name}: {error}")
-            raise NotYetError(f"network {name} is being set up")
+            raise NotReadyError(f"network {name} is being set up")
         if not is_guest:
             # Others may know the address elsewhere: they learn at once that it is here.
             with contextlib.suppress(OSError):
                 arp.announce(found.bridge, desired.container_mac(address), [address])
-        return JoinedNetwork(
+        return AttachedNetwork(
             id=found.id,
             name=name,
             address=address,
             bridge=found.bridge,
-            subnet=str(found.own.network),
-            gateway=str(found.own.ip),
+            subnet=str(found.node_address.network),
+            gateway=str(found.node_address.ip),
             mtu=self._mtus[found.id],
             is_internal=found.is_internal,
         )
 
     # --- what is done
 
-    async def _try(self) -> None:
-        live = list(self._live())
+    async def _reconcile(self) -> None:
+        live = list(self._active_tasks())
         services = self._discovery.services.values()
-        others = await reached(self._discovery.nodes, self._hosts)
-        asked = desired.wanted(self._node, live, others, services)
+        others = await resolve_peers(self._discovery.nodes, self._hosts)
+        asked = desired.desired_networks(self._node, live, others, services)
         encrypted = [one.id for one in asked.values() if one.underlay]
         port = self._node.VXLANUDPPort or desired.DEFAULT_PORT
-        tunnel = wireguard.tunnel(self._node.id, port, encrypted, others)
-        used = desired.used(live) | ({wireguard.OWN} if tunnel else set())
+        tunnel = wireguard.desired_tunnel(self._node.id, port, encrypted, others)
+        used = desired.networks_in_use(live) | ({wireguard.DEVICE_ID} if tunnel else set())
         is_new = (asked, used, tunnel) != self._done
-        if self.why_not or not (is_new or self._is_due or self._is_rung):
+        if self.unavailable_reason or not (is_new or self._is_due or self._is_rung):
             return  # most of what managers tell is about others
         is_due, self._is_due, self._is_rung = self._is_due or is_new, False, False
         before, self._done = dict(self._stands), None
         try:
-            found = await self._kernel.look()
+            found = await self._kernel.inspect()
             refusal = await self._encrypt(tunnel, found) if tunnel else ""
             for one in asked.values():
                 if one.underlay and refusal:
@@ -231,7 +235,7 @@ class Carrier:
                 else:
                     await self._put(one, found)
             await self._take_down(found, {*asked, *used})
-            self._members = {**self._members, **plan.members(found, asked.values())}
+            self._members = {**self._members, **plan.bridge_members(found, asked.values())}
             if is_due:
                 await self._let_through(bool(asked))
             self._done = None if self._errors else (asked, used, tunnel)
@@ -240,37 +244,41 @@ class Carrier:
         if self._stands != before:
             self._changed()
 
-    async def _encrypt(self, tunnel: Tunnel, found: Found) -> str:
+    async def _encrypt(self, tunnel: Tunnel, found: HostState) -> str:
         """Why encrypted networks cannot stand; empty where their tunnel does."""
         try:
-            await self._encryption.put(tunnel, found, plan.tunnel_mtu(self._host_mtu(found)))
+            await self._encryption.apply(tunnel, found, plan.tunnel_mtu(self._host_mtu(found)))
         except (SwarmError, OSError) as error:
             return str(error)
         return ""
 
-    def _host_mtu(self, found: Found) -> int:
+    def _host_mtu(self, found: HostState) -> int:
         own = self._discovery.nodes.get(self._node.id)
         return found.underlay_mtu(own.host if own else "")
 
-    async def _put(self, network: HostNetwork, found: Found) -> None:
-        size = plan.mtu(network, self._host_mtu(found))
+    async def _put(self, network: HostNetwork, found: HostState) -> None:
+        size = plan.network_mtu(network, self._host_mtu(found))
         members = self._members.get(network.bridge, frozenset())
         try:
-            todo = plan.plan(network, found, node_id=self._node.id, size=size, members=members)
+            todo = plan.plan_network(
+                network, found, node_id=self._node.id, mtu=size, members=members
+            )
             await self._kernel.change_links(todo.links)
-            await self._kernel.forget(todo.stale)  # first: it is found by the peer that goes
+            await self._kernel.delete_stale(todo.stale)  # first: it is found by the peer that goes
             await self._kernel.change_peers(todo.peers)
-            if todo.greets:
-                await asyncio.to_thread(arp.announce, network.bridge, network.mac, todo.greets)
+            if todo.announcements:
+                await asyncio.to_thread(
+                    arp.announce, network.bridge, network.mac, todo.announcements
+                )
         except (SwarmError, OSError) as error:
             self._fail(network, str(error))
             return
         if network.id not in self._stands:
             log.info("on a network", extra=fields(network=network.name, device=network.bridge))
-        elif todo.lacked:
+        elif todo.missing:
             log.warning(
                 "somebody removed a part of a network: it is there again",
-                extra=fields(network=network.name, reason=f"missing: {', '.join(todo.lacked)}"),
+                extra=fields(network=network.name, reason=f"missing: {', '.join(todo.missing)}"),
             )
         self._errors.pop(network.id, None)
         self._stands[network.id], self._mtus[network.id] = network, size
@@ -283,8 +291,8 @@ class Carrier:
         self._errors[network.id] = reason
         self._stands.pop(network.id, None)
 
-    async def _take_down(self, found: Found, kept: set[str]) -> None:
-        await self._kernel.change_links(plan.removal(found, self._node.id, kept))
+    async def _take_down(self, found: HostState, kept: set[str]) -> None:
+        await self._kernel.change_links(plan.plan_removal(found, self._node.id, kept))
         for network_id in self._stands.keys() - kept:
             gone = self._stands.pop(network_id)
             log.info("no longer on a network", extra=fields(network=gone.name))
@@ -293,10 +301,10 @@ class Carrier:
 
     async def _let_through(self, is_needed: bool) -> None:
         """Forwarding stays on: others, such as a Docker Engine, may rely on it since."""
-        if is_needed and await self._kernel.forward():
+        if is_needed and await self._kernel.enable_forwarding():
             log.info("this host forwards IPv4 now, as its networks need it")
         if is_needed or self._is_let_through:
-            await asyncio.to_thread(firewall.put if is_needed else firewall.remove)
+            await asyncio.to_thread(firewall.install if is_needed else firewall.remove)
         self._is_let_through = is_needed
 
 

@@ -20,8 +20,8 @@ from swarmd.api import networks
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import replace_file
 from workers.agent.networks.overlay import wireguard
-from workers.agent.networks.overlay.kernel import KernelError, run
-from workers.agent.networks.overlay.observed import Device, Found, alias
+from workers.agent.networks.overlay.kernel import CommandError, run
+from workers.agent.networks.overlay.observed import Device, HostState, alias
 from workers.agent.networks.overlay.wireguard import Tunnel
 
 log = get_logger(__name__)
@@ -55,10 +55,10 @@ class Encryption:
         else:
             description.engine.plugins.add(type=networks.WIREGUARD, name=self._public)
 
-    async def put(self, wanted: Tunnel, found: Found, size: int) -> None:
+    async def apply(self, wanted: Tunnel, found: HostState, size: int) -> None:
         """Have the device be so, with that MTU; raises KernelError."""
         if reason := await self._lacks():
-            raise KernelError(f"this node cannot encrypt: {reason}")
+            raise CommandError(f"this node cannot encrypt: {reason}")
         await asyncio.to_thread(self._put, wanted, found, size)
 
     async def _lacks(self) -> str:
@@ -87,7 +87,7 @@ class Encryption:
         self._private = _text(key.private_bytes_raw())
         return ""
 
-    def _put(self, wanted: Tunnel, found: Found, size: int) -> None:
+    def _put(self, wanted: Tunnel, found: HostState, size: int) -> None:
         name = wanted.device
         there = found.devices.get(name)
         if there is None:
@@ -98,11 +98,11 @@ class Encryption:
         # wireguard-go sets a size of its own as it starts, and answers after that.
         set_up = run(["wg", "show", name, "dump"])
         _allow_ipv6(name)
-        mark = alias(self._node_id, wireguard.OWN)
-        if lines := list(wireguard.links(wanted, there or Device(name), mark, size)):
+        mark = alias(self._node_id, wireguard.DEVICE_ID)
+        if lines := list(wireguard.link_commands(wanted, there or Device(name), mark, size)):
             run(["ip", "-batch", "-"], "\n".join(lines))
-        if not wireguard.is_set(wanted, self._private, set_up):
-            configuration = wireguard.configuration(wanted, self._private)
+        if not wireguard.is_configured(wanted, self._private, set_up):
+            configuration = wireguard.render_config(wanted, self._private)
             run(["wg", "syncconf", name, "/dev/stdin"], configuration)
 
 
@@ -132,7 +132,7 @@ def _is_in_kernel() -> bool:
     """Tried in a network namespace that is gone with the command."""
     try:
         run(["unshare", "--net", "ip", "link", "add", "name", "wg0", "type", "wireguard"])
-    except KernelError:
+    except CommandError:
         return False
     return True
 
@@ -141,7 +141,7 @@ def _make(name: str) -> str:
     """By what the device is."""
     try:
         run(["ip", "link", "add", "name", name, "type", "wireguard"])
-    except KernelError:
+    except CommandError:
         # With LOG_LEVEL it would keep our pipes, and this call would never end.
         run(["env", "--unset=LOG_LEVEL", "--chdir=/", "setsid", "wireguard-go", name])
         return "wireguard-go"
@@ -163,11 +163,11 @@ def _check_port(port: int) -> None:
             tried.bind(("", port))
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
-                raise KernelError(
+                raise CommandError(
                     f"another program of this host has UDP port {port}, by which encrypted"
                     " networks go: end it"
                 ) from error
-            raise KernelError(f"UDP port {port}: {error.strerror}") from error
+            raise CommandError(f"UDP port {port}: {error.strerror}") from error
 
 
 def _allow_ipv6(name: str) -> None:
@@ -177,7 +177,7 @@ def _allow_ipv6(name: str) -> None:
         if path.read_text().strip() != "0":
             path.write_text("0")
     except OSError as error:
-        raise KernelError(f"{path}: {error.strerror}") from error
+        raise CommandError(f"{path}: {error.strerror}") from error
 
 
 def _key(path: Path) -> X25519PrivateKey:

@@ -22,7 +22,7 @@ RULES: Final = (
 """The first is for hosts that filter within bridges too, as those of Kubernetes."""
 
 
-def put() -> list[Sequence[str]]:
+def install() -> list[Sequence[str]]:
     """Add those that are missing, where Docker has its chain; which these were. Blocks."""
     if not _works("-n", "-L", _CHAIN):
         return []

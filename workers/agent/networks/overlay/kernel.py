@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd.errors import SwarmError
-from workers.agent.networks.overlay.observed import Found, read
+from workers.agent.networks.overlay.observed import HostState, parse_host_state
 
 _SECONDS: Final = 20.0
 _TOOLS: Final = ("ip", "bridge", "unshare")
@@ -19,18 +19,18 @@ _FORWARDING: Final = Path("/proc/sys/net/ipv4/ip_forward")
 _TRIED: Final = "link add vx0 type vxlan id 1 dstport 4789\nlink add sw0 type bridge\n"
 
 
-class KernelError(SwarmError):
+class CommandError(SwarmError):
     """A command did not work; it says which, and what it answered."""
 
 
 class Kernel:
     """Each call runs in a thread: a command takes a few milliseconds."""
 
-    async def why_not(self) -> str:
+    async def check_support(self) -> str:
         """Why this host cannot carry networks; empty where it can."""
         return await asyncio.to_thread(_why_not)
 
-    async def look(self) -> Found:
+    async def inspect(self) -> HostState:
         """All that is there; raises KernelError."""
         return await asyncio.to_thread(_look)
 
@@ -44,13 +44,13 @@ class Kernel:
         if lines:
             await asyncio.to_thread(run, ["bridge", "-batch", "-"], "\n".join(lines))
 
-    async def forget(self, lines: Sequence[str]) -> None:
+    async def delete_stale(self, lines: Sequence[str]) -> None:
         """Run all of them, for `bridge`: what one is to remove may have gone by itself."""
         if lines:
-            with contextlib.suppress(KernelError):
+            with contextlib.suppress(CommandError):
                 await asyncio.to_thread(run, ["bridge", "-force", "-batch", "-"], "\n".join(lines))
 
-    async def forward(self) -> bool:
+    async def enable_forwarding(self) -> bool:
         """Have packets pass between this host's devices; whether that was a change."""
         if _FORWARDING.read_text().strip() != "0":
             return False
@@ -76,22 +76,22 @@ def _why_not() -> str:
         return f"not installed: {', '.join(missing)} (packages iproute2 and util-linux)"
     try:
         run(["unshare", "--net", "ip", "-batch", "-"], _TRIED)
-    except KernelError as error:
+    except CommandError as error:
         return str(error)
     return ""
 
 
-def _look() -> Found:
+def _look() -> HostState:
     links = run(["ip", "-details", "-json", "address", "show"])
     table = run(["bridge", "-json", "fdb", "show"])
-    return read(_parsed(links), _parsed(table))
+    return parse_host_state(_parsed(links), _parsed(table))
 
 
 def _parsed(text: str) -> list[dict[str, Any]]:
     try:
         found = json.loads(text or "[]")
     except ValueError as error:
-        raise KernelError(f"ip and bridge answer in no JSON: {error}") from error
+        raise CommandError(f"ip and bridge answer in no JSON: {error}") from error
     return found if isinstance(found, list) else []
 
 
@@ -102,9 +102,9 @@ def run(command: Sequence[str], given: str = "") -> str:
             command, input=given, capture_output=True, text=True, timeout=_SECONDS, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise KernelError(f"{command[0]}: {error}") from error
+        raise CommandError(f"{command[0]}: {error}") from error
     if done.returncode:
-        raise KernelError(f"{_failed(command, given, done.stderr)}")
+        raise CommandError(f"{_failed(command, given, done.stderr)}")
     return done.stdout
 
 

@@ -9,13 +9,13 @@ from typing import Final
 _LINKS: Final = 1 << 0
 _ADDRESSES: Final = 1 << 4
 DEVICES: Final = _LINKS | _ADDRESSES
-WAYS: Final = _ADDRESSES | 1 << 6 | 1 << 8 | 1 << 10
+ROUTES: Final = _ADDRESSES | 1 << 6 | 1 << 8 | 1 << 10
 """Addresses and routes, of IPv4 and of IPv6."""
 _BYTES: Final = 1 << 16
 
 
 @contextlib.contextmanager
-def rung(ring: Callable[[], None], kinds: int = DEVICES) -> Iterator[None]:
+def watch_links(ring: Callable[[], None], kinds: int = DEVICES) -> Iterator[None]:
     """Call it after each change, until the block ends. What changed is for others to look at."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as listener:
         listener.setblocking(False)

@@ -33,7 +33,7 @@ class Device:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class HostState:
     """All devices of the host by name, and where our VXLAN devices lead."""
 
     devices: Mapping[str, Device] = field(default_factory=dict)
@@ -41,7 +41,7 @@ class Found:
     learned: Mapping[str, frozenset[tuple[str, str]]] = field(default_factory=dict)
     """By VXLAN device: MACs, and where the last packet of each came from."""
 
-    def of_node(self, node_id: str) -> dict[str, str]:
+    def owned_devices(self, node_id: str) -> dict[str, str]:
         """The devices that this node made, each with the id of its network."""
         mark = alias(node_id, "")
         return {
@@ -76,7 +76,9 @@ def alias(node_id: str, network_id: str) -> str:
     return f"{_MARK}:{node_id}:{network_id}"
 
 
-def read(links: Iterable[Mapping[str, Any]], table: Iterable[Mapping[str, Any]]) -> Found:
+def parse_host_state(
+    links: Iterable[Mapping[str, Any]], table: Iterable[Mapping[str, Any]]
+) -> HostState:
     """From `ip -details -json address show` and `bridge -json fdb show`."""
     peers: dict[str, set[str]] = {}
     learned: dict[str, set[tuple[str, str]]] = {}
@@ -89,7 +91,7 @@ def read(links: Iterable[Mapping[str, Any]], table: Iterable[Mapping[str, Any]])
         else:
             learned.setdefault(name, set()).add((mac, at))
     devices = (_device(one) for one in links if one)
-    return Found(
+    return HostState(
         devices={one.name: one for one in devices},
         peers={name: frozenset(found) for name, found in peers.items()},
         learned={name: frozenset(found) for name, found in learned.items()},

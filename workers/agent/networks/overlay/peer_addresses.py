@@ -13,7 +13,9 @@ from swarmd.clock import time_limit
 _SECONDS: Final = 2.0
 
 
-async def reached(nodes: Mapping[str, FoundNode], known: dict[str, str]) -> dict[str, FoundNode]:
+async def resolve_peers(
+    nodes: Mapping[str, FoundNode], known: dict[str, str]
+) -> dict[str, FoundNode]:
     """The nodes that have an address of IPv4, each with that as its host.
 
     `known` remembers names: a name server that is away cuts nobody off.

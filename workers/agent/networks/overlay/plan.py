@@ -10,7 +10,7 @@ from typing import Final
 from swarmd.errors import SwarmError
 from workers.agent.networks.overlay import wireguard
 from workers.agent.networks.overlay.desired import HostNetwork
-from workers.agent.networks.overlay.observed import Device, Found, alias
+from workers.agent.networks.overlay.observed import Device, HostState, alias
 
 OVERHEAD: Final = 50
 """Bytes of each packet that VXLAN takes for itself, over IPv4."""
@@ -32,17 +32,17 @@ class Plan:
     """For `bridge -batch`, then; each may be done already."""
     peers: tuple[str, ...] = ()
     """For `bridge -batch`, then."""
-    lacked: tuple[str, ...] = ()
+    missing: tuple[str, ...] = ()
     """What was not there, in words."""
-    greets: tuple[str, ...] = ()
+    announcements: tuple[str, ...] = ()
     """Addresses that are new here: neighbours may know them elsewhere."""
 
 
-class TakenError(SwarmError):
+class DeviceConflictError(SwarmError):
     """A device of somebody else's has the name or the addresses of one of ours."""
 
 
-def mtu(network: HostNetwork, underlay: int) -> int:
+def network_mtu(network: HostNetwork, underlay: int) -> int:
     """For its devices and containers, where the host's own device has `underlay`, or 0."""
     room = _packet(underlay) - OVERHEAD
     if network.underlay:
@@ -65,12 +65,12 @@ def _packet(underlay: int) -> int:
     return underlay if 0 < underlay <= _JUMBO else _ETHERNET
 
 
-def plan(
+def plan_network(
     network: HostNetwork,
-    found: Found,
+    found: HostState,
     *,
     node_id: str,
-    size: int,
+    mtu: int,
     members: Collection[str] = (),
 ) -> Plan:
     """`size` is the MTU, `members` are devices that were in its bridge before it was removed.
@@ -78,51 +78,63 @@ def plan(
     Raises TakenError.
     """
     bridge = found.devices.get(network.bridge, _NONE)
-    tunnel = found.devices.get(network.tunnel, _NONE)
+    tunnel = found.devices.get(network.vxlan_device, _NONE)
     mark = alias(node_id, network.id)
     for one, kind in ((bridge, "bridge"), (tunnel, "vxlan")):
         is_ours = not one.alias or one.alias.startswith(alias(node_id, ""))
         if one is not _NONE and not (one.kind == kind and is_ours):
-            raise TakenError(f"this host has a device {one.name} of somebody else: remove it")
+            raise DeviceConflictError(
+                f"this host has a device {one.name} of somebody else: remove it"
+            )
     if bridge is _NONE:
         _check_subnet(network, found)
-    links = [*_bridge(network, bridge, mark, size), *_addresses(network, bridge)]
-    links += _tunnel(network, tunnel, mark, size, wireguard.address(node_id))
+    links = [*_bridge(network, bridge, mark, mtu), *_addresses(network, bridge)]
+    links += _tunnel(network, tunnel, mark, mtu, wireguard.address(node_id))
     present = [one for one in members if one in found.devices and not found.devices[one].master]
     links += [f"link set dev {one} master {network.bridge}" for one in present]
-    known = found.peers.get(network.tunnel, frozenset()) if _fits(network, tunnel) else frozenset()
+    known = (
+        found.peers.get(network.vxlan_device, frozenset())
+        if _fits(network, tunnel)
+        else frozenset()
+    )
     return Plan(
         links=tuple(links),
         stale=tuple(_stale(network, known - network.peers, found)),
         peers=tuple(_peers(network, known)),
-        lacked=tuple(_lacked(network, bridge, tunnel)),
-        greets=tuple(sorted({str(network.own.ip), *network.guests} - _plain(bridge.addresses))),
+        missing=tuple(_lacked(network, bridge, tunnel)),
+        announcements=tuple(
+            sorted(
+                {str(network.node_address.ip), *network.task_addresses} - _plain(bridge.addresses)
+            )
+        ),
     )
 
 
-def _check_subnet(network: HostNetwork, found: Found) -> None:
+def _check_subnet(network: HostNetwork, found: HostState) -> None:
     """The host would lose the way to its own neighbours."""
-    subnet = network.own.network
+    subnet = network.node_address.network
     for device, own in found.subnets().items():
         if own.overlaps(subnet):
-            raise TakenError(
+            raise DeviceConflictError(
                 f"it has {subnet}, and this host is on {own} by {device}: make the network anew"
                 " with another --subnet"
             )
 
 
-def removal(found: Found, node_id: str, network_ids: Collection[str]) -> list[str]:
+def plan_removal(found: HostState, node_id: str, network_ids: Collection[str]) -> list[str]:
     """Take down what this node made for other networks than these."""
-    made = {k: v for k, v in found.of_node(node_id).items() if v not in network_ids}
+    made = {k: v for k, v in found.owned_devices(node_id).items() if v not in network_ids}
     # VXLAN devices go with the tunnel below them: they come first.
-    names = sorted(made, key=lambda name: made[name] == wireguard.OWN)
+    names = sorted(made, key=lambda name: made[name] == wireguard.DEVICE_ID)
     return [f"link del dev {name}" for name in names]
 
 
-def members(found: Found, networks: Iterable[HostNetwork]) -> Mapping[str, frozenset[str]]:
+def bridge_members(
+    found: HostState, networks: Iterable[HostNetwork]
+) -> Mapping[str, frozenset[str]]:
     """Which devices are in each bridge, but for our own."""
     return {
-        one.bridge: frozenset(found.ports(one.bridge)) - {one.tunnel}
+        one.bridge: frozenset(found.ports(one.bridge)) - {one.vxlan_device}
         for one in networks
         if one.bridge in found.devices
     }
@@ -144,7 +156,7 @@ def _bridge(network: HostNetwork, bridge: Device, mark: str, size: int) -> Itera
 
 def _addresses(network: HostNetwork, bridge: Device) -> Iterator[str]:
     """Its own comes first, as Docker Engines look for it there after a restart."""
-    wanted = [str(network.own), *(f"{one}/32" for one in sorted(network.guests))]
+    wanted = [str(network.node_address), *(f"{one}/32" for one in sorted(network.task_addresses))]
     there = list(bridge.addresses)
     if there and there[0] != wanted[0]:
         kept: list[str] = []
@@ -167,7 +179,7 @@ def _tunnel(
     network: HostNetwork, tunnel: Device, mark: str, size: int, inner: str
 ) -> Iterator[str]:
     """`inner` is this node's address in the tunnel of encrypted networks."""
-    name = network.tunnel
+    name = network.vxlan_device
     only = f" local {inner} dev {network.underlay}" if network.underlay else ""
     now = tunnel
     if not _fits(network, tunnel):
@@ -186,7 +198,7 @@ def _tunnel(
 
 
 def _peers(network: HostNetwork, known: frozenset[str]) -> Iterator[str]:
-    everyone = f"00:00:00:00:00:00 dev {network.tunnel}"
+    everyone = f"00:00:00:00:00:00 dev {network.vxlan_device}"
     only = f" via {network.underlay}" if network.underlay else ""
     for one in sorted(known - network.peers):
         yield f"fdb del {everyone} dst {one}{only}"
@@ -194,23 +206,23 @@ def _peers(network: HostNetwork, known: frozenset[str]) -> Iterator[str]:
         yield f"fdb append {everyone} dst {one}{only}"
 
 
-def _stale(network: HostNetwork, gone: frozenset[str], found: Found) -> Iterator[str]:
+def _stale(network: HostNetwork, gone: frozenset[str], found: HostState) -> Iterator[str]:
     """The kernel goes on sending to where it last heard of a task, for minutes: also to an address
     that its node has left.
     """
     only = f" via {network.underlay}" if network.underlay else ""
-    for mac, at in sorted(found.learned.get(network.tunnel, ())):
+    for mac, at in sorted(found.learned.get(network.vxlan_device, ())):
         if at in gone:
-            yield f"fdb del {mac} dev {network.tunnel} dst {at}{only}"
+            yield f"fdb del {mac} dev {network.vxlan_device} dst {at}{only}"
 
 
 def _lacked(network: HostNetwork, bridge: Device, tunnel: Device) -> Iterator[str]:
     if bridge is _NONE:
         yield f"bridge {network.bridge}"
-    elif str(network.own) not in bridge.addresses:
-        yield f"address {network.own}"
+    elif str(network.node_address) not in bridge.addresses:
+        yield f"address {network.node_address}"
     if tunnel is _NONE:
-        yield f"VXLAN device {network.tunnel}"
+        yield f"VXLAN device {network.vxlan_device}"
 
 
 def _plain(found: Iterable[str]) -> set[str]:

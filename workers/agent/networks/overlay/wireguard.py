@@ -14,7 +14,7 @@ from typing import Final
 from swarmd.api.protos.discovery_pb2 import FoundNode
 from workers.agent.networks.overlay.observed import Device
 
-OWN: Final = "wireguard"
+DEVICE_ID: Final = "wireguard"
 """Marks the device as ours, in place of a network's id."""
 OVERHEAD: Final = 60
 """Bytes of each packet that WireGuard takes for itself, over IPv4."""
@@ -53,7 +53,7 @@ def address(node_id: str) -> str:
     return str(IPv6Address(_LINK_LOCAL | int.from_bytes(digest[:8])))
 
 
-def tunnel(
+def desired_tunnel(
     node_id: str, port: int, encrypted: Iterable[str], others: Mapping[str, FoundNode]
 ) -> Tunnel | None:
     """That of this node, to the others on these networks; None where it is on none.
@@ -74,7 +74,7 @@ def tunnel(
     )
 
 
-def links(wanted: Tunnel, there: Device, mark: str, size: int) -> Iterator[str]:
+def link_commands(wanted: Tunnel, there: Device, mark: str, size: int) -> Iterator[str]:
     """What `ip -batch` has to do to the device; nothing where all is well."""
     name = wanted.device
     if there.alias != mark:
@@ -87,7 +87,7 @@ def links(wanted: Tunnel, there: Device, mark: str, size: int) -> Iterator[str]:
         yield f"address replace {wanted.address}/64 dev {name} nodad"
 
 
-def configuration(wanted: Tunnel, private_key: str) -> str:
+def render_config(wanted: Tunnel, private_key: str) -> str:
     """For `wg syncconf`."""
     own = f"[Interface]\nPrivateKey = {private_key}\nListenPort = {wanted.port}\n"
     return own + "".join(
@@ -97,7 +97,7 @@ def configuration(wanted: Tunnel, private_key: str) -> str:
     )
 
 
-def is_set(wanted: Tunnel, private_key: str, dump: str) -> bool:
+def is_configured(wanted: Tunnel, private_key: str, dump: str) -> bool:
     """Whether `wg show … dump` tells of that configuration."""
     own, *peers = (line.split("\t") for line in dump.splitlines() or [""])
     there = {(key, at.rpartition(":")[0], within) for key, _, at, within, *_ in peers}

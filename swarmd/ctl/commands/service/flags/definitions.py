@@ -10,8 +10,8 @@ from typing import Any, Final
 import click
 
 from swarmd.api.options import OPTIONS, Option, Scope
-from swarmd.ctl.aliases import topic
-from swarmd.ctl.completion import files
+from swarmd.ctl.click_extensions import option_group
+from swarmd.ctl.completion import complete_files
 from swarmd.ctl.values import PairStrings, Strings
 
 Command = Callable[..., Any]
@@ -153,15 +153,15 @@ _OUTSIDE: Final = (
     ),
 )
 _SHARED: Final = (
-    *topic("What runs", *_PROCESS),
-    *topic(
+    *option_group("What runs", *_PROCESS),
+    *option_group(
         "Where, how often, and how it is updated", *_PLACEMENT, *_service_options(Scope.SERVICE)
     ),
-    *topic(Scope.PROCESS.value, *_service_options(Scope.PROCESS)),
-    *topic(Scope.SCHEDULE.value, *_service_options(Scope.SCHEDULE)),
-    *topic("Resources", *_RESOURCES),
-    *topic("Health", *_HEALTH),
-    *topic("Ports, files and logs", *_OUTSIDE),
+    *option_group(Scope.PROCESS.value, *_service_options(Scope.PROCESS)),
+    *option_group(Scope.SCHEDULE.value, *_service_options(Scope.SCHEDULE)),
+    *option_group("Resources", *_RESOURCES),
+    *option_group("Health", *_HEALTH),
+    *option_group("Ports, files and logs", *_OUTSIDE),
 )
 
 # Docker's lists, and what they are about: create has --X, update --X-add and --X-rm.
@@ -192,7 +192,10 @@ _CREATE: Final = (
     ),
     _list("--ulimit ulimit_add", "Ulimits (name=soft[:hard])"),
     click.option(
-        "--env-file", multiple=True, shell_complete=files, help="Files of environment variables"
+        "--env-file",
+        multiple=True,
+        shell_complete=complete_files,
+        help="Files of environment variables",
     ),
     _list("--secret secret_add", "Secrets (name[:target], or source=NAME,target=FILE,mode=0400)"),
     _list("--config config_add", "Configs (name[:target], or source=NAME,target=FILE,mode=0400)"),
@@ -245,6 +248,8 @@ def _with(options: tuple[Command, ...]) -> Callable[[Command], Command]:
     return add
 
 
-waiting_options: Final = _with(_WAITING)
-create_options: Final = _with(_SHARED + topic("More lists", *_CREATE) + _WAITING)
-update_options: Final = _with(_SHARED + topic("Add to lists, and take out", *_UPDATE) + _WAITING)
+wait_options: Final = _with(_WAITING)
+create_options: Final = _with(_SHARED + option_group("More lists", *_CREATE) + _WAITING)
+update_options: Final = _with(
+    _SHARED + option_group("Add to lists, and take out", *_UPDATE) + _WAITING
+)

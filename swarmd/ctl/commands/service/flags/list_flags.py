@@ -14,10 +14,10 @@ import click
 from swarmd import api
 from swarmd.api import resources
 from swarmd.api.security_options import capability, capability_list
-from swarmd.ctl.compose import env_file, short_forms
+from swarmd.ctl.compose import env_file, short_syntax
 from swarmd.ctl.compose.errors import ComposeError
-from swarmd.ctl.compose.text import MOST_BYTES
-from swarmd.ctl.values import flat, options
+from swarmd.ctl.compose.text import MAX_FILE_BYTES
+from swarmd.ctl.values import flatten, parse_options
 
 Flags = Mapping[str, Any]
 
@@ -26,7 +26,9 @@ def merge_lists(spec: api.ServiceSpec, given: Flags) -> None:
     """Change the lists by what was given; raises click.BadParameter."""
     container = spec.task.container
     _edit_environment(container, given)
-    edit_map(container.sysctls, given.get("sysctl_rm", ()), options(given.get("sysctl_add", ())))
+    edit_map(
+        container.sysctls, given.get("sysctl_rm", ()), parse_options(given.get("sysctl_add", ()))
+    )
     _edit_preferences(spec.task.placement, given)
     _edit_ulimits(container, given)
     _edit_generic(spec.task, given)
@@ -67,12 +69,12 @@ def edit_map(field: Any, removed: Iterable[str], added: Mapping[str, str]) -> No
     field.update(added)
 
 
-def given_labels(given: Flags) -> dict[str, str]:
+def labels_from_flags(given: Flags) -> dict[str, str]:
     """Return the service labels set by `--label` and `--label-add`."""
-    return options([*flat(given.get("label", ())), *given.get("label_add", ())])
+    return parse_options([*flatten(given.get("label", ())), *given.get("label_add", ())])
 
 
-def environment(texts: Iterable[str], files: Iterable[str] = ()) -> list[str]:
+def parse_environment(texts: Iterable[str], files: Iterable[str] = ()) -> list[str]:
     """KEY=VALUE each, those of the files first; KEY alone is this command's own value."""
     lines = [f"{name}={value}" for path in files for name, value in _of_file(path).items()]
     return lines + [_with_value(text) for text in texts]
@@ -81,8 +83,8 @@ def environment(texts: Iterable[str], files: Iterable[str] = ()) -> list[str]:
 def _of_file(path: str) -> dict[str, str]:
     try:
         with Path(path).open("rb") as file:
-            data = file.read(MOST_BYTES + 1)
-        if len(data) > MOST_BYTES:
+            data = file.read(MAX_FILE_BYTES + 1)
+        if len(data) > MAX_FILE_BYTES:
             raise click.BadParameter(f"{path} is too long", param_hint="--env-file")
         return env_file.parse(path, data, os.environ)
     except OSError as error:
@@ -104,7 +106,7 @@ def _key(text: str) -> str:
 
 def _edit_environment(container: api.ContainerSpec, given: Flags) -> None:
     gone = given.get("env_rm", ())
-    added = environment(given.get("env_add", ()))
+    added = parse_environment(given.get("env_add", ()))
     if not (gone or added or "env_file" in given):  # --env overrides the files' entries
         return
     kept = [one for one in container.env if _key(one) not in gone]
@@ -131,7 +133,7 @@ def _spread(text: str, flag: str) -> str:
     return descriptor.strip()
 
 
-def ulimit(text: str) -> api.ContainerSpec.Ulimit:
+def parse_ulimit(text: str) -> api.ContainerSpec.Ulimit:
     """name=soft[:hard]; raises BadParameter."""
     name, _, limits = text.partition("=")
     soft, _, hard = limits.partition(":")
@@ -146,13 +148,13 @@ def ulimit(text: str) -> api.ContainerSpec.Ulimit:
 def _edit_ulimits(container: api.ContainerSpec, given: Flags) -> None:
     if not _touches(given, "ulimit"):
         return
-    gone = {_key(text) for text in flat(given.get("ulimit_rm", ()))}
+    gone = {_key(text) for text in flatten(given.get("ulimit_rm", ()))}
     kept = {one.name: one for one in container.ulimits if one.name not in gone}
-    added = map(ulimit, flat(given.get("ulimit_add", ())))
+    added = map(parse_ulimit, flatten(given.get("ulimit_add", ())))
     _replace(container.ulimits, (kept | {one.name: one for one in added}).values())
 
 
-def generic(text: str, flag: str) -> list[api.GenericResource]:
+def parse_generic_resources(text: str, flag: str) -> list[api.GenericResource]:
     """gpu=2,fpga=1; raises BadParameter."""
     try:
         return resources.parse(text)
@@ -171,7 +173,7 @@ def _edit_generic(task: api.TaskSpec, given: Flags) -> None:
                 f"{kind!r} is not reserved", param_hint="--generic-resource-rm"
             )
     for text in given.get("generic_resource_add", ()):
-        for one in generic(text, "--generic-resource"):
+        for one in parse_generic_resources(text, "--generic-resource"):
             present[one.discrete_resource_spec.kind] = one
     _replace(field, present.values())
 
@@ -194,7 +196,7 @@ def _edit_hosts(container: api.ContainerSpec, given: Flags) -> None:
 
 def _host(text: str) -> str:
     try:
-        ((name, _, address),) = (one.partition(":") for one in short_forms.hosts([text]))
+        ((name, _, address),) = (one.partition(":") for one in short_syntax.parse_hosts([text]))
     except ComposeError as error:
         raise click.BadParameter(str(error), param_hint="--host") from error
     return f"{address} {name}"

@@ -9,7 +9,7 @@ import click
 
 from swarmd import api
 from swarmd.api.enums import enum_name
-from swarmd.ctl.values import Strings, flat, memory_bytes
+from swarmd.ctl.values import Strings, flatten, parse_bytes
 
 _Type: Final = api.Mount.Type
 _OCTAL: Final = 8
@@ -21,14 +21,14 @@ def merge_mounts(spec: api.ServiceSpec, given: Mapping[str, Any]) -> None:
     if "mount_rm" in given:
         _drop(container, given["mount_rm"])
     mounts = [
-        *(_from_source(text, _Type.BIND, "--bind") for text in flat(given.get("bind", ()))),
-        *(_volume(text) for text in flat(given.get("volume", ()))),
-        *(tmpfs_mount(text) for text in given.get("tmpfs", ())),
-        *(_from_source(text, _Type.NPIPE, "--npipe") for text in flat(given.get("npipe", ()))),
+        *(_from_source(text, _Type.BIND, "--bind") for text in flatten(given.get("bind", ()))),
+        *(_volume(text) for text in flatten(given.get("volume", ()))),
+        *(parse_tmpfs(text) for text in given.get("tmpfs", ())),
+        *(_from_source(text, _Type.NPIPE, "--npipe") for text in flatten(given.get("npipe", ()))),
     ]
     container.mounts.extend(mounts)
     for text in given.get("mount_add", ()):
-        added = mount(text)
+        added = parse_mount(text)
         _drop(container, [added.target])
         container.mounts.append(added)
 
@@ -40,7 +40,7 @@ def _drop(container: api.ContainerSpec, targets: Collection[str]) -> None:
         container.mounts.extend(kept)
 
 
-def mount(text: str) -> api.Mount:
+def parse_mount(text: str) -> api.Mount:
     """Docker's type=volume,source=NAME,target=PATH,…; raises BadParameter."""
     made = api.Mount(type=_Type.VOLUME)
     for piece in Strings().convert(text, None, None):
@@ -143,7 +143,7 @@ _SETTERS: Final[Mapping[str, Callable[[api.Mount, str], None]]] = {
     "volume-driver": lambda m, v: setattr(m.volume_options.driver_config, "name", v),
     "volume-opt": lambda m, v: m.volume_options.driver_config.options.update(_pair(v)),
     "tmpfs-size": lambda m, v: setattr(
-        m.tmpfs_options, "size_bytes", memory_bytes(v, "--mount tmpfs-size")
+        m.tmpfs_options, "size_bytes", parse_bytes(v, "--mount tmpfs-size")
     ),
     "tmpfs-mode": _tmpfs_mode,
 }
@@ -164,7 +164,7 @@ def _volume(text: str) -> api.Mount:
     return api.Mount(type=_Type.VOLUME, target=text)
 
 
-def tmpfs_mount(text: str) -> api.Mount:
+def parse_tmpfs(text: str) -> api.Mount:
     """target[:size=64m,mode=1777,ro,noexec]; raises click.BadParameter."""
     target, _, options = text.partition(":")
     if not target.startswith("/"):
@@ -175,7 +175,7 @@ def tmpfs_mount(text: str) -> api.Mount:
     for option in filter(None, options.split(",")):
         name, _, value = option.partition("=")
         if name == "size":
-            mount.tmpfs_options.size_bytes = memory_bytes(value, "--tmpfs")
+            mount.tmpfs_options.size_bytes = parse_bytes(value, "--tmpfs")
         elif name == "mode" and re.fullmatch("[0-7]{1,4}", value):
             mount.tmpfs_options.mode = int(value, _OCTAL)
         elif option in ("ro", "rw"):

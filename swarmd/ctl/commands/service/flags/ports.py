@@ -8,8 +8,8 @@ import click
 
 from swarmd import api
 from swarmd.api import labels, listening, routing_mesh
-from swarmd.ctl.commands.service.flags.list_flags import given_labels
-from swarmd.ctl.values import flat, is_long, long_form
+from swarmd.ctl.commands.service.flags.list_flags import labels_from_flags
+from swarmd.ctl.values import flatten, is_long_syntax, parse_long_syntax
 
 _Mode: Final = api.PortConfig.PublishMode
 _PROTOCOLS: Final = dict(api.PortConfig.Protocol.items())
@@ -27,7 +27,7 @@ def merge_ports(spec: api.ServiceSpec, given: Mapping[str, Any]) -> None:
     before = set(map(listening.key, spec.endpoint.ports))
     if "ports" in given:
         del spec.endpoint.ports[:]
-        spec.endpoint.ports.extend(map(_port, flat(given["ports"])))
+        spec.endpoint.ports.extend(map(_port, flatten(given["ports"])))
     if "endpoint_mode" in given:
         mode = given["endpoint_mode"].upper()
         spec.endpoint.mode = api.EndpointSpec.ResolutionMode.Value(mode)
@@ -38,7 +38,9 @@ def merge_ports(spec: api.ServiceSpec, given: Mapping[str, Any]) -> None:
             del spec.endpoint.ports[:]
             spec.endpoint.ports.extend(kept)
     added = [
-        (port, _where(text)) for text in given.get("publish_add", ()) for port in published(text)
+        (port, _where(text))
+        for text in given.get("publish_add", ())
+        for port in parse_publish(text)
     ]
     for port, _ in added:
         if port not in spec.endpoint.ports:
@@ -53,10 +55,10 @@ def _addresses(
 ) -> dict[str, str]:
     """Return the bind addresses of new ports. A port without one cannot override `--listen`."""
     try:
-        addresses = listening.requested(added)
+        addresses = listening.collect_addresses(added)
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--publish") from error
-    has_listen = "listen" in given or labels.LISTEN in given_labels(given)
+    has_listen = "listen" in given or labels.LISTEN in labels_from_flags(given)
     # All dynamic ports share the entry for port 0, so a new one must not open the others.
     return {
         port: address
@@ -65,10 +67,10 @@ def _addresses(
     }
 
 
-def without_mesh(spec: api.ServiceSpec, texts: Iterable[str]) -> list[str]:
+def fall_back_to_host_mode(spec: api.ServiceSpec, texts: Iterable[str]) -> list[str]:
     """Switch the ports of `--publish` values without a mode to host mode; return the warnings."""
     implicit = [
-        port for text in texts if not _has_mode(text, "--publish") for port in published(text)
+        port for text in texts if not _has_mode(text, "--publish") for port in parse_publish(text)
     ]
     ports = spec.endpoint.ports
     warnings = routing_mesh.fall_back(port for port in ports if port in implicit)
@@ -80,7 +82,7 @@ def without_mesh(spec: api.ServiceSpec, texts: Iterable[str]) -> list[str]:
 
 
 def _has_mode(text: str, flag: str) -> bool:
-    return is_long(text) and "mode" in dict(long_form(text, flag, _FIELDS))
+    return is_long_syntax(text) and "mode" in dict(parse_long_syntax(text, flag, _FIELDS))
 
 
 def _keys(port: api.PortConfig) -> tuple[_Key, _Key]:
@@ -94,26 +96,26 @@ def _keys(port: api.PortConfig) -> tuple[_Key, _Key]:
 def _removed(text: str) -> list[_Key]:
     """A port is taken out by its target: 80, 8080:80/udp, target=80, or target=80,mode=host."""
     names_mode = _has_mode(text, "--publish-rm")
-    return [_keys(port)[0 if names_mode else 1] for port in published(text, "--publish-rm")]
+    return [_keys(port)[0 if names_mode else 1] for port in parse_publish(text, "--publish-rm")]
 
 
-def published(text: str, flag: str = "--publish") -> list[api.PortConfig]:
+def parse_publish(text: str, flag: str = "--publish") -> list[api.PortConfig]:
     """[127.0.0.1:]8080:80[/udp], or published=8080,target=80,protocol=udp,mode=host.
 
     Ranges are many ports.
     """
-    return [_long(text, flag)] if is_long(text) else _short(text, flag)
+    return [_long(text, flag)] if is_long_syntax(text) else _short(text, flag)
 
 
 def _where(text: str, flag: str = "--publish") -> str:
     """The address or interface at which it is to be open; empty for every one."""
-    if is_long(text):
-        found = dict(long_form(text, flag, _FIELDS))
+    if is_long_syntax(text):
+        found = dict(parse_long_syntax(text, flag, _FIELDS))
         where, published_port = found.get("host_ip", ""), found.get("published", "")
     else:
         match = _SHORT.fullmatch(text)
         where, published_port = (match["where"] or "", match["published"]) if match else ("", "")
-    if where and not listening.is_place(where):
+    if where and not listening.is_bind_address(where):
         raise click.BadParameter(
             f"{text!r}: {where} is neither an IPv4 address nor an interface", param_hint=flag
         )
@@ -123,7 +125,7 @@ def _where(text: str, flag: str = "--publish") -> str:
 
 
 def _long(text: str, flag: str) -> api.PortConfig:
-    found = dict(long_form(text, flag, _FIELDS))
+    found = dict(parse_long_syntax(text, flag, _FIELDS))
     if "target" not in found:
         raise click.BadParameter(f"{text!r} has no target=PORT", param_hint=flag)
     mode = found.get("mode", "ingress").upper()

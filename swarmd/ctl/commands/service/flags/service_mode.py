@@ -27,7 +27,7 @@ def merge_mode(spec: api.ServiceSpec, given: Mapping[str, Any]) -> None:
     _refuse(given, "replicas_max_per_node", mode, ("replicated", "replicated-job"))
     _refuse(given, "max_concurrent", mode, ("replicated-job",))
     if "replicas" in given:
-        scale(spec, given["replicas"])
+        set_replicas(spec, given["replicas"])
     if "max_concurrent" in given:
         spec.replicated_job.max_concurrent = given["max_concurrent"]
     if "replicas_max_per_node" in given:
@@ -42,7 +42,7 @@ def _refuse(given: Mapping[str, Any], name: str, mode: str, modes: tuple[str, ..
         )
 
 
-def scale(spec: api.ServiceSpec, count: int) -> None:
+def set_replicas(spec: api.ServiceSpec, count: int) -> None:
     """Set the replicas; of a job, the total, and its concurrency where that had no own limit."""
     if spec.HasField("replicated_job"):
         job = spec.replicated_job

@@ -14,16 +14,16 @@ from swarmd.api import images, security_options
 from swarmd.api.options import OPTIONS, PREFIX, InvalidOptionError, set_option
 from swarmd.ctl.commands.service.flags.list_flags import (
     edit_map,
-    environment,
-    generic,
-    given_labels,
+    labels_from_flags,
     merge_lists,
-    ulimit,
+    parse_environment,
+    parse_generic_resources,
+    parse_ulimit,
 )
 from swarmd.ctl.commands.service.flags.mounts import merge_mounts
 from swarmd.ctl.commands.service.flags.ports import merge_ports
 from swarmd.ctl.commands.service.flags.service_mode import merge_mode, set_mode
-from swarmd.ctl.values import duration, flat, memory_bytes, nano_cpus, options
+from swarmd.ctl.values import flatten, parse_bytes, parse_duration, parse_nano_cpus, parse_options
 
 Flags = Mapping[str, Any]
 _Condition: Final = api.RestartPolicy.RestartCondition
@@ -52,7 +52,7 @@ def new_spec(flags: Flags) -> api.ServiceSpec:
     if not image or not (flags["name"] or flags.get("words")):
         raise click.UsageError("--name and --image are mandatory, or IMAGE as an argument")
     if words and flags.get("args"):
-        given = shlex.join(flat(flags["args"]))
+        given = shlex.join(flatten(flags["args"]))
         raise click.UsageError(f"two lists of arguments: --args {given}, and {shlex.join(words)!r}")
     spec = api.ServiceSpec()
     spec.annotations.name = flags["name"] or _name_of(image)
@@ -115,13 +115,13 @@ def _annotations(spec: api.ServiceSpec, given: Flags) -> None:
             if not key.startswith(_SETTING_PREFIXES):
                 del spec.annotations.labels[key]
     # Removals come first, so that they cannot undo a label that the same command sets.
-    edit_map(spec.annotations.labels, given.get("label_rm", ()), given_labels(given))
-    added = options(given.get("container_label_add", ()))
+    edit_map(spec.annotations.labels, given.get("label_rm", ()), labels_from_flags(given))
+    added = parse_options(given.get("container_label_add", ()))
     edit_map(spec.task.container.labels, given.get("container_label_rm", ()), added)
 
 
 def _service_options(spec: api.ServiceSpec, given: Flags) -> None:
-    as_labels = given_labels(given) | options(given.get("container_label_add", ()))
+    as_labels = labels_from_flags(given) | parse_options(given.get("container_label_add", ()))
     for name, option in OPTIONS.items():
         if name not in given:
             continue
@@ -155,13 +155,13 @@ def _container(spec: api.ServiceSpec, given: Flags) -> None:
         del spec.task.placement.platforms[:]  # the former image's
     if "dir" in given and images.is_host(container.image):
         container.dir = _directory(given["dir"])
-    lists = {name: flat(given[name]) for name in ("command", "args") if name in given}
+    lists = {name: flatten(given[name]) for name in ("command", "args") if name in given}
     if "entrypoint" in given:
         if "command" in given:
             raise click.UsageError("--command conflicts with --entrypoint: both set the command")
         lists["command"] = _words(given["entrypoint"])
     if "env" in given or "env_file" in given:
-        lists["env"] = environment(flat(given.get("env", ())), given.get("env_file", ()))
+        lists["env"] = parse_environment(flatten(given.get("env", ())), given.get("env_file", ()))
     for name, values in lists.items():
         field = getattr(container, name)
         del field[:]
@@ -191,13 +191,13 @@ def _process(spec: api.ServiceSpec, given: Flags) -> None:
     if "stop_signal" in given:
         container.stop_signal = given["stop_signal"]
     if "stop_grace_period" in given:
-        grace = duration(given["stop_grace_period"], "--stop-grace-period")
+        grace = parse_duration(given["stop_grace_period"], "--stop-grace-period")
         container.stop_grace_period.CopyFrom(grace)
     if "pids_limit" in given:
         container.pidsLimit = given["pids_limit"]
     if "ulimit" in given:
         del container.ulimits[:]
-        container.ulimits.extend(map(ulimit, flat(given["ulimit"])))
+        container.ulimits.extend(map(parse_ulimit, flatten(given["ulimit"])))
     if "isolation" in given:
         name = f"ISOLATION_{given['isolation'].upper()}"
         container.isolation = api.ContainerSpec.Isolation.Value(name)
@@ -230,7 +230,7 @@ def _health(spec: api.ServiceSpec, given: Flags) -> None:
     for name in ("interval", "timeout", "start_period", "start_interval"):
         if f"health_{name}" in given:
             flag = f"--health-{name.replace('_', '-')}"
-            getattr(check, name).CopyFrom(duration(given[f"health_{name}"], flag))
+            getattr(check, name).CopyFrom(parse_duration(given[f"health_{name}"], flag))
     if "health_retries" in given:
         check.retries = given["health_retries"]
 
@@ -238,13 +238,13 @@ def _health(spec: api.ServiceSpec, given: Flags) -> None:
 def _resources(spec: api.ServiceSpec, given: Flags) -> None:
     for what, field in (("reservation", "reservations"), ("limit", "limits")):
         if f"memory_{what}" in given:
-            amount = memory_bytes(given[f"memory_{what}"], f"--memory-{what}")
+            amount = parse_bytes(given[f"memory_{what}"], f"--memory-{what}")
             getattr(spec.task.resources, field).memory_bytes = amount
         if f"cpu_{what}" in given:
-            amount = nano_cpus(given[f"cpu_{what}"], f"--cpu-{what}")
+            amount = parse_nano_cpus(given[f"cpu_{what}"], f"--cpu-{what}")
             getattr(spec.task.resources, field).nano_cpus = amount
     if "generic_resources" in given:
-        wanted = generic(given["generic_resources"], "--generic-resources")
+        wanted = parse_generic_resources(given["generic_resources"], "--generic-resources")
         del spec.task.resources.reservations.generic[:]
         spec.task.resources.reservations.generic.extend(wanted)
 
@@ -252,7 +252,7 @@ def _resources(spec: api.ServiceSpec, given: Flags) -> None:
 def _swap(spec: api.ServiceSpec, given: Flags) -> None:
     if "memory_swap" in given:
         unlimited = given["memory_swap"] == "-1"
-        swap = -1 if unlimited else memory_bytes(given["memory_swap"], "--memory-swap")
+        swap = -1 if unlimited else parse_bytes(given["memory_swap"], "--memory-swap")
         spec.task.resources.swap_bytes.value = swap
     if "memory_swappiness" in given:
         if given["memory_swappiness"] < 0:
@@ -274,8 +274,10 @@ def _update_config(config: api.UpdateConfig, prefix: str, given: Flags) -> None:
     """Fill in from --update-* or --rollback-*; an enum's value is the flag's in capitals."""
     setters: dict[str, Callable[[Any], None]] = {
         "parallelism": lambda value: setattr(config, "parallelism", value),
-        "delay": lambda value: config.delay.CopyFrom(duration(value, f"--{prefix}-delay")),
-        "monitor": lambda value: config.monitor.CopyFrom(duration(value, f"--{prefix}-monitor")),
+        "delay": lambda value: config.delay.CopyFrom(parse_duration(value, f"--{prefix}-delay")),
+        "monitor": lambda value: config.monitor.CopyFrom(
+            parse_duration(value, f"--{prefix}-monitor")
+        ),
         "max_failure_ratio": lambda value: setattr(config, "max_failure_ratio", value),
         "on_failure": lambda value: setattr(
             config, "failure_action", api.UpdateConfig.FailureAction.Value(value.upper())
@@ -297,17 +299,17 @@ def _restart(spec: api.ServiceSpec, given: Flags) -> None:
     if "restart_condition" in given:
         restart.condition = _CONDITIONS[given["restart_condition"]]
     if "restart_delay" in given:
-        restart.delay.CopyFrom(duration(given["restart_delay"], "--restart-delay"))
+        restart.delay.CopyFrom(parse_duration(given["restart_delay"], "--restart-delay"))
     if "restart_max_attempts" in given:
         restart.max_attempts = given["restart_max_attempts"]
     if "restart_window" in given:
-        restart.window.CopyFrom(duration(given["restart_window"], "--restart-window"))
+        restart.window.CopyFrom(parse_duration(given["restart_window"], "--restart-window"))
 
 
 def _placement(spec: api.ServiceSpec, given: Flags) -> None:
     if "constraint" in given:
         del spec.task.placement.constraints[:]
-        spec.task.placement.constraints.extend(flat(given["constraint"]))
+        spec.task.placement.constraints.extend(flatten(given["constraint"]))
 
 
 def _log_driver(spec: api.ServiceSpec, given: Flags) -> None:
@@ -317,7 +319,7 @@ def _log_driver(spec: api.ServiceSpec, given: Flags) -> None:
         driver.name = given["log_driver"]
     if "log_driver" in given or "log_opt" in given:
         driver.options.clear()
-        driver.options.update(options(flat(given.get("log_opt", ()))))
+        driver.options.update(parse_options(flatten(given.get("log_opt", ()))))
 
 
 def _capabilities(spec: api.ServiceSpec, given: Flags) -> None:
@@ -326,7 +328,7 @@ def _capabilities(spec: api.ServiceSpec, given: Flags) -> None:
         ("add_capability", container.capability_add, container.capability_drop),
         ("rm_capability", container.capability_drop, container.capability_add),
     ):
-        for name in flat(given.get(flag, ())):
+        for name in flatten(given.get(flag, ())):
             canonical = security_options.capability(name)
             drop[:] = [other for other in drop if security_options.capability(other) != canonical]
             if name not in take:

@@ -63,6 +63,6 @@ def test_the_engines_ports_are_reported_once_and_by_name() -> None:
         "53/udp": None,
         "9/tcp": [{"HostIp": "", "HostPort": "9"}],
     }
-    status = ports.reported(task({"target_port": 80, "name": "http"}), found)
+    status = ports.to_status(task({"target_port": 80, "name": "http"}), found)
     wanted = api.PortConfig(name="http", target_port=80, published_port=32768, publish_mode=HOST)
     assert [wanted] == list(status.ports)

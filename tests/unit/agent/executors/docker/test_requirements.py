@@ -7,7 +7,7 @@ import pytest
 from swarmd import api
 from tests.support import builders
 from workers.agent.executors.docker import requirements
-from workers.agent.executors.docker.requirements import Facts
+from workers.agent.executors.docker.requirements import EngineFeatures
 from workers.agent.executors.errors import RejectedError
 
 INFO = {
@@ -20,22 +20,22 @@ INFO = {
     "SecurityOptions": ["name=seccomp,profile=default", "name=userns"],
     "DockerRootDir": "/var/lib/docker/100000.100001",
 }
-OLD = Facts(api_version=(1, 39))
+OLD = EngineFeatures(api_version=(1, 39))
 
 
-def check(facts: Facts, spec: Any = None, **fields: Any) -> None:
+def check(facts: EngineFeatures, spec: Any = None, **fields: Any) -> None:
     wanted = builders.container(**{"image": "busybox", **fields})
     task = builders.task(spec=api.TaskSpec(container=wanted, **(spec or {})))
     requirements.check(task, task.spec.container, facts)
 
 
-def facts(**changes: Any) -> Facts:
-    return requirements.facts(INFO | changes, "1.41", is_local=True)
+def facts(**changes: Any) -> EngineFeatures:
+    return requirements.parse_features(INFO | changes, "1.41", is_local=True)
 
 
 def test_what_an_engine_says_of_itself_is_read() -> None:
     assert (
-        Facts(
+        EngineFeatures(
             api_version=(1, 41),
             security=frozenset({"seccomp", "userns"}),
             root=(100000, 100001),
@@ -61,22 +61,26 @@ def test_limits_that_a_host_has_not_are_known(changes: dict[str, Any], missing: 
 @pytest.mark.parametrize(
     ("engine", "fields", "field"),
     [
-        (Facts(), {"image": ""}, "image"),
-        (Facts(), {"isolation": 1}, "isolation"),
-        (Facts(), {"oom_score_adj": 1001}, "oom_score_adj"),
-        (Facts(), {"privileges": {"credential_spec": {"file": "f"}}}, "privileges.credential_spec"),
+        (EngineFeatures(), {"image": ""}, "image"),
+        (EngineFeatures(), {"isolation": 1}, "isolation"),
+        (EngineFeatures(), {"oom_score_adj": 1001}, "oom_score_adj"),
         (
-            Facts(security=frozenset()),
+            EngineFeatures(),
+            {"privileges": {"credential_spec": {"file": "f"}}},
+            "privileges.credential_spec",
+        ),
+        (
+            EngineFeatures(security=frozenset()),
             {"privileges": {"selinux_context": {"type": "t"}}},
             "privileges.selinux_context",
         ),
         (
-            Facts(security=frozenset()),
+            EngineFeatures(security=frozenset()),
             {"privileges": {"seccomp": {"mode": 2, "profile": b"{}"}}},
             "privileges.seccomp",
         ),
-        (Facts(is_local=False), {"secrets": [{"secret_id": "s"}]}, "secrets"),
-        (Facts(is_local=False), {"configs": [{"config_id": "c"}]}, "configs"),
+        (EngineFeatures(is_local=False), {"secrets": [{"secret_id": "s"}]}, "secrets"),
+        (EngineFeatures(is_local=False), {"configs": [{"config_id": "c"}]}, "configs"),
         (OLD, {"healthcheck": {"start_interval": {"seconds": 1}}}, "healthcheck.start_interval"),
         *(
             (OLD, {"mounts": [{"bind_options": {name: True}}]}, f"mounts.bind_options.{name}")
@@ -90,7 +94,7 @@ def test_limits_that_a_host_has_not_are_known(changes: dict[str, Any], missing: 
         (OLD, {"mounts": [{"volume_options": {"subpath": "s"}}]}, "mounts.volume_options.subpath"),
         (OLD, {"mounts": [{"tmpfs_options": {"options": "o"}}]}, "mounts.tmpfs_options.options"),
         *(
-            (Facts(missing=frozenset({limit})), {"spec": {"resources": asked}}, field)
+            (EngineFeatures(missing=frozenset({limit})), {"spec": {"resources": asked}}, field)
             for limit, asked, field in (
                 ("memory", {"limits": {"memory_bytes": 1}}, "resources.limits.memory_bytes"),
                 ("cpu", {"limits": {"nano_cpus": 1}}, "resources.limits.nano_cpus"),
@@ -98,11 +102,11 @@ def test_limits_that_a_host_has_not_are_known(changes: dict[str, Any], missing: 
                 ("swappiness", {"memory_swappiness": {"value": 1}}, "resources.memory_swappiness"),
             )
         ),
-        (Facts(missing=frozenset({"pids"})), {"pidsLimit": 5}, "pidsLimit"),
+        (EngineFeatures(missing=frozenset({"pids"})), {"pidsLimit": 5}, "pidsLimit"),
     ],
 )
 def test_what_an_engine_has_not_is_refused(
-    engine: Facts, fields: dict[str, Any], field: str
+    engine: EngineFeatures, fields: dict[str, Any], field: str
 ) -> None:
     with pytest.raises(RejectedError, match=rf"^{field}: "):
         check(engine, **fields)
@@ -110,7 +114,7 @@ def test_what_an_engine_has_not_is_refused(
 
 def test_a_new_engine_has_all_of_it() -> None:
     check(
-        Facts(),
+        EngineFeatures(),
         healthcheck={"start_interval": {"seconds": 1}},
         mounts=[{"volume_options": {"subpath": "s"}}],
         pidsLimit=5,

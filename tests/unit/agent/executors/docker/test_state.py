@@ -20,8 +20,8 @@ def test_a_look_is_read() -> None:
         looked.id,
         looked.pid,
         looked.health,
-        looked.said,
-        looked.has_ended,
+        looked.health_output,
+        looked.has_exited,
     )
 
 

@@ -10,10 +10,10 @@ from workers.agent.executors.supervisor.cgroup import (
     CgroupTree,
     Hierarchy,
     TaskCgroup,
-    delegated,
+    find_delegated,
+    limit_files,
     parse_mounts,
     parse_own,
-    settings_of,
 )
 from workers.agent.executors.supervisor.messages import Limits
 
@@ -45,11 +45,11 @@ def test_hierarchies_are_read_from_the_mounts() -> None:
 def test_a_limit_is_written_as_its_version_wants(
     version: int, controller: str, expected: list[tuple[str, str]]
 ) -> None:
-    assert expected == settings_of(version, controller, Limits(1.5, 64, 9))
+    assert expected == limit_files(version, controller, Limits(1.5, 64, 9))
 
 
 def test_a_sliver_of_a_processor_is_what_the_kernel_allows_at_least() -> None:
-    assert [("cpu.max", "1000 100000")] == settings_of(2, "cpu", Limits(cpus=0.001))
+    assert [("cpu.max", "1000 100000")] == limit_files(2, "cpu", Limits(cpus=0.001))
 
 
 def test_only_what_is_limited_needs_a_controller() -> None:
@@ -70,7 +70,7 @@ def test_a_hybrid_host_tracks_on_v2_and_limits_on_v1(tmp_path: Path) -> None:
     tree = hybrid(tmp_path)
     tree.open()
     assert (2, tmp_path / "unified" / "swarmd" / "i1") == tree.tracker
-    assert {"cpu", "memory", "pids"} == tree.holders.keys()
+    assert {"cpu", "memory", "pids"} == tree.controller_roots.keys()
     assert {} == tree.unavailable
 
 
@@ -122,7 +122,9 @@ def test_tasks_hang_below_a_unit_only_where_systemd_gave_it_to_us(
 ) -> None:
     unit = tmp_path / "system.slice" / "swarmd.service"
     monkeypatch.setattr(cgroup, "_is_delegated", lambda path: path in (unit, tmp_path))
-    assert unit == delegated(tmp_path, "system.slice/swarmd.service")
-    assert unit == delegated(tmp_path, "system.slice/swarmd.service/supervisord")  # it reloaded
+    assert unit == find_delegated(tmp_path, "system.slice/swarmd.service")
+    assert unit == find_delegated(
+        tmp_path, "system.slice/swarmd.service/supervisord"
+    )  # it reloaded
     for own in ("", "system.slice/other.service", "system.slice/swarmd.service/theirs"):
-        assert delegated(tmp_path, own) is None
+        assert find_delegated(tmp_path, own) is None

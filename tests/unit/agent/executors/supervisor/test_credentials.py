@@ -21,7 +21,7 @@ FILE = Credential("key", b"data", 0o400, os.getuid(), os.getgid())
 @pytest.fixture
 def place(tmp_path, monkeypatch) -> Path:
     """A directory that counts as memory."""
-    monkeypatch.setattr(memory, "is_memory", lambda path: path == tmp_path)
+    monkeypatch.setattr(memory, "is_memory_backed", lambda path: path == tmp_path)
     return tmp_path
 
 
@@ -81,13 +81,13 @@ def test_what_is_in_a_file_is_not_shown():
 def test_without_memory_the_reason_is_told(tmp_path):
     store = CredentialStore(Path("/state"), [str(tmp_path)])
     with pytest.raises(RejectedError, match=f"none of {tmp_path} is a tmpfs"):
-        store.keep("t", [FILE], ME)
+        store.write("t", [FILE], ME)
     assert [] == list(tmp_path.iterdir())
 
 
 @pytest.mark.parametrize(("place", "is_memory"), [("/dev/shm", True), ("/proc", False)])
 def test_memory_is_told_by_its_mount(place: str, is_memory: bool):
-    assert is_memory == memory.is_memory(Path(place))
+    assert is_memory == memory.is_memory_backed(Path(place))
 
 
 def test_files_are_written_anew_and_gone_with_their_task(store, place):
@@ -105,17 +105,17 @@ def test_files_are_written_anew_and_gone_with_their_task(store, place):
 
 def test_nodes_of_one_host_keep_apart(place):
     one, other = (CredentialStore(Path(path), [str(place)]) for path in ("/one", "/other"))
-    one.keep("t", [FILE], ME)
-    assert ({"t"}, set()) == (one.found(), other.found())
+    one.write("t", [FILE], ME)
+    assert ({"t"}, set()) == (one.task_ids(), other.task_ids())
 
 
 def test_a_sweep_spares_what_was_kept_since(store):
     store.keep("earlier", [FILE], ME)
     later = CredentialStore(Path("/state"), [str(store.directory("t").parent.parent)])
-    left = later.found()
-    later.keep("earlier", [FILE], ME)
+    left = later.task_ids()
+    later.write("earlier", [FILE], ME)
     later.sweep(left)
-    assert {"earlier"} == later.found()
+    assert {"earlier"} == later.task_ids()
 
 
 def test_a_name_that_somebody_has_taken_keeps_no_task_from_its_secrets(

@@ -12,17 +12,17 @@ from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor.health import (
     Health,
     HealthCheck,
+    HealthState,
     Result,
-    Verdict,
-    after,
-    follow,
+    apply_result,
+    monitor,
+    next_delay,
     parse,
-    pause,
 )
 
 CHECK = HealthCheck(("true",), interval=30, retries=2, start_period=60, start_interval=5)
-PASSED, FAILED = Result(passed=True), Result(passed=False, said="no")
-HEALTHY = Health(Verdict.HEALTHY)
+PASSED, FAILED = Result(passed=True), Result(passed=False, output="no")
+HEALTHY = Health(HealthState.HEALTHY)
 
 
 @pytest.mark.parametrize(
@@ -56,32 +56,32 @@ def test_what_the_config_says_wins_over_the_defaults() -> None:
 
 
 def test_the_first_check_that_passes_makes_it_healthy() -> None:
-    assert HEALTHY == after(Health(failures=1), CHECK, PASSED, age=5)
+    assert HEALTHY == apply_result(Health(failures=1), CHECK, PASSED, age=5)
 
 
 def test_a_failure_in_the_start_period_does_not_count() -> None:
-    assert Health(Verdict.STARTING, 0, "no") == after(Health(), CHECK, FAILED, age=59)
+    assert Health(HealthState.STARTING, 0, "no") == apply_result(Health(), CHECK, FAILED, age=59)
 
 
 def test_a_failure_after_a_pass_counts_even_in_the_start_period() -> None:
-    assert Health(Verdict.HEALTHY, 1, "no") == after(HEALTHY, CHECK, FAILED, age=10)
+    assert Health(HealthState.HEALTHY, 1, "no") == apply_result(HEALTHY, CHECK, FAILED, age=10)
 
 
 def test_so_many_failures_in_a_row_make_it_unhealthy() -> None:
-    once = after(HEALTHY, CHECK, FAILED, age=100)
-    assert Health(Verdict.UNHEALTHY, 2, "no") == after(once, CHECK, FAILED, age=130)
+    once = apply_result(HEALTHY, CHECK, FAILED, age=100)
+    assert Health(HealthState.UNHEALTHY, 2, "no") == apply_result(once, CHECK, FAILED, age=130)
 
 
 def test_a_pass_in_between_starts_the_count_again() -> None:
-    once = after(HEALTHY, CHECK, FAILED, age=100)
-    assert HEALTHY == after(once, CHECK, PASSED, age=130)
+    once = apply_result(HEALTHY, CHECK, FAILED, age=100)
+    assert HEALTHY == apply_result(once, CHECK, PASSED, age=130)
 
 
 @pytest.mark.parametrize(
     ("health", "age", "seconds"), [(Health(), 10, 5), (Health(), 60, 30), (HEALTHY, 10, 30)]
 )
 def test_checks_are_denser_until_it_has_started(health: Health, age: float, seconds: float) -> None:
-    assert seconds == pause(health, CHECK, age)
+    assert seconds == next_delay(health, CHECK, age)
 
 
 async def test_a_check_that_began_in_the_start_period_counts_as_one_of_it() -> None:
@@ -91,12 +91,12 @@ async def test_a_check_that_began_in_the_start_period_counts_as_one_of_it() -> N
         await clock.sleep(600)
         return FAILED
 
-    async with aclosing(follow(Health(), CHECK, hang, clock, clock.now())) as course:
+    async with aclosing(monitor(Health(), CHECK, hang, clock, clock.now())) as course:
         first = asyncio.create_task(anext(course))
         for seconds in (5, 600):
             await clock.wait_sleepers()
             clock.advance(seconds=seconds)
-        assert Health(Verdict.STARTING, 0, "no") == await first
+        assert Health(HealthState.STARTING, 0, "no") == await first
 
 
 async def test_checks_follow_the_clock() -> None:
@@ -108,10 +108,10 @@ async def test_checks_follow_the_clock() -> None:
         return results.pop(0)
 
     async def watch() -> None:
-        async with aclosing(follow(Health(), CHECK, probe, clock, clock.now())) as course:
+        async with aclosing(monitor(Health(), CHECK, probe, clock, clock.now())) as course:
             async for health in course:
-                verdicts.append((round(clock.monotonic()), health.verdict))
-                if health.verdict is Verdict.UNHEALTHY:
+                verdicts.append((round(clock.monotonic()), health.state))
+                if health.state is HealthState.UNHEALTHY:
                     return
 
     watching = asyncio.create_task(watch())

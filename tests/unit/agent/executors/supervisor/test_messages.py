@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.support.first_plugin import KNOWN
+from tests.support.legacy_plugin import KNOWN
 from workers.agent.executors.supervisor.messages import (
     FIRST_PLUGIN,
     Changes,
@@ -56,8 +56,8 @@ def test_a_plugin_of_the_first_release_is_sent_no_setting_that_it_refuses() -> N
 
 def test_a_task_that_needs_more_than_an_old_plugin_knows_is_found_out() -> None:
     older = FIRST_PLUGIN.settings - {"mounts"}
-    assert [] == SETTINGS.beyond(older)
-    assert ["mounts"] == replace(SETTINGS, mounts=[("/a", "/b", False)]).beyond(older)
+    assert [] == SETTINGS.unsupported_fields(older)
+    assert ["mounts"] == replace(SETTINGS, mounts=[("/a", "/b", False)]).unsupported_fields(older)
 
 
 def test_an_agent_of_the_first_release_is_told_no_fact_that_it_refuses() -> None:

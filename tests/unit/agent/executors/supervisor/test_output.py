@@ -104,9 +104,9 @@ async def test_streams_are_told_in_the_order_of_their_times(tmp_path: Path) -> N
 
 
 async def test_marks_take_little_room(tmp_path: Path) -> None:
-    marks = line_times.Marks(str(tmp_path / "log"))
+    marks = line_times.IndexWriter(str(tmp_path / "log"))
     for number in range(100_000):
-        marks.note(number, float(number))
+        marks.record(number, float(number))
     marks.close()
     assert (tmp_path / "log.times").stat().st_size < 100_000 + (65 << 10)
 

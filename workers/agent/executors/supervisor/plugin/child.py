@@ -21,7 +21,7 @@ _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_NO_NEW_PRIVS: Final = 38
 _MOST_DESCRIPTORS: Final = 1 << 20
 _prctl = LIBC.prctl
-HANDLED: Final = (  # by supervisord and its plugin, in Python: what it catches after a fork is lost
+HANDLED_SIGNALS: Final = (  # by supervisord and its plugin, in Python: what it catches after a fork is lost
     signal.SIGTERM,
     signal.SIGINT,
     signal.SIGQUIT,
@@ -164,9 +164,9 @@ class Child:
 def reset_signals() -> None:
     """Restore default signal handling in a forked process, and deliver any pending signal."""
     signal.set_wakeup_fd(-1)
-    for number in (*HANDLED, *_IGNORED):
+    for number in (*HANDLED_SIGNALS, *_IGNORED):
         signal.signal(number, signal.SIG_DFL)
-    signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED)
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
 
 
 def die_with_parent(parent: int) -> None:

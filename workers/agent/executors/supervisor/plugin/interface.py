@@ -19,7 +19,7 @@ from supervisor.states import SupervisorStates
 from supervisor.xmlrpc import Faults, RPCError
 
 import swarmd
-from workers.agent.executors.supervisor.leftovers import instance_of
+from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.messages import PluginInfo, ProgramSettings
 from workers.agent.executors.supervisor.plugin.tasks import Tasks
 
@@ -31,7 +31,7 @@ def make_interface(supervisord: Any, **_: Any) -> "SwarmdInterface":
     tasks = getattr(supervisord, _HELD_AS, None)
     if tasks is None:
         address = supervisord.options.serverurl or supervisord.options.configfile or ""
-        tasks = Tasks(supervisord, instance_of(address))
+        tasks = Tasks(supervisord, instance_id(address))
         setattr(supervisord, _HELD_AS, tasks)
     return SwarmdInterface(supervisord, tasks)
 
@@ -55,7 +55,7 @@ class SwarmdInterface:
 
         @return string result     JSON
         """
-        return PluginInfo.of_this(swarmd.__version__).to_json()
+        return PluginInfo.current(swarmd.__version__).to_json()
 
     def addTasks(self, settings: str) -> str:
         """Make programs of tasks; those that are there already stay as they are
@@ -131,14 +131,14 @@ class SwarmdInterface:
         """
         if self._tasks.processes or self._supervisord.process_groups:
             return False
-        self._supervisord.options.mood = SupervisorStates.SHUTDOWN
+        self._supervisord.options.workload = SupervisorStates.SHUTDOWN
         return True
 
     def _add(self, fields: dict[str, Any]) -> None:
         self._tasks.add(ProgramSettings.from_dict(fields))
 
     def _assert_running(self) -> None:
-        if self._supervisord.options.mood < SupervisorStates.RUNNING:
+        if self._supervisord.options.workload < SupervisorStates.RUNNING:
             raise RPCError(Faults.SHUTDOWN_STATE)
 
     def _each(

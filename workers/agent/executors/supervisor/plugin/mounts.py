@@ -39,7 +39,7 @@ def mount_volumes(mounts: list[tuple[str, str, bool]]) -> None:
     for source, target, readonly in mounts:
         failure = f"cannot mount its volume at {target}"
         try:
-            directory, name = reach(target, is_file=not os.path.isdir(source))  # noqa: PTH112  pathlib is not looked up after a fork
+            directory, name = open_parent(target, is_file=not os.path.isdir(source))  # noqa: PTH112  pathlib is not looked up after a fork
             place = _open(name, directory)
             _call(failure, _mount, source.encode(), _path(place), None, _MS_BIND | _MS_REC, None)
             if readonly:
@@ -61,7 +61,7 @@ def enter_mounts_of(pid: int) -> None:
     os.close(descriptor)
 
 
-def reach(target: str, *, is_file: bool) -> tuple[int, str]:
+def open_parent(target: str, *, is_file: bool) -> tuple[int, str]:
     """The directory that the target lies in, as a descriptor, and its name there.
 
     What is missing on the way is made, and the target too: an empty file, or a directory.

@@ -11,7 +11,7 @@ from typing import Final
 _MOST: Final = 8  # agents at a time; one is the rule, two while one replaces another
 
 
-class Doorbell:
+class ChangeNotifier:
     """The agents that want to know, each by the path of its datagram socket."""
 
     def __init__(self) -> None:
@@ -26,7 +26,7 @@ class Doorbell:
             del self._rung[next(iter(self._rung))]
         self._rung[path] = False
 
-    def ring(self) -> None:
+    def notify(self) -> None:
         """Ring where it has not rung since the agent last looked."""
         for path, rung in list(self._rung.items()):
             if not rung:

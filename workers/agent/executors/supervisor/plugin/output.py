@@ -68,10 +68,10 @@ class TimedFile(RotatingFileHandler):  # type: ignore[misc]
 
     def __init__(self, path: str, *arguments: Any) -> None:
         super().__init__(path, *arguments)
-        self._marks = line_times.Marks(path)
+        self._marks = line_times.IndexWriter(path)
 
     def emit(self, record: Any) -> None:
-        self._marks.note(self.stream.tell(), time.time())
+        self._marks.record(self.stream.tell(), time.time())
         super().emit(record)
 
     def removeAndRename(self, sfn: str, dfn: str) -> None:  # noqa: N802 - supervisor's name

@@ -20,10 +20,10 @@ from supervisor.process import ProcessGroup, Subprocess
 from supervisor.states import ProcessStates, getProcessStateDescription
 
 from workers.agent.executors.supervisor.cgroup import CgroupTree, TaskCgroup
-from workers.agent.executors.supervisor.leftovers import INSTANCE_MARK, TASK_MARK
+from workers.agent.executors.supervisor.leftovers import INSTANCE_VARIABLE, TASK_VARIABLE
 from workers.agent.executors.supervisor.messages import ProgramSettings, ProgramStatus
 from workers.agent.executors.supervisor.plugin.child import (
-    HANDLED,
+    HANDLED_SIGNALS,
     Child,
     Descriptors,
     reset_signals,
@@ -218,11 +218,11 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         if self.laststart or self.settled:
             self.spawnerr = "a task runs only once"
             return None
-        signal.pthread_sigmask(signal.SIG_BLOCK, HANDLED)
+        signal.pthread_sigmask(signal.SIG_BLOCK, HANDLED_SIGNALS)
         try:
             pid = self._spawn()
         finally:
-            signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
         if pid is None:
             self.failure = self.spawnerr or "cannot fork"
         return pid
@@ -271,7 +271,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self._child().run(self._kept())
 
     def _child(self) -> Child:
-        marks = {TASK_MARK: self.settings.id, INSTANCE_MARK: self.config.owner.instance}
+        marks = {TASK_VARIABLE: self.settings.id, INSTANCE_VARIABLE: self.config.owner.instance}
         if self.notify:
             marks["NOTIFY_SOCKET"] = self.notify.address
         join = self.cgroup.join_files() if self.cgroup else []

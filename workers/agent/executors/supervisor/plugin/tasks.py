@@ -21,14 +21,14 @@ from supervisor.states import RUNNING_STATES, ProcessStates
 
 from workers.agent.executors.supervisor.cgroup import CgroupTree
 from workers.agent.executors.supervisor.leftovers import (
-    kill_marked,
-    marked,
+    find_processes,
+    kill_processes,
     orphans,
     remove_tree,
     sweep,
 )
 from workers.agent.executors.supervisor.messages import Changes, HostInfo, ProgramSettings
-from workers.agent.executors.supervisor.plugin.notifier import Doorbell
+from workers.agent.executors.supervisor.plugin.notifier import ChangeNotifier
 from workers.agent.executors.supervisor.plugin.runtime_directories import RuntimeDirectories
 from workers.agent.executors.supervisor.plugin.shutdown import stop_node_first
 from workers.agent.executors.supervisor.plugin.task import (
@@ -60,11 +60,11 @@ class Tasks:
         self._log = supervisord.options.logger
         self.instance = instance
         self.boot = secrets.token_hex(8)
-        self.tree = CgroupTree.of_this_host(instance)
+        self.tree = CgroupTree.detect(instance)
         self.zygote = Zygote()
         self.runtime_directories = RuntimeDirectories()
         self.processes: dict[str, TaskProcess] = {}
-        self.doorbell = Doorbell()
+        self.doorbell = ChangeNotifier()
         self._number = 0
         self._to_start: deque[str] = deque()
         self._outliving: dict[str, set[int]] = {}  # id, and the pids that know of the stop
@@ -159,7 +159,7 @@ class Tasks:
     def changed(self, process: TaskProcess) -> None:
         self._number += 1
         process.number = self._number
-        self.doorbell.ring()
+        self.doorbell.notify()
         if process.state == ProcessStates.STOPPING and process.settings.id in self._background:
             del self._background[process.settings.id]
             self._outliving[process.settings.id] = set()
@@ -227,7 +227,11 @@ class Tasks:
     def _members(self, task_ids: Iterable[str]) -> Iterator[tuple[TaskProcess, list[int]]]:
         """Yield each task with its PIDs. One scan of /proc serves all tasks without a cgroup."""
         processes = [self.processes[task_id] for task_id in task_ids]
-        marks = [] if all(process.cgroup for process in processes) else list(marked(self.instance))
+        marks = (
+            []
+            if all(process.cgroup for process in processes)
+            else list(find_processes(self.instance))
+        )
         for process in processes:
             if process.cgroup:
                 yield process, process.cgroup.members()
@@ -259,7 +263,7 @@ class Tasks:
     def _settle(self, task_ids: set[str]) -> None:
         """Kill again what is left of them; those of which nothing is left have ended."""
         untracked = {i for i in task_ids if self.processes[i].cgroup is None}
-        busy = kill_marked(self.instance, untracked) if untracked else set()
+        busy = kill_processes(self.instance, untracked) if untracked else set()
         for task_id in task_ids:
             process = self.processes[task_id]
             gone = self._is_gone(process) if process.cgroup else task_id not in busy

@@ -1,0 +1,340 @@
+"""The compose file format, version 3: every key, its type, and the keys that have no effect.
+
+The one table: what is known, what is read over with a warning, what is refused and what to do
+instead. `FILE` reads a whole file into its canonical form.
+"""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from swarmd.ctl.compose import service_options, short_syntax
+from swarmd.ctl.compose.dependencies import CONDITIONS
+from swarmd.ctl.compose.errors import ComposeError
+from swarmd.ctl.compose.validators import (
+    Boolean,
+    Converted,
+    Duration,
+    Fields,
+    Integer,
+    ListOf,
+    MapOf,
+    Number,
+    OneOf,
+    Pairs,
+    Size,
+    Text,
+    Validator,
+)
+
+VERSIONS: Final = ("3", *(f"3.{minor}" for minor in range(14)))
+_NAMES: Final = r"[a-zA-Z0-9._-]+"
+_INT32_MAX: Final = (1 << 31) - 1
+_MOST_MODE: Final = 0o7777
+_MOST_PORT: Final = short_syntax.MAX_PORT
+
+_TEXTS: Final = ListOf(Text())
+_TEXT_OR_TEXTS: Final = ListOf(Text(), single=True)
+_COMMAND: Final = OneOf({str: Converted(Text(), short_syntax.split_command), list: _TEXTS})
+_CORES: Final = Converted(
+    OneOf({str: Text(), int: Integer(), float: Number()}), short_syntax.parse_cpus
+)
+
+_UPDATE: Final = Fields(
+    {
+        "parallelism": Integer(),
+        "delay": Duration(),
+        "failure_action": Text(("pause", "continue", "rollback")),
+        "monitor": Duration(),
+        "max_failure_ratio": Number(),
+        "order": Text(("stop-first", "start-first")),
+    }
+)
+_GENERIC: Final = Fields(
+    {
+        "discrete_resource_spec": Fields(
+            {"kind": Text(), "value": Integer()}, required=("kind", "value")
+        )
+    },
+    required=("discrete_resource_spec",),
+)
+_DEPLOY: Final = Fields(
+    {
+        "mode": Text(("replicated", "global", "replicated-job", "global-job")),
+        "endpoint_mode": Text(("vip", "dnsrr"), ignore_case=True),
+        "replicas": Integer(),
+        "labels": service_options.Labels(),
+        "update_config": _UPDATE,
+        "rollback_config": _UPDATE,
+        "resources": Fields(
+            {
+                "limits": Fields({"cpus": _CORES, "memory": Size(), "pids": Integer()}),
+                "reservations": Fields(
+                    {"cpus": _CORES, "memory": Size(), "generic_resources": ListOf(_GENERIC)},
+                    ignored=frozenset({"devices"}),
+                ),
+            }
+        ),
+        "restart_policy": Fields(
+            {
+                "condition": Text(("none", "on-failure", "any")),
+                "delay": Duration(),
+                "max_attempts": Integer(),
+                "window": Duration(),
+            }
+        ),
+        "placement": Fields(
+            {
+                "constraints": _TEXTS,
+                "preferences": ListOf(Fields({"spread": Text()}, required=("spread",))),
+                "max_replicas_per_node": Integer(),
+            }
+        ),
+    },
+    nullable=True,
+)
+
+_PORT: Final = Fields(
+    {
+        "target": Integer(1, _MOST_PORT),
+        "published": Integer(0, _MOST_PORT),
+        "protocol": Text(short_syntax.PROTOCOLS, ignore_case=True),
+        "mode": Text(("ingress", "host")),
+        "host_ip": Text(),
+    },
+    ignored=frozenset({"app_protocol", "name"}),
+    required=("target",),
+)
+_VOLUME: Final = Fields(
+    {
+        "type": Text(("volume", "bind", "tmpfs", "npipe", "cluster")),
+        "source": Text(),
+        "target": Text(),
+        "read_only": Boolean(),
+        "consistency": Text(short_syntax.CONSISTENCIES),
+        "bind": Fields(
+            {"propagation": Text(short_syntax.PROPAGATIONS), "create_host_path": Boolean()},
+            ignored=frozenset({"selinux"}),
+        ),
+        "volume": Fields({"nocopy": Boolean(), "subpath": Text()}),
+        "tmpfs": Fields({"size": Size(), "mode": Integer(0, _MOST_MODE)}),
+    },
+    required=("type", "target"),
+    parse_short=short_syntax.parse_volume,
+)
+_ENV_FILE: Final = Fields(
+    {"path": Text(), "required": Boolean()},
+    required=("path",),
+    parse_short=lambda text: {"path": text},
+)
+_REFERENCE: Final = Fields(
+    {
+        "source": Text(),
+        "target": Text(),
+        "uid": Text(),
+        "gid": Text(),
+        "mode": Integer(0, _MOST_MODE),
+    },
+    required=("source",),
+    parse_short=short_syntax.parse_reference,
+)
+_ATTACHMENT: Final = Fields(
+    {"aliases": _TEXTS, "driver_opts": Pairs()},
+    ignored=frozenset({"ipv4_address", "ipv6_address"}),
+    nullable=True,
+)
+_ULIMIT: Final = Converted(
+    OneOf(
+        {
+            int: Integer(-1),
+            str: Integer(-1),
+            dict: Fields({"soft": Integer(-1), "hard": Integer(-1)}, required=("soft", "hard")),
+        }
+    ),
+    lambda found: found if isinstance(found, dict) else {"soft": found, "hard": found},
+)
+_DEPENDS_ON: Final = OneOf(
+    {
+        list: Converted(ListOf(Text()), lambda names: {name: {} for name in names}),
+        dict: MapOf(
+            Fields({"condition": Text(CONDITIONS), "restart": Boolean(), "required": Boolean()}),
+            "(?s).*",  # a list never minded what stood in it
+        ),
+    }
+)
+_HEALTH: Final = Fields(
+    {
+        "disable": Boolean(),
+        "interval": Duration(),
+        "timeout": Duration(),
+        "start_period": Duration(),
+        "start_interval": Duration(),
+        "retries": Integer(0, _INT32_MAX),
+        "test": OneOf({str: Converted(Text(), lambda text: ["CMD-SHELL", text]), list: _TEXTS}),
+    }
+)
+
+_INSTEAD: Final = "set resource limits in deploy.resources"
+_SERVICE: Final = Fields(
+    {
+        "cap_add": _TEXTS,
+        "cap_drop": _TEXTS,
+        "command": _COMMAND,
+        "configs": ListOf(_REFERENCE),
+        "credential_spec": Fields({"config": Text(), "file": Text(), "registry": Text()}),
+        "depends_on": _DEPENDS_ON,
+        "deploy": _DEPLOY,
+        "dns": _TEXT_OR_TEXTS,
+        "dns_opt": _TEXTS,
+        "dns_search": _TEXT_OR_TEXTS,
+        "entrypoint": _COMMAND,
+        "env_file": ListOf(_ENV_FILE, single=True),
+        "environment": Pairs(allow_unset=True),
+        "extra_hosts": Converted(
+            OneOf({list: _TEXTS, dict: MapOf(Text())}), short_syntax.parse_hosts
+        ),
+        "group_add": ListOf(OneOf({str: Text(), int: Converted(Integer(), str)})),
+        "healthcheck": _HEALTH,
+        "hostname": Text(),
+        "image": Text(),
+        "init": Boolean(),
+        "isolation": Text(("default", "process", "hyperv"), ignore_case=True),
+        "labels": service_options.Labels(),
+        "logging": Fields({"driver": Text(), "options": Pairs()}),
+        "networks": OneOf(
+            {
+                list: Converted(
+                    ListOf(Text(pattern=_NAMES)), lambda names: {name: {} for name in names}
+                ),
+                dict: MapOf(_ATTACHMENT, _NAMES),
+            }
+        ),
+        "oom_score_adj": Integer(-1000, 1000),
+        "ports": ListOf(_PORT, expand=short_syntax.parse_ports),
+        "read_only": Boolean(),
+        "restart": Text(),
+        "secrets": ListOf(_REFERENCE),
+        "security_opt": _TEXTS,
+        "stdin_open": Boolean(),
+        "stop_grace_period": Duration(),
+        "stop_signal": Text(),
+        "sysctls": Pairs(),
+        "tmpfs": _TEXT_OR_TEXTS,
+        "tty": Boolean(),
+        "ulimits": MapOf(_ULIMIT, "[a-z]+"),
+        "user": Text(),
+        "volumes": ListOf(_VOLUME),
+        "working_dir": Text(),
+        service_options.KEY: service_options.SCHEMA,
+    },
+    ignored=frozenset(
+        {
+            "attach",
+            "build",
+            "cgroup",
+            "cgroup_parent",
+            "cgroupns_mode",
+            "container_name",
+            "develop",
+            "devices",
+            "domainname",
+            "expose",
+            "external_links",
+            "ipc",
+            "links",
+            "mac_address",
+            "network_mode",
+            "pid",
+            "platform",
+            "privileged",
+            "pull_policy",
+            "runtime",
+            "shm_size",
+            "userns_mode",
+        }
+    ),
+    unsupported={
+        "extends": "use an anchor (&name) and a merge (<<: *name)",
+        "profiles": "keep such services in a file of their own",
+        "scale": "set deploy.replicas",
+        "volume_driver": "define a volume under the top-level volumes, with its driver",
+        "volumes_from": "define a volume under the top-level volumes, and use it in each service",
+        "cpu_quota": _INSTEAD,
+        "cpu_shares": _INSTEAD,
+        "cpus": _INSTEAD,
+        "cpuset": _INSTEAD,
+        "mem_limit": _INSTEAD,
+        "mem_reservation": _INSTEAD,
+        "memswap_limit": _INSTEAD,
+        "pids_limit": _INSTEAD,
+    },
+)
+
+
+_EXTERNAL: Final = OneOf({bool: Boolean(), str: Boolean(), dict: Fields({"name": Text()})})
+_DRIVER: Final[Mapping[str, Validator]] = {
+    "driver": Text(),
+    "driver_opts": Pairs(),
+    "labels": Pairs(),
+}
+_NETWORK: Final = Fields(
+    {
+        "name": Text(),
+        "external": _EXTERNAL,
+        "internal": Boolean(),
+        "attachable": Boolean(),
+        "ipam": Fields(
+            {
+                "driver": Text(),
+                "config": ListOf(Fields({"subnet": Text(), "gateway": Text(), "ip_range": Text()})),
+            }
+        ),
+        **_DRIVER,
+    },
+    nullable=True,
+)
+_KEPT: Final = Fields(
+    {"name": Text(), "external": _EXTERNAL, **_DRIVER},
+    ignored=frozenset({"x-cluster-spec"}),
+    nullable=True,
+)
+_CONFIG: Final = Fields(
+    {
+        "name": Text(),
+        "external": _EXTERNAL,
+        "file": Text(),
+        "labels": Pairs(),
+        "template_driver": Text(),
+    }
+)
+_SECRET: Final = Fields({**_CONFIG.known, **_DRIVER})
+_WITH_TEXT: Final = Fields({**_CONFIG.known, "content": Text()})
+
+
+def _external(found: dict[str, Any]) -> dict[str, Any]:
+    """`external: {name: x}` as `external: true` and `name: x`."""
+    given = found.get("external")
+    if not isinstance(given, dict):
+        return found
+    if "name" in given and "name" in found:
+        raise ComposeError("external.name and name say the same thing: leave external.name out")
+    return {**found, "external": True, **given}
+
+
+def _section(shape: Fields) -> MapOf:
+    return MapOf(Converted(shape, _external), _NAMES)
+
+
+FILE: Final = Fields(
+    {
+        "version": Text(VERSIONS),
+        "services": MapOf(_SERVICE, _NAMES),
+        "networks": _section(_NETWORK),
+        "volumes": _section(_KEPT),
+        "secrets": _section(_SECRET),
+        "configs": _section(_WITH_TEXT),
+    },
+    ignored=frozenset({"name"}),
+    unsupported={
+        "include": "give each file with -c",
+    },
+)

@@ -1,0 +1,361 @@
+"""Restarts without a manager and node shutdown, in virtual time."""
+
+import asyncio
+import contextlib
+import functools
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from swarmd import api
+from swarmd.api import labels, restarts, tasks, times
+from tests.fakes.dispatcher import Type, change
+from tests.fakes.executor import FakeExecutor, TaskBehaviour
+from tests.support import builders
+from workers.agent.executors.choose import Engines
+from workers.agent.executors.errors import RejectedError, TemporaryError
+from workers.agent.session.reporter import Reporter
+from workers.agent.tasks.config_cache import ConfigCache
+from workers.agent.tasks.node_shutdown import stop_in_order
+from workers.agent.tasks.task_db import TaskDb
+from workers.agent.tasks.task_set import TaskSet
+from workers.simulation.clock import SimulatedClock
+from workers.simulation.loop import VirtualLoop
+
+State = api.TaskState
+Policy = api.RestartPolicy
+
+
+def virtual_time(test):
+    """Run an async test on a loop in which sleeping takes no real time."""
+
+    @functools.wraps(test)
+    def run(**arguments):
+        VirtualLoop().run(test(**arguments))
+
+    return run
+
+
+class Node:
+    """A fake engine and a state directory that outlive each agent."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.clock = SimulatedClock()
+        self.engine = FakeExecutor(self.clock)
+        self.boot_time = 0.0
+
+    @contextlib.asynccontextmanager
+    async def agent(self, *assignments, connected=False):
+        self.reporter = Reporter(self.clock, Random(0))
+        db = TaskDb(self.directory / "tasks.db", self.clock, Random(0))
+        async with db, asyncio.TaskGroup() as self.group:
+            self.tasks = TaskSet(
+                engines=Engines([self.engine]),
+                db=db,
+                reporter=self.reporter,
+                directory=self.directory,
+                clock=self.clock,
+                rng=Random(0),
+                config_cache=ConfigCache(self.directory / "configs"),
+                boot_time=self.boot_time,
+            )
+            self.loops = [self.group.create_task(run()) for run in (db.run, self.tasks.run)]
+            await asyncio.sleep(0.01)
+            if assignments:
+                await self.assign(*assignments)
+            if not connected:
+                self.tasks.contact.disconnected()
+            await asyncio.sleep(10)
+            yield
+            for loop in self.loops:
+                loop.cancel()
+
+    async def assign(self, *items) -> None:
+        self.tasks.apply(api.AssignmentsMessage(type=Type.COMPLETE, changes=map(change, items)))
+        await asyncio.sleep(0.01)
+
+    async def receive_reports(self) -> dict[str, api.TaskStatus]:
+        received = {}
+
+        async def send(updates):
+            received.update({update.task_id: update.status for update in updates})
+
+        self.loops.append(self.group.create_task(self.reporter.run(send)))
+        await asyncio.sleep(0.01)
+        return received
+
+    async def exit(self, task, code=1, *, then=0.01) -> None:
+        self.engine.processes[task.id].end(code)
+        await asyncio.sleep(then)
+
+    async def shut_down(self) -> None:
+        await stop_in_order(self.tasks.begin_shutdown())
+
+    def starts(self, *wanted) -> list[int]:
+        return [self.engine.starts[task.id] for task in wanted]
+
+    def status(self, task) -> api.TaskStatus:
+        return next(status for seen, status in self.tasks.task_statuses() if seen.id == task.id)
+
+
+def make_task(name="web", *, slot=1, pin=False, depends_on="", **policy) -> api.Task:
+    task = builders.task(state=State.ASSIGNED, service_id=name)
+    task.slot = slot
+    task.service_annotations.name = name
+    task.service_annotations.labels[labels.DEPENDS_ON] = depends_on
+    task.service_annotations.labels["swarmd.pin"] = str(pin).lower()
+    task.spec.restart.CopyFrom(Policy(**{"condition": Policy.ANY, **policy}))
+    return task
+
+
+def desired(task: api.Task, state) -> api.Task:
+    copy = api.Task.FromString(task.SerializeToString())
+    copy.desired_state = state
+    return copy
+
+
+@pytest.mark.parametrize(
+    ("condition", "code", "starts"),
+    [(Policy.ANY, 0, 2), (Policy.ON_FAILURE, 1, 2), (Policy.ON_FAILURE, 0, 1), (Policy.NONE, 1, 1)],
+)
+@virtual_time
+async def test_restart_condition_applies(tmp_path, condition, code, starts):
+    node, task = Node(tmp_path), make_task(condition=condition)
+    async with node.agent(task):
+        await node.exit(task, code)
+        assert node.starts(task) == [starts]
+        await asyncio.sleep(60)
+        reported = (await node.receive_reports())[task.id]
+        assert restarts.local_restarts(reported) == starts - 1
+        assert (reported.state == State.RUNNING) == (starts == 2)
+
+
+@virtual_time
+async def test_explicit_delay_applies(tmp_path):
+    node, task = Node(tmp_path), make_task(delay=times.duration(30))
+    async with node.agent(task):
+        await node.exit(task, then=29)
+        assert node.starts(task) == [1]
+        await asyncio.sleep(2)
+        assert node.starts(task) == [2]
+
+
+@pytest.mark.parametrize(
+    "knobs",
+    [
+        TaskBehaviour(runs_for=0, exits_with=1),
+        TaskBehaviour(prepare_fails=RejectedError("no such file")),
+    ],
+)
+@virtual_time
+async def test_crash_loop_backs_off(tmp_path, knobs):
+    node, task = Node(tmp_path), make_task()
+    node.engine.behaviour = knobs
+    async with node.agent(task):
+        await asyncio.sleep(120)
+        assert 8 <= node.engine.count("reset") <= 10
+
+
+@virtual_time
+async def test_max_attempts_counts_manager_and_earlier_agents(tmp_path):
+    node, task = Node(tmp_path), make_task(max_attempts=3)
+    task.annotations.labels[labels.RESTART_ATTEMPT] = "1"
+    async with node.agent(task):
+        await node.exit(task, then=60)
+    async with node.agent():
+        for _ in range(3):
+            await node.exit(task, then=60)
+        assert node.starts(task) == [3]
+        assert restarts.local_restarts(node.status(task)) == 2
+
+
+@virtual_time
+async def test_attempts_expire_with_the_window(tmp_path):
+    node, task = Node(tmp_path), make_task(max_attempts=1, window=times.duration(30))
+    async with node.agent(task):
+        for pause in (40, 40, 10, 60):
+            await node.exit(task, then=pause)
+        assert node.starts(task) == [4]
+
+
+@pytest.mark.parametrize(("acknowledges", "seconds"), [(False, 3), (True, 15)])
+@virtual_time
+async def test_connected_manager_that_does_not_act_times_out(tmp_path, acknowledges, seconds):
+    node, task = Node(tmp_path), make_task()
+    async with node.agent(task, connected=True):
+        if acknowledges:
+            await node.receive_reports()
+        await node.exit(task, then=seconds - 0.5)
+        assert node.starts(task) == [1]
+        await asyncio.sleep(1)
+        assert node.starts(task) == [2]
+
+
+@virtual_time
+async def test_task_retired_by_the_manager_stays_down(tmp_path):
+    node, task = Node(tmp_path), make_task()
+    async with node.agent(task, connected=True):
+        await node.exit(task)
+        await node.assign(desired(task, State.SHUTDOWN))
+        node.tasks.contact.disconnected()
+        await asyncio.sleep(60)
+        assert node.starts(task) == [1]
+
+
+@virtual_time
+async def test_removed_node_restarts_nothing(tmp_path):
+    node, task = Node(tmp_path), make_task()
+    async with node.agent(task):
+        node.tasks.contact.is_rejected = True
+        await node.exit(task, then=60)
+        assert node.starts(task) == [1]
+
+
+@pytest.mark.parametrize(("pin", "code", "starts"), [(True, 1, 2), (True, 0, 1), (False, 1, 1)])
+@virtual_time
+async def test_only_failed_pinned_jobs_are_retried(tmp_path, pin, code, starts):
+    node, job = Node(tmp_path), desired(make_task(pin=pin), State.COMPLETE)
+    job.job_iteration.index = 1
+    async with node.agent(job):
+        await node.exit(job, code, then=60)
+        assert node.starts(job) == [starts]
+
+
+@virtual_time
+async def test_prepared_replacement_starts_if_the_manager_fails_during_the_delay(tmp_path):
+    node, old = Node(tmp_path), make_task()
+    new, first = desired(make_task(), State.READY), desired(make_task("other"), State.READY)
+    async with node.agent(old, connected=True):
+        await node.exit(old)
+        await node.assign(desired(old, State.SHUTDOWN), new, first)
+        node.tasks.contact.disconnected()
+        await asyncio.sleep(20)
+        assert node.starts(old, new, first) == [1, 1, 0]
+    async with node.agent():
+        await node.exit(new)
+        assert node.starts(old, new, first) == [1, 2, 0]
+
+
+@virtual_time
+async def test_prepared_update_does_not_start_next_to_the_old_task(tmp_path):
+    node, old, new = Node(tmp_path), make_task(), desired(make_task(), State.READY)
+    async with node.agent(old, new):
+        await node.exit(old, then=60)
+        assert node.starts(old, new) == [2, 0]
+
+
+@pytest.mark.parametrize("is_listed", [True, False])
+@virtual_time
+async def test_replacement_waits_for_the_local_run_to_stop(tmp_path, is_listed):
+    node, old, new = Node(tmp_path), make_task(), make_task()
+    node.engine.behaviour = TaskBehaviour(ignores_stop=True)
+    async with node.agent(old):
+        await node.exit(old)
+        await node.assign(new, *([desired(old, State.SHUTDOWN)] if is_listed else []))
+        await asyncio.sleep(5)
+        assert node.starts(old, new) == [2, 0]
+        await node.exit(old, then=60)
+        assert node.starts(old, new) == [2, 1]
+
+
+@virtual_time
+async def test_only_immovable_tasks_resume_after_a_shutdown(tmp_path):
+    node = Node(tmp_path)
+    pinned = make_task("db", pin=True, condition=Policy.NONE, delay=times.duration(3600))
+    assigned = [pinned, make_task("monitor", slot=0), make_task("web")]
+    async with node.agent(*assigned, connected=True):
+        await node.shut_down()
+        await node.assign(*(desired(task, State.SHUTDOWN) for task in assigned))
+        await asyncio.sleep(60)
+        assert all(tasks.reports_shutdown(node.status(task)) for task in assigned)
+    async with node.agent():
+        assert node.starts(*assigned) == [2, 2, 1]
+        assert restarts.local_restarts(node.status(pinned)) == 0
+        assert node.tasks.restarts.waiting() == [
+            "web.1 needs a manager because it may have been moved to another node"
+        ]
+
+
+@pytest.mark.parametrize(("reboots", "starts"), [(False, 2), (True, 1)])
+@virtual_time
+async def test_pending_restart_of_a_movable_task_ends_with_a_reboot(tmp_path, reboots, starts):
+    node, task = Node(tmp_path), make_task(delay=times.duration(5))
+    async with node.agent(task):
+        await node.exit(task, then=1)
+    node.boot_time = node.clock.now() if reboots else 0.0
+    async with node.agent():
+        assert node.starts(task) == [starts]
+
+
+@virtual_time
+async def test_only_plain_configs_survive_a_reboot(tmp_path):
+    node = Node(tmp_path)
+    secret, plain, templated = builders.secret("key"), builders.config("a"), builders.config("b")
+    templated.spec.templating.name = "golang"
+    assigned = [make_task(name, pin=True) for name in ("db", "proxy", "web")]
+    assigned[0].spec.container.secrets.add(secret_id=secret.id, secret_name="key")
+    assigned[1].spec.container.configs.add(config_id=plain.id, config_name="a")
+    assigned[2].spec.container.configs.add(config_id=templated.id, config_name="b")
+    async with node.agent(secret, plain, templated, *assigned):
+        await node.shut_down()
+    async with node.agent():
+        assert node.starts(*assigned) == [1, 2, 1]
+        assert node.tasks.restarts.waiting() == [
+            "db.1 needs secret key from a manager",
+            "web.1 needs config b from a manager",
+        ]
+        await node.assign()
+        assert ConfigCache(tmp_path / "configs").load() == {}
+
+
+@virtual_time
+async def test_dependencies_order_a_resume_but_do_not_block_it(tmp_path):
+    node = Node(tmp_path)
+    web, db = make_task("web", pin=True, depends_on="db=healthy"), make_task("db", pin=True)
+    async with node.agent(web, db):
+        await node.shut_down()
+    node.engine.overrides[db.id] = TaskBehaviour(start_hangs=True)
+    async with node.agent():
+        assert node.starts(web, db) == [1, 2]
+        await asyncio.sleep(30)
+        assert node.starts(web, db) == [2, 2]
+
+
+@virtual_time
+async def test_shutdown_stops_dependents_first(tmp_path):
+    node = Node(tmp_path)
+    assigned = [make_task("db"), make_task("web", depends_on="db"), make_task("other")]
+    node.engine.overrides[assigned[1].id] = TaskBehaviour(ignores_stop=True)
+    async with node.agent(*assigned):
+        shutdown = asyncio.create_task(node.shut_down())
+        await asyncio.sleep(5)
+        assert [node.engine.calls["shutdown", task.id] for task in assigned] == [0, 1, 1]
+        await node.exit(assigned[1], 0)
+        await shutdown
+        assert all(tasks.reports_shutdown(node.status(task)) for task in assigned)
+
+
+@virtual_time
+async def test_shutdown_completes_despite_a_dependency_cycle(tmp_path):
+    node = Node(tmp_path)
+    assigned = [make_task(name, depends_on=other) for name, other in ("ab", "bc", "ca", "dd")]
+    async with node.agent(*assigned):
+        await node.shut_down()
+        assert node.tasks.live() == []
+
+
+@virtual_time
+async def test_exit_after_an_incomplete_shutdown_is_not_the_tasks_own(tmp_path):
+    node, task = Node(tmp_path), make_task(pin=True, condition=Policy.ON_FAILURE)
+    node.engine.behaviour = TaskBehaviour(
+        shutdown_fails=TemporaryError("the engine does not respond")
+    )
+    async with node.agent(task):
+        await node.shut_down()
+    node.engine.behaviour = TaskBehaviour()
+    await node.exit(task, 0)
+    async with node.agent():
+        assert node.starts(task) == [2]
+        assert restarts.local_restarts(node.status(task)) == 0

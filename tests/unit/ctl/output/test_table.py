@@ -1,0 +1,87 @@
+"""Tables: whole in a pipe, readable on a terminal, and harmless whatever stands in them."""
+
+import unicodedata
+
+import click
+from hypothesis import example, given
+from hypothesis import strategies as st
+from rich.cells import cell_len
+
+from swarmd.ctl.output.table import (
+    Colored,
+    format_for_pipe,
+    format_for_terminal,
+    printable,
+    style_cell,
+)
+
+TITLES = ("ID", "TASK", "IMAGE", "NODE", "ERROR")
+ROWS = [
+    ("32r0lbbfcwlp", "shop_front.1", "registry.example.com/shop/front:1.27", "vm", ""),
+    ("0l7c2uc9ac3e", "shop_api.1", "host", "vm", "exit 3: it reached its memory limit"),
+]
+
+
+def terminal(width: int, *, rows: list[tuple[str, ...]] = ROWS) -> list[str]:
+    return format_for_terminal(TITLES, rows, width, optional_columns=["IMAGE"], colored=False)
+
+
+def test_a_pipe_gets_every_column_whole():
+    title, first, second = format_for_pipe(TITLES, ROWS)
+    assert TITLES == tuple(title.split())
+    assert [*ROWS[0][:4]] == first.split()
+    assert second.endswith(ROWS[1][-1])
+
+
+def test_a_narrow_terminal_goes_without_what_can_be_spared():
+    assert "IMAGE" in terminal(200)[0]
+    assert [
+        "ID            TASK          NODE  ERROR",
+        "32r0lbbfcwlp  shop_front.1  vm",
+        "0l7c2uc9ac3e  shop_api.1    vm    exit 3: it reached its memory",
+        "                                  limit",
+    ] == terminal(64)
+
+
+def test_an_error_that_has_no_room_beside_stands_below():
+    assert "    exit 3: it reached its memory limit" == terminal(45)[-1]
+
+
+def test_a_column_without_a_word_is_left_out():
+    assert "ERROR" not in terminal(200, rows=ROWS[:1])[0]
+
+
+def test_a_cell_moves_no_cursor_and_forges_no_line():
+    sly = "\x1b[2J\x1b]0;title\x07\n9/9 \x9b2J\u202e"
+    (_, line) = format_for_pipe(["ID"], [[sly]])
+    assert r"\x1b[2J\x1b]0;title\x07\n9/9 \x9b2J\u202e" == line
+    assert line == click.unstyle(style_cell(Colored(sly, "green")))
+
+
+@given(st.text())
+def test_what_is_printed_has_no_control_characters(text: str):
+    shown = printable(text)
+    assert not [one for one in shown if unicodedata.category(one) == "Cc"]
+    assert shown == printable(shown)
+
+
+def test_a_long_name_in_the_last_column_is_whole_too():
+    name = "registry-of-the-shop.example.com"
+    assert ["ID  NAME", "1", f"    {name}"] == format_for_terminal(
+        ["ID", "NAME"], [["1", name]], 34, colored=False
+    )
+
+
+NAMES = st.text("abcdé漢-", max_size=30)
+WORDS = st.text("abcdé漢- ", max_size=30).map(str.strip)
+
+
+@given(st.lists(st.tuples(WORDS, NAMES, WORDS), max_size=5), st.integers(20, 120))
+@example([("", "a" * 21, "")], 20)
+def test_names_are_never_cut(rows: list[tuple[str, str, str]], width: int):
+    lines = format_for_terminal(
+        ["A", "NAME", "ERROR"], rows, width, optional_columns=["A"], colored=False
+    )
+    text = "\n".join(lines)
+    assert all(name in text for _, name, _ in rows)
+    assert all(cell_len(line) <= width or len(line.split()) == 1 for line in lines)

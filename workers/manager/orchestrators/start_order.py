@@ -1,0 +1,153 @@
+"""Which dependencies of a service its tasks wait for: `swarmd.depends-on`, asked of the store."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from swarmd import api
+from swarmd.api import dependencies, labels, services, tasks
+from swarmd.api.dependencies import Condition
+from swarmd.store import ReadTx, by
+from workers.manager.placement import dirty
+
+_RESTART: Final = "restart"
+_RESUME: Final = "resume"
+
+
+def unmet_dependencies(tx: ReadTx, service: api.Service) -> dict[str, Condition]:
+    """Those that are not yet as the service needs them, before a task of it starts."""
+    return {
+        name: condition
+        for name, condition in dependencies.read(service.spec).items()
+        if (one := _named(tx, name)) is not None
+        and not dependencies.is_met(condition, one, tx.tasks.find(by.service(one.id)))
+    }
+
+
+def blocking_dependencies(tx: ReadTx, service: api.Service, task: api.Task) -> list[str]:
+    """Return the names of the dependencies that keep the task from starting.
+
+    A restart waits for nothing. After a node outage the start order applies again, but only to
+    dependencies that are starting too.
+    """
+    reason = task.annotations.labels.get(labels.START_REASON)
+    if reason == _RESTART:
+        return []
+    if reason != _RESUME:
+        return list(unmet_dependencies(tx, service))
+    if task.status.state < api.TaskState.READY:
+        # Until the node is back, the stored state of its other tasks may be out of date.
+        return list(dependencies.read(service.spec))
+    return [name for name in unmet_dependencies(tx, service) if _is_starting(tx, name)]
+
+
+def mark_start_reason(task: api.Task, previous: api.Task, service: api.Service) -> None:
+    """Label a new task if its version has run before, which relaxes its dependencies."""
+    if not dependencies.read(service.spec):
+        return
+    if _returns_to_older_version(service):
+        task.annotations.labels[labels.START_REASON] = _RESTART
+    elif task.job_iteration == previous.job_iteration and _has_run(task.spec, previous):
+        exited = tasks.has_started(previous) and not tasks.was_interrupted(previous)
+        task.annotations.labels[labels.START_REASON] = _RESTART if exited else _RESUME
+
+
+def may_update(tx: ReadTx, service: api.Service, replaced: Iterable[api.Task]) -> bool:
+    """Return whether an update may replace these tasks; dependencies are updated first."""
+    names = dependencies.read(service.spec)
+    if not names or _returns_to_older_version(service):
+        return True
+    others = [other for name in names if (other := _named(tx, name)) is not None]
+    if unmet_dependencies(tx, service):
+        return all(_is_forced_restart(service, task) for task in replaced)
+    return not any(_is_updated(tx, other) for other in others)
+
+
+def keeps_version(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
+    """Return whether the task restarts with its own spec because the newer one waits or failed."""
+    if outlasts_failed_update(tx, service, task):
+        return True
+    if (
+        not dependencies.read(service.spec)
+        or services.is_job(service)
+        or not _has_run(task.spec, task)
+    ):
+        return False
+    outdated = dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
+    return outdated and not may_update(tx, service, [task])
+
+
+def outlasts_failed_update(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
+    """Return whether the task is a host process that a paused update has not replaced.
+
+    A version that is rejected, for example because its files were deleted, is not kept.
+    """
+    return (
+        services.update_paused(service)
+        and not services.is_job(service)
+        and tasks.is_host_process(task)
+        and (task.status.state != api.TaskState.REJECTED or tasks.was_skipped(task))
+        and dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
+    )
+
+
+def _is_forced_restart(service: api.Service, task: api.Task) -> bool:
+    spec = service.spec.task
+    return spec.force_update != task.spec.force_update and _has_run(spec, task)
+
+
+def _has_run(spec: api.TaskSpec, task: api.Task) -> bool:
+    """Return whether the task shows that this spec has run, ignoring `service restart`."""
+    if not (tasks.has_started(task) or labels.START_REASON in task.annotations.labels):
+        return False
+    comparable = api.TaskSpec()
+    comparable.CopyFrom(spec)
+    comparable.force_update = task.spec.force_update
+    comparable.ClearField("placement")
+    if task.spec.HasField("placement"):
+        comparable.placement.CopyFrom(task.spec.placement)
+    return comparable == task.spec
+
+
+def _returns_to_older_version(service: api.Service) -> bool:
+    """Return whether a rollback is in progress, except for one that undoes a rollback."""
+    return services.rolling_back(service) and (
+        not service.HasField("previous_spec")
+        or service.spec_version.index < service.previous_spec_version.index
+    )
+
+
+def _is_starting(tx: ReadTx, name: str) -> bool:
+    service = _named(tx, name)
+    return service is not None and any(
+        tasks.is_wanted_job(task)
+        and (tasks.was_interrupted(task) or not _is_stuck(task))
+        # A new version may wait indefinitely for dependencies of its own.
+        and (labels.START_REASON in task.annotations.labels or not _is_blocked(tx, service, task))
+        for task in tx.tasks.find(by.service(service.id))
+    )
+
+
+def _is_stuck(task: api.Task) -> bool:
+    has_no_node = task.status.state <= api.TaskState.PENDING and bool(task.status.err)
+    has_failed = int(task.annotations.labels.get(labels.RESTART_FAILURES, 0)) > 0
+    return has_no_node or has_failed or task.status.state >= api.TaskState.RUNNING
+
+
+def _is_blocked(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
+    return task.desired_state == api.TaskState.READY and bool(unmet_dependencies(tx, service))
+
+
+def _named(tx: ReadTx, name: str) -> api.Service | None:
+    return next(iter(tx.services.find(by.name(name))), None)
+
+
+def _is_updated(tx: ReadTx, one: api.Service) -> bool:
+    """An update of it goes on, or is to begin; one that is paused waits for people."""
+    if services.is_job(one) or services.update_paused(one):
+        return False
+    return services.update_under_way(one) or any(
+        task.desired_state <= api.TaskState.RUNNING
+        and not tasks.is_unreachable(task)
+        and dirty.is_dirty(one, task, tx.nodes.get(task.node_id))
+        for task in tx.tasks.find(by.service(one.id))
+    )

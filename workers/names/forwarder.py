@@ -1,0 +1,243 @@
+"""Forward queries for external names to the host's DNS servers.
+
+Servers are tried in the order of resolv.conf. If one is slow, the next is queried in parallel; if
+it is known to be unresponsive, the next is queried immediately. Responses are relayed unchanged.
+
+Identical queries share one lookup, so a server that forwards back to swarmd cannot multiply them.
+A background probe detects such a loop, and the server is then skipped for a minute.
+"""
+
+import asyncio
+import contextlib
+import ipaddress
+import struct
+from collections.abc import Callable, Collection, Mapping, Sequence
+from pathlib import Path
+from random import Random
+from typing import Final
+
+from swarmd.clock import Clock, time_limit
+from swarmd.logs import fields, get_logger
+from swarmd.state.dns_clients import LOOPBACK
+from workers.budgets import Budget, Limit, OverBudgetError
+from workers.names.answers import ZONE
+from workers.names.exchange import has_question, query_tcp, query_udp
+from workers.names.messages import Code, Query, Type, write_error, write_name
+
+log = get_logger(__name__)
+RESOLV_CONF: Final = Path("/etc/resolv.conf")
+_PORT: Final = 53
+FORWARDED_QUERIES: Final = Limit("forwarded DNS queries", per_client=1000, total=2500)
+_LOOKUP_SECONDS: Final = 6.0
+_NEXT_SERVER_SECONDS: Final = 0.25
+_UNRESPONSIVE_SECONDS: Final = 1.0
+_GRACE_SECONDS: Final = 0.1
+_WARNING_INTERVAL_SECONDS: Final = 60.0
+_LOOK_SECONDS: Final = 1.0
+_ALONE_SECONDS: Final = 60.0
+_HEADER_LENGTH: Final = 12
+_NUMBER: Final = struct.Struct("!H")
+_ANOTHER_MAY_KNOW: Final = (Code.SERVFAIL, Code.NOTIMP, Code.REFUSED)
+_PROBE: Final = "loop-"
+
+
+class Forwarder:
+    """Those of `file`, which is read again when it changed."""
+
+    def __init__(
+        self,
+        clock: Clock,
+        random: Random,
+        own: Callable[[], Collection[str]],
+        *,
+        file: Path = RESOLV_CONF,
+        port: int = _PORT,
+    ) -> None:
+        """`own` are the addresses at which we are asked ourselves."""
+        self._clock = clock
+        self._random = random
+        self._own = own
+        self._file = file
+        self._port = port
+        self._servers: Sequence[str] = ()
+        self._version: object = None
+        self._look_at = 0.0
+        self._under_way: dict[object, asyncio.Task[bytes]] = {}
+        self._probes: dict[str, str] = {}
+        self._alone_until: dict[str, float] = {}
+        self._budget = Budget(FORWARDED_QUERIES)
+        self._next_warning = 0.0
+        self._unresponsive: set[str] = set()
+        self._monitors: dict[str, asyncio.Task[None]] = {}
+
+    async def forward(self, query: Query, packet: bytes, client: str, *, tcp: bool) -> bytes:
+        """Return the upstream response, SERVFAIL, or REFUSED if the client is over its budget.
+
+        `whole` selects TCP.
+        """
+        try:
+            self._budget.acquire(client)
+        except OverBudgetError as error:
+            if (now := self._clock.monotonic()) >= self._next_warning:
+                self._next_warning = now + _WARNING_INTERVAL_SECONDS
+                log.warning("refusing DNS queries", extra=fields(client=client, reason=error))
+            return write_error(query, Code.REFUSED)
+        key = (query.key, tcp)
+        task = self._under_way.get(key)
+        if task is None:
+            task = asyncio.create_task(self._look_up(packet, tcp=tcp))
+            self._under_way[key] = task
+            task.add_done_callback(lambda _: self._under_way.pop(key))
+        # The lookup outlives a client that disconnects, and so does the charge.
+        task.add_done_callback(lambda _: self._budget.release(client))
+        response = await asyncio.shield(task)
+        if not response:
+            return write_error(query, Code.SERVFAIL)
+        question = query.question if has_question(response) else b""
+        header = _NUMBER.pack(query.id) + response[2:_HEADER_LENGTH]
+        return header + question + response[_HEADER_LENGTH + len(question) :]
+
+    def detect_loop(self, name: str) -> bool:
+        """Whether one of them asks us what we asked it; it is left alone then."""
+        server = self._probes.pop(name, "")
+        if server:
+            self._alone_until[server] = self._clock.monotonic() + _ALONE_SECONDS
+            reason = "it asks swarmd in turn: give it servers of its own"
+            about = fields(server=server, file=self._file, reason=reason)
+            log.warning("a name server of this host is not asked", extra=about)
+        return bool(server)
+
+    def _to_ask(self) -> list[str]:
+        now = self._clock.monotonic()
+        if now >= self._look_at:
+            self._look_at = now + _LOOK_SECONDS
+            self._read()
+        own = self._own()
+        return [
+            one
+            for one in self._servers
+            if self._alone_until.get(one, 0) <= now and one not in own and not _is_asked_at(one)
+        ]
+
+    def _read(self) -> None:
+        try:
+            about = self._file.stat()
+            version = about.st_ino, about.st_mtime_ns, about.st_size
+            if version != self._version:
+                self._servers = parse_name_servers(self._file.read_text(errors="replace"))
+                self._version = version
+                self._alone_until.clear()
+                self._unresponsive.clear()
+        except OSError as error:
+            log.debug("cannot read the host's name servers", extra=fields(reason=error))
+
+    async def _look_up(self, packet: bytes, *, tcp: bool) -> bytes:
+        """Return the best upstream response, or b"" if no server responds."""
+        started = self._clock.monotonic()
+        attempts: dict[str, asyncio.Task[bytes]] = {}
+        with contextlib.ExitStack() as cleanup:
+            for server in dict.fromkeys(self._to_ask()):
+                attempt = attempts[server] = asyncio.create_task(
+                    self._send(server, packet, tcp=tcp)
+                )
+                if server in self._monitors:
+                    cleanup.callback(attempt.cancel)
+                else:
+                    self._monitors[server] = asyncio.create_task(self._monitor(server, attempt))
+                if server not in self._unresponsive:
+                    await _wait_conclusive(attempts.values(), _NEXT_SERVER_SECONDS)
+                if any(map(_is_conclusive, attempts.values())):
+                    break
+            await _wait_conclusive(attempts.values(), None)
+            return await self._choose(attempts, started)
+
+    async def _choose(self, attempts: Mapping[str, asyncio.Task[bytes]], started: float) -> bytes:
+        """Return the conclusive response of the first-listed server, or else any error response.
+
+        Earlier servers get extra time to overrule a negative response: a slow private server
+        may know names that a fast public one does not.
+        """
+        has_records = any(any(_response(attempt)[6:8]) for attempt in attempts.values())
+        for server, attempt in attempts.items():
+            if not has_records:
+                wait = _GRACE_SECONDS if server in self._unresponsive else _UNRESPONSIVE_SECONDS
+                await _wait_conclusive([attempt], started + wait - self._clock.monotonic())
+            if _is_conclusive(attempt):
+                return attempt.result()
+        return next(filter(None, map(_response, attempts.values())), b"")
+
+    async def _send(
+        self, server: str, packet: bytes, *, tcp: bool = False, seconds: float = _LOOKUP_SECONDS
+    ) -> bytes:
+        """Query one server with a random ID. Return b"" if it does not respond."""
+        packet = _NUMBER.pack(self._random.getrandbits(16)) + packet[2:]
+        try:
+            response = await (query_tcp if tcp else query_udp)(server, self._port, packet, seconds)
+        except OSError as error:
+            log.debug("upstream DNS query failed", extra=fields(server=server, reason=error))
+            return b""
+        self._unresponsive.discard(server)
+        return response
+
+    async def _monitor(self, server: str, attempt: asyncio.Task[bytes]) -> None:
+        """Follow one query per server to its end, even if another server responds first."""
+        try:
+            await asyncio.wait([attempt], timeout=_UNRESPONSIVE_SECONDS)
+            if not attempt.done():
+                self._unresponsive.add(server)
+                await self._probe(server)
+                if self._alone_until.get(server, 0) <= self._clock.monotonic():
+                    await attempt
+        finally:
+            attempt.cancel()
+            del self._monitors[server]
+
+    async def _probe(self, server: str) -> None:
+        """Ask it for a name that only we would know."""
+        name = f"{_PROBE}{self._random.getrandbits(64):x}.{ZONE}"
+        self._probes[name] = server
+        header = struct.pack("!6H", 0, 0x0100, 1, 0, 0, 0)
+        question = write_name(name) + struct.pack("!2H", Type.A, 1)
+        await self._send(server, header + question, seconds=_UNRESPONSIVE_SECONDS)
+        self._probes.pop(name, None)
+
+
+def _response(attempt: asyncio.Task[bytes]) -> bytes:
+    return attempt.result() if attempt.done() and not attempt.cancelled() else b""
+
+
+def _is_conclusive(attempt: asyncio.Task[bytes]) -> bool:
+    response = _response(attempt)
+    return bool(response) and response[3] & 0xF not in _ANOTHER_MAY_KNOW
+
+
+async def _wait_conclusive(
+    attempts: Collection[asyncio.Task[bytes]], seconds: float | None
+) -> None:
+    """Wait until one attempt is conclusive, all have failed, or the time is up."""
+    pending = {attempt for attempt in attempts if not attempt.done()}
+    with contextlib.suppress(TimeoutError):
+        async with time_limit(seconds):
+            while pending and not any(map(_is_conclusive, attempts)):
+                _, pending = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+
+
+def parse_name_servers(text: str) -> Sequence[str]:
+    """Of a resolv.conf; the host's own where it names none, as resolvers take it."""
+    lines = (line.split() for line in text.splitlines())
+    named = [words[1] for words in lines if len(words) > 1 and words[0] == "nameserver"]
+    return [one for one in named if _is_address(one)] or ["127.0.0.1"]
+
+
+def _is_address(text: str) -> bool:
+    try:
+        ipaddress.ip_address(text)
+    except ValueError:
+        return False
+    return True
+
+
+def _is_asked_at(server: str) -> bool:
+    """Host processes ask us there."""
+    address = ipaddress.ip_address(server)
+    return address in ipaddress.ip_network(LOOPBACK)
