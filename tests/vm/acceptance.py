@@ -91,7 +91,7 @@ def test_install_previous_release(guest, workload):
 
 def test_upgrade_keeps_processes(guest, workload):
     workload.record_change("before-upgrade")
-    guest.check("/srv/current/deploy/install")
+    guest.check("PIP_COMPILE=false /srv/current/deploy/install")
     workload.restart_node(__version__)
 
 
@@ -156,3 +156,49 @@ def test_start_options_survive_a_boot(guest):
 def test_doctor_reports_only_the_missing_time_server(guest):
     findings = json.loads(guest.check("swarmd doctor --json"))
     assert [finding["check"] for finding in findings if finding["fix"]] == ["clock"]
+
+
+def test_installer_leaves_debians_etcd_service_off(guest):
+    assert guest.run("systemctl is-active etcd")[1] == "inactive"
+
+
+def test_tasks_do_not_inherit_the_oom_score_of_the_unit(guest, workload):
+    assert guest.check(f"cat /proc/{workload.pids()['redis']}/oom_score_adj") == "0"
+
+
+def test_systemctl_starts_a_node_that_swarmd_stopped(guest, workload):
+    pids = workload.pids()
+    guest.check("swarmd stop; systemctl start swarmd; swarmd status")
+    assert workload.pids() == pids
+
+
+def test_grace_period_extends_the_stop_timeout(guest):
+    guest.check(r"""
+        mkdir -p /run/systemd/system/swarmd.service.d
+        printf '[Service]\nTimeoutStopSec=8\n' >/run/systemd/system/swarmd.service.d/short.conf
+        systemctl daemon-reload
+        swarmctl service create --name slow --stop-grace-period 5m host \
+          sh -c 'trap "sleep 14; touch /run/graceful; exit" TERM; sleep 1d & wait'
+        systemctl stop swarmd
+        test -e /run/graceful
+    """)
+    assert guest.run("systemctl is-active swarmd")[1] == "inactive"
+
+
+def test_force_new_cluster(guest, workload):
+    guest.check("swarmd start --force-new-cluster; swarmctl service rm slow")
+    workload.assert_intact()
+
+
+def test_join_and_leave(guest):
+    hostnames = guest.check("""
+        swarmd start --state-dir /srv/other --hostname other --networks off \
+          --listen-control-api /srv/other.sock --listen-remote-api 127.0.0.1:5000
+        token=$(SWARM_SOCKET=/srv/other.sock swarmctl cluster join-token -q worker)
+        swarmd join --force --label a=b --join-addr 127.0.0.1:5000 --join-token "$token"
+        systemctl is-active swarmd
+        SWARM_SOCKET=/srv/other.sock swarmctl node ls --format '{{.Hostname}}'
+    """).splitlines()[-2:]
+    assert sorted(hostnames) == ["guest", "other"]
+    guest.check("swarmd leave")
+    assert guest.run("systemctl is-active swarmd")[1] == "inactive"
