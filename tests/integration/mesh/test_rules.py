@@ -6,10 +6,10 @@ from contextlib import closing
 
 import pytest
 
+from swarmd.system.commands import run_async
 from tests.support.namespaces import enter_network_namespace
 from tests.support.networks import lan
 from workers.agent.networks.ingress import rules as module
-from workers.agent.networks.ingress.programs import run_known
 from workers.agent.networks.ingress.rules import ManagedTable
 from workers.agent.networks.ingress.tables import Elements, Table
 
@@ -44,9 +44,9 @@ def test_our_own_changes_are_no_loss_even_if_the_kernel_cannot_tell_them_all():
 @pytest.mark.skipif(not module._SEES_ALL_PROCESSES, reason="in a container, each nft may be ours")
 def test_a_flush_right_behind_our_change_is_noticed(monkeypatch):
     async def and_flush(*command, text):
-        pid = await run_known(*command, text=text)
-        await run_known("nft", "flush", "ruleset", text="")
+        pid = await run_async(*command, stdin=text)
+        await run_async("nft", "flush", "ruleset", stdin="")
         return pid
 
-    monkeypatch.setattr(module, "run_known", and_flush)
+    monkeypatch.setattr(module, "run_async", and_flush)
     assert lost_after(table(1))[0].startswith("nft (process")

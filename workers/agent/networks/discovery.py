@@ -1,11 +1,8 @@
-"""Where services are, as the managers tell it: for networks, published ports and names.
+"""Service discovery data from the managers, used for overlay networks, the routing mesh and DNS.
 
-    discovery.tasks_of(service_id)           what is known, always whole
-    async for _ in discovery.changes(): …    once at first, then after each change
-
-It is kept in a file too, so that names are answered and rules stand while no manager is there, and
-so that other processes of this node can read it. The file is a copy: one that cannot be read is as
-good as none.
+The data is also saved to a file. Other processes on this node read it, and it keeps DNS and
+published ports working while no manager is reachable. The file is only a cache, so an unreadable
+one is treated as empty.
 """
 
 import asyncio
@@ -37,12 +34,12 @@ from workers.agent.networks import node_addresses
 
 log = get_logger(__name__)
 _FIRST_RETRY_SECONDS: Final = 0.1
-_LAST_RETRY_SECONDS: Final = 8.0
+_MAX_RETRY_SECONDS: Final = 8.0
 _FAILURES_BEFORE_WARNING: Final = 2  # one failure is normal when the leader changes
 
 
 class Discovery:
-    """What this node knows of others and their tasks."""
+    """This node's view of the cluster's networks, nodes, services and tasks."""
 
     def __init__(
         self,
@@ -51,35 +48,35 @@ class Discovery:
         rng: Random,
         manager_address: Callable[[str], str] = lambda _: "",
     ) -> None:
-        """`manager_at` has the address by which this node finds a manager, by node id."""
-        self._manager_at = manager_address
+        """Load the cache. `manager_address` maps a manager's node ID to its HOST:PORT."""
+        self._manager_address = manager_address
         self.networks: dict[str, FoundNetwork] = {}
         self.nodes: dict[str, FoundNode] = {}
         self.services: dict[str, FoundService] = {}
         self.tasks: dict[str, FoundTask] = {}
-        self._of_services: dict[str, dict[str, FoundTask]] = defaultdict(dict)
+        self._tasks_by_service: dict[str, dict[str, FoundTask]] = defaultdict(dict)
         self._path = path
         self._clock = clock
-        self._random = rng
+        self._rng = rng
         self._changed = asyncio.Event()
         self._save_lock = asyncio.Lock()
-        self._take([_read(path)])
+        self._merge([_load(path)])
 
     def service_tasks(self, service_id: str) -> Sequence[FoundTask]:
-        """Those that take connections, by slot."""
-        found = self._of_services.get(service_id, {})
-        return sorted(found.values(), key=lambda one: (one.slot, one.id))
+        """Return the tasks of a service that accept connections, ordered by slot."""
+        tasks = self._tasks_by_service.get(service_id, {})
+        return sorted(tasks.values(), key=lambda task: (task.slot, task.id))
 
     async def changes(self) -> AsyncIterator[None]:
-        """At once, then each time that something changed since the last turn; no end."""
+        """Yield immediately, and then whenever the data has changed since the previous yield."""
         while True:
             changed = self._changed
             yield
             await changed.wait()
 
     async def follow(self, channel: aio.Channel) -> None:
-        """Learn from the manager behind the channel, for as long as that has any to tell."""
-        backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, self._random)
+        """Stream updates from a manager. Return only if it does not support service discovery."""
+        backoff = Backoff(_FIRST_RETRY_SECONDS, _MAX_RETRY_SECONDS, self._rng)
         follow: Any = DiscoveryStub(channel).Follow
         failures = 0
         while True:
@@ -99,7 +96,7 @@ class Discovery:
                 reason = from_rpc_error(error)
             if isinstance(reason, UnimplementedError):
                 log.debug(
-                    "the manager does not tell where services are", extra=fields(reason=reason)
+                    "the manager does not support service discovery", extra=fields(reason=reason)
                 )
                 return
             failures += 1
@@ -112,8 +109,8 @@ class Discovery:
 
     async def apply(self, messages: Iterable[FollowResponse]) -> None:
         """Apply the changes, save the result and notify watchers."""
-        self._take(messages)
-        everything = FollowResponse(
+        self._merge(messages)
+        snapshot = FollowResponse(
             complete=True,
             networks=self.networks.values(),
             nodes=self.nodes.values(),
@@ -122,43 +119,43 @@ class Discovery:
         )
         try:
             async with self._save_lock:
-                await asyncio.to_thread(_keep, self._path, everything)
+                await asyncio.to_thread(_save, self._path, snapshot)
         except OSError as error:
-            about = fields(file=self._path, reason=error)
-            log.warning("cannot save where services are: names may be old", extra=about)
+            details = fields(file=self._path, reason=error)
+            log.warning("failed to save service discovery data; DNS may be stale", extra=details)
         self._changed.set()
         self._changed = asyncio.Event()
 
-    def _take(self, messages: Iterable[FollowResponse]) -> None:
+    def _merge(self, messages: Iterable[FollowResponse]) -> None:
         for message in messages:
             if message.complete:
-                for kind in (self.networks, self.nodes, self.services, self.tasks):
-                    kind.clear()
-                self._of_services.clear()
+                for records in (self.networks, self.nodes, self.services, self.tasks):
+                    records.clear()
+                self._tasks_by_service.clear()
             for key in message.removed:
-                self._forget(key)
-            self.networks |= {one.id: one for one in message.networks}
-            self.nodes |= {one.id: one for one in message.nodes}
-            self.services |= {one.id: one for one in message.services}
+                self._remove(key)
+            self.networks |= {network.id: network for network in message.networks}
+            self.nodes |= {node.id: node for node in message.nodes}
+            self.services |= {service.id: service for service in message.services}
             for task in message.tasks:
-                self.tasks[task.id] = self._of_services[task.service_id][task.id] = task
-        node_addresses.replace_loopback_hosts(self.nodes.values(), self._manager_at)
+                self.tasks[task.id] = self._tasks_by_service[task.service_id][task.id] = task
+        node_addresses.replace_loopback_hosts(self.nodes.values(), self._manager_address)
 
-    def _forget(self, key: str) -> None:
-        for kind in (self.networks, self.nodes, self.services):
-            kind.pop(key, None)
+    def _remove(self, key: str) -> None:
+        for records in (self.networks, self.nodes, self.services):
+            records.pop(key, None)
         if task := self.tasks.pop(key, None):
-            del self._of_services[task.service_id][key]
-            if not self._of_services[task.service_id]:
-                del self._of_services[task.service_id]
+            del self._tasks_by_service[task.service_id][key]
+            if not self._tasks_by_service[task.service_id]:
+                del self._tasks_by_service[task.service_id]
 
 
-def _read(path: Path) -> FollowResponse:
+def _load(path: Path) -> FollowResponse:
     try:
         return FollowResponse.FromString(path.read_bytes())
     except (OSError, DecodeError):
         return FollowResponse()
 
 
-def _keep(path: Path, everything: FollowResponse) -> None:
-    swap_file(path, everything.SerializeToString())
+def _save(path: Path, snapshot: FollowResponse) -> None:
+    swap_file(path, snapshot.SerializeToString())

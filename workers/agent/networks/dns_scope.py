@@ -1,4 +1,4 @@
-"""What a task may ask the server of names about: its stack, and its networks between nodes."""
+"""The DNS scope of a task: the stack and overlay networks in which it resolves names."""
 
 from swarmd import api
 from swarmd.api import labels, networks
@@ -6,11 +6,12 @@ from swarmd.state.dns_clients import DnsClient
 
 
 def dns_client_for(task: api.Task) -> DnsClient | None:
-    """None for a task that is on no such network; that of published ports has no names."""
-    found = [
-        one.network.id
-        for one in task.networks
-        if one.network.driver_state.name == networks.NODES and not networks.is_ingress(one.network)
+    """Return the task's DNS scope, or None if it has no overlay network other than ingress."""
+    network_ids = [
+        attachment.network.id
+        for attachment in task.networks
+        if attachment.network.driver_state.name == networks.NODES
+        and not networks.is_ingress(attachment.network)
     ]
     stack = task.service_annotations.labels.get(labels.STACK, "")
-    return DnsClient(stack, found) if found else None
+    return DnsClient(stack, network_ids) if network_ids else None

@@ -1,8 +1,8 @@
-"""Takes down this host's part of all networks: for `swarmd leave` and `swarmd stop --tasks`.
+"""Remove this node's network devices and rules, for `swarmd leave` and `swarmd stop --tasks`.
 
-    python -m workers.agent.networks.leftovers STATE_DIR
+Usage: python -m workers.agent.networks.leftovers STATE_DIR
 
-It is a program, as a command of swarmd's imports no worker.
+This is a separate program because the swarmd CLI must not import the `workers` package.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from workers.names import redirect
 
 
 async def main(state_dir: StateDir) -> int:
-    """The exit status: 1 where something is left, which stderr then names."""
+    """Clean up and return the exit status. On failure, print the error and return 1."""
     try:
         node = api.Node.FromString(state_dir.attachments.read_bytes())
     except (OSError, DecodeError):

@@ -1,7 +1,7 @@
-"""Where nodes are reached of which managers know no more than that they are on a manager's host.
+"""Find usable addresses for manager nodes that are only known by a loopback address.
 
-A manager that listens on every address and has no default route knows none of its own. Its own node
-calls it by loopback, which leads every other host to itself.
+A manager that listens on all addresses and has no default route cannot determine its own address.
+Its agent connects over loopback, and other hosts cannot use that address.
 """
 
 from collections.abc import Callable, Iterable
@@ -13,21 +13,24 @@ from swarmd.rpc.sockets import join_host_port, source_host, split_host_port
 _ANY_PORT = 1
 
 
-def replace_loopback_hosts(nodes: Iterable[FoundNode], manager_at: Callable[[str], str]) -> None:
-    """Set their hosts: `manager_at` has the HOST:PORT by which this node finds a manager, by id.
+def replace_loopback_hosts(
+    nodes: Iterable[FoundNode], manager_address: Callable[[str], str]
+) -> None:
+    """Replace loopback hosts with the address that this node uses to reach each manager.
 
-    Where that is loopback too, it is this host: others find it at the address from which it calls.
+    `manager_address` maps a node ID to HOST:PORT. If that is a loopback address too, the manager is
+    on this host, and the source address for reaching another node is used.
     """
-    found = list(nodes)
-    outside = next((one.host for one in found if not _is_here(one.host)), "")
-    for one in found:
-        if _is_here(one.host):
-            host = split_host_port(manager_at(one.id))[0]
-            if _is_here(host) and outside:
-                host = source_host(join_host_port(outside, _ANY_PORT))
-            one.host = host or one.host
+    records = list(nodes)
+    remote_host = next((node.host for node in records if not _is_local(node.host)), "")
+    for node in records:
+        if _is_local(node.host):
+            host = split_host_port(manager_address(node.id))[0]
+            if _is_local(host) and remote_host:
+                host = source_host(join_host_port(remote_host, _ANY_PORT))
+            node.host = host or node.host
 
 
-def _is_here(host: str) -> bool:
-    seen = addresses.parse(host)
-    return not host or (seen is not None and seen.is_loopback)
+def _is_local(host: str) -> bool:
+    address = addresses.parse(host)
+    return not host or (address is not None and address.is_loopback)

@@ -1,10 +1,10 @@
-"""The kernel's memory of connections: forgets those that wait where nobody answers any more.
+"""Delete conntrack entries that point to backends that no longer exist.
 
-Rules are asked for the first packet of a connection, and the kernel keeps to that answer. So a
-client that tries again is led to the same dead task, and a sender of UDP for ever, until its entry
-is gone. Connections that have begun are left alone.
+NAT rules apply only to the first packet of a connection, and the kernel reuses the result. Until
+the entry is deleted, TCP retransmissions go to the same dead task, and a UDP flow does so
+indefinitely. Established TCP connections are kept unless their node is dead.
 
-Speaks ctnetlink itself: the program `conntrack` is on few hosts.
+This module uses ctnetlink directly, because few hosts have the `conntrack` tool.
 """
 
 import contextlib
@@ -39,131 +39,142 @@ _IP, _PROTOCOL = 1, 2
 _SOURCE_V4, _NUMBER, _SOURCE_PORT, _TARGET_PORT = 1, 1, 2, 3
 _FILTER_REPLY: Final = 2
 _BY_SOURCE: Final = 1 << 0
-_LED: Final = 1 << 5  # IPS_DST_NAT
-_OPENING: Final = frozenset({1, 2})  # SYN_SENT, SYN_RECV
+_DST_NAT: Final = 1 << 5  # IPS_DST_NAT
+_HANDSHAKE_STATES: Final = frozenset({1, 2})  # SYN_SENT, SYN_RECV
 _PROTOCOLS: Final = {"tcp": 6, "udp": 17, "sctp": 132}
-_BUFFER: Final = 1 << 18
+_BUFFER_BYTES: Final = 1 << 18
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One connection: who takes it, where it was asked for, and how far it is."""
+    """A tracked connection. `address` and `port` are its destination after NAT."""
 
     protocol: int
     address: str
     port: int
     original_port: int
     in_handshake: bool
-    """A TCP connection whose two sides have not yet agreed."""
+    """Whether this is a TCP connection that has not completed its handshake."""
     mark: int
     is_dnat: bool
-    """A rule led it elsewhere than where it was sent."""
+    """Whether the destination was translated."""
     key: bytes
 
 
-def delete_stale(gone: Iterable[Backend]) -> int:
-    """Forget what waits for these; returns how many connections those were."""
+def delete_stale(removed: Iterable[Backend]) -> int:
+    """Delete the stale entries of removed backends, and return how many there were."""
     count = 0
-    wanted: dict[str, list[Backend]] = {}
-    for one in gone:
-        wanted.setdefault(FORWARD_ADDRESS if one.node else one.address, []).append(one)
-    with _connected() as connection:
-        for address, places in wanted.items():
-            found = [entry for entry in _entries(connection, address) if _waits(entry, places)]
-            count += sum(_delete(connection, entry) for entry in found)
+    by_address: dict[str, list[Backend]] = {}
+    for backend in removed:
+        by_address.setdefault(FORWARD_ADDRESS if backend.node else backend.address, []).append(
+            backend
+        )
+    with _connect() as connection:
+        for address, backends in by_address.items():
+            stale = [
+                entry for entry in _list_entries(connection, address) if _is_stale(entry, backends)
+            ]
+            count += sum(_delete(connection, entry) for entry in stale)
     return count
 
 
 def delete_untranslated(protocol: str, ports: Iterable[int]) -> int:
-    """Forget what was sent to these ports of this host while no rule led it anywhere."""
-    wanted, number = set(ports), _PROTOCOLS[protocol]
-    with _connected() as connection:
-        found = [
+    """Delete the entries for these ports that have no DNAT, and return how many there were."""
+    port_set, number = set(ports), _PROTOCOLS[protocol]
+    with _connect() as connection:
+        stale = [
             entry
-            for entry in _entries(connection)
-            if entry.protocol == number and entry.original_port in wanted and not entry.is_dnat
+            for entry in _list_entries(connection)
+            if entry.protocol == number and entry.original_port in port_set and not entry.is_dnat
         ]
-        return sum(_delete(connection, entry) for entry in found)
+        return sum(_delete(connection, entry) for entry in stale)
 
 
 def count_handshakes(address: str) -> int:
-    """How many TCP connections to that address are still being made."""
-    with _connected() as connection:
-        return sum(entry.in_handshake for entry in _entries(connection, address))
+    """Return the number of TCP handshakes in progress with an address."""
+    with _connect() as connection:
+        return sum(entry.in_handshake for entry in _list_entries(connection, address))
 
 
-def _waits(entry: Entry, places: Iterable[Backend]) -> bool:
+def _is_stale(entry: Entry, backends: Iterable[Backend]) -> bool:
     return any(
-        entry.protocol == _PROTOCOLS[one.protocol]
+        entry.protocol == _PROTOCOLS[backend.protocol]
         and entry.is_dnat
-        and one.port in (0, entry.port)
-        and (not one.node or entry.mark == address_mark(one.node))
-        and (one.is_dead or entry.in_handshake or one.protocol == "udp")
-        for one in places
+        and backend.port in (0, entry.port)
+        and (not backend.node or entry.mark == address_mark(backend.node))
+        and (backend.is_dead or entry.in_handshake or backend.protocol == "udp")
+        for backend in backends
     )
 
 
 @contextlib.contextmanager
-def _connected() -> Iterator[socket.socket]:
+def _connect() -> Iterator[socket.socket]:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETFILTER) as connection:
         connection.settimeout(5)
         connection.bind((0, 0))
         yield connection
 
 
-def _entries(connection: socket.socket, address: str = "") -> Iterator[Entry]:
-    """Those answered from that address, or all. Older kernels tell all in any case."""
-    asked = b""
+def _list_entries(connection: socket.socket, address: str = "") -> Iterator[Entry]:
+    """Yield the entries whose replies come from `address`, or all entries if it is empty.
+
+    Older kernels ignore the filter, so it is applied here as well.
+    """
+    selector = b""
     if address:
         source = pack_attribute(_SOURCE_V4, socket.inet_aton(address))
-        asked = pack_attribute(_REPLY | NESTED, pack_attribute(_IP | NESTED, source))
-        asked += pack_attribute(
+        selector = pack_attribute(_REPLY | NESTED, pack_attribute(_IP | NESTED, source))
+        selector += pack_attribute(
             _FILTER | NESTED, pack_attribute(_FILTER_REPLY, struct.pack("=I", _BY_SOURCE))
         )
-    connection.send(pack_message(_GET, REQUEST | DUMP, asked))
+    connection.send(pack_message(_GET, REQUEST | DUMP, selector))
     while True:
-        for kind, payload in parse_messages(connection.recv(_BUFFER)):
+        for kind, payload in parse_messages(connection.recv(_BUFFER_BYTES)):
             if kind == DONE:
                 return
             if kind == ERROR:
-                raise _error(payload)
-            entry = _entry(payload)
+                raise _parse_error(payload)
+            entry = _parse_entry(payload)
             if entry is not None and address in ("", entry.address):
                 yield entry
 
 
-def _entry(payload: bytes) -> Entry | None:
-    found = parse_attributes(payload[FAMILY_LENGTH:])
-    original, reply = parse_attributes(found[_ORIGINAL]), parse_attributes(found[_REPLY])
+def _parse_entry(payload: bytes) -> Entry | None:
+    attributes = parse_attributes(payload[FAMILY_LENGTH:])
+    original, reply = parse_attributes(attributes[_ORIGINAL]), parse_attributes(attributes[_REPLY])
     source = parse_attributes(reply[_IP]).get(_SOURCE_V4)
-    answering, asking = parse_attributes(reply[_PROTOCOL]), parse_attributes(original[_PROTOCOL])
-    if source is None or _SOURCE_PORT not in answering:
+    reply_ports, original_ports = (
+        parse_attributes(reply[_PROTOCOL]),
+        parse_attributes(original[_PROTOCOL]),
+    )
+    if source is None or _SOURCE_PORT not in reply_ports:
         return None
-    tcp = parse_attributes(parse_attributes(found.get(_PROTOCOL_INFO, b"")).get(1, b""))
-    (status,) = struct.unpack("!I", found[_STATUS])
+    tcp = parse_attributes(parse_attributes(attributes.get(_PROTOCOL_INFO, b"")).get(1, b""))
+    (status,) = struct.unpack("!I", attributes[_STATUS])
     return Entry(
-        protocol=answering[_NUMBER][0],
+        protocol=reply_ports[_NUMBER][0],
         address=socket.inet_ntoa(source),
-        port=int.from_bytes(answering[_SOURCE_PORT]),
-        original_port=int.from_bytes(asking[_TARGET_PORT]),
-        in_handshake=tcp.get(1, b"\0")[0] in _OPENING,
-        mark=int.from_bytes(found.get(_MARK, b"")),
-        is_dnat=bool(status & _LED),
-        key=pack_attribute(_ORIGINAL | NESTED, found[_ORIGINAL]) + pack_attribute(_ID, found[_ID]),
+        port=int.from_bytes(reply_ports[_SOURCE_PORT]),
+        original_port=int.from_bytes(original_ports[_TARGET_PORT]),
+        in_handshake=tcp.get(1, b"\0")[0] in _HANDSHAKE_STATES,
+        mark=int.from_bytes(attributes.get(_MARK, b"")),
+        is_dnat=bool(status & _DST_NAT),
+        key=pack_attribute(_ORIGINAL | NESTED, attributes[_ORIGINAL])
+        + pack_attribute(_ID, attributes[_ID]),
     )
 
 
 def _delete(connection: socket.socket, entry: Entry) -> bool:
-    """Whether it was still there."""
+    """Delete an entry, and return whether it still existed."""
     connection.send(pack_message(_DELETE, REQUEST | ACKNOWLEDGE, entry.key))
-    for kind, payload in parse_messages(connection.recv(_BUFFER)):
-        if kind == ERROR and (error := _error(payload)).errno:
+    for kind, payload in parse_messages(connection.recv(_BUFFER_BYTES)):
+        if kind == ERROR and (error := _parse_error(payload)).errno:
             if error.errno != errno.ENOENT:
                 raise error
             return False
     return True
 
 
-def _error(payload: bytes) -> OSError:
+def _parse_error(payload: bytes) -> OSError:
     (number,) = struct.unpack_from("=i", payload)
     return OSError(-number, os.strerror(-number))

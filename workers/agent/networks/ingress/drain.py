@@ -1,9 +1,8 @@
-"""When nobody comes by name any more to a task that is to stop.
+"""Drain pending connections before a task stops.
 
-How long a task whose door is shut needs to take in who stands before it.
-
-A connection that was led to it just before is made while the client answers, then waits for the
-program to accept it. A program that stops listening earlier would refuse both.
+After a task is removed from load balancing, clients may still have its address in their DNS cache,
+be in a TCP handshake with it, or be waiting in its accept queue. These connections would be refused
+if the task stopped immediately.
 """
 
 import asyncio
@@ -17,42 +16,45 @@ from workers.agent.networks.discovery import Discovery
 from workers.agent.networks.ingress import conntrack
 from workers.agent.networks.ingress.listeners import list_listeners
 
-_TOLD_SECONDS: Final = 1.0
+_DISCOVERY_TIMEOUT: Final = 1.0
 
 
 async def wait_dns_expired(task: api.Task, discovery: Discovery, clock: Clock) -> None:
-    """Return once no answer holds any more that had its address.
+    """Wait until cached DNS responses that contain the task's address have expired.
 
-    At once where no other task of its service could take over, and where it has no name.
+    The wait is skipped if the task has no DNS name, or if no other task of its service can take
+    over.
     """
-    if not any(_is_named(one.network) for one in task.networks):
+    if not any(_has_dns(attachment.network) for attachment in task.networks):
         return
-    with contextlib.suppress(TimeoutError):  # no manager is there to tell
-        async with time_limit(_TOLD_SECONDS):
+    with contextlib.suppress(TimeoutError):  # no manager is reachable
+        async with time_limit(_DISCOVERY_TIMEOUT):
             async for _ in discovery.changes():
                 if task.id not in discovery.tasks:
                     break
-    others = (one for one in discovery.service_tasks(task.service_id) if one.id != task.id)
+    others = (other for other in discovery.service_tasks(task.service_id) if other.id != task.id)
     if task.service_id in discovery.services and any(others):
         await clock.sleep(networks.DNS_TTL_SECONDS)
 
 
-def _is_named(network: api.Network) -> bool:
+def _has_dns(network: api.Network) -> bool:
     return network.driver_state.name == networks.NODES and not networks.is_ingress(network)
 
 
-_LOOK_SECONDS: Final = 0.02
-_QUIET_LOOKS: Final = 2  # a packet may have passed the old rules while they were replaced
+_POLL_INTERVAL: Final = 0.02
+_IDLE_POLLS: Final = 2  # a packet may have matched the old rules while they were being replaced
 
 
 async def wait_drained(address: str, pid: int, clock: Clock) -> None:
-    """Return once nobody is on the way to that address, or waits for that process."""
-    quiet = 0
-    while quiet < _QUIET_LOOKS:
-        await clock.sleep(_LOOK_SECONDS)
-        quiet = 0 if await asyncio.to_thread(_is_awaited, address, pid) else quiet + 1
+    """Wait until no handshake with `address` is in progress and the accept queues are empty."""
+    idle_polls = 0
+    while idle_polls < _IDLE_POLLS:
+        await clock.sleep(_POLL_INTERVAL)
+        idle_polls = (
+            0 if await asyncio.to_thread(_has_pending_connections, address, pid) else idle_polls + 1
+        )
 
 
-def _is_awaited(address: str, pid: int) -> bool:
-    waiting = pid and any(one.backlog for one in list_listeners("tcp", str(pid)))
-    return bool(waiting) or conntrack.count_handshakes(address) > 0
+def _has_pending_connections(address: str, pid: int) -> bool:
+    has_backlog = pid and any(listener.backlog for listener in list_listeners("tcp", str(pid)))
+    return bool(has_backlog) or conntrack.count_handshakes(address) > 0

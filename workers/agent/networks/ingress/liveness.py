@@ -1,7 +1,8 @@
-"""Which nodes answer in the ingress network: asked by ARP, which every kernel answers by itself.
+"""Detect unreachable nodes on the ingress network with ARP probes.
 
-So a node whose agent restarts, or whose firewall drops pings, is not taken for dead. A manager
-takes some fifteen seconds to call a node down; a client tries again after one.
+A manager needs about 15 seconds to mark a node as down, but a client retransmits after one. ARP is
+handled by the kernel, so a node still replies while its agent restarts or if its firewall drops
+pings.
 """
 
 import contextlib
@@ -16,61 +17,69 @@ from workers.agent.networks.ingress.ruleset import mac
 from workers.agent.networks.overlay import arp
 
 PROBE_INTERVAL: Final = 0.2
-_MOST_MISSED: Final = 3
+_MAX_MISSED: Final = 3
 
 
 class LivenessTracker:
-    """Who did not answer lately (pure): counts questions, as this node may be slow itself."""
+    """Missed probes per node. Probes are counted, not timed, because this node may be slow too."""
 
     def __init__(self) -> None:
         self._missed: dict[str, int] = {}
 
     @property
     def unreachable(self) -> frozenset[str]:
-        """The ingress addresses of the nodes that do not answer."""
-        return frozenset(one for one, missed in self._missed.items() if missed >= _MOST_MISSED)
+        """The ingress addresses of the nodes that have stopped replying."""
+        return frozenset(
+            address for address, missed in self._missed.items() if missed >= _MAX_MISSED
+        )
 
     def record_round(self, replied: Collection[str], probed: Collection[str]) -> None:
-        """These have answered since the last turn; these are asked now."""
-        before = {one: missed + 1 for one, missed in self._missed.items() if one not in replied}
-        self._missed = {one: before.get(one, 0) for one in probed}
+        """Record the replies to the previous round and the targets of the next one."""
+        unanswered = {
+            address: missed + 1
+            for address, missed in self._missed.items()
+            if address not in replied
+        }
+        self._missed = {address: unanswered.get(address, 0) for address in probed}
 
 
 async def watch(
     device: str,
-    me: Peer,
-    asked: Callable[[], Collection[Peer]],
-    changed: Callable[[frozenset[str]], None],
+    node: Peer,
+    get_peers: Callable[[], Collection[Peer]],
+    on_change: Callable[[frozenset[str]], None],
     clock: Clock,
 ) -> None:
-    """Ask again and again, and say who is silent each time that this changes, until cancelled."""
-    pulse = LivenessTracker()
+    """Probe peers until cancelled, and report each change in the set of unreachable addresses."""
+    tracker = LivenessTracker()
     reported: frozenset[str] | None = None
-    with _listening(device) as link:
-        for turn in itertools.count():
-            heard = set(_heard(link))
-            peers = asked()
-            pulse.record_round(heard, [peer.address for peer in peers])
+    with _open_socket(device) as link:
+        for round_number in itertools.count():
+            replied = set(_read_replies(link))
+            peers = get_peers()
+            tracker.record_round(replied, [peer.address for peer in peers])
             # Always report the first full result: the caller may still hold one from an earlier
             # run. Reporting sooner would briefly put dead peers back into load balancing.
-            if turn >= _MOST_MISSED and reported != pulse.unreachable:
-                reported = pulse.unreachable
-                changed(reported)
+            if round_number >= _MAX_MISSED and reported != tracker.unreachable:
+                reported = tracker.unreachable
+                on_change(reported)
             for peer in peers:
                 with contextlib.suppress(BlockingIOError):
-                    link.send(arp.build_request(mac(me), me.address, peer.address, to=mac(peer)))
+                    link.send(
+                        arp.build_request(mac(node), node.address, peer.address, to=mac(peer))
+                    )
             await clock.sleep(PROBE_INTERVAL)
 
 
-def _listening(device: str) -> socket.socket:
+def _open_socket(device: str) -> socket.socket:
     link = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(arp.PROTOCOL))
     link.bind((device, arp.PROTOCOL))
     link.setblocking(False)
     return link
 
 
-def _heard(link: socket.socket) -> Iterator[str]:
-    """The addresses that answered since the last time."""
+def _read_replies(link: socket.socket) -> Iterator[str]:
+    """Yield the source address of each ARP reply received since the last call."""
     with contextlib.suppress(BlockingIOError):
         while True:
             if address := arp.parse_reply(link.recv(arp.SIZE)):

@@ -1,6 +1,6 @@
-"""Keeps the rules for published ports as they should be: looks, plans, changes, and looks again.
+"""The control loop that keeps the routing mesh rules in sync with the cluster.
 
-Nothing that fails here ends anything else: open connections and the last rules stay.
+Errors are logged and retried. Open connections and the last installed rules are not affected.
 """
 
 import asyncio
@@ -34,272 +34,289 @@ from workers.agent.tasks import task_steps
 from workers.agent.tasks.task_manager import TrafficRouter
 
 log = get_logger(__name__)
-_UPKEEP_SECONDS: Final = 5.0
-_FIRST_RETRY_SECONDS: Final = 0.5
-_CLOSED_SECONDS: Final = 3.0
-_DEVICE_SECONDS: Final = 0.2
-_DEAF_SECONDS: Final = 0.05
+_RESYNC_INTERVAL: Final = 5.0
+_RESTORE_INTERVAL: Final = 0.5
+_DRAIN_TIMEOUT: Final = 3.0
+_DEVICE_POLL_INTERVAL: Final = 0.2
+_READINESS_POLL_INTERVAL: Final = 0.05
 
 LocalTasks = Callable[[], Iterable[tuple[api.Task, api.TaskStatus]]]
 
 
 class RoutingMesh(TrafficRouter):
-    """This node's published ports. `run` ends when cancelled, and leaves the rules."""
+    """The published ports of this node. The rules stay installed when `run` is cancelled."""
 
     def __init__(self, node_id: str, discovery: Discovery, clock: Clock) -> None:
         self._node_id = node_id
         self._discovery = discovery
         self._tasks: LocalTasks = tuple
         self._clock = clock
-        self._neighbours = ConflictDetector()
-        self._hearing = ReadinessTracker(clock)
-        self._deaf: set[TaskPort] = set()
+        self._conflict_detector = ConflictDetector()
+        self._readiness = ReadinessTracker(clock)
+        self._unready: set[TaskPort] = set()
         self.unavailable_reason = ""
-        """Why published ports are not open here; for people."""
-        self._closing: set[str] = set()
-        self._silent: frozenset[str] = frozenset()
-        self._asked: tuple[Peer, ...] = ()
-        self._there: tuple[PublishedPort, ...] = ()
-        self._buried: set[str] = set()
+        """The last error that prevented the rules from being installed, for `swarmd status`."""
+        self._draining: set[str] = set()
+        self._unreachable: frozenset[str] = frozenset()
+        self._probe_targets: tuple[Peer, ...] = ()
+        self._ports: tuple[PublishedPort, ...] = ()
+        self._dead_nodes: set[str] = set()
         self._addresses: Mapping[str, Sequence[str]] = {}
-        self._stands = False
+        self._is_installed = False
         self._peers: tuple[Peer, ...] = ()
-        self._is_upkeep = True  # what others may have changed is looked at, not what we know of
-        self._taken: Conflicts = frozenset()
-        self._news = asyncio.Event()
-        self._wanted = self._done = 0
-        self._turn = asyncio.Event()
+        self._needs_resync = True  # also check for changes made by other programs
+        self._conflicts: Conflicts = frozenset()
+        self._wakeup = asyncio.Event()
+        self._requested_generation = self._applied_generation = 0
+        self._applied = asyncio.Event()
 
     @property
     def port_conflicts(self) -> str:
-        """Published ports that other programs of this host have, and who they are."""
-        return self._neighbours.summary
+        """A description of the published ports that other programs on this host are using."""
+        return self._conflict_detector.summary
 
     async def run(self, tasks: LocalTasks) -> None:
         self._tasks = tasks
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._follow())
-            group.create_task(self._look_now_and_then())
+            group.create_task(self._watch_discovery())
+            group.create_task(self._resync_periodically())
             while True:
                 try:
-                    await self._keep()
+                    await self._maintain()
                 except Exception as error:
-                    known = isinstance(error, SwarmError | OSError)
+                    is_expected = isinstance(error, SwarmError | OSError)
                     if str(error) != self.unavailable_reason:
                         log.warning(
-                            "cannot lead connections to published ports",
-                            extra=fields(reason=error, retry_seconds=_UPKEEP_SECONDS),
-                            exc_info=None if known else error,
+                            "failed to configure the routing mesh",
+                            extra=fields(reason=error, retry_seconds=_RESYNC_INTERVAL),
+                            exc_info=None if is_expected else error,
                         )
                     self.unavailable_reason = str(error)
-                    self._finish(self._wanted)
-                    await self._clock.sleep(_UPKEEP_SECONDS)
+                    self._mark_applied(self._requested_generation)
+                    await self._clock.sleep(_RESYNC_INTERVAL)
 
     def refresh(self) -> None:
-        """Something changed on this node: a task has ended, perhaps."""
-        self._wanted += 1
-        self._news.set()
+        """Request a reconciliation, for example because a local task has exited."""
+        self._requested_generation += 1
+        self._wakeup.set()
 
     async def drain(self, task: api.Task) -> None:
-        """Return once no new connection comes to the task, and those on their way have arrived.
+        """Stop routing new connections to a task, and wait for pending ones to be accepted.
 
-        At once for a task that has neither published ports nor a name.
+        Returns immediately if the task has neither published ports nor a DNS name.
         """
-        address = _ingress_address(task) if self._stands else ""
+        address = _ingress_address(task) if self._is_installed else ""
         if address:
-            self._closing.add(task.id)
+            self._draining.add(task.id)
             self.refresh()
         await wait_dns_expired(task, self._discovery, self._clock)
         if address:
-            await self._settle(task, address)
+            await self._wait_drained(task, address)
 
-    async def _settle(self, task: api.Task, address: str) -> None:
+    async def _wait_drained(self, task: api.Task, address: str) -> None:
         with contextlib.suppress(TimeoutError):
-            async with time_limit(_CLOSED_SECONDS):
-                await self._wait_done(self._wanted)
-                pid = next((pid for one, pid in self._processes() if one.id == task.id), 0)
+            async with time_limit(_DRAIN_TIMEOUT):
+                await self._wait_applied(self._requested_generation)
+                pid = next((pid for local, pid in self._processes() if local.id == task.id), 0)
                 await wait_drained(address, pid, self._clock)
 
-    async def _wait_done(self, wanted: int) -> None:
-        while self._done < wanted:
-            await self._turn.wait()
+    async def _wait_applied(self, generation: int) -> None:
+        while self._applied_generation < generation:
+            await self._applied.wait()
 
-    async def _follow(self) -> None:
+    async def _watch_discovery(self) -> None:
         async for _ in self._discovery.changes():
             self.refresh()
 
-    async def _look_now_and_then(self) -> None:
+    async def _resync_periodically(self) -> None:
         while True:
-            await self._clock.sleep(_UPKEEP_SECONDS)
-            self._is_upkeep = True
+            await self._clock.sleep(_RESYNC_INTERVAL)
+            self._needs_resync = True
             self.refresh()
 
-    async def _keep(self) -> None:
-        """Wait until this node is in the ingress network, then keep its rules until it is not."""
-        rules = ManagedTable(ruleset.NAME)
+    async def _maintain(self) -> None:
+        """Keep the rules installed whenever this node is attached to the ingress network."""
+        table = ManagedTable(ruleset.NAME)
         try:
             while True:
-                place = await self._place()
-                if place is None:
-                    await self._leave(rules)
-                    await self._wait_place()
+                attachment = await self._find_attachment()
+                if attachment is None:
+                    await self._uninstall(table)
+                    await self._wait_attachment()
                 else:
-                    await self._keep_at(place, rules)
+                    await self._run_attached(attachment, table)
         finally:
-            rules.close()
+            table.close()
 
-    async def _place(self) -> Attachment | None:
-        me = plan.list_peers(self._discovery).get(self._node_id)
-        if me is None:
+    async def _find_attachment(self) -> Attachment | None:
+        node = plan.list_peers(self._discovery).get(self._node_id)
+        if node is None:
             return None
         self._addresses = await routes.read_addresses()
-        return plan.find_attachment(me, self._addresses)
+        return plan.find_attachment(node, self._addresses)
 
-    async def _wait_place(self) -> None:
-        """Its devices are made at the same time as we hear of them."""
+    async def _wait_attachment(self) -> None:
+        """Wait for a change. Poll if the overlay driver is about to create the ingress bridge."""
         is_member = self._node_id in plan.list_peers(self._discovery)
         if is_member and plan.is_used(self._discovery):
-            await self._clock.sleep(_DEVICE_SECONDS)
+            await self._clock.sleep(_DEVICE_POLL_INTERVAL)
         else:
-            await self._news.wait()
-            self._news.clear()
+            await self._wakeup.wait()
+            self._wakeup.clear()
 
-    async def _leave(self, rules: ManagedTable) -> None:
-        if self._stands:
+    async def _uninstall(self, table: ManagedTable) -> None:
+        if self._is_installed:
             await routes.remove()
-            await rules.remove()
-            self._there, self._stands = (), False
-        self._finish(self._wanted)
+            await table.remove()
+            self._ports, self._is_installed = (), False
+        self._mark_applied(self._requested_generation)
 
-    async def _keep_at(self, place: Attachment, rules: ManagedTable) -> None:
+    async def _run_attached(self, attachment: Attachment, table: ManagedTable) -> None:
         try:
-            await self._keep_together(place, rules)
+            await self._reconcile_loop(attachment, table)
         except BaseExceptionGroup as failures:
-            if place == await self._place():
+            if attachment == await self._find_attachment():
                 raise first_error(failures) from None
-            # Its devices went while they were used, as they do after the last service.
+            # The bridge was removed while in use, which is normal after the last service goes.
 
-    async def _keep_together(self, place: Attachment, rules: ManagedTable) -> None:
+    async def _reconcile_loop(self, attachment: Attachment, table: ManagedTable) -> None:
         async with asyncio.TaskGroup() as group:
-            watching = [
-                group.create_task(self._watch_nodes(place)),
-                group.create_task(self._watch_rules(rules)),
+            watchers = [
+                group.create_task(self._watch_nodes(attachment)),
+                group.create_task(self._watch_rules(table)),
             ]
-            while not self._is_upkeep or place == await self._place():
-                wanted = self._wanted
-                self._news.clear()
-                await self._set(place, rules)
-                self._finish(wanted)
-                await wait_event(self._news, self._clock, _DEAF_SECONDS if self._deaf else None)
-            for one in watching:
-                one.cancel()
+            while not self._needs_resync or attachment == await self._find_attachment():
+                generation = self._requested_generation
+                self._wakeup.clear()
+                await self._reconcile(attachment, table)
+                self._mark_applied(generation)
+                await wait_event(
+                    self._wakeup, self._clock, _READINESS_POLL_INTERVAL if self._unready else None
+                )
+            for watcher in watchers:
+                watcher.cancel()
 
-    def _finish(self, wanted: int) -> None:
-        self._done = max(self._done, wanted)
-        self._turn.set()
-        self._turn = asyncio.Event()
+    def _mark_applied(self, generation: int) -> None:
+        self._applied_generation = max(self._applied_generation, generation)
+        self._applied.set()
+        self._applied = asyncio.Event()
 
-    async def _set(self, place: Attachment, rules: ManagedTable) -> None:
-        found = plan.list_published_ports(self._discovery, self._here())
-        everybody = plan.list_peers(self._discovery)
-        others = (peer for node_id, peer in everybody.items() if node_id != self._node_id)
-        peers = tuple(sorted(others, key=lambda one: one.address))
-        elsewhere = plan.forwarding_targets(found)
-        self._asked = tuple(peer for peer in peers if peer.address in elsewhere)
-        entrances = plan.exclude_unreachable(found, self._silent)
-        names = {one.key: one.service for one in entrances}
-        if self._is_upkeep or names.keys() - {one.key for one in self._there}:
-            self._taken = await asyncio.to_thread(self._neighbours.scan, names, self._roots())
-        wanted = Plan(
-            attachment=place,
-            peers=peers,
-            ports=entrances,
-            conflicts=self._taken,
-        )
-        if peers != self._peers or self._is_upkeep:
-            await routes.install(wanted)
-            self._peers = peers
-        self._is_upkeep = False
-        rules.read_events()
-        if rules.modified_by:
-            log.warning(
-                "published ports were taken out of the kernel: putting them back",
-                extra=fields(by=rules.modified_by),
+    async def _reconcile(self, attachment: Attachment, table: ManagedTable) -> None:
+        published = plan.list_published_ports(self._discovery, self._local_state())
+        all_peers = plan.list_peers(self._discovery)
+        others = (peer for node_id, peer in all_peers.items() if node_id != self._node_id)
+        peers = tuple(sorted(others, key=lambda peer: peer.address))
+        targets = plan.forwarding_targets(published)
+        self._probe_targets = tuple(peer for peer in peers if peer.address in targets)
+        ports = plan.exclude_unreachable(published, self._unreachable)
+        names = {port.key: port.service for port in ports}
+        if self._needs_resync or names.keys() - {port.key for port in self._ports}:
+            self._conflicts = await asyncio.to_thread(
+                self._conflict_detector.scan, names, self._services_by_pid()
             )
-        await rules.apply(ruleset.build_table(wanted))
-        self.unavailable_reason, self._stands = "", True
-        before, self._there = self._there, entrances
-        await asyncio.to_thread(_forget, before, entrances, self._newly_dead(peers))
+        desired = Plan(
+            attachment=attachment,
+            peers=peers,
+            ports=ports,
+            conflicts=self._conflicts,
+        )
+        if peers != self._peers or self._needs_resync:
+            await routes.install(desired)
+            self._peers = peers
+        self._needs_resync = False
+        table.read_events()
+        if table.modified_by:
+            log.warning(
+                "routing mesh rules were modified by another program; restoring them",
+                extra=fields(by=table.modified_by),
+            )
+        await table.apply(ruleset.build_table(desired))
+        self.unavailable_reason, self._is_installed = "", True
+        old_ports, self._ports = self._ports, ports
+        await asyncio.to_thread(_flush_conntrack, old_ports, ports, self._find_newly_dead(peers))
 
-    def _here(self) -> LocalState:
+    def _local_state(self) -> LocalState:
         tasks = list(self._tasks())
-        here = {task.id for task, _ in tasks}
-        self._closing &= here | self._discovery.tasks.keys()
+        local_ids = {task.id for task, _ in tasks}
+        self._draining &= local_ids | self._discovery.tasks.keys()
         ended = {task.id for task, status in tasks if task_steps.is_terminal(status.state)}
         # A task that is still desired may be restarted under the same ID.
-        self._closing -= {task.id for task, _ in tasks if task.id in ended and is_wanted_job(task)}
+        self._draining -= {task.id for task, _ in tasks if task.id in ended and is_wanted_job(task)}
         processes = {task.id for task, _ in tasks if engine_of(task) is EngineKind.SUPERVISOR}
         running = ((task.id, status.container.pid) for task, status in tasks)
-        self._deaf = self._hearing.unready_ports(
+        self._unready = self._readiness.unready_ports(
             running, plan.tcp_ports(self._discovery, self._node_id)
         )
-        closed = frozenset(ended | self._closing)
-        return LocalState(self._node_id, frozenset(processes), closed, self._deaf, self._addresses)
+        closed = frozenset(ended | self._draining)
+        return LocalState(
+            self._node_id, frozenset(processes), closed, self._unready, self._addresses
+        )
 
     def _processes(self) -> Iterable[tuple[api.Task, int]]:
         return ((task, status.container.pid) for task, status in self._tasks())
 
-    def _roots(self) -> dict[int, str]:
-        """The first process of each task, and its service."""
+    def _services_by_pid(self) -> dict[int, str]:
+        """Map the main PID of each local task to the name of its service."""
         return {pid: task.service_annotations.name for task, pid in self._processes() if pid}
 
-    def _newly_dead(self, peers: Iterable[Peer]) -> list[str]:
-        """Silent, and no manager expects anything of them any more."""
+    def _find_newly_dead(self, peers: Iterable[Peer]) -> list[str]:
+        """Return, once each, the unreachable nodes for which the managers list no more tasks."""
         network = plan.ingress_id(self._discovery)
         addresses = {
             node.id: node.addresses.get(network) for node in self._discovery.nodes.values()
         }
         alive = {addresses.get(task.node_id) for task in self._discovery.tasks.values()}
-        dead = {peer.address for peer in peers if peer.address in self._silent - alive}
-        new = dead - self._buried
-        self._buried = dead
+        dead = {peer.address for peer in peers if peer.address in self._unreachable - alive}
+        new = dead - self._dead_nodes
+        self._dead_nodes = dead
         return sorted(new)
 
-    async def _watch_nodes(self, place: Attachment) -> None:
-        def changed(silent: frozenset[str]) -> None:
-            for address in silent - self._silent:
+    async def _watch_nodes(self, attachment: Attachment) -> None:
+        def on_change(unreachable: frozenset[str]) -> None:
+            for address in unreachable - self._unreachable:
                 log.warning(
-                    "a node is silent: others get its connections", extra=fields(address=address)
+                    "node is unreachable; routing its connections to other nodes",
+                    extra=fields(address=address),
                 )
-            for address in self._silent - silent:
-                log.info("a node answers again", extra=fields(address=address))
-            self._silent = silent
+            for address in self._unreachable - unreachable:
+                log.info("node is reachable again", extra=fields(address=address))
+            self._unreachable = unreachable
             self.refresh()
 
-        await liveness.watch(place.device, place.node, lambda: self._asked, changed, self._clock)
+        await liveness.watch(
+            attachment.device, attachment.node, lambda: self._probe_targets, on_change, self._clock
+        )
 
-    async def _watch_rules(self, rules: ManagedTable) -> None:
+    async def _watch_rules(self, table: ManagedTable) -> None:
         while True:
-            await rules.wait_modified()
+            await table.wait_modified()
             self.refresh()
-            await self._clock.sleep(_FIRST_RETRY_SECONDS)  # two that undo each other's work
+            await self._clock.sleep(_RESTORE_INTERVAL)  # in case the other program keeps reverting
 
 
 def _ingress_address(task: api.Task) -> str:
-    """Where connections to its published ports reach it; empty for one that has none."""
-    own = (one for one in task.networks if networks.is_ingress(one.network) and one.addresses)
-    return next((one.addresses[0].partition("/")[0] for one in own), "")
+    """Return the task's address on the ingress network, or "" if it has none."""
+    attachments = (
+        attachment
+        for attachment in task.networks
+        if networks.is_ingress(attachment.network) and attachment.addresses
+    )
+    return next((attachment.addresses[0].partition("/")[0] for attachment in attachments), "")
 
 
-def _forget(
+def _flush_conntrack(
     old: Iterable[PublishedPort], new: Iterable[PublishedPort], dead: Iterable[str]
 ) -> None:
-    """Have the kernel ask the new rules about what waits, or goes, where nobody takes it."""
-    places = plan.removed_backends(old, new)
-    places |= {Backend("tcp", node=address, is_dead=True) for address in dead}
-    if places:
-        conntrack.delete_stale(places)
-    known = {one.key for one in old}
-    opened = [one.port for one in new if one.protocol == "udp" and one.key not in known]
+    """Delete stale conntrack entries, so that the new rules apply to those flows."""
+    removed = plan.removed_backends(old, new)
+    removed |= {Backend("tcp", node=address, is_dead=True) for address in dead}
+    if removed:
+        conntrack.delete_stale(removed)
+    old_keys = {published.key for published in old}
+    opened = [
+        published.port
+        for published in new
+        if published.protocol == "udp" and published.key not in old_keys
+    ]
     if opened:
         conntrack.delete_untranslated("udp", opened)

@@ -1,4 +1,4 @@
-"""Where each published port leads on this node (pure): its own tasks first, else other nodes."""
+"""Choose the backends of each published port: local tasks if there are any, else other nodes."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
@@ -17,13 +17,13 @@ _PROTOCOLS: Final = {number: name.lower() for name, number in api.PortConfig.Pro
 
 
 def node_number(address: str) -> int:
-    """Says which node has that ingress address, on every node and for as long as it has it."""
+    """Derive a node's number from its ingress address. All nodes compute the same number."""
     return int(IPv4Address(address)) & 0xFFFF
 
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """A node in the ingress network: where it is reached, and its address in that network."""
+    """A node on the ingress network, with its host address and its ingress address."""
 
     host: str
     address: str
@@ -35,19 +35,19 @@ class Peer:
 
 @dataclass(frozen=True, slots=True)
 class PublishedPort:
-    """One published port on this node, and who takes its connections."""
+    """A published port and its backends."""
 
     protocol: str
     port: int
     service: str
     local_tasks: tuple[tuple[str, int], ...] = ()
-    """The addresses and ports of this node's tasks. If there are any, nobody else is asked."""
+    """The address and port of each local task. If there are any, remote nodes are not used."""
     remote_nodes: tuple[tuple[str, int], ...] = ()
-    """The addresses of nodes with tasks, and how many each has."""
+    """The ingress address and task count of each other node that runs the service."""
     is_process: bool = False
-    """This node's tasks are host processes."""
+    """Whether the local tasks are host processes."""
     listen: tuple[str, ...] | None = None
-    """The addresses of this node at which it is open; None for all."""
+    """The local addresses on which the port is open, or None for all addresses."""
 
     @property
     def key(self) -> tuple[str, int]:
@@ -56,7 +56,7 @@ class PublishedPort:
 
 @dataclass(frozen=True, slots=True)
 class Attachment:
-    """Where this node is in the ingress network."""
+    """This node's bridge and addresses on the ingress network."""
 
     device: str
     node: Peer
@@ -64,57 +64,61 @@ class Attachment:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """All that the rules of this node are made of."""
+    """The input from which this node's rules and routes are generated."""
 
     attachment: Attachment
     peers: tuple[Peer, ...] = ()
     ports: tuple[PublishedPort, ...] = ()
     conflicts: frozenset[tuple[str, str, int]] = field(default_factory=frozenset)
-    """Address, protocol and port of other programs here; 0.0.0.0 is every address."""
+    """The address, protocol and port of other programs' listeners. 0.0.0.0 is any address."""
 
 
 @dataclass(frozen=True, slots=True)
 class LocalState:
-    """What only this node knows, and earlier than any manager."""
+    """State that this node knows before the managers do."""
 
     node_id: str
     processes: AbstractSet[str] = frozenset()
-    """The ids of its tasks that are host processes."""
+    """The IDs of the tasks that are host processes."""
     closed: AbstractSet[str] = frozenset()
-    """… of those that take no new connections: they have ended, or are about to."""
+    """The IDs of the tasks that have exited or are draining."""
     unready: AbstractSet[tuple[str, int]] = frozenset()
-    """… and ports at which they do not listen yet, by TCP."""
+    """The task ID and TCP port of each listener that is not open yet."""
     addresses: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    """Its own, by interface."""
+    """The host's addresses by interface."""
 
 
 @dataclass(frozen=True, slots=True)
 class Backend:
-    """Where new connections of a protocol are not led any more; without a port: all of it."""
+    """A destination of forwarded connections: a local task or another node. Port 0 is any port."""
 
     protocol: str
     address: str = ""
-    """Of a task here; empty for one that is asked at any address of its host."""
+    """The address of a local task, or empty if the task is reached at any host address."""
     port: int = 0
     node: str = ""
-    """Or the ingress address of another node, which has the port itself."""
+    """The ingress address of a remote node."""
     is_dead: bool = False
-    """Nothing there will answer again: open connections are lost too."""
+    """Whether the backend is permanently gone, so that established connections are lost too."""
 
 
 def ingress_id(discovery: Discovery) -> str:
-    """The ingress network, where our own nodes carry one; else empty."""
-    return next((one.id for one in discovery.networks.values() if one.ingress), "")
+    """Return the ID of the ingress network, or "" if swarmd does not manage one."""
+    return next((network.id for network in discovery.networks.values() if network.ingress), "")
 
 
 def is_used(discovery: Discovery) -> bool:
-    """Whether a service publishes a port by it: only then it has devices."""
+    """Return whether any service uses the ingress network. Its devices exist only if one does."""
     network = ingress_id(discovery)
-    return any(one.id == network for each in discovery.services.values() for one in each.networks)
+    return any(
+        attachment.id == network
+        for service in discovery.services.values()
+        for attachment in service.networks
+    )
 
 
 def list_peers(discovery: Discovery) -> dict[str, Peer]:
-    """The nodes in the ingress network, this one too, by id."""
+    """Return the nodes on the ingress network by ID, including this node."""
     network = ingress_id(discovery)
     return {
         node.id: Peer(node.host, node.addresses[network])
@@ -123,80 +127,83 @@ def list_peers(discovery: Discovery) -> dict[str, Peer]:
     }
 
 
-def find_attachment(me: Peer, addresses: Mapping[str, Sequence[str]]) -> Attachment | None:
-    """`addresses` are this host's, by interface; None until it has the one of the network.
+def find_attachment(node: Peer, addresses: Mapping[str, Sequence[str]]) -> Attachment | None:
+    """Find the interface that has the node's ingress address, or return None if none has it yet.
 
-    Others may reach it at an address that it has not itself: then it sends from another one.
+    `addresses` lists the host's addresses by interface. If the node's advertised address is not
+    among them, as behind NAT, a local address is used as the source address instead.
     """
-    device = next((name for name, own in addresses.items() if me.address in own), "")
+    device = next((name for name, assigned in addresses.items() if node.address in assigned), "")
     if not device:
         return None
-    outside = [
+    external = [
         address
-        for name, own in addresses.items()
+        for name, assigned in addresses.items()
         if not name.startswith(("sw", "lo", "docker"))
-        for address in own
+        for address in assigned
     ]
-    if me.host in outside:
-        return Attachment(device, me)
-    return Attachment(device, replace(me, host=outside[0] if outside else me.address))
+    if node.host in external:
+        return Attachment(device, node)
+    return Attachment(device, replace(node, host=external[0] if external else node.address))
 
 
-def list_published_ports(discovery: Discovery, here: LocalState) -> tuple[PublishedPort, ...]:
-    """Every published port that leads somewhere. The rest is refused, as if nobody listened."""
+def list_published_ports(discovery: Discovery, local: LocalState) -> tuple[PublishedPort, ...]:
+    """Return the published ports that have a backend. Connections to the others are refused."""
     network = ingress_id(discovery)
     nodes = {node_id: peer.address for node_id, peer in list_peers(discovery).items()}
-    found = (
-        _entrance(service, port, discovery.service_tasks(service.id), nodes, network, here)
+    ports = (
+        _plan_port(service, port, discovery.service_tasks(service.id), nodes, network, local)
         for service in discovery.services.values()
-        if any(one.id == network for one in service.networks)
+        if any(attachment.id == network for attachment in service.networks)
         for port in service.ports
         if port.publish_mode == INGRESS and port.published_port
     )
-    kept = (one for one in found if one.local_tasks or one.remote_nodes)
-    return tuple(sorted(kept, key=lambda one: one.key))
+    served = (published for published in ports if published.local_tasks or published.remote_nodes)
+    return tuple(sorted(served, key=lambda published: published.key))
 
 
-def _entrance(  # noqa: PLR0917  one question
+def _plan_port(  # noqa: PLR0917
     service: FoundService,
     port: api.PortConfig,
     tasks: Iterable[FoundTask],
     nodes: Mapping[str, str],
     network: str,
-    here: LocalState,
+    local: LocalState,
 ) -> PublishedPort:
-    where = listening.bind_address(service.listen, port)
-    reached = [task for task in tasks if network in task.addresses and task.id not in here.closed]
-    deaf = here.unready if port.protocol == api.PortConfig.TCP else frozenset()
-    own = [
+    bind_address = listening.bind_address(service.listen, port)
+    eligible = [task for task in tasks if network in task.addresses and task.id not in local.closed]
+    unready = local.unready if port.protocol == api.PortConfig.TCP else frozenset()
+    local_tasks = [
         task
-        for task in reached
-        if task.node_id == here.node_id and (task.id, _own_port(task, port)) not in deaf
+        for task in eligible
+        if task.node_id == local.node_id and (task.id, _listen_port(task, port)) not in unready
     ]
-    elsewhere = Counter(
+    tasks_per_node = Counter(
         nodes[task.node_id]
-        for task in reached
-        if task.node_id != here.node_id and task.node_id in nodes
+        for task in eligible
+        if task.node_id != local.node_id and task.node_id in nodes
     )
     return PublishedPort(
         protocol=_PROTOCOLS[port.protocol],
         port=port.published_port,
         service=service.name,
-        local_tasks=tuple((task.addresses[network], _own_port(task, port)) for task in own),
-        remote_nodes=tuple(sorted(elsewhere.items())),
-        is_process=any(task.id in here.processes for task in own),
-        listen=tuple(listening.addresses(where, here.addresses)) if where else None,
+        local_tasks=tuple(
+            (task.addresses[network], _listen_port(task, port)) for task in local_tasks
+        ),
+        remote_nodes=tuple(sorted(tasks_per_node.items())),
+        is_process=any(task.id in local.processes for task in local_tasks),
+        listen=tuple(listening.addresses(bind_address, local.addresses)) if bind_address else None,
     )
 
 
-def _own_port(task: FoundTask, port: api.PortConfig) -> int:
-    """On which the task listens: its node may have chosen another one than the service's."""
+def _listen_port(task: FoundTask, port: api.PortConfig) -> int:
+    """Return the port that a task listens on, which its node may have assigned dynamically."""
     return task.chosen_ports.get(port.target_port, port.target_port)
 
 
 def tcp_ports(discovery: Discovery, node_id: str) -> dict[str, set[int]]:
-    """On which ports the tasks of that node are to listen, by task."""
-    found: dict[str, set[int]] = {}
+    """Return the TCP ports that the tasks of a node are expected to listen on, by task ID."""
+    ports: dict[str, set[int]] = {}
     for service in discovery.services.values():
         targets = {
             port.target_port
@@ -205,45 +212,56 @@ def tcp_ports(discovery: Discovery, node_id: str) -> dict[str, set[int]]:
         }
         for task in discovery.service_tasks(service.id) if targets else ():
             if task.node_id == node_id:
-                found[task.id] = {task.chosen_ports.get(port, port) for port in targets}
-    return found
+                ports[task.id] = {task.chosen_ports.get(port, port) for port in targets}
+    return ports
 
 
-def forwarding_targets(found: Iterable[PublishedPort]) -> frozenset[str]:
-    """The addresses of the nodes that this one leads connections to."""
+def forwarding_targets(ports: Iterable[PublishedPort]) -> frozenset[str]:
+    """Return the ingress addresses of the nodes that this node forwards connections to."""
     return frozenset(
-        address for one in found if not one.local_tasks for address, _ in one.remote_nodes
+        address
+        for published in ports
+        if not published.local_tasks
+        for address, _ in published.remote_nodes
     )
 
 
 def exclude_unreachable(
-    found: Iterable[PublishedPort], silent: AbstractSet[str]
+    ports: Iterable[PublishedPort], unreachable: AbstractSet[str]
 ) -> tuple[PublishedPort, ...]:
-    """Without the nodes that are silent, except where none is left: perhaps it is our own fault."""
-    kept = []
-    for one in found:
-        others = tuple(other for other in one.remote_nodes if other[0] not in silent)
-        kept.append(replace(one, remote_nodes=others or one.remote_nodes))
-    return tuple(kept)
+    """Remove unreachable nodes from each port's backends.
+
+    If that would remove all of them, they are kept, because the fault may be on this node.
+    """
+    result = []
+    for published in ports:
+        reachable = tuple(node for node in published.remote_nodes if node[0] not in unreachable)
+        result.append(replace(published, remote_nodes=reachable or published.remote_nodes))
+    return tuple(result)
 
 
 def removed_backends(
     old: Iterable[PublishedPort], new: Iterable[PublishedPort]
 ) -> frozenset[Backend]:
-    """Where connections were led before, and are not now."""
-    return _places(old) - _places(new)
+    """Return the backends that are in `old` but not in `new`."""
+    return _backends(old) - _backends(new)
 
 
-def _places(found: Iterable[PublishedPort]) -> frozenset[Backend]:
-    places = set()
-    for one in found:
-        if not one.local_tasks:
-            places |= {
-                Backend(one.protocol, port=one.port, node=address)
-                for address, _ in one.remote_nodes
+def _backends(ports: Iterable[PublishedPort]) -> frozenset[Backend]:
+    backends = set()
+    for published in ports:
+        if not published.local_tasks:
+            backends |= {
+                Backend(published.protocol, port=published.port, node=address)
+                for address, _ in published.remote_nodes
             }
-        elif one.is_process and one.protocol == "udp":  # it is asked at any address of its host
-            places |= {Backend(one.protocol, port=port) for _, port in one.local_tasks}
+        elif published.is_process and published.protocol == "udp":  # reached at any host address
+            backends |= {
+                Backend(published.protocol, port=port) for _, port in published.local_tasks
+            }
         else:
-            places |= {Backend(one.protocol, address, port) for address, port in one.local_tasks}
-    return frozenset(places)
+            backends |= {
+                Backend(published.protocol, address, port)
+                for address, port in published.local_tasks
+            }
+    return frozenset(backends)

@@ -1,4 +1,4 @@
-"""Published ports that another program of this host has: left to it on this node, and named."""
+"""Detect published ports that another program is using. The routing mesh skips those ports."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -16,60 +16,68 @@ Conflicts = frozenset[tuple[str, str, int]]
 
 
 class ConflictDetector:
-    """Who else listens here. What is known of a socket stays true for as long as it is there."""
+    """A scanner for port conflicts that caches the owner of each socket while it is open."""
 
     def __init__(self) -> None:
         self._owners: dict[str, Owner | None] = {}
-        self._said: dict[tuple[str, int], str] = {}
+        self._reported: dict[tuple[str, int], str] = {}
 
     @property
     def summary(self) -> str:
         return ", ".join(
-            f"{port}/{protocol}: {who}" for (protocol, port), who in self._said.items()
+            f"{port}/{protocol}: {program}" for (protocol, port), program in self._reported.items()
         )
 
     def scan(self, published: Mapping[tuple[str, int], str], tasks: Mapping[int, str]) -> Conflicts:
-        """Address, protocol and port of each. `published` and `tasks` name services.
+        """Return the address, protocol and port of each conflicting listener.
 
-        A task that listens on the port that its own service publishes is no other program.
+        `published` maps ports, and `tasks` maps PIDs, to service names. A task that listens on a
+        port that its own service publishes is not a conflict.
         """
-        found = [one for one in _listening(published) if (one.protocol, one.port) in published]
-        new = {one.inode for one in found} - self._owners.keys()
-        self._owners = {one.inode: self._owners.get(one.inode) for one in found}
+        listeners = [
+            listener
+            for listener in _list_all_listeners(published)
+            if (listener.protocol, listener.port) in published
+        ]
+        new = {listener.inode for listener in listeners} - self._owners.keys()
+        self._owners = {listener.inode: self._owners.get(listener.inode) for listener in listeners}
         self._owners |= find_owners(new)
-        others = {
-            one: owner
-            for one in found
-            if (owner := self._owners[one.inode]) is None
-            or find_service(owner.pid, tasks) != published[one.protocol, one.port]
+        conflicts = {
+            listener: owner
+            for listener in listeners
+            if (owner := self._owners[listener.inode]) is None
+            or find_service(owner.pid, tasks) != published[listener.protocol, listener.port]
         }
-        self._say(
+        self._log_changes(
             {
-                (one.protocol, one.port): str(owner or "another program")
-                for one, owner in others.items()
+                (listener.protocol, listener.port): str(owner or "another program")
+                for listener, owner in conflicts.items()
             },
             published,
         )
-        return frozenset((one.address, one.protocol, one.port) for one in others)
+        return frozenset(
+            (listener.address, listener.protocol, listener.port) for listener in conflicts
+        )
 
-    def _say(
-        self, now: dict[tuple[str, int], str], published: Mapping[tuple[str, int], str]
+    def _log_changes(
+        self, current: dict[tuple[str, int], str], published: Mapping[tuple[str, int], str]
     ) -> None:
-        for (protocol, port), who in now.items() - self._said.items():
-            about = fields(
-                port=f"{port}/{protocol}", service=published[protocol, port], program=who
+        for (protocol, port), program in current.items() - self._reported.items():
+            details = fields(
+                port=f"{port}/{protocol}", service=published[protocol, port], program=program
             )
             log.warning(
-                "a published port is another program's on this node: left to it", extra=about
+                "published port is in use by another program; skipping it on this node",
+                extra=details,
             )
-        for protocol, port in self._said.keys() - now.keys():
+        for protocol, port in self._reported.keys() - current.keys():
             log.info(
-                "a published port is free again on this node",
+                "published port is available again on this node",
                 extra=fields(port=f"{port}/{protocol}"),
             )
-        self._said = now
+        self._reported = current
 
 
-def _listening(published: Iterable[tuple[str, int]]) -> Iterator[Listener]:
+def _list_all_listeners(published: Iterable[tuple[str, int]]) -> Iterator[Listener]:
     for protocol in {protocol for protocol, _ in published}:
         yield from list_listeners(protocol)

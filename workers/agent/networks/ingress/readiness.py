@@ -1,7 +1,7 @@
-"""On which ports the tasks of this node do not listen yet: a program runs before it opens them.
+"""Track the ports that local tasks have not started listening on yet.
 
-Until it does, others take those connections. One that is never seen to listen gets them in the end:
-it may do so in a place of its own, where nobody sees it.
+Until a task opens a port, its connections go to other tasks. After a timeout the task receives them
+anyway, because it may be listening in a namespace that is not visible from here.
 """
 
 from collections.abc import Iterable, Mapping
@@ -10,37 +10,42 @@ from typing import Final
 from swarmd.clock import Clock
 from workers.agent.networks.ingress.listeners import list_listeners
 
-_LONGEST_SECONDS: Final = 30.0
+_TIMEOUT: Final = 30.0
 
 TaskPort = tuple[str, int]
-"""A task, and a port of its."""
+"""A task ID and a port number."""
 
 
 class ReadinessTracker:
-    """Remembers who was heard, and since when the others are waited for."""
+    """The readiness of each local task's ports."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._since: dict[TaskPort, float] = {}
+        self._first_seen: dict[TaskPort, float] = {}
 
     def unready_ports(
         self, tasks: Iterable[tuple[str, int]], ports: Mapping[str, set[int]]
     ) -> set[TaskPort]:
-        """`tasks` by id and process; `ports` are those that each is to listen on, by TCP."""
+        """Return the ports that are not open yet.
+
+        `tasks` contains (task ID, PID) pairs, and `ports` maps task IDs to their expected TCP
+        ports.
+        """
         now = self._clock.monotonic()
-        found: set[TaskPort] = set()
-        since: dict[TaskPort, float] = {}
+        unready: set[TaskPort] = set()
+        first_seen: dict[TaskPort, float] = {}
         for task_id, pid in tasks:
-            own = ((task_id, port) for port in ports.get(task_id, ()) if pid)
-            begun = {one: self._since.get(one, now) for one in own}
-            waited = {one for one, begin in begun.items() if now - begin < _LONGEST_SECONDS}
-            there = _open(pid) if waited else frozenset()
-            heard = {one for one in waited if one[1] in there}
-            found |= waited - heard
-            since |= begun | dict.fromkeys(heard, -_LONGEST_SECONDS)  # never asked again
-        self._since = since
-        return found
+            expected = ((task_id, port) for port in ports.get(task_id, ()) if pid)
+            starts = {key: self._first_seen.get(key, now) for key in expected}
+            pending = {key for key, start in starts.items() if now - start < _TIMEOUT}
+            listening = _listening_ports(pid) if pending else frozenset()
+            ready = {key for key in pending if key[1] in listening}
+            unready |= pending - ready
+            # Mark ready ports as timed out, so that they are not checked again.
+            first_seen |= starts | dict.fromkeys(ready, -_TIMEOUT)
+        self._first_seen = first_seen
+        return unready
 
 
-def _open(pid: int) -> frozenset[int]:
-    return frozenset(one.port for one in list_listeners("tcp", str(pid)))
+def _listening_ports(pid: int) -> frozenset[int]:
+    return frozenset(listener.port for listener in list_listeners("tcp", str(pid)))

@@ -1,7 +1,7 @@
-"""What the rules need around them: ways back to other nodes, and a kernel that passes packets on.
+"""Policy routing and sysctls for the routing mesh.
 
-Each node in the ingress network has a mark, a route of its own, and a rule that leads packets with
-that mark to the route. All are found again by their mark, so nothing has to be remembered.
+Each node on the ingress network has a firewall mark, a routing table, and a rule that selects that
+table for packets with the mark. They can all be identified by the mark, so no state is stored.
 """
 
 import contextlib
@@ -10,88 +10,92 @@ from pathlib import Path
 from typing import Any, Final
 
 from swarmd.logs import fields, get_logger
+from swarmd.system.commands import CommandError, run_async, run_json
 from workers.agent.networks.ingress import tables
 from workers.agent.networks.ingress.plan import Plan
-from workers.agent.networks.ingress.programs import CommandError, ask, run
 from workers.agent.networks.ingress.ruleset import FORWARD_ADDRESS, MARK, MARK_MASK, NAME, mark
 
 log = get_logger(__name__)
-_SETTINGS: Final = Path("/proc/sys/net/ipv4")
-_ON_DEVICE: Final = {
-    "rp_filter": "2",  # clients of other nodes come in here, though the way to them is another
-    "route_localnet": "1",  # for who asks at localhost; `early` in the rules keeps others out
+_SYSCTL_DIR: Final = Path("/proc/sys/net/ipv4")
+_BRIDGE_SYSCTLS: Final = {
+    "rp_filter": "2",  # forwarded packets arrive here, but the route to their client does not
+    "route_localnet": "1",  # for localhost clients; the `early` chain drops external packets
 }
 
 
 async def read_addresses() -> dict[str, list[str]]:
-    """This host's IPv4 addresses, by interface."""
+    """Return the host's IPv4 addresses by interface."""
     return {
-        link["ifname"]: [one["local"] for one in link.get("addr_info", ())]
-        for link in await ask("ip", "-4", "-j", "address", "show")
+        link["ifname"]: [address["local"] for address in link.get("addr_info", ())]
+        for link in await run_json("ip", "-4", "-j", "address", "show")
     }
 
 
 def build_commands(plan: Plan, rules: Iterable[Mapping[str, Any]]) -> list[str]:
-    """What `ip` has to do so that there is a way back to each node (pure)."""
-    ways = {mark(peer): peer for peer in plan.peers}
-    there = parse_marks(rules)
+    """Return the `ip -batch` commands that create a route to each peer."""
+    peers_by_mark = {mark(peer): peer for peer in plan.peers}
+    existing = parse_marks(rules)
     return [
-        f"route replace {FORWARD_ADDRESS} dev {plan.attachment.device}",  # so its answers are not strange here
+        # This route lets replies from that address pass the reverse path filter.
+        f"route replace {FORWARD_ADDRESS} dev {plan.attachment.device}",
         *(
             f"route replace default via {peer.address} dev {plan.attachment.device} table {number}"
-            for number, peer in ways.items()
+            for number, peer in peers_by_mark.items()
         ),
-        *(f"rule add fwmark {number:#x} lookup {number}" for number in sorted(set(ways) - there)),
+        *(
+            f"rule add fwmark {number:#x} lookup {number}"
+            for number in sorted(set(peers_by_mark) - existing)
+        ),
     ]
 
 
 def parse_marks(rules: Iterable[Mapping[str, Any]]) -> set[int]:
-    """Those of ours, in what `ip` says of all rules."""
+    """Return swarmd's firewall marks from the output of `ip -json rule show`."""
     numbers = {int(rule.get("fwmark", "0"), 16) for rule in rules}
     return {number for number in numbers if number & MARK_MASK == MARK}
 
 
 async def install(plan: Plan) -> None:
-    """Make it so; raises ProgramError."""
-    for name, value in _ON_DEVICE.items():
-        _set(f"conf/{plan.attachment.device}/{name}", value)
-    rules = await ask("ip", "-4", "-j", "rule", "show")
-    await run("ip", "-4", "-batch", "-", text=_lines(build_commands(plan, rules)))
-    await _remove(parse_marks(rules) - {mark(peer) for peer in plan.peers})
-    await _turn_back(plan.attachment.device)
+    """Install the routes and sysctls for a plan. Raises CommandError."""
+    for name, value in _BRIDGE_SYSCTLS.items():
+        _set_sysctl(f"conf/{plan.attachment.device}/{name}", value)
+    rules = await run_json("ip", "-4", "-j", "rule", "show")
+    await run_async("ip", "-4", "-batch", "-", stdin=_join_lines(build_commands(plan, rules)))
+    await _remove_marks(parse_marks(rules) - {mark(peer) for peer in plan.peers})
+    await _enable_hairpin(plan.attachment.device)
 
 
 async def remove() -> None:
-    """Leave none of the ways, and no rule that leads to them."""
-    with contextlib.suppress(CommandError):  # without it there is none
-        await run("nft", "-f", "-", text=tables.render_delete(NAME))
-    await _remove(parse_marks(await ask("ip", "-4", "-j", "rule", "show")))
+    """Remove the routing mesh's nftables table, routing rules and routes."""
+    with contextlib.suppress(CommandError):  # if nft is missing, so is the table
+        await run_async("nft", "-f", "-", stdin=tables.render_delete(NAME))
+    await _remove_marks(parse_marks(await run_json("ip", "-4", "-j", "rule", "show")))
 
 
-async def _remove(numbers: Iterable[int]) -> None:
+async def _remove_marks(numbers: Iterable[int]) -> None:
     for number in numbers:
-        await run("ip", "-4", "rule", "del", "fwmark", f"{number:#x}")
-        with contextlib.suppress(CommandError):  # it went with its device
-            await run("ip", "-4", "route", "flush", "table", str(number))
+        await run_async("ip", "-4", "rule", "del", "fwmark", f"{number:#x}")
+        with contextlib.suppress(CommandError):  # the routes were deleted with their device
+            await run_async("ip", "-4", "route", "flush", "table", str(number))
 
 
-def _lines(lines: Iterable[str]) -> str:
+def _join_lines(lines: Iterable[str]) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-async def _turn_back(device: str) -> None:
-    """A container that asks for a service of its own may be led to itself: out where it came in."""
-    ports = await ask("ip", "-j", "link", "show", "master", device, "type", "veth")
+async def _enable_hairpin(device: str) -> None:
+    """Enable hairpin mode, so that a container can reach itself through its published port."""
+    ports = await run_json("ip", "-j", "link", "show", "master", device, "type", "veth")
     lines = [f"link set dev {port['ifname']} hairpin on" for port in ports]
     if lines:
-        with contextlib.suppress(CommandError):  # one has gone with its container
-            await run("bridge", "-force", "-batch", "-", text=_lines(lines))
+        with contextlib.suppress(CommandError):  # a container may have exited in the meantime
+            await run_async("bridge", "-force", "-batch", "-", stdin=_join_lines(lines))
 
 
-def _set(name: str, value: str) -> None:
-    path = _SETTINGS / name
+def _set_sysctl(name: str, value: str) -> None:
+    path = _SYSCTL_DIR / name
     try:
         if path.read_text().strip() != value:
             path.write_text(value)
     except OSError as error:
-        log.warning("cannot change a setting of the kernel", extra=fields(file=path, reason=error))
+        log.warning("failed to set sysctl", extra=fields(file=path, reason=error))

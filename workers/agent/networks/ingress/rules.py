@@ -1,7 +1,7 @@
-"""The table in the kernel: changed as wanted, and put back where somebody else took it away.
+"""Maintain an nftables table and detect changes that other programs make to it.
 
-The kernel tells of each change of nftables and who made it. Firewall tools often begin with
-`flush ruleset`, which takes everybody's.
+Firewall tools often start with `flush ruleset`, which deletes every table. The kernel reports each
+change, and the process that made it, over netlink.
 """
 
 import asyncio
@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from swarmd.clock import wait_readable
+from swarmd.system.commands import CommandError, run_async
 from workers.agent.networks.ingress import tables
 from workers.agent.networks.ingress.netlink import (
     FAMILY_LENGTH,
@@ -19,102 +20,107 @@ from workers.agent.networks.ingress.netlink import (
     parse_attributes,
     parse_messages,
 )
-from workers.agent.networks.ingress.programs import CommandError, run_known
 from workers.agent.networks.ingress.tables import Table
 
 _GROUP: Final = 1 << 6  # NFNLGRP_NFTABLES
 _NFTABLES: Final = 10
-_GENERATION: Final = 15  # comes after all that one transaction changed
+_GENERATION: Final = 15  # NFT_MSG_NEWGEN, the last event of a transaction
 _NAME, _PID, _PROGRAM = 1, 2, 3
-_BUFFER: Final = 1 << 18
-_SEES_ALL_PROCESSES: Final = "4026531836" in str(Path("/proc/self/ns/pid").readlink())
+_BUFFER_BYTES: Final = 1 << 18
+_IN_HOST_PID_NAMESPACE: Final = "4026531836" in str(Path("/proc/self/ns/pid").readlink())
 
 
 class ManagedTable:
-    """One table of ours. `lost` says who changed it since it was last set."""
+    """A table that swarmd owns. `modified_by` names any program that changed it since `apply`."""
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._there: Table | None = None
-        self._changes = _listening()
+        self._installed: Table | None = None
+        self._events = _subscribe()
         self._touched = False
-        self._writing = asyncio.Lock()  # until nft has ended, its changes look like a stranger's
+        self._write_lock = asyncio.Lock()  # events cannot be attributed until nft has exited
         self.modified_by = ""
 
-    async def apply(self, wanted: Table) -> bool:
-        """Make it so, in one step; whether anything had to change. Raises ProgramError."""
+    async def apply(self, desired: Table) -> bool:
+        """Update the table atomically, and return whether it changed. Raises CommandError."""
         self.read_events()
-        there = None if self.modified_by else self._there
-        text = tables.render_replace(wanted) if there is None else tables.render_diff(there, wanted)
-        if text:
-            self._there, self.modified_by = None, ""
+        installed = None if self.modified_by else self._installed
+        script = (
+            tables.render_replace(desired)
+            if installed is None
+            else tables.render_diff(installed, desired)
+        )
+        if script:
+            self._installed, self.modified_by = None, ""
             try:
-                await self._run(text)
+                await self._run_nft(script)
             except CommandError:
-                if there is None:
+                if installed is None:
                     raise
-                await self._run(tables.render_replace(wanted))  # it was not as we knew it
-            self._there = wanted
-        return bool(text)
+                await self._run_nft(tables.render_replace(desired))  # the diff did not apply
+            self._installed = desired
+        return bool(script)
 
     async def remove(self) -> None:
-        await self._run(tables.render_delete(self._name))
-        self._there, self.modified_by = None, ""
+        await self._run_nft(tables.render_delete(self._name))
+        self._installed, self.modified_by = None, ""
 
     async def wait_modified(self) -> None:
-        """Return once somebody else changed the table."""
+        """Wait until another program changes the table."""
         while not self.modified_by:
-            await wait_readable(self._changes.fileno())
-            async with self._writing:
+            await wait_readable(self._events.fileno())
+            async with self._write_lock:
                 self.read_events()
 
     def close(self) -> None:
-        self._changes.close()
+        self._events.close()
 
-    def read_events(self, own: int = 0) -> None:
-        """Read what was told; `own` is the process that changed it for us."""
+    def read_events(self, own_pid: int = 0) -> None:
+        """Process pending events, ignoring those caused by the nft process `own_pid`."""
         try:
-            for program in self._strangers(own):
+            for program in self._external_writers(own_pid):
                 self.modified_by = program
         except OSError as error:
             if error.errno != errno.ENOBUFS:
                 raise
-            self.read_events(own)  # what did fit is still to be read
+            self.read_events(own_pid)  # events that fit in the buffer are still pending
             self._touched = False
-            if not own:
-                self.modified_by = "a program with more changes than could be told"
+            if not own_pid:
+                self.modified_by = "unknown (netlink buffer overflow)"
 
-    async def _run(self, text: str) -> None:
-        async with self._writing:
+    async def _run_nft(self, script: str) -> None:
+        async with self._write_lock:
             self.read_events()
-            self.read_events(await run_known("nft", "-f", "-", text=text))
+            self.read_events((await run_async("nft", "-f", "-", stdin=script)).pid)
 
-    def _strangers(self, own: int) -> Iterator[str]:
-        """Who changed our table, of all transactions that we were told of."""
+    def _external_writers(self, own_pid: int) -> Iterator[str]:
+        """Yield each other program that changed the table, according to the pending events."""
         try:
             while True:
-                for kind, payload in parse_messages(self._changes.recv(_BUFFER)):
-                    found = parse_attributes(payload[FAMILY_LENGTH:])
+                for kind, payload in parse_messages(self._events.recv(_BUFFER_BYTES)):
+                    attributes = parse_attributes(payload[FAMILY_LENGTH:])
                     if kind >> 8 != _NFTABLES:
                         continue
                     if kind & 0xFF != _GENERATION:
-                        self._touched |= found.get(_NAME, b"").rstrip(b"\0") == self._name.encode()
+                        self._touched |= (
+                            attributes.get(_NAME, b"").rstrip(b"\0") == self._name.encode()
+                        )
                         continue
-                    pid = int.from_bytes(found.get(_PID, b""))
+                    pid = int.from_bytes(attributes.get(_PID, b""))
                     touched, self._touched = self._touched, False
-                    program = found.get(_PROGRAM, b"").rstrip(b"\0").decode(errors="replace")
-                    if touched and not _is_own(pid, program, own):
+                    program = attributes.get(_PROGRAM, b"").rstrip(b"\0").decode(errors="replace")
+                    if touched and not _is_own(pid, program, own_pid):
                         yield f"{program} (process {pid})"
         except BlockingIOError:
             return
 
 
-def _is_own(pid: int, program: str, own: int) -> bool:
-    """In a container the kernel knows our processes by other ids than we do."""
-    return bool(own) and (pid == own or (program == "nft" and not _SEES_ALL_PROCESSES))
+def _is_own(pid: int, program: str, own_pid: int) -> bool:
+    """Return whether swarmd made a change. PIDs differ in a container, so any nft counts there."""
+    return bool(own_pid) and (pid == own_pid or (program == "nft" and not _IN_HOST_PID_NAMESPACE))
 
 
-def _listening() -> socket.socket:
+def _subscribe() -> socket.socket:
     link = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETFILTER)
     link.bind((0, _GROUP))
     link.setblocking(False)

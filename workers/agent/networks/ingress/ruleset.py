@@ -1,19 +1,16 @@
-"""A plan to one table of nftables (pure). The way to a task is looked up in it, not searched for.
+"""Generate the nftables table of the routing mesh.
 
-    client ─▶ PORT of this node ─▶ a task here: its address and port
-                                └▶ none here: PORT of ELSEWHERE, by way of a node that has some,
-                                   which looks again
+A connection to a published port is looked up in a map and translated to a local task. If there is
+no local task, it is translated to FORWARD_ADDRESS and routed through a node that has one. No host
+owns that address, so the second node can forward the connection again if it has just lost its task.
 
-ELSEWHERE is an address that no host has. So the second node can pass a connection on as well: it
-may just have lost its task, and the first not know it yet.
+The client's source address is preserved, so replies must return along the same path. Each
+connection therefore records the next node in its conntrack mark and the previous node in its
+conntrack zone. The `routes` module installs a route for each node.
 
-A client's address stays on these ways. What the last node sends back would go straight to the
-client, which knows nothing of it. So each connection keeps two numbers: its mark says which node it
-was passed on to, its zone which one it came from. ways.py has a route for each node.
-
-Only where no answer would find back a connection comes from this node's own address instead: a
-program here that asked at `localhost`, containers here (as for all that they send), and a node that
-is led back to a task of its own.
+Source NAT is used only if replies could not return otherwise: for clients that connect to
+localhost, for local containers, and for a node whose connection is routed back to one of its own
+tasks.
 """
 
 from collections.abc import Iterable, Iterator
@@ -28,20 +25,20 @@ from workers.agent.networks.overlay import desired
 NAME: Final = "swarmd"
 MARK: Final = 0x5D000000
 MARK_MASK: Final = 0xFF000000
-ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104  nothing is bound here
+ANY_ADDRESS: Final = "0.0.0.0"  # noqa: S104  not used for binding
 FORWARD_ADDRESS: Final = "240.93.0.1"
-_FROM_HERE: Final = 0xFFFF  # by a container of this node
+_LOCAL_ZONE: Final = 0xFFFF  # conntrack zone of connections from local containers
 _PORT: Final = "meta l4proto . th dport"
-_PASSED_ON: Final = f"ct direction original ct mark & {MARK_MASK:#x} == {MARK:#x}"
+_FORWARDED: Final = f"ct direction original ct mark & {MARK_MASK:#x} == {MARK:#x}"
 
 
 def mac(peer: Peer) -> str:
-    """Of its bridge in the ingress network."""
+    """Return the MAC address of a node's ingress bridge."""
     return desired.mac(IPv4Address(peer.address).packed)
 
 
 def mark(peer: Peer) -> int:
-    """Leads packets to that node."""
+    """Return the firewall mark that routes packets to a node."""
     return address_mark(peer.address)
 
 
@@ -50,86 +47,96 @@ def address_mark(address: str) -> int:
 
 
 def build_table(plan: Plan) -> Table:
-    """All rules of this node."""
-    ways = {_name(one): Chain(tuple(_way(one, plan))) for one in plan.ports}
-    return Table(NAME, sets=_sets(plan), chains={**ways, **_hooks(plan)})
+    """Build the complete table for this node."""
+    port_chains = {
+        _chain_name(port): Chain(tuple(_balancing_rules(port, plan))) for port in plan.ports
+    }
+    return Table(NAME, sets=_build_sets(plan), chains={**port_chains, **_build_fixed_chains(plan)})
 
 
-def _name(entrance: PublishedPort) -> str:
-    return f"{entrance.protocol}-{entrance.port}"
+def _chain_name(published: PublishedPort) -> str:
+    return f"{published.protocol}-{published.port}"
 
 
 def _key(protocol: str, port: int) -> str:
     return f"{protocol} . {port}"
 
 
-def _way(entrance: PublishedPort, plan: Plan) -> Iterator[str]:
-    """Where the connections of one port go, in turn."""
-    protocol = f"meta l4proto {entrance.protocol}"
-    said = f'comment "{entrance.service}"'
-    if not entrance.local_tasks:
-        yield f"ct mark set {_shares(entrance.remote_nodes)} goto onward {said}"
-    elif entrance.is_process and entrance.protocol == "udp":
-        # It answers from the address that its host sends from, whichever it was asked at.
-        port = entrance.local_tasks[0][1]
-        yield f'iifname "{plan.attachment.device}" {protocol} dnat to {plan.attachment.node.host}:{port} {said}'
-        yield f"{protocol} dnat to :{port} {said}"
+def _balancing_rules(published: PublishedPort, plan: Plan) -> Iterator[str]:
+    """Yield the rules that distribute a port's connections round-robin."""
+    protocol = f"meta l4proto {published.protocol}"
+    comment = f'comment "{published.service}"'
+    if not published.local_tasks:
+        yield f"ct mark set {_weighted_marks(published.remote_nodes)} goto onward {comment}"
+    elif published.is_process and published.protocol == "udp":
+        # A UDP socket replies from the host's source address, whichever address was contacted.
+        port = published.local_tasks[0][1]
+        device, host = plan.attachment.device, plan.attachment.node.host
+        yield f'iifname "{device}" {protocol} dnat to {host}:{port} {comment}'
+        yield f"{protocol} dnat to :{port} {comment}"
     else:
-        places = (
-            f"{turn} : {where} . {port}" for turn, (where, port) in enumerate(entrance.local_tasks)
+        entries = (
+            f"{index} : {address} . {port}"
+            for index, (address, port) in enumerate(published.local_tasks)
         )
-        turns = f"numgen inc mod {len(entrance.local_tasks)} map {{ {', '.join(places)} }}"
-        yield f"{protocol} dnat ip to {turns} {said}"
+        selector = f"numgen inc mod {len(published.local_tasks)} map {{ {', '.join(entries)} }}"
+        yield f"{protocol} dnat ip to {selector} {comment}"
 
 
-def _shares(others: Iterable[tuple[str, int]]) -> str:
-    """Each node as often as it has tasks."""
-    places, total = [], 0
-    for address, count in others:
-        turns = f"{total}-{total + count - 1}" if count > 1 else f"{total}"
-        places.append(f"{turns} : {address_mark(address):#x}")
+def _weighted_marks(nodes: Iterable[tuple[str, int]]) -> str:
+    """Return an expression that picks a node's mark, weighted by its number of tasks."""
+    entries, total = [], 0
+    for address, count in nodes:
+        selector = f"{total}-{total + count - 1}" if count > 1 else f"{total}"
+        entries.append(f"{selector} : {address_mark(address):#x}")
         total += count
-    return f"numgen inc mod {total} map {{ {', '.join(places)} }}"
+    return f"numgen inc mod {total} map {{ {', '.join(entries)} }}"
 
 
-def _sets(plan: Plan) -> dict[str, Elements]:
-    peers, taken = plan.peers, plan.conflicts
-    everywhere = {_key(protocol, port) for where, protocol, port in taken if where == ANY_ADDRESS}
-    somewhere = {
-        f"{where} . {_key(protocol, port)}"
-        for where, protocol, port in taken
-        if where != ANY_ADDRESS
+def _build_sets(plan: Plan) -> dict[str, Elements]:
+    peers, conflicts = plan.peers, plan.conflicts
+    wildcard_conflicts = {
+        _key(protocol, port) for address, protocol, port in conflicts if address == ANY_ADDRESS
     }
-    leads = {one: f"{_key(*one.key)} : goto {_name(one)}" for one in plan.ports}
-    at = {
-        f"{address} . {lead}"
-        for one, lead in leads.items()
-        if one.listen is not None
-        for address in one.listen
+    address_conflicts = {
+        f"{address} . {_key(protocol, port)}"
+        for address, protocol, port in conflicts
+        if address != ANY_ADDRESS
+    }
+    verdicts = {port: f"{_key(*port.key)} : goto {_chain_name(port)}" for port in plan.ports}
+    bound_verdicts = {
+        f"{address} . {verdict}"
+        for port, verdict in verdicts.items()
+        if port.listen is not None
+        for address in port.listen
     }
     return {
-        "itself": _of("ipv4_addr . mark", (f"{one.host} . {mark(one):#x}" for one in peers)),
-        "back": _of("ether_addr . mark", (f"{mac(one)} . {mark(one):#x}" for one in peers)),
-        "taken": _of("inet_proto . inet_service", everywhere),
-        "taken_at": _of("ipv4_addr . inet_proto . inet_service", somewhere),
-        "ports": _of("inet_proto . inet_service : verdict", leads.values()),
-        "open": _of(
-            "inet_proto . inet_service : verdict",
-            (lead for one, lead in leads.items() if one.listen is None),
+        "itself": _elements(
+            "ipv4_addr . mark", (f"{peer.host} . {mark(peer):#x}" for peer in peers)
         ),
-        "open_at": _of("ipv4_addr . inet_proto . inet_service : verdict", at),
+        "back": _elements(
+            "ether_addr . mark", (f"{mac(peer)} . {mark(peer):#x}" for peer in peers)
+        ),
+        "taken": _elements("inet_proto . inet_service", wildcard_conflicts),
+        "taken_at": _elements("ipv4_addr . inet_proto . inet_service", address_conflicts),
+        "ports": _elements("inet_proto . inet_service : verdict", verdicts.values()),
+        "open": _elements(
+            "inet_proto . inet_service : verdict",
+            (verdict for port, verdict in verdicts.items() if port.listen is None),
+        ),
+        "open_at": _elements("ipv4_addr . inet_proto . inet_service : verdict", bound_verdicts),
     }
 
 
-def _of(kind: str, elements: Iterable[str]) -> Elements:
+def _elements(kind: str, elements: Iterable[str]) -> Elements:
     return Elements(kind, frozenset(elements))
 
 
-def _hooks(plan: Plan) -> dict[str, Chain]:
-    outside = f'oifname "{plan.attachment.device}"'
-    own_address = f"snat to {plan.attachment.node.host}"
-    led = (f"ip daddr {FORWARD_ADDRESS} {_PORT} vmap @ports", "fib daddr type local jump lead")
-    ways = (f"{_PASSED_ON} meta mark set ct mark", *_back(plan))
+def _build_fixed_chains(plan: Plan) -> dict[str, Chain]:
+    to_bridge = f'oifname "{plan.attachment.device}"'
+    snat = f"snat to {plan.attachment.node.host}"
+    dispatch = (f"ip daddr {FORWARD_ADDRESS} {_PORT} vmap @ports", "fib daddr type local jump lead")
+    mark_rules = (f"{_FORWARDED} meta mark set ct mark", *_reply_rules(plan))
     return {
         "lead": Chain(
             (
@@ -141,51 +148,51 @@ def _hooks(plan: Plan) -> dict[str, Chain]:
         ),
         "onward": Chain(
             (
-                "ether saddr . ct mark @back drop",  # neither of the two nodes has a task now
+                "ether saddr . ct mark @back drop",  # forwarding loop: neither node has a task
                 f"meta mark set ct mark dnat to {FORWARD_ADDRESS}",
             )
         ),
-        "arriving": Chain(led, "type nat hook prerouting priority -105;"),
-        "asking": Chain(led[1:], "type nat hook output priority -105;"),
+        "arriving": Chain(dispatch, "type nat hook prerouting priority -105;"),
+        "asking": Chain(dispatch[1:], "type nat hook output priority -105;"),
         "early": Chain(
             (
                 'iifname "sw*" ip daddr 127.0.0.0/8 drop',
-                *_zones(plan),
-                f'iifname "sw*" fib daddr type local ct original zone set {_FROM_HERE}',
+                *_zone_rules(plan),
+                f'iifname "sw*" fib daddr type local ct original zone set {_LOCAL_ZONE}',
             ),
             "type filter hook prerouting priority -300;",
         ),
-        "note": Chain(ways, "type filter hook prerouting priority -150;"),
-        "answer": Chain(ways, "type route hook output priority -150;"),
+        "note": Chain(mark_rules, "type filter hook prerouting priority -150;"),
+        "answer": Chain(mark_rules, "type route hook output priority -150;"),
         "fit": Chain(
             (
-                # Else the packets of its tunnel would go the same way, into the tunnel.
-                f"{outside} meta mark & {MARK_MASK:#x} == {MARK:#x} meta mark set 0",
+                # Otherwise the VXLAN packet inherits the mark and loops back into the tunnel.
+                f"{to_bridge} meta mark & {MARK_MASK:#x} == {MARK:#x} meta mark set 0",
                 "ct status dnat tcp flags syn tcp option maxseg size set rt mtu",
             ),
             "type filter hook postrouting priority -150;",
         ),
         "leaving": Chain(
             (
-                f"{outside} ip saddr 127.0.0.0/8 {own_address}",
-                f"{outside} ct status dnat ip saddr . ct mark @itself {own_address}",
-                f"{outside} ct status dnat ct original zone {_FROM_HERE} {own_address}",
+                f"{to_bridge} ip saddr 127.0.0.0/8 {snat}",
+                f"{to_bridge} ct status dnat ip saddr . ct mark @itself {snat}",
+                f"{to_bridge} ct status dnat ct original zone {_LOCAL_ZONE} {snat}",
             ),
             "type nat hook postrouting priority 95;",
         ),
     }
 
 
-def _zones(plan: Plan) -> Iterator[str]:
-    """From which node it comes. Two may pass on connections that differ in nothing but that."""
+def _zone_rules(plan: Plan) -> Iterator[str]:
+    """Yield a rule that gives each source node a zone, as two may forward identical tuples."""
     if plan.peers:
         zones = ", ".join(f"{mac(peer)} : {peer.number}" for peer in plan.peers)
         device = plan.attachment.device
         yield f'iifname "{device}" ct original zone set ether saddr map {{ {zones} }}'
 
 
-def _back(plan: Plan) -> Iterator[str]:
-    """Answers go to the node that the question came from."""
+def _reply_rules(plan: Plan) -> Iterator[str]:
+    """Yield a rule that routes replies back through the node that forwarded the connection."""
     if plan.peers:
         marks = ", ".join(f"{peer.number} : {mark(peer):#x}" for peer in plan.peers)
         yield f"ct direction reply meta mark set ct original zone map {{ {marks} }}"

@@ -1,7 +1,7 @@
-"""A table of nftables as data, and what `nft` reads to make or change it (pure).
+"""A data model for nftables tables, and the `nft` scripts that create or update them.
 
-What `nft` reads at once is one transaction: each packet meets the old table or the new one. A
-change says only what differs, so that its time does not grow with what is there.
+Each script runs as one transaction, so a packet sees either the old table or the new one. An update
+contains only the differences, so its cost does not depend on the size of the table.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class Elements:
-    """A set or a map: what it is of, and what is in it."""
+    """The type and contents of a set or map."""
 
     kind: str
     elements: AbstractSet[str] = frozenset()
@@ -19,7 +19,7 @@ class Elements:
 
 @dataclass(frozen=True, slots=True)
 class Chain:
-    """Rules in order, and where the kernel asks them; elsewhere other rules lead to them."""
+    """An ordered list of rules. A chain without a hook is only reached from other rules."""
 
     rules: tuple[str, ...]
     hook: str = ""
@@ -33,71 +33,81 @@ class Table:
 
 
 def render_delete(name: str) -> str:
-    """Works whether it is there or not."""
+    """Return a script that deletes a table, and succeeds even if it does not exist."""
     return f"add table ip {name}\ndelete table ip {name}\n"
 
 
 def render_replace(table: Table) -> str:
-    """The table anew, in place of what is there."""
-    return render_delete(table.name) + f"add table ip {table.name}\n" + _lines(_additions(table))
+    """Return a script that replaces the entire table."""
+    return (
+        render_delete(table.name)
+        + f"add table ip {table.name}\n"
+        + _join_lines(_add_commands(table))
+    )
 
 
 def render_diff(old: Table, new: Table) -> str:
-    """From one to the other; empty where nothing differs. Both are of one name."""
-    return _lines(_steps(old, new)) if _frame(old) == _frame(new) else render_replace(new)
+    """Return a script that updates a table from `old` to `new`, or "" if they are equal."""
+    return (
+        _join_lines(_diff_commands(old, new))
+        if _schema(old) == _schema(new)
+        else render_replace(new)
+    )
 
 
-def _frame(table: Table) -> tuple[dict[str, str], dict[str, str]]:
-    """What cannot be changed in a table that stands."""
-    kinds = {name: one.kind for name, one in table.sets.items()}
-    return kinds, {name: one.hook for name, one in table.chains.items() if one.hook}
+def _schema(table: Table) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the set types and chain hooks, which cannot be changed in an existing table."""
+    kinds = {name: elements.kind for name, elements in table.sets.items()}
+    return kinds, {name: chain.hook for name, chain in table.chains.items() if chain.hook}
 
 
-def _steps(old: Table, new: Table) -> Iterator[str]:
+def _diff_commands(old: Table, new: Table) -> Iterator[str]:
     added = Table(
         new.name,
-        chains={name: one for name, one in new.chains.items() if name not in old.chains},
+        chains={name: chain for name, chain in new.chains.items() if name not in old.chains},
     )
     changed = {
-        name: one.rules
-        for name, one in new.chains.items()
-        if name in old.chains and old.chains[name] != one
+        name: chain.rules
+        for name, chain in new.chains.items()
+        if name in old.chains and old.chains[name] != chain
     }
-    gone = [name for name in old.chains if name not in new.chains]
-    yield from _additions(added)
-    for name, one in new.sets.items():
+    removed = [name for name in old.chains if name not in new.chains]
+    yield from _add_commands(added)
+    for name, new_set in new.sets.items():
         before = old.sets[name].elements
-        yield from _elements("delete", new.name, name, before - one.elements)
-        yield from _elements("add", new.name, name, one.elements - before)
+        yield from _element_commands("delete", new.name, name, before - new_set.elements)
+        yield from _element_commands("add", new.name, name, new_set.elements - before)
     for name, rules in changed.items():
         yield f"flush chain ip {new.name} {name}"
-        yield from _rules(new.name, name, rules)
-    for name in gone:
+        yield from _rule_commands(new.name, name, rules)
+    for name in removed:
         yield f"flush chain ip {new.name} {name}"
         yield f"delete chain ip {new.name} {name}"
 
 
-def _additions(table: Table) -> Iterator[str]:
-    """Chains first, as elements lead to them; then elements, as rules ask for sets."""
-    for name, one in table.chains.items():
-        hook = f" {{ {one.hook} }}" if one.hook else ""
+def _add_commands(table: Table) -> Iterator[str]:
+    """Yield commands in dependency order: elements refer to chains, and rules refer to sets."""
+    for name, chain in table.chains.items():
+        hook = f" {{ {chain.hook} }}" if chain.hook else ""
         yield f"add chain ip {table.name} {name}{hook}"
     for name, elements in table.sets.items():
-        what = "map" if " : " in elements.kind else "set"
-        yield f"add {what} ip {table.name} {name} {{ type {elements.kind}; }}"
-        yield from _elements("add", table.name, name, elements.elements)
-    for name, one in table.chains.items():
-        yield from _rules(table.name, name, one.rules)
+        keyword = "map" if " : " in elements.kind else "set"
+        yield f"add {keyword} ip {table.name} {name} {{ type {elements.kind}; }}"
+        yield from _element_commands("add", table.name, name, elements.elements)
+    for name, chain in table.chains.items():
+        yield from _rule_commands(table.name, name, chain.rules)
 
 
-def _elements(verb: str, table: str, name: str, elements: AbstractSet[str]) -> Iterator[str]:
+def _element_commands(
+    verb: str, table: str, name: str, elements: AbstractSet[str]
+) -> Iterator[str]:
     if elements:
         yield f"{verb} element ip {table} {name} {{ {', '.join(sorted(elements))} }}"
 
 
-def _rules(table: str, chain: str, rules: Iterable[str]) -> Iterator[str]:
+def _rule_commands(table: str, chain: str, rules: Iterable[str]) -> Iterator[str]:
     return (f"add rule ip {table} {chain} {rule}" for rule in rules)
 
 
-def _lines(lines: Iterable[str]) -> str:
+def _join_lines(lines: Iterable[str]) -> str:
     return "".join(f"{line}\n" for line in lines)

@@ -1,4 +1,4 @@
-"""Which networks should be on this host, and how (pure)."""
+"""Compute the overlay networks that should exist on this host."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -18,23 +18,23 @@ DEFAULT_PORT: Final = 4789
 
 @dataclass(frozen=True, slots=True)
 class HostNetwork:
-    """One network as it is to stand on this host."""
+    """The desired configuration of one overlay network on this host."""
 
     id: str
     name: str
     vxlan_id: int
     node_address: IPv4Interface
-    """This node's own address there, which is its containers' gateway."""
+    """This node's address on the network, which is also the gateway of its containers."""
     task_addresses: frozenset[str] = frozenset()
-    """The addresses of host tasks."""
+    """The addresses of the local host processes."""
     peers: frozenset[str] = frozenset()
-    """Where the other nodes that are on it are reached; in the tunnel, where it is encrypted."""
+    """The VXLAN endpoints of the other nodes: WireGuard addresses if the network is encrypted."""
     port: int = DEFAULT_PORT
     mtu: int = 0
-    """As its owner asks; 0 for as much as fits."""
+    """The MTU from the network's options, or 0 for the largest that fits."""
     is_internal: bool = False
     underlay: str = ""
-    """The WireGuard device by which alone it is carried, where it is encrypted."""
+    """The WireGuard device, if the network is encrypted."""
 
     @property
     def bridge(self) -> str:
@@ -46,77 +46,93 @@ class HostNetwork:
 
     @property
     def mac(self) -> str:
-        """Of its bridge: others can tell by it from which node a packet comes."""
+        """The bridge's MAC address, which lets other nodes identify the sender of a packet."""
         return mac(self.node_address.ip.packed)
 
 
 def mac(address: bytes) -> str:
-    """The bridge's on the node with that address."""
+    """Return the bridge MAC address for a node's packed IP address."""
     return ":".join(f"{byte:02x}" for byte in b"\x02\x53" + address)
 
 
 def container_mac(address: str) -> str:
-    """Docker Engines make it from the address."""
+    """Return the MAC address that Docker Engine derives from a container's IP address."""
     return ":".join(f"{byte:02x}" for byte in b"\x02\x42" + IPv4Address(address).packed)
 
 
 def desired_networks(
     node: api.Node,
     tasks: Iterable[api.Task],
-    others: Mapping[str, FoundNode],
+    nodes: Mapping[str, FoundNode],
     services: Iterable[FoundService],
 ) -> dict[str, HostNetwork]:
-    """By network id. `tasks` are those here that have not ended, the others all that are known.
+    """Return the networks that this host needs, by ID.
 
-    The ingress network is there once a service publishes a port by it: whoever does not, has none
-    of its devices.
+    `tasks` are the active local tasks; `nodes` and `services` come from service discovery. The
+    ingress network is included only once a service publishes a port on it.
     """
-    guests: dict[str, set[str]] = {}
-    ingress = {one.network.id for one in node.attachments if networks.is_ingress(one.network)}
-    used = {each.id for one in services for each in one.networks if each.id in ingress}
+    task_addresses: dict[str, set[str]] = {}
+    ingress = {
+        attachment.network.id
+        for attachment in node.attachments
+        if networks.is_ingress(attachment.network)
+    }
+    used = {
+        network.id for service in services for network in service.networks if network.id in ingress
+    }
     for task in tasks:
-        for one in filter(is_managed, task.networks):
-            used.add(one.network.id)
+        for attachment in filter(is_managed, task.networks):
+            used.add(attachment.network.id)
             if engine_of(task) is EngineKind.SUPERVISOR:
-                guests.setdefault(one.network.id, set()).add(_plain(one.addresses[0]))
+                task_addresses.setdefault(attachment.network.id, set()).add(
+                    _strip_prefix(attachment.addresses[0])
+                )
     return {
-        one.network.id: _network(node, one, guests.get(one.network.id, ()), others)
-        for one in filter(is_managed, node.attachments)
-        if one.network.id in used
+        attachment.network.id: _build_network(
+            node, attachment, task_addresses.get(attachment.network.id, ()), nodes
+        )
+        for attachment in filter(is_managed, node.attachments)
+        if attachment.network.id in used
     }
 
 
 def networks_in_use(tasks: Iterable[api.Task]) -> set[str]:
-    """What devices on this host are there for: the networks of these tasks, and their tunnel."""
-    found = [one.network for task in tasks for one in filter(is_managed, task.networks)]
-    tunnel = {wireguard.DEVICE_ID for one in found if networks.is_encrypted(one.spec)}
-    return {one.id for one in found} | tunnel
+    """Return the IDs of the tasks' networks, plus the WireGuard ID if any is encrypted."""
+    attached = [
+        attachment.network for task in tasks for attachment in filter(is_managed, task.networks)
+    ]
+    tunnel = {wireguard.DEVICE_ID for network in attached if networks.is_encrypted(network.spec)}
+    return {network.id for network in attached} | tunnel
 
 
 def is_managed(attachment: api.NetworkAttachment) -> bool:
-    """Whoever has it is on a network that swarmd's nodes carry, with an address."""
+    """Return whether the attachment has an address on a network that swarmd manages."""
     return attachment.network.driver_state.name == networks.NODES and bool(attachment.addresses)
 
 
-def _network(
+def _build_network(
     node: api.Node,
-    own: api.NetworkAttachment,
-    guests: Iterable[str],
-    others: Mapping[str, FoundNode],
+    attachment: api.NetworkAttachment,
+    task_addresses: Iterable[str],
+    nodes: Mapping[str, FoundNode],
 ) -> HostNetwork:
-    network, options = own.network, own.network.driver_state.options
+    network, options = attachment.network, attachment.network.driver_state.options
     mtu = options.get(MTU, "")
-    on_it = [one for one in others.values() if one.id != node.id and network.id in one.addresses]
-    peers, underlay = {one.host for one in on_it}, ""
+    members = [
+        member
+        for member in nodes.values()
+        if member.id != node.id and network.id in member.addresses
+    ]
+    peers, underlay = {member.host for member in members}, ""
     if networks.is_encrypted(network.spec):
-        peers = {wireguard.address(one.id) for one in on_it if one.wireguard_key}
+        peers = {wireguard.address(member.id) for member in members if member.wireguard_key}
         underlay = wireguard.device(node.id)
     return HostNetwork(
         id=network.id,
         name=network.spec.annotations.name,
         vxlan_id=int(options[VXLAN_IDS].partition(",")[0]),
-        node_address=IPv4Interface(own.addresses[0]),
-        task_addresses=frozenset(guests),
+        node_address=IPv4Interface(attachment.addresses[0]),
+        task_addresses=frozenset(task_addresses),
         peers=frozenset(peers),
         port=node.VXLANUDPPort or DEFAULT_PORT,
         mtu=int(mtu) if mtu.isdecimal() else 0,
@@ -125,5 +141,5 @@ def _network(
     )
 
 
-def _plain(address: str) -> str:
+def _strip_prefix(address: str) -> str:
     return address.partition("/")[0]

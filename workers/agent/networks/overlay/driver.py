@@ -1,7 +1,7 @@
-"""Keeps this host's part of the networks between nodes as it should be, again and again.
+"""The control loop that keeps this host's overlay networks in the desired state.
 
-What is wanted comes from this node's own object, its tasks and `Discovery`; what is there, from the
-kernel. Both are compared after each change of either, and now and then in case nobody told.
+The desired state comes from the node object, the local tasks and service discovery. It is compared
+with the kernel's state whenever either changes, and periodically in case an event was missed.
 """
 
 import asyncio
@@ -33,15 +33,15 @@ from workers.agent.networks.overlay.peer_addresses import resolve_peers
 from workers.agent.networks.overlay.wireguard import Tunnel
 
 log = get_logger(__name__)
-_LOOK_SECONDS: Final = 15.0
-_REST_SECONDS: Final = 0.1  # many changes at once are one
+_RESYNC_INTERVAL: Final = 15.0
+_DEBOUNCE_SECONDS: Final = 0.1  # combines a burst of changes into one pass
 _LOCK: Final = "\0swarmd-networks"
-"""A name that one process has at a time in each network namespace."""
-_OFF: Final = "--networks off"
+"""An abstract socket name, which only one process per network namespace can bind."""
+_DISABLED_REASON: Final = "--networks off"
 
 
 class OverlayDriver:
-    """This node on the networks between nodes."""
+    """The driver that attaches this node to overlay networks."""
 
     def __init__(
         self,
@@ -53,9 +53,9 @@ class OverlayDriver:
         encryption: Encryption,
         disabled: bool = False,
     ) -> None:
-        """`path` keeps this node's addresses, for a start without a manager."""
-        self.unavailable_reason = _OFF if disabled else ""
-        """Why this node carries none; for people."""
+        """Create a driver. `path` stores the node's addresses for starts without a manager."""
+        self.unavailable_reason = _DISABLED_REASON if disabled else ""
+        """The reason why overlay networking is unavailable, or empty if it works."""
         self._is_checked = disabled
         self._host_subnets: list[str] = []
         self._node = _load(path, node_id)
@@ -65,23 +65,23 @@ class OverlayDriver:
         self._kernel = Kernel()
         self._encryption = encryption
         self._lock: socket.socket | None = None
-        self._news = asyncio.Event()
-        self._stands: dict[str, HostNetwork] = {}
+        self._wakeup = asyncio.Event()
+        self._installed: dict[str, HostNetwork] = {}
         self._errors: dict[str, str] = {}
         self._members: Mapping[str, frozenset[str]] = {}
-        self._is_let_through = path.exists()
-        self._is_due = path.exists()  # an earlier agent may have left something
-        self._is_rung = False
-        self._done: tuple[dict[str, HostNetwork], set[str], Tunnel | None] | None = (
+        self._has_firewall_rules = path.exists()
+        self._needs_resync = path.exists()  # a previous agent may have left devices behind
+        self._links_changed = False
+        self._applied: tuple[dict[str, HostNetwork], set[str], Tunnel | None] | None = (
             {},
             set(),
             None,
         )
-        """What was asked for when all of it was in place."""
-        self._hosts: dict[str, str] = {}
+        """The desired state of the last pass, or None if that pass failed."""
+        self._dns_cache: dict[str, str] = {}
         self._mtus: dict[str, int] = {}
         self._active_tasks: Callable[[], Iterable[api.Task]] = tuple
-        self._changed: Callable[[], None] = lambda: None
+        self._on_change: Callable[[], None] = lambda: None
 
     @property
     def node(self) -> api.Node:
@@ -89,67 +89,77 @@ class OverlayDriver:
         return self._node
 
     async def describe(self, description: api.NodeDescription) -> None:
-        """Say that tasks here can be on such networks, where they can."""
+        """Advertise overlay support in the node description, if the host has it."""
         if not self._is_checked:
-            self.unavailable_reason = await self._kernel.check_support() or self._taken()
+            self.unavailable_reason = (
+                await self._kernel.check_support() or self._acquire_host_lock()
+            )
             self._is_checked = True
             if self.unavailable_reason:
                 log.info(
-                    "this node carries no networks", extra=fields(reason=self.unavailable_reason)
+                    "overlay networking is unavailable",
+                    extra=fields(reason=self.unavailable_reason),
                 )
             else:
-                self._host_subnets = await self._look_at_host()
+                self._host_subnets = await self._read_host_subnets()
         if not self.unavailable_reason:
             description.engine.plugins.add(type="Network", name=networks.NODES)
             for subnet in self._host_subnets:
                 description.engine.plugins.add(type=networks.HOST_SUBNET, name=subnet)
             await self._encryption.describe(description)
 
-    async def _look_at_host(self) -> list[str]:
-        """The networks that it is on itself: none between nodes may have their addresses."""
+    async def _read_host_subnets(self) -> list[str]:
+        """Return the host's own subnets, which overlay networks must not overlap."""
         try:
-            return sorted({str(one) for one in (await self._kernel.inspect()).subnets().values()})
+            return sorted(
+                {str(subnet) for subnet in (await self._kernel.inspect()).subnets().values()}
+            )
         except SwarmError as error:
-            log.warning("cannot tell this host's own networks", extra=fields(reason=error))
+            log.warning("failed to read the host's subnets", extra=fields(reason=error))
             return []
 
     async def configure(self, node: api.Node) -> None:
-        """Take this node's own object, which sessions bring."""
-        kept = api.Node(id=node.id, attachments=node.attachments, VXLANUDPPort=node.VXLANUDPPort)
-        if kept != self._node:
-            self._node = kept
-            self._news.set()
-            if kept.attachments or self._path.exists():
-                await asyncio.to_thread(_save, self._path, kept)
+        """Update the network attachments from the node object that a manager sent."""
+        record = api.Node(id=node.id, attachments=node.attachments, VXLANUDPPort=node.VXLANUDPPort)
+        if record != self._node:
+            self._node = record
+            self._wakeup.set()
+            if record.attachments or self._path.exists():
+                await asyncio.to_thread(_save, self._path, record)
 
     def task_networks(self, task: api.Task) -> list[AttachedNetwork]:
-        """The task's networks between nodes, as they stand here.
+        """Return the local configuration of the task's overlay networks.
 
-        Raises TemporaryError until they do, and RejectedError where this node carries none.
+        Raises TemporaryError until they are set up, and RejectedError if overlay networking is
+        unavailable.
         """
-        return [self._joined(task, one) for one in filter(is_managed, task.networks)]
+        return [self._join(task, attachment) for attachment in filter(is_managed, task.networks)]
 
     async def run(
-        self, live: Callable[[], Iterable[api.Task]], changed: Callable[[], None]
+        self, active_tasks: Callable[[], Iterable[api.Task]], on_change: Callable[[], None]
     ) -> None:
-        """Until cancelled. `live` are the tasks here that have not ended; `changed` hears when more
-        of them can start.
+        """Reconcile the networks until cancelled.
+
+        `active_tasks` returns the local tasks that have not finished. `on_change` is called when
+        tasks that are waiting for a network may be able to start.
         """
-        self._active_tasks, self._changed = live, changed
-        with watch_links(self._ring), self._holding():
+        self._active_tasks, self._on_change = active_tasks, on_change
+        with watch_links(self._on_link_change), self._release_lock_on_exit():
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._follow_others())
+                group.create_task(self._watch_discovery())
                 while True:
-                    self._news.clear()
+                    self._wakeup.clear()
                     await self._reconcile()
-                    await self._clock.sleep(_REST_SECONDS)
-                    is_idle = not (self._stands or self._errors)
-                    await wait_event(self._news, self._clock, None if is_idle else _LOOK_SECONDS)
-                    self._is_due |= not self._news.is_set()
+                    await self._clock.sleep(_DEBOUNCE_SECONDS)
+                    is_idle = not (self._installed or self._errors)
+                    await wait_event(
+                        self._wakeup, self._clock, None if is_idle else _RESYNC_INTERVAL
+                    )
+                    self._needs_resync |= not self._wakeup.is_set()
 
     @contextlib.contextmanager
-    def _holding(self) -> Iterator[None]:
-        """Let go of the host's networks in the end: the next agent takes them."""
+    def _release_lock_on_exit(self) -> Iterator[None]:
+        """Release the host lock after the block, so that the next agent can acquire it."""
         try:
             yield
         finally:
@@ -157,155 +167,168 @@ class OverlayDriver:
                 self._lock.close()
 
     def wake(self) -> None:
-        """A task here has ended."""
-        self._news.set()
+        """Request a reconciliation, for example because a local task has exited."""
+        self._wakeup.set()
 
-    # --- what came
+    # Events
 
-    async def _follow_others(self) -> None:
+    async def _watch_discovery(self) -> None:
         async for _ in self._discovery.changes():
-            self._news.set()
+            self._wakeup.set()
 
-    def _ring(self) -> None:
-        if self._stands:
-            self._is_rung = True
-            self._news.set()
+    def _on_link_change(self) -> None:
+        if self._installed:
+            self._links_changed = True
+            self._wakeup.set()
 
-    def _taken(self) -> str:
-        """One node of a host carries: two would take each other's devices for their own."""
+    def _acquire_host_lock(self) -> str:
+        """Lock the host's overlay devices, and return an error message or "".
+
+        Two nodes on one host would use the same device names, so only one may manage them.
+        """
         lock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             lock.bind(_LOCK)
         except OSError:
             lock.close()
-            return "another swarmd of this host does"
+            return "another swarmd node on this host manages overlay networks"
         self._lock = lock
         return ""
 
-    def _joined(self, task: api.Task, own: api.NetworkAttachment) -> AttachedNetwork:
-        name, address = own.network.spec.annotations.name, own.addresses[0].partition("/")[0]
+    def _join(self, task: api.Task, attachment: api.NetworkAttachment) -> AttachedNetwork:
+        name, address = (
+            attachment.network.spec.annotations.name,
+            attachment.addresses[0].partition("/")[0],
+        )
         if self.unavailable_reason:
             raise RejectedError(
-                f"network {name}: this node carries none: {self.unavailable_reason}"
+                f"network {name}: overlay networking is unavailable: {self.unavailable_reason}"
             )
-        found = self._stands.get(own.network.id)
-        is_guest = engine_of(task) is EngineKind.SUPERVISOR
-        if found is None or (is_guest and address not in found.task_addresses):
-            self._news.set()
-            if error := self._errors.get(own.network.id):
+        network = self._installed.get(attachment.network.id)
+        is_host_process = engine_of(task) is EngineKind.SUPERVISOR
+        if network is None or (is_host_process and address not in network.task_addresses):
+            self._wakeup.set()
+            if error := self._errors.get(attachment.network.id):
                 raise TemporaryError(f"network {name}: {error}")
             raise NotReadyError(f"network {name} is being set up")
-        if not is_guest:
-            # Others may know the address elsewhere: they learn at once that it is here.
+        if not is_host_process:
+            # Neighbours may have cached a previous location of this address.
             with contextlib.suppress(OSError):
-                arp.announce(found.bridge, desired.container_mac(address), [address])
+                arp.announce(network.bridge, desired.container_mac(address), [address])
         return AttachedNetwork(
-            id=found.id,
+            id=network.id,
             name=name,
             address=address,
-            bridge=found.bridge,
-            subnet=str(found.node_address.network),
-            gateway=str(found.node_address.ip),
-            mtu=self._mtus[found.id],
-            is_internal=found.is_internal,
+            bridge=network.bridge,
+            subnet=str(network.node_address.network),
+            gateway=str(network.node_address.ip),
+            mtu=self._mtus[network.id],
+            is_internal=network.is_internal,
         )
 
-    # --- what is done
+    # Reconciliation
 
     async def _reconcile(self) -> None:
-        live = list(self._active_tasks())
+        active_tasks = list(self._active_tasks())
         services = self._discovery.services.values()
-        others = await resolve_peers(self._discovery.nodes, self._hosts)
-        asked = desired.desired_networks(self._node, live, others, services)
-        encrypted = [one.id for one in asked.values() if one.underlay]
+        peers = await resolve_peers(self._discovery.nodes, self._dns_cache)
+        required = desired.desired_networks(self._node, active_tasks, peers, services)
+        encrypted = [network.id for network in required.values() if network.underlay]
         port = self._node.VXLANUDPPort or desired.DEFAULT_PORT
-        tunnel = wireguard.desired_tunnel(self._node.id, port, encrypted, others)
-        used = desired.networks_in_use(live) | ({wireguard.DEVICE_ID} if tunnel else set())
-        is_new = (asked, used, tunnel) != self._done
-        if self.unavailable_reason or not (is_new or self._is_due or self._is_rung):
-            return  # most of what managers tell is about others
-        is_due, self._is_due, self._is_rung = self._is_due or is_new, False, False
-        before, self._done = dict(self._stands), None
+        tunnel = wireguard.desired_tunnel(self._node.id, port, encrypted, peers)
+        used = desired.networks_in_use(active_tasks) | ({wireguard.DEVICE_ID} if tunnel else set())
+        is_new = (required, used, tunnel) != self._applied
+        if self.unavailable_reason or not (is_new or self._needs_resync or self._links_changed):
+            return  # most discovery updates do not affect this node
+        resync, self._needs_resync, self._links_changed = self._needs_resync or is_new, False, False
+        before, self._applied = dict(self._installed), None
         try:
-            found = await self._kernel.inspect()
-            refusal = await self._encrypt(tunnel, found) if tunnel else ""
-            for one in asked.values():
-                if one.underlay and refusal:
-                    self._fail(one, refusal)
+            state = await self._kernel.inspect()
+            tunnel_error = await self._set_up_tunnel(tunnel, state) if tunnel else ""
+            for network in required.values():
+                if network.underlay and tunnel_error:
+                    self._record_failure(network, tunnel_error)
                 else:
-                    await self._put(one, found)
-            await self._take_down(found, {*asked, *used})
-            self._members = {**self._members, **plan.bridge_members(found, asked.values())}
-            if is_due:
-                await self._let_through(bool(asked))
-            self._done = None if self._errors else (asked, used, tunnel)
+                    await self._set_up_network(network, state)
+            await self._remove_unused(state, {*required, *used})
+            self._members = {**self._members, **plan.bridge_members(state, required.values())}
+            if resync:
+                await self._update_forwarding(bool(required))
+            self._applied = None if self._errors else (required, used, tunnel)
         except (SwarmError, OSError) as error:
-            log.warning("cannot look after this host's networks", extra=fields(reason=error))
-        if self._stands != before:
-            self._changed()
+            log.warning("failed to update overlay networks", extra=fields(reason=error))
+        if self._installed != before:
+            self._on_change()
 
-    async def _encrypt(self, tunnel: Tunnel, found: HostState) -> str:
-        """Why encrypted networks cannot stand; empty where their tunnel does."""
+    async def _set_up_tunnel(self, tunnel: Tunnel, state: HostState) -> str:
+        """Set up the WireGuard tunnel, and return an error message or ""."""
         try:
-            await self._encryption.apply(tunnel, found, plan.tunnel_mtu(self._host_mtu(found)))
+            await self._encryption.apply(tunnel, state, plan.tunnel_mtu(self._host_mtu(state)))
         except (SwarmError, OSError) as error:
             return str(error)
         return ""
 
-    def _host_mtu(self, found: HostState) -> int:
-        own = self._discovery.nodes.get(self._node.id)
-        return found.underlay_mtu(own.host if own else "")
+    def _host_mtu(self, state: HostState) -> int:
+        node = self._discovery.nodes.get(self._node.id)
+        return state.underlay_mtu(node.host if node else "")
 
-    async def _put(self, network: HostNetwork, found: HostState) -> None:
-        size = plan.network_mtu(network, self._host_mtu(found))
+    async def _set_up_network(self, network: HostNetwork, state: HostState) -> None:
+        mtu = plan.network_mtu(network, self._host_mtu(state))
         members = self._members.get(network.bridge, frozenset())
         try:
-            todo = plan.plan_network(
-                network, found, node_id=self._node.id, mtu=size, members=members
+            changes = plan.plan_network(
+                network, state, node_id=self._node.id, mtu=mtu, members=members
             )
-            await self._kernel.change_links(todo.links)
-            await self._kernel.delete_stale(todo.stale)  # first: it is found by the peer that goes
-            await self._kernel.change_peers(todo.peers)
-            if todo.announcements:
+            await self._kernel.change_links(changes.links)
+            await self._kernel.delete_stale(changes.stale)  # while their peers are still listed
+            await self._kernel.change_peers(changes.peers)
+            if changes.announcements:
                 await asyncio.to_thread(
-                    arp.announce, network.bridge, network.mac, todo.announcements
+                    arp.announce, network.bridge, network.mac, changes.announcements
                 )
         except (SwarmError, OSError) as error:
-            self._fail(network, str(error))
+            self._record_failure(network, str(error))
             return
-        if network.id not in self._stands:
-            log.info("on a network", extra=fields(network=network.name, device=network.bridge))
-        elif todo.missing:
+        if network.id not in self._installed:
+            log.info(
+                "joined overlay network", extra=fields(network=network.name, device=network.bridge)
+            )
+        elif changes.missing:
             log.warning(
-                "somebody removed a part of a network: it is there again",
-                extra=fields(network=network.name, reason=f"missing: {', '.join(todo.missing)}"),
+                "restored overlay network after an external change",
+                extra=fields(network=network.name, reason=f"missing: {', '.join(changes.missing)}"),
             )
         self._errors.pop(network.id, None)
-        self._stands[network.id], self._mtus[network.id] = network, size
+        self._installed[network.id], self._mtus[network.id] = network, mtu
 
-    def _fail(self, network: HostNetwork, reason: str) -> None:
+    def _record_failure(self, network: HostNetwork, reason: str) -> None:
         if self._errors.get(network.id) != reason:
             log.warning(
-                "cannot set up a network", extra=fields(network=network.name, reason=reason)
+                "failed to set up overlay network",
+                extra=fields(network=network.name, reason=reason),
             )
         self._errors[network.id] = reason
-        self._stands.pop(network.id, None)
+        self._installed.pop(network.id, None)
 
-    async def _take_down(self, found: HostState, kept: set[str]) -> None:
-        await self._kernel.change_links(plan.plan_removal(found, self._node.id, kept))
-        for network_id in self._stands.keys() - kept:
-            gone = self._stands.pop(network_id)
-            log.info("no longer on a network", extra=fields(network=gone.name))
-        for network_id in self._errors.keys() - kept:
+    async def _remove_unused(self, state: HostState, in_use: set[str]) -> None:
+        await self._kernel.change_links(plan.plan_removal(state, self._node.id, in_use))
+        for network_id in self._installed.keys() - in_use:
+            removed = self._installed.pop(network_id)
+            log.info("left overlay network", extra=fields(network=removed.name))
+        for network_id in self._errors.keys() - in_use:
             del self._errors[network_id]
 
-    async def _let_through(self, is_needed: bool) -> None:
-        """Forwarding stays on: others, such as a Docker Engine, may rely on it since."""
+    async def _update_forwarding(self, is_needed: bool) -> None:
+        """Install or remove the firewall rules, and enable IP forwarding if it is needed.
+
+        Forwarding is never disabled again, because Docker Engine or another program may now rely on
+        it.
+        """
         if is_needed and await self._kernel.enable_forwarding():
-            log.info("this host forwards IPv4 now, as its networks need it")
-        if is_needed or self._is_let_through:
+            log.info("enabled IPv4 forwarding for overlay networks")
+        if is_needed or self._has_firewall_rules:
             await asyncio.to_thread(firewall.install if is_needed else firewall.remove)
-        self._is_let_through = is_needed
+        self._has_firewall_rules = is_needed
 
 
 def _load(path: Path, node_id: str) -> api.Node:
@@ -319,5 +342,5 @@ def _save(path: Path, node: api.Node) -> None:
     try:
         replace_file(path, node.SerializeToString())
     except OSError as error:
-        about = fields(file=path, reason=error)
-        log.warning("cannot save this node's addresses on its networks", extra=about)
+        details = fields(file=path, reason=error)
+        log.warning("failed to save network attachments", extra=details)

@@ -1,49 +1,52 @@
-"""Docker's firewall rules drop what comes to a bridge from elsewhere: ours let through what is due.
+"""Allow overlay traffic through Docker's firewall, which drops packets forwarded to a bridge.
 
-They stand in DOCKER-USER, the chain that Docker leaves to others and reads first. Networks stay
-apart from each other, as Docker keeps its own: only what was sent on to a task (DNAT) and answers
-pass from one device to another.
+The rules go in DOCKER-USER, the chain that Docker evaluates first and reserves for other programs.
+Networks stay isolated from each other, as in Docker: only DNAT traffic and replies may cross
+between devices.
+
+The functions in this module block.
 """
 
-import subprocess
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from swarmd.system.commands import CommandError, run
+
 _CHAIN: Final = "DOCKER-USER"
-_WAIT: Final = ("iptables", "--wait", "5")
-_SECONDS: Final = 20.0
-_OUR: Final = ("-m", "comment", "--comment", "swarmd", "-j", "ACCEPT")
+_ACCEPT: Final = ("-m", "comment", "--comment", "swarmd", "-j", "ACCEPT")
 _STATE: Final = ("-m", "conntrack", "--ctstate")
 RULES: Final = (
-    ("-i", "sw+", "-m", "physdev", "--physdev-is-bridged", *_OUR),
-    ("-o", "sw+", *_STATE, "DNAT", *_OUR),
-    ("-i", "sw+", *_STATE, "ESTABLISHED,RELATED", *_OUR),
+    ("-i", "sw+", "-m", "physdev", "--physdev-is-bridged", *_ACCEPT),
+    ("-o", "sw+", *_STATE, "DNAT", *_ACCEPT),
+    ("-i", "sw+", *_STATE, "ESTABLISHED,RELATED", *_ACCEPT),
 )
-"""The first is for hosts that filter within bridges too, as those of Kubernetes."""
+"""The first rule is for hosts that also filter bridged traffic, such as Kubernetes nodes."""
 
 
 def install() -> list[Sequence[str]]:
-    """Add those that are missing, where Docker has its chain; which these were. Blocks."""
-    if not _works("-n", "-L", _CHAIN):
+    """Add the missing rules if Docker's chain exists, and return the rules that were added."""
+    if not _try_iptables("-n", "-L", _CHAIN):
         return []
-    return [one for one in RULES if not _works("-C", _CHAIN, *one) and _works("-I", _CHAIN, *one)]
+    return [
+        rule
+        for rule in RULES
+        if not _try_iptables("-C", _CHAIN, *rule) and _try_iptables("-I", _CHAIN, *rule)
+    ]
 
 
 def remove() -> None:
-    """Blocks."""
-    for one in _present():
-        _works("-D", _CHAIN, *one)
+    """Remove the rules."""
+    for rule in _installed_rules():
+        _try_iptables("-D", _CHAIN, *rule)
 
 
-def _present() -> Iterator[Sequence[str]]:
-    return (one for one in RULES if _works("-C", _CHAIN, *one))
+def _installed_rules() -> Iterator[Sequence[str]]:
+    return (rule for rule in RULES if _try_iptables("-C", _CHAIN, *rule))
 
 
-def _works(*words: str) -> bool:
+def _try_iptables(*arguments: str) -> bool:
     try:
-        done = subprocess.run(  # noqa: S603  our own words
-            [*_WAIT, *words], capture_output=True, timeout=_SECONDS, check=False
-        )
-    except (OSError, subprocess.TimeoutExpired):
+        run("iptables", "--wait", "5", *arguments)
+    except CommandError:
         return False
-    return done.returncode == 0
+    return True

@@ -1,4 +1,4 @@
-"""Rings when somebody changes this host's devices, addresses or routes: netlink tells everyone."""
+"""Netlink notifications for changes to the host's devices, addresses and routes."""
 
 import asyncio
 import contextlib
@@ -10,32 +10,32 @@ _LINKS: Final = 1 << 0
 _ADDRESSES: Final = 1 << 4
 DEVICES: Final = _LINKS | _ADDRESSES
 ROUTES: Final = _ADDRESSES | 1 << 6 | 1 << 8 | 1 << 10
-"""Addresses and routes, of IPv4 and of IPv6."""
-_BYTES: Final = 1 << 16
+"""The multicast groups for IPv4 and IPv6 addresses and routes."""
+_BUFFER_BYTES: Final = 1 << 16
 
 
 @contextlib.contextmanager
-def watch_links(ring: Callable[[], None], kinds: int = DEVICES) -> Iterator[None]:
-    """Call it after each change, until the block ends. What changed is for others to look at."""
+def watch_links(on_change: Callable[[], None], groups: int = DEVICES) -> Iterator[None]:
+    """Call `on_change` after each change while the block runs. Events are not parsed."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as listener:
         listener.setblocking(False)
-        listener.bind((0, kinds))
+        listener.bind((0, groups))
         loop = asyncio.get_running_loop()
-        loop.add_reader(listener, _hear, listener, ring)
+        loop.add_reader(listener, _drain_events, listener, on_change)
         try:
             yield
         finally:
             loop.remove_reader(listener)
 
 
-def _hear(listener: socket.socket, ring: Callable[[], None]) -> None:
-    """Some may have been lost where many came at once, which is a ring too."""
+def _drain_events(listener: socket.socket, on_change: Callable[[], None]) -> None:
+    """Discard pending events and call `on_change`. A buffer overflow also counts as a change."""
     with contextlib.suppress(BlockingIOError):
         while True:
             try:
-                listener.recv(_BYTES)
+                listener.recv(_BUFFER_BYTES)
             except BlockingIOError:
                 raise
             except OSError:
                 break
-    ring()
+    on_change()

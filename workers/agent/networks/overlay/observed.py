@@ -1,4 +1,4 @@
-"""What is on this host, as `ip -json` and `bridge -json` tell it (pure)."""
+"""The host's network state, parsed from the output of `ip -json` and `bridge -json`."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from swarmd.api import addresses
 
-_MARK: Final = "swarmd"
-_EVERYONE: Final = "00:00:00:00:00:00"
+_ALIAS_PREFIX: Final = "swarmd"
+_FLOOD_MAC: Final = "00:00:00:00:00:00"
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,82 +23,82 @@ class Device:
     is_up: bool = False
     master: str = ""
     addresses: Sequence[str] = ()
-    """Of IPv4, with their prefixes, in the kernel's order."""
+    """IPv4 addresses in CIDR notation, in the kernel's order."""
     vxlan: tuple[int, int] = (0, 0)
-    """Id and port of a VXLAN device."""
+    """The VXLAN ID and UDP port of a VXLAN device."""
     underlay: str = ""
-    """The only device by which a VXLAN device sends, where it has one."""
+    """The device that a VXLAN device is bound to, if any."""
     link_local: Sequence[str] = ()
-    """Its addresses of IPv6 that lead no further."""
+    """IPv6 link-local addresses."""
 
 
 @dataclass(frozen=True, slots=True)
 class HostState:
-    """All devices of the host by name, and where our VXLAN devices lead."""
+    """The host's devices and the peers of its VXLAN devices, by device name."""
 
     devices: Mapping[str, Device] = field(default_factory=dict)
     peers: Mapping[str, frozenset[str]] = field(default_factory=dict)
     learned: Mapping[str, frozenset[tuple[str, str]]] = field(default_factory=dict)
-    """By VXLAN device: MACs, and where the last packet of each came from."""
+    """The learned forwarding entries of each VXLAN device, as (MAC address, peer) pairs."""
 
     def owned_devices(self, node_id: str) -> dict[str, str]:
-        """The devices that this node made, each with the id of its network."""
-        mark = alias(node_id, "")
+        """Map the name of each device that a node created to the ID of its network."""
+        prefix = alias(node_id, "")
         return {
-            one.name: one.alias.removeprefix(mark)
-            for one in self.devices.values()
-            if one.alias.startswith(mark)
+            device.name: device.alias.removeprefix(prefix)
+            for device in self.devices.values()
+            if device.alias.startswith(prefix)
         }
 
     def ports(self, bridge: str) -> list[str]:
-        """The devices in that bridge."""
-        return [one.name for one in self.devices.values() if one.master == bridge]
+        """Return the names of the devices attached to a bridge."""
+        return [device.name for device in self.devices.values() if device.master == bridge]
 
     def subnets(self) -> dict[str, IPv4Network]:
-        """The networks that the host is on by other devices than ours, by device."""
+        """Return the subnets of the devices that swarmd does not manage, by device name."""
         return {
-            one.name: IPv4Interface(address).network
-            for one in self.devices.values()
-            for address in one.addresses
-            if one.name != "lo" and not one.alias.startswith(_MARK)
+            device.name: IPv4Interface(address).network
+            for device in self.devices.values()
+            for address in device.addresses
+            if device.name != "lo" and not device.alias.startswith(_ALIAS_PREFIX)
         }
 
     def underlay_mtu(self, host: str) -> int:
-        """Of the device at whose address this node is reached; 0 where none has it."""
-        for one in self.devices.values():
-            if any(each.partition("/")[0] == host for each in one.addresses):
-                return one.mtu
+        """Return the MTU of the device that has the address `host`, or 0 if there is none."""
+        for device in self.devices.values():
+            if any(address.partition("/")[0] == host for address in device.addresses):
+                return device.mtu
         return 0
 
 
 def alias(node_id: str, network_id: str) -> str:
-    """By which a device is known as ours, whoever made it."""
-    return f"{_MARK}:{node_id}:{network_id}"
+    """Return the interface alias that marks a device as belonging to a node and network."""
+    return f"{_ALIAS_PREFIX}:{node_id}:{network_id}"
 
 
 def parse_host_state(
-    links: Iterable[Mapping[str, Any]], table: Iterable[Mapping[str, Any]]
+    links: Iterable[Mapping[str, Any]], fdb: Iterable[Mapping[str, Any]]
 ) -> HostState:
-    """From `ip -details -json address show` and `bridge -json fdb show`."""
+    """Parse the output of `ip -details -json address show` and `bridge -json fdb show`."""
     peers: dict[str, set[str]] = {}
     learned: dict[str, set[tuple[str, str]]] = {}
-    for entry in table:
-        name, mac, at = (entry.get(key, "") for key in ("ifname", "mac", "dst"))
-        if not addresses.parse(at):
+    for entry in fdb:
+        name, mac, destination = (entry.get(key, "") for key in ("ifname", "mac", "dst"))
+        if not addresses.parse(destination):
             continue
-        if mac == _EVERYONE:
-            peers.setdefault(name, set()).add(at)
+        if mac == _FLOOD_MAC:
+            peers.setdefault(name, set()).add(destination)
         else:
-            learned.setdefault(name, set()).add((mac, at))
-    devices = (_device(one) for one in links if one)
+            learned.setdefault(name, set()).add((mac, destination))
+    devices = (_parse_device(link) for link in links if link)
     return HostState(
-        devices={one.name: one for one in devices},
-        peers={name: frozenset(found) for name, found in peers.items()},
-        learned={name: frozenset(found) for name, found in learned.items()},
+        devices={device.name: device for device in devices},
+        peers={name: frozenset(entries) for name, entries in peers.items()},
+        learned={name: frozenset(entries) for name, entries in learned.items()},
     )
 
 
-def _device(link: Mapping[str, Any]) -> Device:
+def _parse_device(link: Mapping[str, Any]) -> Device:
     info = link.get("linkinfo") or {}
     data = info.get("info_data") or {}
     is_vxlan = info.get("info_kind") == "vxlan"
@@ -111,15 +111,15 @@ def _device(link: Mapping[str, Any]) -> Device:
         is_up="UP" in link.get("flags", ()),
         master=link.get("master", ""),
         addresses=[
-            f"{one['local']}/{one['prefixlen']}"
-            for one in link.get("addr_info", ())
-            if one.get("family") == "inet"
+            f"{address['local']}/{address['prefixlen']}"
+            for address in link.get("addr_info", ())
+            if address.get("family") == "inet"
         ],
         vxlan=(data.get("id", 0), data.get("port", 0)) if is_vxlan else (0, 0),
         underlay=data.get("link", "") if is_vxlan else "",
         link_local=[
-            one["local"]
-            for one in link.get("addr_info", ())
-            if (one.get("family"), one.get("scope")) == ("inet6", "link")
+            address["local"]
+            for address in link.get("addr_info", ())
+            if (address.get("family"), address.get("scope")) == ("inet6", "link")
         ],
     )

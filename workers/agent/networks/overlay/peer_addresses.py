@@ -1,4 +1,4 @@
-"""Where other nodes are reached: some are told of by name, and VXLAN needs addresses."""
+"""Resolve the host names of other nodes, because VXLAN requires IP addresses."""
 
 import asyncio
 import socket
@@ -10,35 +10,35 @@ from swarmd.api import addresses
 from swarmd.api.protos.discovery_pb2 import FoundNode
 from swarmd.clock import time_limit
 
-_SECONDS: Final = 2.0
+_LOOKUP_TIMEOUT: Final = 2.0
 
 
 async def resolve_peers(
-    nodes: Mapping[str, FoundNode], known: dict[str, str]
+    nodes: Mapping[str, FoundNode], cache: dict[str, str]
 ) -> dict[str, FoundNode]:
-    """The nodes that have an address of IPv4, each with that as its host.
+    """Return copies of the nodes with `host` resolved to IPv4, omitting nodes that have none.
 
-    `known` remembers names: a name server that is away cuts nobody off.
+    `cache` keeps the last result for each name, so that a DNS outage does not disconnect any peers.
     """
-    found = {}
+    resolved = {}
     for key, node in nodes.items():
         host = node.host
         if host and addresses.parse(host) is None:
-            known[host] = await _looked_up(host) or known.get(host, "")
-            host = known[host]
+            cache[host] = await _resolve(host) or cache.get(host, "")
+            host = cache[host]
         if isinstance(addresses.parse(host), IPv4Address):
-            found[key] = FoundNode()
-            found[key].CopyFrom(node)
-            found[key].host = host
-    return found
+            resolved[key] = FoundNode()
+            resolved[key].CopyFrom(node)
+            resolved[key].host = host
+    return resolved
 
 
-async def _looked_up(name: str) -> str:
-    """Its address, or nothing."""
+async def _resolve(name: str) -> str:
+    """Return the IPv4 address of a name, or "" if the lookup fails."""
     loop = asyncio.get_running_loop()
     try:
-        async with time_limit(_SECONDS):
-            answers = await loop.getaddrinfo(name, None, family=socket.AF_INET)
+        async with time_limit(_LOOKUP_TIMEOUT):
+            results = await loop.getaddrinfo(name, None, family=socket.AF_INET)
     except (OSError, TimeoutError, UnicodeError):
         return ""
-    return str(answers[0][4][0])
+    return str(results[0][4][0])

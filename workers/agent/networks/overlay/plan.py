@@ -1,6 +1,7 @@
-"""From what is there to what should be, as lines for `ip -batch` and `bridge -batch` (pure).
+"""Compute the `ip` and `bridge` commands that bring a network to its desired state.
 
-Each line can be run again: whatever stopped a plan half way, the next look makes another one.
+Plans are derived from the observed state, so if one is interrupted, the next one completes the
+work.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -13,217 +14,234 @@ from workers.agent.networks.overlay.desired import HostNetwork
 from workers.agent.networks.overlay.observed import Device, HostState, alias
 
 OVERHEAD: Final = 50
-"""Bytes of each packet that VXLAN takes for itself, over IPv4."""
+"""The bytes that VXLAN over IPv4 adds to each packet."""
 _OVERHEAD_IN_TUNNEL: Final = OVERHEAD + 20  # over IPv6
-_BLOCK: Final = 16  # WireGuard fills each packet up to a multiple
-_LEAST_MTU: Final = 1280  # devices with less have no IPv6
-_ETHERNET: Final = 1500
-_JUMBO: Final = 9216
-_NONE: Final = Device("")
+_BLOCK: Final = 16  # WireGuard pads packets to a multiple of this size
+_MIN_IPV6_MTU: Final = 1280
+_ETHERNET_MTU: Final = 1500
+_JUMBO_MTU: Final = 9216
+_MISSING: Final = Device("")
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """What to run for one network; nothing where all is well."""
+    """The commands for one network, in execution order. Empty if the network is up to date."""
 
     links: tuple[str, ...] = ()
-    """For `ip -batch`."""
+    """Commands for `ip -batch`."""
     stale: tuple[str, ...] = ()
-    """For `bridge -batch`, then; each may be done already."""
+    """Commands for `bridge -batch` that delete learned entries, which may already have expired."""
     peers: tuple[str, ...] = ()
-    """For `bridge -batch`, then."""
+    """Commands for `bridge -batch` that add and remove peers."""
     missing: tuple[str, ...] = ()
-    """What was not there, in words."""
+    """Descriptions of the missing devices and addresses, for logging."""
     announcements: tuple[str, ...] = ()
-    """Addresses that are new here: neighbours may know them elsewhere."""
+    """Addresses that are new on this host and need a gratuitous ARP."""
 
 
 class DeviceConflictError(SwarmError):
-    """A device of somebody else's has the name or the addresses of one of ours."""
+    """A device that this node does not own has the name or subnet that a network needs."""
 
 
 def network_mtu(network: HostNetwork, underlay: int) -> int:
-    """For its devices and containers, where the host's own device has `underlay`, or 0."""
-    room = _packet(underlay) - OVERHEAD
+    """Return the MTU of a network. `underlay` is the host's MTU, or 0 if it is unknown."""
+    available = _host_mtu(underlay) - OVERHEAD
     if network.underlay:
-        room = _within(underlay) - _OVERHEAD_IN_TUNNEL
-    return min(network.mtu or room, room)
+        available = _tunnel_payload(underlay) - _OVERHEAD_IN_TUNNEL
+    return min(network.mtu or available, available)
 
 
 def tunnel_mtu(underlay: int) -> int:
-    """For the WireGuard device of encrypted networks; they send nothing larger than fits."""
-    return max(_within(underlay), _LEAST_MTU)
+    """Return the MTU of the WireGuard device, raised if necessary to the minimum for IPv6."""
+    return max(_tunnel_payload(underlay), _MIN_IPV6_MTU)
 
 
-def _within(underlay: int) -> int:
-    """The largest packet that the tunnel can take without a second one outside."""
-    return (_packet(underlay) - wireguard.OVERHEAD) // _BLOCK * _BLOCK
+def _tunnel_payload(underlay: int) -> int:
+    """Return the largest packet that the tunnel can send without fragmentation."""
+    return (_host_mtu(underlay) - wireguard.OVERHEAD) // _BLOCK * _BLOCK
 
 
-def _packet(underlay: int) -> int:
-    """Loopback counts as Ethernet: other nodes, once there are any, come elsewhere."""
-    return underlay if 0 < underlay <= _JUMBO else _ETHERNET
+def _host_mtu(underlay: int) -> int:
+    """Assume Ethernet for an unknown or loopback MTU, as other nodes will not use loopback."""
+    return underlay if 0 < underlay <= _JUMBO_MTU else _ETHERNET_MTU
 
 
 def plan_network(
     network: HostNetwork,
-    found: HostState,
+    state: HostState,
     *,
     node_id: str,
     mtu: int,
     members: Collection[str] = (),
 ) -> Plan:
-    """`size` is the MTU, `members` are devices that were in its bridge before it was removed.
+    """Plan the changes for one network. Raises DeviceConflictError.
 
-    Raises TakenError.
+    `members` are the devices that were last seen on the bridge. They are reattached if it was
+    deleted.
     """
-    bridge = found.devices.get(network.bridge, _NONE)
-    tunnel = found.devices.get(network.vxlan_device, _NONE)
-    mark = alias(node_id, network.id)
-    for one, kind in ((bridge, "bridge"), (tunnel, "vxlan")):
-        is_ours = not one.alias or one.alias.startswith(alias(node_id, ""))
-        if one is not _NONE and not (one.kind == kind and is_ours):
+    bridge = state.devices.get(network.bridge, _MISSING)
+    vxlan = state.devices.get(network.vxlan_device, _MISSING)
+    device_alias = alias(node_id, network.id)
+    for device, kind in ((bridge, "bridge"), (vxlan, "vxlan")):
+        is_owned = not device.alias or device.alias.startswith(alias(node_id, ""))
+        if device is not _MISSING and not (device.kind == kind and is_owned):
             raise DeviceConflictError(
-                f"this host has a device {one.name} of somebody else: remove it"
+                f"device {device.name} exists but does not belong to this node: remove it"
             )
-    if bridge is _NONE:
-        _check_subnet(network, found)
-    links = [*_bridge(network, bridge, mark, mtu), *_addresses(network, bridge)]
-    links += _tunnel(network, tunnel, mark, mtu, wireguard.address(node_id))
-    present = [one for one in members if one in found.devices and not found.devices[one].master]
-    links += [f"link set dev {one} master {network.bridge}" for one in present]
-    known = (
-        found.peers.get(network.vxlan_device, frozenset())
-        if _fits(network, tunnel)
+    if bridge is _MISSING:
+        _check_subnet(network, state)
+    links = [
+        *_bridge_commands(network, bridge, device_alias, mtu),
+        *_address_commands(network, bridge),
+    ]
+    links += _vxlan_commands(network, vxlan, device_alias, mtu, wireguard.address(node_id))
+    detached = [
+        name for name in members if name in state.devices and not state.devices[name].master
+    ]
+    links += [f"link set dev {name} master {network.bridge}" for name in detached]
+    current_peers = (
+        state.peers.get(network.vxlan_device, frozenset())
+        if _vxlan_matches(network, vxlan)
         else frozenset()
     )
     return Plan(
         links=tuple(links),
-        stale=tuple(_stale(network, known - network.peers, found)),
-        peers=tuple(_peers(network, known)),
-        missing=tuple(_lacked(network, bridge, tunnel)),
+        stale=tuple(_stale_commands(network, current_peers - network.peers, state)),
+        peers=tuple(_peer_commands(network, current_peers)),
+        missing=tuple(_missing_parts(network, bridge, vxlan)),
         announcements=tuple(
             sorted(
-                {str(network.node_address.ip), *network.task_addresses} - _plain(bridge.addresses)
+                {str(network.node_address.ip), *network.task_addresses}
+                - _strip_prefixes(bridge.addresses)
             )
         ),
     )
 
 
-def _check_subnet(network: HostNetwork, found: HostState) -> None:
-    """The host would lose the way to its own neighbours."""
+def _check_subnet(network: HostNetwork, state: HostState) -> None:
+    """Reject a subnet that would shadow the route to one of the host's own networks."""
     subnet = network.node_address.network
-    for device, own in found.subnets().items():
-        if own.overlaps(subnet):
+    for device, host_subnet in state.subnets().items():
+        if host_subnet.overlaps(subnet):
             raise DeviceConflictError(
-                f"it has {subnet}, and this host is on {own} by {device}: make the network anew"
-                " with another --subnet"
+                f"subnet {subnet} overlaps host subnet {host_subnet} on {device}:"
+                " recreate the network with a different --subnet"
             )
 
 
-def plan_removal(found: HostState, node_id: str, network_ids: Collection[str]) -> list[str]:
-    """Take down what this node made for other networks than these."""
-    made = {k: v for k, v in found.owned_devices(node_id).items() if v not in network_ids}
-    # VXLAN devices go with the tunnel below them: they come first.
-    names = sorted(made, key=lambda name: made[name] == wireguard.DEVICE_ID)
+def plan_removal(state: HostState, node_id: str, network_ids: Collection[str]) -> list[str]:
+    """Return commands that delete this node's devices, except those of `network_ids`."""
+    unused = {
+        name: network_id
+        for name, network_id in state.owned_devices(node_id).items()
+        if network_id not in network_ids
+    }
+    # Delete the WireGuard device last, because that also deletes the VXLAN devices bound to it.
+    names = sorted(unused, key=lambda name: unused[name] == wireguard.DEVICE_ID)
     return [f"link del dev {name}" for name in names]
 
 
 def bridge_members(
-    found: HostState, networks: Iterable[HostNetwork]
+    state: HostState, networks: Iterable[HostNetwork]
 ) -> Mapping[str, frozenset[str]]:
-    """Which devices are in each bridge, but for our own."""
+    """Return the devices attached to each bridge, excluding its VXLAN device."""
     return {
-        one.bridge: frozenset(found.ports(one.bridge)) - {one.vxlan_device}
-        for one in networks
-        if one.bridge in found.devices
+        network.bridge: frozenset(state.ports(network.bridge)) - {network.vxlan_device}
+        for network in networks
+        if network.bridge in state.devices
     }
 
 
-def _bridge(network: HostNetwork, bridge: Device, mark: str, size: int) -> Iterator[str]:
+def _bridge_commands(
+    network: HostNetwork, bridge: Device, device_alias: str, mtu: int
+) -> Iterator[str]:
     name = network.bridge
-    if bridge is _NONE:
+    if bridge is _MISSING:
         yield f"link add name {name} type bridge"
-    if bridge.alias != mark:
-        yield f"link set dev {name} alias {mark}"
+    if bridge.alias != device_alias:
+        yield f"link set dev {name} alias {device_alias}"
     if bridge.mac != network.mac:
         yield f"link set dev {name} address {network.mac}"
-    if bridge.mtu != size:
-        yield f"link set dev {name} mtu {size}"
+    if bridge.mtu != mtu:
+        yield f"link set dev {name} mtu {mtu}"
     if not bridge.is_up:
         yield f"link set dev {name} up"
 
 
-def _addresses(network: HostNetwork, bridge: Device) -> Iterator[str]:
-    """Its own comes first, as Docker Engines look for it there after a restart."""
-    wanted = [str(network.node_address), *(f"{one}/32" for one in sorted(network.task_addresses))]
-    there = list(bridge.addresses)
-    if there and there[0] != wanted[0]:
-        kept: list[str] = []
+def _address_commands(network: HostNetwork, bridge: Device) -> Iterator[str]:
+    """Yield address changes. Docker Engine expects the node's address first when it restarts."""
+    desired = [
+        str(network.node_address),
+        *(f"{address}/32" for address in sorted(network.task_addresses)),
+    ]
+    current = list(bridge.addresses)
+    if current and current[0] != desired[0]:
+        unchanged: list[str] = []
     else:
-        kept = [one for one in there if one in wanted]
-    for one in there:
-        if one not in kept:
-            yield f"address del {one} dev {network.bridge}"
-    for one in wanted:
-        if one not in kept:
-            yield f"address add {one} dev {network.bridge}"
+        unchanged = [address for address in current if address in desired]
+    for address in current:
+        if address not in unchanged:
+            yield f"address del {address} dev {network.bridge}"
+    for address in desired:
+        if address not in unchanged:
+            yield f"address add {address} dev {network.bridge}"
 
 
-def _fits(network: HostNetwork, tunnel: Device) -> bool:
-    now = (*tunnel.vxlan, tunnel.underlay)
-    return now == (network.vxlan_id, network.port, network.underlay)
+def _vxlan_matches(network: HostNetwork, vxlan: Device) -> bool:
+    current = (*vxlan.vxlan, vxlan.underlay)
+    return current == (network.vxlan_id, network.port, network.underlay)
 
 
-def _tunnel(
-    network: HostNetwork, tunnel: Device, mark: str, size: int, inner: str
+def _vxlan_commands(
+    network: HostNetwork, vxlan: Device, device_alias: str, mtu: int, tunnel_address: str
 ) -> Iterator[str]:
-    """`inner` is this node's address in the tunnel of encrypted networks."""
+    """Yield VXLAN device changes. `tunnel_address` is this node's WireGuard address."""
     name = network.vxlan_device
-    only = f" local {inner} dev {network.underlay}" if network.underlay else ""
-    now = tunnel
-    if not _fits(network, tunnel):
-        if tunnel is not _NONE:
+    binding = f" local {tunnel_address} dev {network.underlay}" if network.underlay else ""
+    current = vxlan
+    if not _vxlan_matches(network, vxlan):
+        if vxlan is not _MISSING:
             yield f"link del dev {name}"
-        yield f"link add name {name} type vxlan id {network.vxlan_id} dstport {network.port}{only}"
-        now = _NONE
-    if now.alias != mark:
-        yield f"link set dev {name} alias {mark}"
-    if now.mtu != size:
-        yield f"link set dev {name} mtu {size}"
-    if now.master != network.bridge:
+        options = f"id {network.vxlan_id} dstport {network.port}{binding}"
+        yield f"link add name {name} type vxlan {options}"
+        current = _MISSING
+    if current.alias != device_alias:
+        yield f"link set dev {name} alias {device_alias}"
+    if current.mtu != mtu:
+        yield f"link set dev {name} mtu {mtu}"
+    if current.master != network.bridge:
         yield f"link set dev {name} master {network.bridge}"
-    if not now.is_up:
+    if not current.is_up:
         yield f"link set dev {name} up"
 
 
-def _peers(network: HostNetwork, known: frozenset[str]) -> Iterator[str]:
-    everyone = f"00:00:00:00:00:00 dev {network.vxlan_device}"
-    only = f" via {network.underlay}" if network.underlay else ""
-    for one in sorted(known - network.peers):
-        yield f"fdb del {everyone} dst {one}{only}"
-    for one in sorted(network.peers - known):
-        yield f"fdb append {everyone} dst {one}{only}"
+def _peer_commands(network: HostNetwork, current_peers: frozenset[str]) -> Iterator[str]:
+    flood_entry = f"00:00:00:00:00:00 dev {network.vxlan_device}"
+    binding = f" via {network.underlay}" if network.underlay else ""
+    for peer in sorted(current_peers - network.peers):
+        yield f"fdb del {flood_entry} dst {peer}{binding}"
+    for peer in sorted(network.peers - current_peers):
+        yield f"fdb append {flood_entry} dst {peer}{binding}"
 
 
-def _stale(network: HostNetwork, gone: frozenset[str], found: HostState) -> Iterator[str]:
-    """The kernel goes on sending to where it last heard of a task, for minutes: also to an address
-    that its node has left.
-    """
-    only = f" via {network.underlay}" if network.underlay else ""
-    for mac, at in sorted(found.learned.get(network.vxlan_device, ())):
-        if at in gone:
-            yield f"fdb del {mac} dev {network.vxlan_device} dst {at}{only}"
+def _stale_commands(
+    network: HostNetwork, removed_peers: frozenset[str], state: HostState
+) -> Iterator[str]:
+    """Yield deletions of the entries learned from removed peers, which take minutes to expire."""
+    binding = f" via {network.underlay}" if network.underlay else ""
+    for mac, peer in sorted(state.learned.get(network.vxlan_device, ())):
+        if peer in removed_peers:
+            yield f"fdb del {mac} dev {network.vxlan_device} dst {peer}{binding}"
 
 
-def _lacked(network: HostNetwork, bridge: Device, tunnel: Device) -> Iterator[str]:
-    if bridge is _NONE:
+def _missing_parts(network: HostNetwork, bridge: Device, vxlan: Device) -> Iterator[str]:
+    if bridge is _MISSING:
         yield f"bridge {network.bridge}"
     elif str(network.node_address) not in bridge.addresses:
         yield f"address {network.node_address}"
-    if tunnel is _NONE:
+    if vxlan is _MISSING:
         yield f"VXLAN device {network.vxlan_device}"
 
 
-def _plain(found: Iterable[str]) -> set[str]:
-    return {one.partition("/")[0] for one in found}
+def _strip_prefixes(addresses: Iterable[str]) -> set[str]:
+    return {address.partition("/")[0] for address in addresses}

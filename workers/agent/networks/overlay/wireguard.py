@@ -1,8 +1,8 @@
-"""The WireGuard device by which all encrypted networks of this node reach other nodes (pure).
+"""Configuration of the WireGuard device that all encrypted networks on this node share.
 
-Each node has an address in that tunnel, which follows from its id. It is link-local, so the kernel
-sends to it by this device alone, and a VXLAN device that stands on it takes packets from no other.
-Nothing of an encrypted network is ever on the wire as it is, also while the tunnel is not there.
+Each node's tunnel address is derived from its ID. The address is link-local, so it is only
+reachable through this device, and a VXLAN device bound to it accepts no other packets. Traffic is
+therefore never sent in cleartext, even while the tunnel is down.
 """
 
 import hashlib
@@ -15,17 +15,17 @@ from swarmd.api.protos.discovery_pb2 import FoundNode
 from workers.agent.networks.overlay.observed import Device
 
 DEVICE_ID: Final = "wireguard"
-"""Marks the device as ours, in place of a network's id."""
+"""The value that replaces the network ID in the device's alias."""
 OVERHEAD: Final = 60
-"""Bytes of each packet that WireGuard takes for itself, over IPv4."""
+"""The bytes that WireGuard over IPv4 adds to each packet."""
 _LINK_LOCAL: Final = 0xFE80 << 112
-_LONGEST_NAME: Final = 15  # the kernel's
-_KEEPALIVE_SECONDS: Final = 25  # and a node that comes back is heard of at once
+_MAX_NAME_LENGTH: Final = 15  # the kernel's limit for device names
+_KEEPALIVE_SECONDS: Final = 25  # also makes a restarted node contact its peers immediately
 
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """Another node: its public key, where it is reached, and its address in the tunnel."""
+    """Another node's public key, host address and tunnel address."""
 
     key: str
     host: str
@@ -34,7 +34,7 @@ class Peer:
 
 @dataclass(frozen=True, slots=True)
 class Tunnel:
-    """The device as it should be."""
+    """The desired configuration of the device."""
 
     device: str
     address: str
@@ -43,63 +43,70 @@ class Tunnel:
 
 
 def device(node_id: str) -> str:
-    """Its name: wireguard-go has a socket by that name, which all of a host's namespaces share."""
-    return f"wg-{node_id}"[:_LONGEST_NAME]
+    """Return a per-node device name, because wireguard-go's control sockets are host-wide."""
+    return f"wg-{node_id}"[:_MAX_NAME_LENGTH]
 
 
 def address(node_id: str) -> str:
-    """Of that node in the tunnel."""
+    """Return the tunnel address of a node."""
     digest = hashlib.sha256(node_id.encode()).digest()
     return str(IPv6Address(_LINK_LOCAL | int.from_bytes(digest[:8])))
 
 
 def desired_tunnel(
-    node_id: str, port: int, encrypted: Iterable[str], others: Mapping[str, FoundNode]
+    node_id: str, port: int, encrypted: Iterable[str], nodes: Mapping[str, FoundNode]
 ) -> Tunnel | None:
-    """That of this node, to the others on these networks; None where it is on none.
+    """Return the tunnel to the other nodes on the `encrypted` networks, or None without any.
 
-    `port` is that of VXLAN, which has to be open too: the next one is taken.
+    `port` is the VXLAN port. WireGuard uses the next higher one.
     """
     networks = set(encrypted)
     if not networks:
         return None
-    met = (one for one in others.values() if one.id != node_id and networks & set(one.addresses))
+    members = (
+        node for node in nodes.values() if node.id != node_id and networks & set(node.addresses)
+    )
     return Tunnel(
         device=device(node_id),
         address=address(node_id),
         port=port + 1,
         peers=frozenset(
-            Peer(one.wireguard_key, one.host, address(one.id)) for one in met if one.wireguard_key
+            Peer(node.wireguard_key, node.host, address(node.id))
+            for node in members
+            if node.wireguard_key
         ),
     )
 
 
-def link_commands(wanted: Tunnel, there: Device, mark: str, size: int) -> Iterator[str]:
-    """What `ip -batch` has to do to the device; nothing where all is well."""
-    name = wanted.device
-    if there.alias != mark:
-        yield f"link set dev {name} alias {mark} addrgenmode none"
-    if there.mtu != size:
-        yield f"link set dev {name} mtu {size}"
-    if not there.is_up:
+def link_commands(tunnel: Tunnel, current: Device, alias: str, mtu: int) -> Iterator[str]:
+    """Yield the `ip -batch` commands that bring the device up to date."""
+    name = tunnel.device
+    if current.alias != alias:
+        yield f"link set dev {name} alias {alias} addrgenmode none"
+    if current.mtu != mtu:
+        yield f"link set dev {name} mtu {mtu}"
+    if not current.is_up:
         yield f"link set dev {name} up"
-    if wanted.address not in there.link_local:
-        yield f"address replace {wanted.address}/64 dev {name} nodad"
+    if tunnel.address not in current.link_local:
+        yield f"address replace {tunnel.address}/64 dev {name} nodad"
 
 
-def render_config(wanted: Tunnel, private_key: str) -> str:
-    """For `wg syncconf`."""
-    own = f"[Interface]\nPrivateKey = {private_key}\nListenPort = {wanted.port}\n"
-    return own + "".join(
-        f"[Peer]\nPublicKey = {one.key}\nAllowedIPs = {one.address}/128\n"
-        f"Endpoint = {one.host}:{wanted.port}\nPersistentKeepalive = {_KEEPALIVE_SECONDS}\n"
-        for one in sorted(wanted.peers, key=lambda one: one.key)
+def render_config(tunnel: Tunnel, private_key: str) -> str:
+    """Return the configuration file for `wg syncconf`."""
+    interface = f"[Interface]\nPrivateKey = {private_key}\nListenPort = {tunnel.port}\n"
+    return interface + "".join(
+        f"[Peer]\nPublicKey = {peer.key}\nAllowedIPs = {peer.address}/128\n"
+        f"Endpoint = {peer.host}:{tunnel.port}\nPersistentKeepalive = {_KEEPALIVE_SECONDS}\n"
+        for peer in sorted(tunnel.peers, key=lambda peer: peer.key)
     )
 
 
-def is_configured(wanted: Tunnel, private_key: str, dump: str) -> bool:
-    """Whether `wg show … dump` tells of that configuration."""
-    own, *peers = (line.split("\t") for line in dump.splitlines() or [""])
-    there = {(key, at.rpartition(":")[0], within) for key, _, at, within, *_ in peers}
-    asked = {(one.key, one.host, f"{one.address}/128") for one in wanted.peers}
-    return (own[0], own[2:3], there) == (private_key, [str(wanted.port)], asked)
+def is_configured(tunnel: Tunnel, private_key: str, dump: str) -> bool:
+    """Return whether the output of `wg show DEVICE dump` matches the configuration."""
+    interface, *peers = (line.split("\t") for line in dump.splitlines() or [""])
+    current = {
+        (key, endpoint.rpartition(":")[0], allowed_ips)
+        for key, _, endpoint, allowed_ips, *_ in peers
+    }
+    expected = {(peer.key, peer.host, f"{peer.address}/128") for peer in tunnel.peers}
+    return (interface[0], interface[2:3], current) == (private_key, [str(tunnel.port)], expected)
