@@ -1,21 +1,9 @@
-"""A small DNS server for the names of services, on each node that carries networks.
+"""The DNS server for service discovery, which runs on every node that has overlay networks.
 
-    nginx ─▶ 10.20.0.2:53 ─▶ Server ─▶ Desk ─▶ answers, from the Picture
-                                          └──▶ HostServers, for all other names
+nftables redirects port 53 of the node's overlay addresses to this server. It answers queries for
+services and tasks, and forwards all others to the host's DNS servers.
 
-It is a process of its own: it answers while the agent restarts, from the file that the agent keeps,
-and however it ends, it takes nothing along.
-
-    messages        packets to questions, answers to packets (pure)
-    picture         what a manager last told, by name (pure)
-    answers         a question, and who asks, to the answer (pure): the list of all forms of names
-    desk            where a question arrives, and who answers it
-    server          UDP and TCP
-    exchange        a question to another server
-    host_servers    the host's own name servers, asked for everything else; loops end there
-    redirect        port 53 of the node's own addresses, led here by nftables
-    following       the agent's file, read again when it was replaced
-
-Who asks is in notes that the agent makes (swarmd/state/dns_clients.py), and so is where host processes listen
-(swarmd/state/dynamic_ports.py).
+The server is a separate process, so it keeps working while the agent restarts, and a crash affects
+nothing else. It reads files that the agent maintains: the discovery snapshot, the DNS scope of each
+task (`swarmd.state.dns_clients`) and the ports of host processes (`swarmd.state.dynamic_ports`).
 """

@@ -1,4 +1,4 @@
-"""python -m workers.names: answer for the names of services, until a stop."""
+"""Entry point of the DNS server process: python -m workers.names."""
 
 import asyncio
 import contextlib
@@ -13,8 +13,9 @@ from swarmd.ipc.parent_link import ParentLink
 from swarmd.state.dns_clients import DnsClients
 from swarmd.state.dynamic_ports import DynamicPorts
 from swarmd.state.state_dir import StateDir
+from swarmd.system.commands import CommandError
 from workers.names.forwarder import Forwarder
-from workers.names.redirect import CommandError, Redirect, remove
+from workers.names.redirect import Redirect, remove
 from workers.names.resolver import Resolver
 from workers.names.server import Server
 from workers.names.snapshots import Snapshot
@@ -23,47 +24,50 @@ from workers.program import run_worker
 
 
 async def main(link: ParentLink) -> None:
-    """Serve until cancelled; what the kernel was told stays for the next one, if it is needed."""
+    """Serve until cancelled. The redirect rules stay installed if any services remain."""
     state_dir = StateDir(link.config.state_dir)
     try:
         await _serve(link, state_dir)
     finally:
-        if not _picture(state_dir).services:
+        if not _load_snapshot(state_dir).services:
             with contextlib.suppress(CommandError):
                 await remove()
 
 
 async def _serve(link: ParentLink, state_dir: StateDir) -> None:
     clock = SystemClock()
-    others = Forwarder(clock, random.SystemRandom(), lambda: desk.snapshot.network_by_address)
-    desk = Resolver(_picture(state_dir), DnsClients(state_dir.dns_clients), others)
-    async with Server(desk) as server, asyncio.TaskGroup() as group:
+    forwarder = Forwarder(
+        clock, random.SystemRandom(), lambda: resolver.snapshot.network_by_address
+    )
+    resolver = Resolver(_load_snapshot(state_dir), DnsClients(state_dir.dns_clients), forwarder)
+    async with Server(resolver) as server, asyncio.TaskGroup() as group:
         redirect = Redirect(server.port, clock)
-        noted = DynamicPorts(state_dir.dynamic_ports)
+        dynamic_ports = DynamicPorts(state_dir.dynamic_ports)
 
-        def learn() -> None:
-            desk.snapshot = _picture(state_dir, desk.snapshot)
+        def reload() -> None:
+            resolver.snapshot = _load_snapshot(state_dir, resolver.snapshot)
             redirect.update(
-                desk.snapshot.network_by_address, desk.snapshot.dynamic_ports(noted.all)
+                resolver.snapshot.network_by_address,
+                resolver.snapshot.dynamic_ports(dynamic_ports.all),
             )
 
-        with watch_file(state_dir.discovery, learn), watch_file(state_dir.dynamic_ports, learn):
-            learn()  # it may have changed before that
+        with watch_file(state_dir.discovery, reload), watch_file(state_dir.dynamic_ports, reload):
+            reload()  # the files may have changed before the watches were set up
             group.create_task(redirect.run())
             await redirect.applied.wait()
             link.report(Ready())
             await asyncio.get_running_loop().create_future()
 
 
-def _picture(state_dir: StateDir, last: Snapshot | None = None) -> Snapshot:
-    told = read_discovery(state_dir.discovery)
-    if told is None and last is not None:
-        return last
-    return Snapshot(told or FollowResponse(), _node_id(state_dir.node_report))
+def _load_snapshot(state_dir: StateDir, previous: Snapshot | None = None) -> Snapshot:
+    discovery = read_discovery(state_dir.discovery)
+    if discovery is None and previous is not None:
+        return previous
+    return Snapshot(discovery or FollowResponse(), _read_node_id(state_dir.node_report))
 
 
-def _node_id(report: Path) -> str:
-    """As the parent last said it."""
+def _read_node_id(report: Path) -> str:
+    """Return the node ID from the parent's status report, or "" if it is unavailable."""
     try:
         return str(json.loads(report.read_bytes())["node_id"])
     except (OSError, ValueError, KeyError, TypeError):

@@ -1,13 +1,17 @@
-"""From a question and who asks to the answer (pure). None where it is for the host's own servers.
+"""Answer DNS queries for services and tasks.
 
-    db                          in the networks of who asks, in their order: a service, or an alias
-    db.shop.swarm               the service db of the stack shop, from everywhere
-    db.swarm                    a service of no stack, or any by its full name: shop_db.swarm
-    tasks.NAME, 2.NAME          the same tasks, as Docker calls them; the task in slot 2
-    db.NETWORK                  db in that one of them
-    _http._tcp.NAME             ports, by their name, their usual service or their number
+The following names are supported:
 
-Who shares no network with a service finds its published ports, at this node.
+    db                 a service or alias, searched for in the client's networks in order
+    db.NETWORK         the same, in one of the client's networks
+    db.shop.swarm      the service db of the stack shop, from any network
+    shop_db.swarm      any service by its full name, from any network
+    tasks.NAME         the same as NAME, for compatibility with Docker
+    2.NAME             the task in slot 2
+    _http._tcp.NAME    SRV records, by port name, well-known service name or port number
+
+If the client shares no network with a service, the name resolves to the local node, which serves
+the service's published ports.
 """
 
 import re
@@ -27,10 +31,10 @@ from workers.names.snapshots import Snapshot, short_name, task_label
 
 ZONE: Final = "swarm"
 _REVERSE: Final = ".in-addr.arpa"
-_PORT: Final = re.compile(r"(?:_([^.]+)\.)?_(tcp|udp|sctp)\.(.+)")
-_TASK: Final = re.compile(r"([0-9]{1,10}|[a-z0-9]{25})\.(.+)")
+_SRV_NAME: Final = re.compile(r"(?:_([^.]+)\.)?_(tcp|udp|sctp)\.(.+)")
+_TASK_NAME: Final = re.compile(r"([0-9]{1,10}|[a-z0-9]{25})\.(.+)")
 _INGRESS: Final = api.PortConfig.PublishMode.INGRESS
-_PORT_AND_ORDER: Final = struct.Struct("!3H")
+_SRV_FIELDS: Final = struct.Struct("!3H")
 _SOA_TIMERS: Final = struct.pack("!5I", 1, 3600, 600, 86400, DNS_TTL_SECONDS)
 """Serial, refresh, retry, expire, and the TTL of negative responses."""
 _SOA: Final = Record(
@@ -42,7 +46,7 @@ Shuffle = Callable[[list[Record]], None]
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """Where a service is found: the port of each is the task's own, or a published one."""
+    """An address of a service: either a task's, or this node's for its published ports."""
 
     service: FoundService
     address: str
@@ -50,152 +54,172 @@ class Endpoint:
 
 
 @dataclass(frozen=True, slots=True)
-class _Wanted:
-    """Services, and which of their tasks: of one slot, or all."""
+class _Selection:
+    """The services that a name refers to, and optionally the slot or ID of one task."""
 
     services: Sequence[FoundService]
     task: str = ""
 
 
 def answer_query(
-    query: Query, asker: DnsClient, picture: Snapshot, shuffle: Shuffle
+    query: Query, client: DnsClient, snapshot: Snapshot, shuffle: Shuffle
 ) -> Answer | None:
+    """Return the answer, or None if the query must be forwarded."""
     if not query.is_class_in:
         return None
     if query.name == ZONE and query.type == Type.SOA:
         return Answer(records=[_SOA])
-    result = _resolve(query, asker, picture, shuffle)
+    result = _resolve(query, client, snapshot, shuffle)
     if result and not result.records and query.name.rpartition(".")[2] == ZONE:
         return Answer(result.code, authority=[_SOA])  # RFC 2308, section 3
     return result
 
 
-def _resolve(query: Query, asker: DnsClient, picture: Snapshot, shuffle: Shuffle) -> Answer | None:
+def _resolve(
+    query: Query, client: DnsClient, snapshot: Snapshot, shuffle: Shuffle
+) -> Answer | None:
     if query.name.endswith(_REVERSE):
-        return _of_address(query, picture)
-    port = _PORT.fullmatch(query.name)
-    wanted = _find(port[3] if port else query.name, asker, picture)
-    if wanted is None:
-        return _outside(query.name, picture)
-    places = [place for one in wanted.services for place in _places(one, asker, picture)]
-    if wanted.task:
-        places = [one for one in places if one.task and task_label(one.task) == wanted.task]
+        return _answer_reverse(query, snapshot)
+    port = _SRV_NAME.fullmatch(query.name)
+    selection = _find(port[3] if port else query.name, client, snapshot)
+    if selection is None:
+        return _answer_unknown(query.name, snapshot)
+    endpoints = [
+        endpoint
+        for service in selection.services
+        for endpoint in _list_endpoints(service, client, snapshot)
+    ]
+    if selection.task:
+        endpoints = [
+            endpoint
+            for endpoint in endpoints
+            if endpoint.task and task_label(endpoint.task) == selection.task
+        ]
     # _tcp.NAME has no records, but it exists because the names below it do (RFC 8020).
     if query.type == Type.SRV and (not port or port[1]):
-        return _ports(places, port)
+        return _answer_srv(endpoints, port)
     if port or query.type not in (Type.A, Type.ANY):
         return Answer()
-    records = [_address(address) for address in dict.fromkeys(one.address for one in places)]
+    records = [
+        _a_record(address) for address in dict.fromkeys(endpoint.address for endpoint in endpoints)
+    ]
     shuffle(records)
     return Answer(records=records)
 
 
-def _outside(name: str, picture: Snapshot) -> Answer | None:
-    """Of a name that no service has."""
-    *front, last = name.rsplit(".", 1)
-    if last != ZONE:
+def _answer_unknown(name: str, snapshot: Snapshot) -> Answer | None:
+    """Answer for a name that matches no service, or return None if it is outside the zone."""
+    *prefix, top_level = name.rsplit(".", 1)
+    if top_level != ZONE:
         return None
-    is_above = not front or front[0] in picture.stacks
-    return Answer(Code.NOERROR if is_above else Code.NXDOMAIN)
+    has_subdomains = not prefix or prefix[0] in snapshot.stacks
+    return Answer(Code.NOERROR if has_subdomains else Code.NXDOMAIN)
 
 
-def _find(name: str, asker: DnsClient, picture: Snapshot) -> _Wanted | None:
-    find = _in_zone if name.endswith(f".{ZONE}") else _nearby
-    if found := find(name, asker, picture):
-        return _Wanted(found)
-    one = _TASK.fullmatch(name)
-    if one and (found := find(one[2], asker, picture)):
-        return _Wanted(found, one[1])
-    if name.startswith("tasks.") and (found := find(name[6:], asker, picture)):
-        return _Wanted(found)
+def _find(name: str, client: DnsClient, snapshot: Snapshot) -> _Selection | None:
+    find = _find_in_zone if name.endswith(f".{ZONE}") else _find_in_networks
+    if services := find(name, client, snapshot):
+        return _Selection(services)
+    task_name = _TASK_NAME.fullmatch(name)
+    if task_name and (services := find(task_name[2], client, snapshot)):
+        return _Selection(services, task_name[1])
+    if name.startswith("tasks.") and (services := find(name[6:], client, snapshot)):
+        return _Selection(services)
     return None
 
 
-def _in_zone(name: str, _asker: DnsClient, picture: Snapshot) -> Sequence[FoundService]:
+def _find_in_zone(name: str, _client: DnsClient, snapshot: Snapshot) -> Sequence[FoundService]:
     service, _, stack = name.removesuffix(f".{ZONE}").partition(".")
-    found = picture.find_service(f"{stack}_{service}" if stack else service)
-    return [found] if found and (not stack or found.stack.lower() == stack) else []
+    match = snapshot.find_service(f"{stack}_{service}" if stack else service)
+    return [match] if match and (not stack or match.stack.lower() == stack) else []
 
 
-def _nearby(name: str, asker: DnsClient, picture: Snapshot) -> Sequence[FoundService]:
-    """Of several, those of its own stack: two stacks on one network do not get each other's."""
-    for one in asker.networks:
-        if found := picture.find_in_network(one, name):
-            return [each for each in found if each.stack == asker.stack] or found
-    service, _, title = name.partition(".")
-    network = picture.networks.get(title, "")
-    return picture.find_in_network(network, service) if network in asker.networks else ()
+def _find_in_networks(name: str, client: DnsClient, snapshot: Snapshot) -> Sequence[FoundService]:
+    """Search the client's networks. If several services match, prefer those in its own stack."""
+    for network_id in client.networks:
+        if services := snapshot.find_in_network(network_id, name):
+            return [
+                candidate for candidate in services if candidate.stack == client.stack
+            ] or services
+    service, _, network_name = name.partition(".")
+    network = snapshot.networks.get(network_name, "")
+    return snapshot.find_in_network(network, service) if network in client.networks else ()
 
 
-def _places(service: FoundService, asker: DnsClient, picture: Snapshot) -> Iterator[Endpoint]:
-    """In the first network that both are on, else where its published ports are."""
-    of_service = {one.id for one in service.networks}
-    shared = [one for one in asker.networks if one in of_service]
-    tasks = picture.tasks(service)
+def _list_endpoints(
+    service: FoundService, client: DnsClient, snapshot: Snapshot
+) -> Iterator[Endpoint]:
+    """Yield the tasks on the first shared network, or else this node for published ports."""
+    service_networks = {network.id for network in service.networks}
+    shared = [network_id for network_id in client.networks if network_id in service_networks]
+    tasks = snapshot.tasks(service)
     for network in shared:
-        here = [(task, task.addresses[network]) for task in tasks if network in task.addresses]
-        if here:
-            yield from (Endpoint(service, address, task) for task, address in here)
+        attached = [(task, task.addresses[network]) for task in tasks if network in task.addresses]
+        if attached:
+            yield from (Endpoint(service, address, task) for task, address in attached)
             return
     is_published = any(port.publish_mode == _INGRESS for port in service.ports)
     if shared or not tasks:
         return
     if is_published:
-        own = [
-            picture.node_addresses[one] for one in asker.networks if one in picture.node_addresses
+        node_addresses = [
+            snapshot.node_addresses[network_id]
+            for network_id in client.networks
+            if network_id in snapshot.node_addresses
         ]
         yield from (
             Endpoint(service, address)
-            for address in (own or list(picture.node_addresses.values()))[:1]
+            for address in (node_addresses or list(snapshot.node_addresses.values()))[:1]
         )
-    elif (
-        picture.node_addresses and not asker.networks
-    ):  # a program of the host, which reaches all that this node is on
-        yield from _places(service, DnsClient(networks=list(picture.node_addresses)), picture)
+    elif snapshot.node_addresses and not client.networks:
+        # A program on the host can reach every network that this node is attached to.
+        yield from _list_endpoints(
+            service, DnsClient(networks=list(snapshot.node_addresses)), snapshot
+        )
 
 
-def _ports(places: Iterable[Endpoint], named: re.Match[str] | None) -> Answer:
-    records, extra = [], {}
-    for place in places:
-        host = full_name(place.service, place.task)
-        for port in place.service.ports:
-            if named and not _is_called(port, named[1], named[2]):
+def _answer_srv(endpoints: Iterable[Endpoint], srv_name: re.Match[str] | None) -> Answer:
+    records, additional = [], {}
+    for endpoint in endpoints:
+        host = full_name(endpoint.service, endpoint.task)
+        for port in endpoint.service.ports:
+            if srv_name and not _port_matches(port, srv_name[1], srv_name[2]):
                 continue
-            number = _number(port, place.task)
+            number = _port_number(port, endpoint.task)
             if number:
-                about = _PORT_AND_ORDER.pack(0, 0, number) + write_name(host)
-                records.append(Record(Type.SRV, about))
-                extra[host, place.address] = _address(place.address, host)
-    return Answer(records=list(dict.fromkeys(records)), additional=list(extra.values()))
+                data = _SRV_FIELDS.pack(0, 0, number) + write_name(host)
+                records.append(Record(Type.SRV, data))
+                additional[host, endpoint.address] = _a_record(endpoint.address, host)
+    return Answer(records=list(dict.fromkeys(records)), additional=list(additional.values()))
 
 
-def _number(port: api.PortConfig, task: FoundTask | None) -> int:
+def _port_number(port: api.PortConfig, task: FoundTask | None) -> int:
     if task is None:
         return port.published_port if port.publish_mode == _INGRESS else 0
     return task.chosen_ports.get(port.target_port, port.target_port)
 
 
-def _is_called(port: api.PortConfig, name: str, protocol: str) -> bool:
+def _port_matches(port: api.PortConfig, name: str, protocol: str) -> bool:
     if api.PortConfig.Protocol.Name(port.protocol).lower() != protocol:
         return False
     return name in (port.name.lower(), str(port.target_port)) or (
-        port.target_port == _usual_port(name, protocol)
+        port.target_port == _well_known_port(name, protocol)
     )
 
 
 @lru_cache(maxsize=256)
-def _usual_port(name: str, protocol: str) -> int:
-    """0 for a service that /etc/services does not have."""
+def _well_known_port(name: str, protocol: str) -> int:
+    """Look up a port in /etc/services. Return 0 if it is not listed."""
     try:
         return socket.getservbyname(name, protocol)
     except (OSError, ValueError):  # ValueError: the name contains a NUL byte
         return 0
 
 
-def _of_address(query: Query, picture: Snapshot) -> Answer | None:
+def _answer_reverse(query: Query, snapshot: Snapshot) -> Answer | None:
     address = ".".join(reversed(query.name.removesuffix(_REVERSE).split(".")))
-    task = picture.find_task(address)
-    service = picture.services.get(task.service_id) if task else None
+    task = snapshot.find_task(address)
+    service = snapshot.services.get(task.service_id) if task else None
     if service is None:
         return None
     if query.type not in (Type.PTR, Type.ANY):
@@ -204,10 +228,10 @@ def _of_address(query: Query, picture: Snapshot) -> Answer | None:
 
 
 def full_name(service: FoundService, task: FoundTask | None = None) -> str:
-    """By which everybody finds it, or that one of its tasks."""
+    """Return the fully qualified name of a service or one of its tasks."""
     parts = [task_label(task) if task else "", short_name(service), service.stack, ZONE]
     return ".".join(part for part in parts if part)
 
 
-def _address(address: str, name: str = "") -> Record:
+def _a_record(address: str, name: str = "") -> Record:
     return Record(Type.A, socket.inet_aton(address), name)

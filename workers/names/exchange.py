@@ -1,4 +1,4 @@
-"""One question to a name server, and its answer: as packets, by UDP and by TCP."""
+"""Send a query to an upstream DNS server over UDP or TCP."""
 
 import asyncio
 import contextlib
@@ -10,25 +10,25 @@ from swarmd.clock import time_limit, wait_readable
 from workers.names.messages import MAX_TCP_BYTES, read_name
 
 LENGTH: Final = struct.Struct("!H")
-"""What stands in front of each message by TCP."""
+"""The length prefix of a message over TCP."""
 _HEADER_LENGTH: Final = 12
-_IS_ANSWER: Final = 0x80
+_QR_FLAG: Final = 0x80
 _RETRANSMIT_SECONDS: Final = 1.0
 
 
-async def query_udp(server: str, port: int, asked: bytes, seconds: float) -> bytes:
-    """Raises TimeoutError, and OSError where it cannot be asked."""
+async def query_udp(server: str, port: int, query: bytes, seconds: float) -> bytes:
+    """Send a query over UDP and return the response. Raises TimeoutError or OSError."""
     family = socket.AF_INET6 if ":" in server else socket.AF_INET
-    with socket.socket(family, socket.SOCK_DGRAM) as asking:
-        asking.setblocking(False)
-        asking.connect((server, port))  # so that nobody else can answer
+    with socket.socket(family, socket.SOCK_DGRAM) as udp:
+        udp.setblocking(False)
+        udp.connect((server, port))  # accept responses from this server only
         # Retransmit on the same socket, so that a slow response to the first packet still counts.
         interval = _RETRANSMIT_SECONDS
         while seconds > 0:
-            asking.send(asked)
+            udp.send(query)
             with contextlib.suppress(TimeoutError):
                 async with time_limit(min(interval, seconds)):
-                    return await _receive(asking, asked)
+                    return await _receive(udp, query)
             seconds -= interval
             interval *= 2
     raise TimeoutError(f"no response from {server}")
@@ -42,36 +42,36 @@ async def _receive(udp: socket.socket, query: bytes) -> bytes:
                 return response
 
 
-async def query_tcp(server: str, port: int, asked: bytes, seconds: float) -> bytes:
-    """Raises TimeoutError, and OSError where it cannot be asked."""
+async def query_tcp(server: str, port: int, query: bytes, seconds: float) -> bytes:
+    """Send a query over TCP and return the response. Raises TimeoutError or OSError."""
     async with time_limit(seconds):
         reader, writer = await asyncio.open_connection(server, port)
         try:
-            writer.write(LENGTH.pack(len(asked)) + asked)
+            writer.write(LENGTH.pack(len(query)) + query)
             (length,) = LENGTH.unpack(await reader.readexactly(LENGTH.size))
-            found = await reader.readexactly(length)
+            response = await reader.readexactly(length)
         except asyncio.IncompleteReadError as error:
-            raise ConnectionResetError(f"{server} hung up") from error
+            raise ConnectionResetError(f"{server} closed the connection") from error
         finally:
             writer.close()
             with contextlib.suppress(OSError):
                 await writer.wait_closed()
-    if not is_response_to(found, asked):
-        raise ConnectionResetError(f"{server} answered something else")
-    return found
+    if not is_response_to(response, query):
+        raise ConnectionResetError(f"response from {server} does not match the query")
+    return response
 
 
-def is_response_to(found: bytes, asked: bytes) -> bool:
-    """To this very question; a refusal may leave the question out."""
-    if len(found) < _HEADER_LENGTH or found[:2] != asked[:2] or not found[2] & _IS_ANSWER:
+def is_response_to(response: bytes, query: bytes) -> bool:
+    """Return whether a response matches the query. An error response may omit the question."""
+    if len(response) < _HEADER_LENGTH or response[:2] != query[:2] or not response[2] & _QR_FLAG:
         return False
-    if not has_question(found):
+    if not has_question(response):
         return True
-    _, end = read_name(asked, _HEADER_LENGTH)
+    _, end = read_name(query, _HEADER_LENGTH)
     name, type_and_class = slice(_HEADER_LENGTH, end), slice(end, end + 4)
     return (
-        found[name].lower() == asked[name].lower()
-        and found[type_and_class] == asked[type_and_class]
+        response[name].lower() == query[name].lower()
+        and response[type_and_class] == query[type_and_class]
     )
 
 

@@ -33,48 +33,45 @@ _NEXT_SERVER_SECONDS: Final = 0.25
 _UNRESPONSIVE_SECONDS: Final = 1.0
 _GRACE_SECONDS: Final = 0.1
 _WARNING_INTERVAL_SECONDS: Final = 60.0
-_LOOK_SECONDS: Final = 1.0
-_ALONE_SECONDS: Final = 60.0
+_RELOAD_INTERVAL: Final = 1.0
+_LOOP_SKIP_SECONDS: Final = 60.0
 _HEADER_LENGTH: Final = 12
-_NUMBER: Final = struct.Struct("!H")
-_ANOTHER_MAY_KNOW: Final = (Code.SERVFAIL, Code.NOTIMP, Code.REFUSED)
-_PROBE: Final = "loop-"
+_QUERY_ID: Final = struct.Struct("!H")
+_INCONCLUSIVE_CODES: Final = (Code.SERVFAIL, Code.NOTIMP, Code.REFUSED)
+_PROBE_PREFIX: Final = "loop-"
 
 
 class Forwarder:
-    """Those of `file`, which is read again when it changed."""
+    """A forwarder to the servers in resolv.conf, which is reloaded when it changes."""
 
     def __init__(
         self,
         clock: Clock,
-        random: Random,
-        own: Callable[[], Collection[str]],
+        rng: Random,
+        local_addresses: Callable[[], Collection[str]],
         *,
         file: Path = RESOLV_CONF,
         port: int = _PORT,
     ) -> None:
-        """`own` are the addresses at which we are asked ourselves."""
+        """Create a forwarder. `local_addresses` returns the addresses of swarmd's own server."""
         self._clock = clock
-        self._random = random
-        self._own = own
+        self._rng = rng
+        self._local_addresses = local_addresses
         self._file = file
         self._port = port
         self._servers: Sequence[str] = ()
         self._version: object = None
-        self._look_at = 0.0
-        self._under_way: dict[object, asyncio.Task[bytes]] = {}
+        self._next_reload = 0.0
+        self._in_flight: dict[object, asyncio.Task[bytes]] = {}
         self._probes: dict[str, str] = {}
-        self._alone_until: dict[str, float] = {}
+        self._skip_until: dict[str, float] = {}
         self._budget = Budget(FORWARDED_QUERIES)
         self._next_warning = 0.0
         self._unresponsive: set[str] = set()
         self._monitors: dict[str, asyncio.Task[None]] = {}
 
     async def forward(self, query: Query, packet: bytes, client: str, *, tcp: bool) -> bytes:
-        """Return the upstream response, SERVFAIL, or REFUSED if the client is over its budget.
-
-        `whole` selects TCP.
-        """
+        """Return the upstream response, SERVFAIL, or REFUSED if the client is over its budget."""
         try:
             self._budget.acquire(client)
         except OverBudgetError as error:
@@ -83,60 +80,62 @@ class Forwarder:
                 log.warning("refusing DNS queries", extra=fields(client=client, reason=error))
             return write_error(query, Code.REFUSED)
         key = (query.key, tcp)
-        task = self._under_way.get(key)
+        task = self._in_flight.get(key)
         if task is None:
             task = asyncio.create_task(self._look_up(packet, tcp=tcp))
-            self._under_way[key] = task
-            task.add_done_callback(lambda _: self._under_way.pop(key))
+            self._in_flight[key] = task
+            task.add_done_callback(lambda _: self._in_flight.pop(key))
         # The lookup outlives a client that disconnects, and so does the charge.
         task.add_done_callback(lambda _: self._budget.release(client))
         response = await asyncio.shield(task)
         if not response:
             return write_error(query, Code.SERVFAIL)
         question = query.question if has_question(response) else b""
-        header = _NUMBER.pack(query.id) + response[2:_HEADER_LENGTH]
+        header = _QUERY_ID.pack(query.id) + response[2:_HEADER_LENGTH]
         return header + question + response[_HEADER_LENGTH + len(question) :]
 
     def detect_loop(self, name: str) -> bool:
-        """Whether one of them asks us what we asked it; it is left alone then."""
+        """Return whether `name` is a loop probe. If so, skip the server that sent it back."""
         server = self._probes.pop(name, "")
         if server:
-            self._alone_until[server] = self._clock.monotonic() + _ALONE_SECONDS
-            reason = "it asks swarmd in turn: give it servers of its own"
-            about = fields(server=server, file=self._file, reason=reason)
-            log.warning("a name server of this host is not asked", extra=about)
+            self._skip_until[server] = self._clock.monotonic() + _LOOP_SKIP_SECONDS
+            reason = "it forwards queries back to swarmd; give it different upstream servers"
+            details = fields(server=server, file=self._file, reason=reason)
+            log.warning("DNS forwarding loop detected; skipping upstream server", extra=details)
         return bool(server)
 
-    def _to_ask(self) -> list[str]:
+    def _usable_servers(self) -> list[str]:
         now = self._clock.monotonic()
-        if now >= self._look_at:
-            self._look_at = now + _LOOK_SECONDS
-            self._read()
-        own = self._own()
+        if now >= self._next_reload:
+            self._next_reload = now + _RELOAD_INTERVAL
+            self._reload()
+        local_addresses = self._local_addresses()
         return [
-            one
-            for one in self._servers
-            if self._alone_until.get(one, 0) <= now and one not in own and not _is_asked_at(one)
+            server
+            for server in self._servers
+            if self._skip_until.get(server, 0) <= now
+            and server not in local_addresses
+            and not _is_task_resolver(server)
         ]
 
-    def _read(self) -> None:
+    def _reload(self) -> None:
         try:
-            about = self._file.stat()
-            version = about.st_ino, about.st_mtime_ns, about.st_size
+            stat = self._file.stat()
+            version = stat.st_ino, stat.st_mtime_ns, stat.st_size
             if version != self._version:
                 self._servers = parse_name_servers(self._file.read_text(errors="replace"))
                 self._version = version
-                self._alone_until.clear()
+                self._skip_until.clear()
                 self._unresponsive.clear()
         except OSError as error:
-            log.debug("cannot read the host's name servers", extra=fields(reason=error))
+            log.debug("failed to read resolv.conf", extra=fields(reason=error))
 
     async def _look_up(self, packet: bytes, *, tcp: bool) -> bytes:
         """Return the best upstream response, or b"" if no server responds."""
         started = self._clock.monotonic()
         attempts: dict[str, asyncio.Task[bytes]] = {}
         with contextlib.ExitStack() as cleanup:
-            for server in dict.fromkeys(self._to_ask()):
+            for server in dict.fromkeys(self._usable_servers()):
                 attempt = attempts[server] = asyncio.create_task(
                     self._send(server, packet, tcp=tcp)
                 )
@@ -170,7 +169,7 @@ class Forwarder:
         self, server: str, packet: bytes, *, tcp: bool = False, seconds: float = _LOOKUP_SECONDS
     ) -> bytes:
         """Query one server with a random ID. Return b"" if it does not respond."""
-        packet = _NUMBER.pack(self._random.getrandbits(16)) + packet[2:]
+        packet = _QUERY_ID.pack(self._rng.getrandbits(16)) + packet[2:]
         try:
             response = await (query_tcp if tcp else query_udp)(server, self._port, packet, seconds)
         except OSError as error:
@@ -186,15 +185,15 @@ class Forwarder:
             if not attempt.done():
                 self._unresponsive.add(server)
                 await self._probe(server)
-                if self._alone_until.get(server, 0) <= self._clock.monotonic():
+                if self._skip_until.get(server, 0) <= self._clock.monotonic():
                     await attempt
         finally:
             attempt.cancel()
             del self._monitors[server]
 
     async def _probe(self, server: str) -> None:
-        """Ask it for a name that only we would know."""
-        name = f"{_PROBE}{self._random.getrandbits(64):x}.{ZONE}"
+        """Query a random name, to see whether the server forwards it back to swarmd."""
+        name = f"{_PROBE_PREFIX}{self._rng.getrandbits(64):x}.{ZONE}"
         self._probes[name] = server
         header = struct.pack("!6H", 0, 0x0100, 1, 0, 0, 0)
         question = write_name(name) + struct.pack("!2H", Type.A, 1)
@@ -208,7 +207,7 @@ def _response(attempt: asyncio.Task[bytes]) -> bytes:
 
 def _is_conclusive(attempt: asyncio.Task[bytes]) -> bool:
     response = _response(attempt)
-    return bool(response) and response[3] & 0xF not in _ANOTHER_MAY_KNOW
+    return bool(response) and response[3] & 0xF not in _INCONCLUSIVE_CODES
 
 
 async def _wait_conclusive(
@@ -223,10 +222,10 @@ async def _wait_conclusive(
 
 
 def parse_name_servers(text: str) -> Sequence[str]:
-    """Of a resolv.conf; the host's own where it names none, as resolvers take it."""
+    """Return the servers in a resolv.conf. Like libc, default to 127.0.0.1 if it has none."""
     lines = (line.split() for line in text.splitlines())
-    named = [words[1] for words in lines if len(words) > 1 and words[0] == "nameserver"]
-    return [one for one in named if _is_address(one)] or ["127.0.0.1"]
+    servers = [parts[1] for parts in lines if len(parts) > 1 and parts[0] == "nameserver"]
+    return [server for server in servers if _is_address(server)] or ["127.0.0.1"]
 
 
 def _is_address(text: str) -> bool:
@@ -237,7 +236,7 @@ def _is_address(text: str) -> bool:
     return True
 
 
-def _is_asked_at(server: str) -> bool:
-    """Host processes ask us there."""
+def _is_task_resolver(server: str) -> bool:
+    """Return whether this is one of the loopback addresses that host processes query."""
     address = ipaddress.ip_address(server)
     return address in ipaddress.ip_network(LOOPBACK)

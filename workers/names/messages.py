@@ -1,10 +1,7 @@
-"""DNS messages, as far as a server of few names needs them (pure): RFC 1035, 2782 and 6891.
+"""The subset of the DNS wire format that swarmd needs (RFC 1035, 2782 and 6891).
 
-    query = read_query(packet)                     # raises BadQueryError, with the answer to give
-    packet = write_answer(query, Answer(…), room)  # what does not fit is left out, and that is said
-
-Names are lower case here, without the last dot. What asks is echoed byte for byte: some resolvers
-mix upper and lower case, and take no answer that does not have theirs.
+Names are lowercase and have no trailing dot. Responses repeat the question byte for byte, because
+some resolvers randomize its case and reject a response that does not match.
 """
 
 import contextlib
@@ -15,19 +12,19 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 _HEADER: Final = struct.Struct("!6H")
-_AFTER_NAME: Final = struct.Struct("!HHIH")  # type, class, time to live, length
-_IS_ANSWER, _AUTHORITATIVE, _TRUNCATED, _ASKED_TO_RECUR = 0x8000, 0x0400, 0x0200, 0x0100
-_RECURS, _AUTHENTIC_DATA, _CHECKING_OFF = 0x0080, 0x0020, 0x0010
+_RECORD_FIELDS: Final = struct.Struct("!HHIH")  # type, class, time to live, length
+_RESPONSE, _AUTHORITATIVE, _TRUNCATED, _RECURSION_DESIRED = 0x8000, 0x0400, 0x0200, 0x0100
+_RECURSION_AVAILABLE, _AUTHENTIC_DATA, _CHECKING_DISABLED = 0x0080, 0x0020, 0x0010
 _DNSSEC_OK: Final = 0x8000
 _OPCODE: Final = 0x7800
 _POINTER: Final = 0xC0
-_TO_QUESTION: Final = b"\xc0\x0c"
-_LONGEST_LABEL: Final = 63
-_LONGEST_NAME: Final = 255
-_INTERNET: Final = 1
-_LEAST_ROOM: Final = 512
-MAX_UDP_BYTES: Final = 1232  # for UDP: what passes any network in one piece
-MAX_TCP_BYTES: Final = 65535  # by TCP
+_QUESTION_POINTER: Final = b"\xc0\x0c"
+_MAX_LABEL_BYTES: Final = 63
+_MAX_NAME_BYTES: Final = 255
+_CLASS_IN: Final = 1
+_MIN_UDP_BYTES: Final = 512
+MAX_UDP_BYTES: Final = 1232  # avoids fragmentation on practically every network
+MAX_TCP_BYTES: Final = 65535
 MAX_QUERY_BYTES: Final = 2048
 
 
@@ -42,7 +39,7 @@ class Type(enum.IntEnum):
 
 
 class Code(enum.IntEnum):
-    """How it went; from 16 on, part of it is in the OPT record."""
+    """A response code. The bits above the lowest four go in the OPT record."""
 
     NOERROR = 0
     FORMERR = 1
@@ -54,20 +51,20 @@ class Code(enum.IntEnum):
 
 
 class NotAQueryError(Exception):
-    """Whoever sent it waits for no answer, or is not to get one."""
+    """The packet is not a query and must not be answered."""
 
 
 class BadQueryError(Exception):
-    """`answer` is the packet that says so."""
+    """The query is invalid or unsupported. `response` is the error packet to send."""
 
-    def __init__(self, answer: bytes) -> None:
-        super().__init__("a query that cannot be answered")
-        self.response = answer
+    def __init__(self, response: bytes) -> None:
+        super().__init__("invalid or unsupported DNS query")
+        self.response = response
 
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """One question. `echo` is how it stood in the packet, type and class too."""
+    """A parsed query. `question` is the raw question section, including type and class."""
 
     id: int
     flags: int
@@ -76,7 +73,7 @@ class Query:
     is_class_in: bool
     question: bytes
     has_edns: bool = False
-    udp_size: int = _LEAST_ROOM  # for an answer by UDP
+    udp_size: int = _MIN_UDP_BYTES  # the largest UDP response that the client accepts
     dnssec_ok: bool = False
     records: bytes = b""  # everything after the question, such as the OPT record
 
@@ -86,13 +83,13 @@ class Query:
 
         The response depends on the whole OPT record: UDP size, DO bit, cookie and client subnet.
         """
-        flags = self.flags & (_ASKED_TO_RECUR | _AUTHENTIC_DATA | _CHECKING_OFF)
+        flags = self.flags & (_RECURSION_DESIRED | _AUTHENTIC_DATA | _CHECKING_DISABLED)
         return self.question[:-4].lower(), self.question[-4:], flags, self.records
 
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One of an answer; `name` is empty for the name that was asked."""
+    """A resource record. An empty `name` refers to the name in the question."""
 
     type: Type
     data: bytes
@@ -108,30 +105,38 @@ class Answer:
 
 
 def read_query(packet: bytes) -> Query:
-    """Raises NotAQueryError for what is to be dropped, BadQueryError for what is to be refused."""
+    """Parse a query. Raises NotAQueryError to drop the packet, or BadQueryError to reject it."""
     if len(packet) < _HEADER.size:
         raise NotAQueryError
-    number, flags, questions, *others = _HEADER.unpack_from(packet)
-    if flags & _IS_ANSWER:
+    query_id, flags, questions, *record_counts = _HEADER.unpack_from(packet)
+    if flags & _RESPONSE:
         raise NotAQueryError
     # An error response repeats as much of the query as could be parsed (RFC 6891, section 7).
-    query, code = Query(number, flags, "", 0, is_class_in=False, question=b""), Code.FORMERR
+    query, code = Query(query_id, flags, "", 0, is_class_in=False, question=b""), Code.FORMERR
     with contextlib.suppress(ValueError, struct.error):
         end = _HEADER.size
         if questions == 1:
             name, end = read_name(packet, end)
-            kind, of = struct.unpack_from("!2H", packet, end)
+            kind, query_class = struct.unpack_from("!2H", packet, end)
             end += 4
-            echo = packet[_HEADER.size : end]
-            query = Query(number, flags, name, kind, of == _INTERNET, echo, records=packet[end:])
+            question = packet[_HEADER.size : end]
+            query = Query(
+                query_id,
+                flags,
+                name,
+                kind,
+                query_class == _CLASS_IN,
+                question,
+                records=packet[end:],
+            )
         else:
             for _ in range(questions):
                 end = _skip_name(packet, end) + 4
         version = 0
-        for is_valid, size, ttl in _opt_records(packet, end, *others):
+        for is_valid, size, ttl in _opt_records(packet, end, *record_counts):
             is_duplicate, version = query.has_edns, ttl >> 16 & 0xFF
-            room, dnssec_ok = max(_LEAST_ROOM, size), bool(ttl & _DNSSEC_OK)
-            query = replace(query, has_edns=True, udp_size=room, dnssec_ok=dnssec_ok)
+            udp_size, dnssec_ok = max(_MIN_UDP_BYTES, size), bool(ttl & _DNSSEC_OK)
+            query = replace(query, has_edns=True, udp_size=udp_size, dnssec_ok=dnssec_ok)
             if is_duplicate or not is_valid:
                 raise ValueError("invalid OPT record")
         if questions == 1 and len(packet) <= MAX_QUERY_BYTES:
@@ -144,71 +149,71 @@ def read_query(packet: bytes) -> Query:
 
 
 def write_answer(query: Query, answer: Answer, max_bytes: int, ttl: int = 0) -> bytes:
-    """In at most `room` bytes. Each record may be kept for that many seconds."""
-    flags = _IS_ANSWER | _RECURS | answer.code & 0xF
+    """Encode a response within `max_bytes`, and mark it as truncated if answers do not fit."""
+    flags = _RESPONSE | _RECURSION_AVAILABLE | answer.code & 0xF
     if answer.code in (Code.NOERROR, Code.NXDOMAIN):
         flags |= _AUTHORITATIVE
-    flags |= query.flags & (_OPCODE | _ASKED_TO_RECUR | _CHECKING_OFF)
-    options = _own_options(answer.code, query.dnssec_ok) if query.has_edns else b""
-    left = max_bytes - _HEADER.size - len(query.question) - len(options)
-    records, left = _fitting(answer.records, ttl, left)
+    flags |= query.flags & (_OPCODE | _RECURSION_DESIRED | _CHECKING_DISABLED)
+    options = _pack_opt_record(answer.code, query.dnssec_ok) if query.has_edns else b""
+    remaining = max_bytes - _HEADER.size - len(query.question) - len(options)
+    records, remaining = _pack_records(answer.records, ttl, remaining)
     if len(records) < len(answer.records):
         flags |= _TRUNCATED
-        left = 0
-    authority, left = _fitting(answer.authority, ttl, left)
-    extra, _ = _fitting(answer.additional, ttl, left)
-    counts = (bool(query.question), len(records), len(authority), len(extra) + bool(options))
+        remaining = 0
+    authority, remaining = _pack_records(answer.authority, ttl, remaining)
+    additional, _ = _pack_records(answer.additional, ttl, remaining)
+    counts = (bool(query.question), len(records), len(authority), len(additional) + bool(options))
     header = _HEADER.pack(query.id, flags, *counts)
-    return b"".join((header, query.question, *records, *authority, *extra, options))
+    return b"".join((header, query.question, *records, *authority, *additional, options))
 
 
 def write_error(query: Query, code: Code) -> bytes:
-    """An answer that has no records."""
-    return write_answer(query, Answer(code), _LEAST_ROOM)
+    """Encode a response that has an error code and no records."""
+    return write_answer(query, Answer(code), _MIN_UDP_BYTES)
 
 
 def write_name(name: str) -> bytes:
-    """Raises ValueError for one that DNS cannot say."""
+    """Encode a domain name. Raises ValueError if it is invalid."""
     labels = [label.encode() for label in name.split(".")] if name else []
-    if not all(0 < len(label) <= _LONGEST_LABEL for label in labels):
-        raise ValueError(f"{name} is not a name")
-    found = b"".join(bytes([len(label)]) + label for label in labels) + b"\0"
-    if len(found) > _LONGEST_NAME:
+    if not all(0 < len(label) <= _MAX_LABEL_BYTES for label in labels):
+        raise ValueError(f"{name} is not a valid domain name")
+    encoded = b"".join(bytes([len(label)]) + label for label in labels) + b"\0"
+    if len(encoded) > _MAX_NAME_BYTES:
         raise ValueError(f"{name} is too long")
-    return found
+    return encoded
 
 
 def read_name(packet: bytes, start: int) -> tuple[str, int]:
-    """A name, and where it ends; raises ValueError, for one that is cut off or points elsewhere."""
+    """Return a name and its end offset. Raises ValueError if it is truncated or compressed."""
     labels: list[str] = []
-    place = start
+    offset = start
     while True:
-        if place >= len(packet) or place - start >= _LONGEST_NAME:
-            raise ValueError(place)
-        length = packet[place]
-        if length > _LONGEST_LABEL:
+        if offset >= len(packet) or offset - start >= _MAX_NAME_BYTES:
+            raise ValueError(offset)
+        length = packet[offset]
+        if length > _MAX_LABEL_BYTES:
             raise ValueError(length)
-        place += 1
+        offset += 1
         if not length:
-            return ".".join(labels), place
-        # A dot within a label is none between two: no name of ours has one.
-        label = packet[place : place + length].replace(b".", b"\\.")
+            return ".".join(labels), offset
+        # Escape dots inside a label, so that they are not mistaken for separators.
+        label = packet[offset : offset + length].replace(b".", b"\\.")
         labels.append(label.lower().decode("latin-1"))  # only ASCII is case-insensitive
-        place += length
+        offset += length
 
 
-def _fitting(records: Sequence[Record], seconds: int, room: int) -> tuple[list[bytes], int]:
-    """As many as there is room for, and the room that is left."""
-    found = []
+def _pack_records(records: Sequence[Record], ttl: int, remaining: int) -> tuple[list[bytes], int]:
+    """Encode as many records as fit, and return them with the number of bytes left."""
+    encoded = []
     for record in records:
-        owner = write_name(record.name) if record.name else _TO_QUESTION
+        owner = write_name(record.name) if record.name else _QUESTION_POINTER
         data = record.data
-        one = owner + _AFTER_NAME.pack(record.type, _INTERNET, seconds, len(data)) + data
-        if len(one) > room:
+        packed = owner + _RECORD_FIELDS.pack(record.type, _CLASS_IN, ttl, len(data)) + data
+        if len(packed) > remaining:
             break
-        room -= len(one)
-        found.append(one)
-    return found, room
+        remaining -= len(packed)
+        encoded.append(packed)
+    return encoded, remaining
 
 
 def _opt_records(
@@ -220,27 +225,27 @@ def _opt_records(
     """
     for index in range(answers + authority + additional):
         start, offset = offset, _skip_name(packet, offset)
-        kind, size, ttl, length = _AFTER_NAME.unpack_from(packet, offset)
+        kind, size, ttl, length = _RECORD_FIELDS.unpack_from(packet, offset)
         if kind == Type.OPT:  # must have the root name and be in the additional section
             yield not packet[start] and index >= answers + authority, size, ttl
-        offset += _AFTER_NAME.size + length
+        offset += _RECORD_FIELDS.size + length
         if offset > len(packet):
             raise ValueError(offset)
 
 
-def _skip_name(packet: bytes, place: int) -> int:
-    while place < len(packet):
-        length = packet[place]
+def _skip_name(packet: bytes, offset: int) -> int:
+    while offset < len(packet):
+        length = packet[offset]
         if length >= _POINTER:
-            return place + 2
-        if length > _LONGEST_LABEL:
+            return offset + 2
+        if length > _MAX_LABEL_BYTES:
             break
-        place += 1 + length
+        offset += 1 + length
         if not length:
-            return place
-    raise ValueError(place)
+            return offset
+    raise ValueError(offset)
 
 
-def _own_options(code: int, dnssec_ok: bool) -> bytes:
+def _pack_opt_record(code: int, dnssec_ok: bool) -> bytes:
     ttl = (code >> 4) << 24 | (_DNSSEC_OK if dnssec_ok else 0)
-    return b"\0" + _AFTER_NAME.pack(Type.OPT, MAX_UDP_BYTES, ttl, 0)
+    return b"\0" + _RECORD_FIELDS.pack(Type.OPT, MAX_UDP_BYTES, ttl, 0)

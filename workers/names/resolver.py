@@ -1,4 +1,4 @@
-"""The desk where questions arrive: who asks, what is known of it, and who else is to be asked."""
+"""Identify the client of each query, then answer the query locally or forward it."""
 
 import random
 
@@ -18,37 +18,39 @@ from workers.names.snapshots import Snapshot
 
 
 class Resolver:
-    """`shuffle` puts addresses in another order each time, so that clients spread."""
+    """The query handler. `shuffle` reorders the addresses in each response to spread the load."""
 
     def __init__(
         self,
-        picture: Snapshot,
-        askers: DnsClients,
-        others: Forwarder,
+        snapshot: Snapshot,
+        clients: DnsClients,
+        forwarder: Forwarder,
         shuffle: Shuffle = random.shuffle,
     ) -> None:
-        self.snapshot = picture
-        self._askers = askers
-        self._others = others
+        self.snapshot = snapshot
+        self._clients = clients
+        self._forwarder = forwarder
         self._shuffle = shuffle
 
-    async def answer(self, packet: bytes, client: str, asked: str, by_tcp: bool) -> bytes:
-        """Nothing where there is to be no answer."""
+    async def answer(self, packet: bytes, source: str, destination: str, is_tcp: bool) -> bytes:
+        """Return the response to a packet, or b"" if the packet must be dropped."""
         try:
             query = read_query(packet)
         except NotAQueryError:
             return b""
         except BadQueryError as error:
             return error.response
-        if self._others.detect_loop(query.name):
+        if self._forwarder.detect_loop(query.name):
             return b""
-        found = answer_query(query, self._asker(client, asked), self.snapshot, self._shuffle)
-        if found is None:
-            return await self._others.forward(
-                query, packet, self.identify(client, asked), tcp=by_tcp
+        answer = answer_query(
+            query, self._find_client(source, destination), self.snapshot, self._shuffle
+        )
+        if answer is None:
+            return await self._forwarder.forward(
+                query, packet, self.identify(source, destination), tcp=is_tcp
             )
-        room = MAX_TCP_BYTES if by_tcp else min(query.udp_size, MAX_UDP_BYTES)
-        return write_answer(query, found, room, DNS_TTL_SECONDS)
+        max_bytes = MAX_TCP_BYTES if is_tcp else min(query.udp_size, MAX_UDP_BYTES)
+        return write_answer(query, answer, max_bytes, DNS_TTL_SECONDS)
 
     def identify(self, source: str, destination: str) -> str:
         """Return the client whose budget a query counts against.
@@ -58,14 +60,14 @@ class Resolver:
         """
         if not destination.startswith("127.") and not source.startswith("127."):
             return source
-        return destination if self._askers.find(destination) else "localhost"
+        return destination if self._clients.find(destination) else "localhost"
 
-    def _asker(self, client: str, asked: str) -> DnsClient:
-        """A task, by either address; else somebody of the network that was asked in."""
-        known = self._askers.find(asked) or self._askers.find(client)
-        if known:
-            return known
-        network = self.snapshot.network_by_address.get(asked, "")
+    def _find_client(self, source: str, destination: str) -> DnsClient:
+        """Return the scope of the task with either address, or else of the network queried."""
+        registered = self._clients.find(destination) or self._clients.find(source)
+        if registered:
+            return registered
+        network = self.snapshot.network_by_address.get(destination, "")
         return DnsClient(
             networks=[network] if network and network not in self.snapshot.ingress else []
         )

@@ -1,7 +1,7 @@
-"""Questions by UDP and TCP, and their answers.
+"""The UDP and TCP listeners of the DNS server.
 
-Both sockets listen on every address: which one was asked says who asks. What comes past the
-redirect (redirect.py) is not let in by the kernel.
+Both sockets listen on all addresses, because the destination address helps to identify the client.
+The rules in `redirect` drop packets that are sent to this port directly.
 """
 
 import asyncio
@@ -19,9 +19,9 @@ from workers.names.resolver import Resolver
 
 log = get_logger(__name__)
 PORT: Final = 25353
-_WITH_ADDRESS: Final = 8  # IP_PKTINFO, which Python does not name
-_INFO: Final = struct.Struct("=I4s4s")
-_MOST_IN_A_TURN: Final = 100
+_IP_PKTINFO: Final = 8  # not defined by the socket module
+_PKTINFO: Final = struct.Struct("=I4s4s")
+_MAX_PACKETS_PER_READ: Final = 100
 TCP_CONNECTIONS: Final = Limit("DNS connections", per_client=128, total=512)
 _MAX_PIPELINED_QUERIES: Final = 64
 _MAX_UNSENT_BYTES: Final = 64 << 10
@@ -30,22 +30,25 @@ _IDLE_SECONDS: Final = 10.0
 
 
 class Server:
-    """For an `async with` block. Tries that port first, so that clients find it again."""
+    """A DNS server for `async with`. It prefers a fixed port, so redirects survive a restart."""
 
-    def __init__(self, desk: Resolver, port: int = PORT) -> None:
-        self._desk = desk
+    def __init__(self, resolver: Resolver, port: int = PORT) -> None:
+        self._resolver = resolver
         self._connections = ConnectionTable(TCP_CONNECTIONS)
-        self._wanted = port
-        self._waiting: set[asyncio.Task[None]] = set()
-        self._clients: set[asyncio.Task[None]] = set()
+        self._preferred_port = port
+        self._udp_queries: set[asyncio.Task[None]] = set()
+        self._tcp_clients: set[asyncio.Task[None]] = set()
         self.port = 0
 
     async def __aenter__(self) -> Self:
-        """Raises OSError where there is no free port."""
+        """Start listening. Raises OSError if no port is available."""
         try:
-            self._udp, self._tcp = _bind(self._wanted)
+            self._udp, self._tcp = _bind(self._preferred_port)
         except OSError as error:
-            log.info("another port for names", extra=fields(port=self._wanted, reason=error))
+            log.info(
+                "DNS port is unavailable; using a random port",
+                extra=fields(port=self._preferred_port, reason=error),
+            )
             self._udp, self._tcp = _bind(0)
         self.port = self._udp.getsockname()[1]
         asyncio.get_running_loop().add_reader(self._udp, self._receive)
@@ -58,43 +61,47 @@ class Server:
         asyncio.get_running_loop().remove_reader(self._udp)
         self._udp.close()
         self._server.close()
-        left = self._waiting | self._clients
-        for task in left:
+        pending = self._udp_queries | self._tcp_clients
+        for task in pending:
             task.cancel()
-        await asyncio.gather(*left, return_exceptions=True)
+        await asyncio.gather(*pending, return_exceptions=True)
 
     def _receive(self) -> None:
-        for _ in range(_MOST_IN_A_TURN):
+        for _ in range(_MAX_PACKETS_PER_READ):
             try:
-                packet, about, _, client = self._udp.recvmsg(MAX_QUERY_BYTES + 1, 64)
-            except OSError:  # there is no more, or the last answer had nobody to go to
+                packet, ancillary, _, client = self._udp.recvmsg(MAX_QUERY_BYTES + 1, 64)
+            except OSError:  # no more packets, or an ICMP error for an earlier response
                 return
-            info = next((data for _, kind, data in about if kind == _WITH_ADDRESS), b"")
-            if len(info) == _INFO.size:  # only forwarded queries wait, and those have a budget
-                answering = self._answer_packet(packet, client, _INFO.unpack(info)[1])
-                task = asyncio.create_task(answering)
-                self._waiting.add(task)
-                task.add_done_callback(self._waiting.discard)
+            info = next((data for _, kind, data in ancillary if kind == _IP_PKTINFO), b"")
+            if len(info) == _PKTINFO.size:  # only forwarded queries wait, and those have a budget
+                handler = self._answer_packet(packet, client, _PKTINFO.unpack(info)[1])
+                task = asyncio.create_task(handler)
+                self._udp_queries.add(task)
+                task.add_done_callback(self._udp_queries.discard)
 
-    async def _answer_packet(self, packet: bytes, client: tuple[str, int], asked: bytes) -> None:
-        found = await self._desk.answer(packet, client[0], socket.inet_ntoa(asked), False)
-        if found:
-            from_there = [(socket.IPPROTO_IP, _WITH_ADDRESS, _INFO.pack(0, asked, bytes(4)))]
-            with contextlib.suppress(OSError):  # whoever asked is gone
-                self._udp.sendmsg([found], from_there, 0, client)
+    async def _answer_packet(
+        self, packet: bytes, client: tuple[str, int], destination: bytes
+    ) -> None:
+        response = await self._resolver.answer(
+            packet, client[0], socket.inet_ntoa(destination), False
+        )
+        if response:
+            source = [(socket.IPPROTO_IP, _IP_PKTINFO, _PKTINFO.pack(0, destination, bytes(4)))]
+            with contextlib.suppress(OSError):  # the client is unreachable
+                self._udp.sendmsg([response], source, 0, client)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
         with contextlib.ExitStack() as cleanup:
-            self._clients.add(task)
-            cleanup.callback(self._clients.discard, task)
+            self._tcp_clients.add(task)
+            cleanup.callback(self._tcp_clients.discard, task)
             cleanup.callback(_abort, writer)
             # Python 3.11 logs a traceback if a connection handler ends by cancellation.
             with contextlib.suppress(OSError, OverBudgetError, asyncio.CancelledError):
                 tcp = writer.get_extra_info("socket")
                 addresses = tcp.getpeername()[0], tcp.getsockname()[0]
-                slot = self._connections.add(self._desk.identify(*addresses), task.cancel)
+                slot = self._connections.add(self._resolver.identify(*addresses), task.cancel)
                 cleanup.callback(self._connections.discard, slot)
                 await self._answer_all(reader, writer, addresses, slot)
                 writer.close()
@@ -112,7 +119,7 @@ class Server:
         pending: set[asyncio.Task[None]] = set()
 
         async def respond(packet: bytes) -> None:
-            response = await self._desk.answer(packet, *addresses, True)
+            response = await self._resolver.answer(packet, *addresses, True)
             if not response or writer.transport.get_write_buffer_size() > _MAX_UNSENT_BYTES:
                 writer.transport.abort()
             elif not writer.is_closing():
@@ -151,11 +158,11 @@ async def _next_query(reader: asyncio.StreamReader, writer: asyncio.StreamWriter
 
 
 def _bind(port: int) -> tuple[socket.socket, socket.socket]:
-    """Both of one number; raises OSError."""
+    """Bind a UDP socket and a TCP socket to the same port. Raises OSError."""
     udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     tcp = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
     try:
-        udp.setsockopt(socket.IPPROTO_IP, _WITH_ADDRESS, 1)
+        udp.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
         udp.setblocking(False)
         tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         tcp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER_BYTES)

@@ -1,4 +1,4 @@
-"""What is known of the cluster, by the names that people use (pure)."""
+"""Service discovery data, indexed for DNS lookups."""
 
 from collections import defaultdict
 from collections.abc import Sequence
@@ -11,89 +11,92 @@ from swarmd.state.dynamic_ports import PortMappings
 
 @dataclass(frozen=True)
 class Snapshot:
-    """What a manager last told this node."""
+    """The most recent discovery data that this node has received."""
 
     discovery: FollowResponse
     node_id: str
 
     @cached_property
     def node_addresses(self) -> dict[str, str]:
-        """This node's address in each of its networks."""
-        here = (dict(one.addresses) for one in self.discovery.nodes if one.id == self.node_id)
-        return next(here, {})
+        """This node's address on each network, by network ID."""
+        matches = (dict(node.addresses) for node in self.discovery.nodes if node.id == self.node_id)
+        return next(matches, {})
 
     @cached_property
     def ingress(self) -> frozenset[str]:
-        return frozenset(one.id for one in self.discovery.networks if one.ingress)
+        return frozenset(network.id for network in self.discovery.networks if network.ingress)
 
     @cached_property
     def networks(self) -> dict[str, str]:
-        """Their ids, by name."""
-        return {one.name.lower(): one.id for one in self.discovery.networks}
+        """Network IDs by lowercase name."""
+        return {network.name.lower(): network.id for network in self.discovery.networks}
 
     @cached_property
     def network_by_address(self) -> dict[str, str]:
-        """The network of each of this node's own addresses."""
+        """The network ID for each of this node's addresses."""
         return {address: network for network, address in self.node_addresses.items()}
 
-    def dynamic_ports(self, noted: PortMappings) -> PortMappings:
-        """Of the tasks here: where each listens, by its address and its service's port.
+    def dynamic_ports(self, recorded: PortMappings) -> PortMappings:
+        """Map the address and target port of each local task to the port that it listens on.
 
-        Those `noted` are of tasks that are to come, or to go, unless another has the address.
+        `recorded` covers tasks that are starting or stopping. Its entries are ignored if a task in
+        the snapshot has the same address.
         """
-        others = {key: port for key, port in noted.items() if self.find_task(key[0]) is None}
-        return others | {
-            (address, asked): port
+        unlisted = {key: port for key, port in recorded.items() if self.find_task(key[0]) is None}
+        return unlisted | {
+            (address, target_port): port
             for task in self.discovery.tasks
             if task.node_id == self.node_id
-            for asked, port in task.chosen_ports.items()
+            for target_port, port in task.chosen_ports.items()
             for address in task.addresses.values()
         }
 
     @cached_property
     def stacks(self) -> frozenset[str]:
-        return frozenset(one.stack.lower() for one in self.discovery.services if one.stack)
+        return frozenset(
+            service.stack.lower() for service in self.discovery.services if service.stack
+        )
 
     @cached_property
     def services(self) -> dict[str, FoundService]:
-        return {one.id: one for one in self.discovery.services}
+        return {service.id: service for service in self.discovery.services}
 
     def find_in_network(self, network: str, name: str) -> Sequence[FoundService]:
-        """The services that go by that name in a network; an alias may lead to several."""
-        return self._in_network.get((network, name), ())
+        """Return the services with this name on a network. An alias can match several."""
+        return self._by_network_and_name.get((network, name), ())
 
     def find_service(self, name: str) -> FoundService | None:
-        """The service that the whole cluster knows by that name."""
+        """Return the service with this cluster-wide name."""
         return self._by_full_name.get(name)
 
     def tasks(self, service: FoundService) -> Sequence[FoundTask]:
-        """Those that take connections."""
+        """Return the tasks of a service that accept connections."""
         return self._tasks.get(service.id, ())
 
     def find_task(self, address: str) -> FoundTask | None:
-        """The task that has that address in any network."""
+        """Return the task that has this address on any network."""
         return self._by_address.get(address)
 
     @cached_property
     def _by_full_name(self) -> dict[str, FoundService]:
-        return {one.name.lower(): one for one in self.discovery.services}
+        return {service.name.lower(): service for service in self.discovery.services}
 
     @cached_property
-    def _in_network(self) -> dict[tuple[str, str], list[FoundService]]:
-        found: dict[tuple[str, str], list[FoundService]] = defaultdict(list)
+    def _by_network_and_name(self) -> dict[tuple[str, str], list[FoundService]]:
+        index: dict[tuple[str, str], list[FoundService]] = defaultdict(list)
         for service in self.discovery.services:
             for network in service.networks:
                 names = {service.name, short_name(service), *network.aliases}
-                for name in {one.lower() for one in names}:
-                    found[network.id, name].append(service)
-        return found
+                for name in {alias.lower() for alias in names}:
+                    index[network.id, name].append(service)
+        return index
 
     @cached_property
     def _tasks(self) -> dict[str, list[FoundTask]]:
-        found: dict[str, list[FoundTask]] = defaultdict(list)
+        index: dict[str, list[FoundTask]] = defaultdict(list)
         for task in self.discovery.tasks:
-            found[task.service_id].append(task)
-        return found
+            index[task.service_id].append(task)
+        return index
 
     @cached_property
     def _by_address(self) -> dict[str, FoundTask]:
@@ -103,10 +106,10 @@ class Snapshot:
 
 
 def short_name(service: FoundService) -> str:
-    """As its stack's file calls it; `db` of `shop_db`."""
+    """Return the service name without its stack prefix, such as `db` for `shop_db`."""
     return service.name.removeprefix(f"{service.stack}_") if service.stack else service.name
 
 
 def task_label(task: FoundTask) -> str:
-    """What stands in front of its service's name: a slot; a global service has none."""
+    """Return the DNS label of a task: its slot, or its ID if the service is global."""
     return str(task.slot) if task.slot else task.id

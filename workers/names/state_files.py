@@ -1,4 +1,4 @@
-"""The agent's copy of where services are, read again each time that it was replaced."""
+"""Read and watch the state files that the agent writes for the DNS server."""
 
 import asyncio
 import contextlib
@@ -12,41 +12,41 @@ from google.protobuf.message import DecodeError
 
 from swarmd.api.protos.discovery_pb2 import FollowResponse
 from swarmd.logs import fields, get_logger
+from swarmd.system.libc import LIBC
 
 log = get_logger(__name__)
-_MOVED_HERE: Final = 0x80  # inotify's word for a file that was given its name
-_ROOM: Final = 4096
-_libc = ctypes.CDLL(None, use_errno=True)
+_IN_MOVED_TO: Final = 0x80  # inotify event for a file renamed into the directory
+_BUFFER_BYTES: Final = 4096
 
 
 def read_discovery(path: Path) -> FollowResponse | None:
-    """None where it cannot be read: what was known before is better than nothing."""
+    """Read the discovery data. Return None on error, so that the caller keeps its old data."""
     try:
         return FollowResponse.FromString(path.read_bytes())
     except FileNotFoundError:
         return FollowResponse()
     except (OSError, DecodeError) as error:
-        log.warning("cannot read where services are", extra=fields(file=path, reason=error))
+        log.warning("failed to read service discovery data", extra=fields(file=path, reason=error))
         return None
 
 
 @contextlib.contextmanager
-def watch_file(path: Path, changed: Callable[[], None]) -> Iterator[None]:
-    """Call `changed` from the event loop each time that a file is put at the path; or OSError."""
-    watch = _libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
+def watch_file(path: Path, on_change: Callable[[], None]) -> Iterator[None]:
+    """Call `on_change` from the event loop whenever the file is replaced. Raises OSError."""
+    watch = LIBC.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC)
     if watch < 0:
         raise _last_error(path)
     loop = asyncio.get_running_loop()
 
-    def take() -> None:
-        events = os.read(watch, _ROOM)
+    def read_events() -> None:
+        events = os.read(watch, _BUFFER_BYTES)
         if path.name.encode() + b"\0" in events:
-            changed()
+            on_change()
 
     try:
-        if _libc.inotify_add_watch(watch, os.fsencode(path.parent), _MOVED_HERE) < 0:
+        if LIBC.inotify_add_watch(watch, os.fsencode(path.parent), _IN_MOVED_TO) < 0:
             raise _last_error(path)
-        loop.add_reader(watch, take)
+        loop.add_reader(watch, read_events)
         yield
     finally:
         loop.remove_reader(watch)
