@@ -1,18 +1,8 @@
-"""Docker's JSON, and SwarmKit's objects: from the one to the other, both ways (pure).
+"""Conversion between SwarmKit's protobuf messages and the JSON of the Docker Engine API.
 
-Docker's Engine API tells of services, nodes and the others in shapes of its own. They are written
-down once, as tables, and read in three ways: the whole shape, with every field, is what swarmctl's
-templates and its JSON show; replies of the API leave out what is not set, as Docker does; and
-requests become the specs of the wire.
+Each object type is described once, as a table of fields (see `tables`). The same table is used to
+parse requests, to build API responses, which omit unset fields as Docker does, and to build the
+full form that swarmctl uses for templates and JSON output.
 
-    tables              the language of the tables: a line for each field, shown and filled
-    kinds               the kinds of values: texts, times, durations, objects …
-    words               the words for enums
-    pieces              what many objects have
-    containers tasks services nodes networks payloads volumes swarm
-                        the tables of each object, and its requests; secrets and configs are
-                        payloads
-    objects             any object, whole
-
-Requests are refused in Docker's words, which clients look for. Imports api and errors.
+Invalid requests produce Docker's own error messages, because clients match on them.
 """

@@ -1,4 +1,4 @@
-"""ContainerSpec: how a task's container is to be, or its process."""
+"""Field tables for ContainerSpec, which describes a task's container or host process."""
 
 import json
 from typing import Any, Final
@@ -29,53 +29,55 @@ from swarmd.errors import InvalidArgumentError
 
 
 class _TmpfsOptions:
-    """Lists of a word, or of a word and its value; the message has them as JSON."""
+    """A list of [name] or [name, value] options, stored in the message as a JSON string."""
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:  # noqa: ARG002
-        text = getattr(holder, name)
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:  # noqa: ARG002
+        text = getattr(message, name)
         try:
             return json.loads(text) if text else None
-        except ValueError:  # as some other client wrote it
+        except ValueError:  # another client may have stored a different format
             return None
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        if not isinstance(given, list):
-            raise place.type_error(given, "[][]string")
-        setattr(holder, name, json.dumps(given))
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        if not isinstance(data, list):
+            raise location.type_error(data, "[][]string")
+        setattr(message, name, json.dumps(data))
 
 
 class _Configs(Objects):
-    """References to configs, each as a file or for the runtime."""
+    """A list of config references, each with either a file target or a runtime target."""
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        for one in given if isinstance(given, list) else ():
-            values = lowercase_keys(one)
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        for reference in data if isinstance(data, list) else ():
+            values = lowercase_keys(reference)
             targets = [kind for kind in ("file", "runtime") if values.get(kind) is not None]
             if not targets:
-                raise _refused("Config", "either File or Runtime should be set")
+                raise _invalid("Config", "either File or Runtime should be set")
             if len(targets) > 1:
-                raise _refused("Config", "cannot specify both File and Runtime")
-        super().read(holder, name, given, place)
+                raise _invalid("Config", "cannot specify both File and Runtime")
+        super().decode(message, name, data, location)
 
 
 class _Credentials(Object):
-    """One way to a credential spec."""
+    """A credential spec, which must have exactly one source."""
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        found = [
-            f'"{one}"' for one in ("config", "file", "registry") if lowercase_keys(given).get(one)
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        sources = [
+            f'"{source}"'
+            for source in ("config", "file", "registry")
+            if lowercase_keys(data).get(source)
         ]
-        if not found:
-            ways = 'must either provide "file", "registry", or "config" for credential spec'
-            raise _refused("CredentialSpec", ways)
-        if len(found) > 1:
-            both = f"{', '.join(found[:-1])}{',' * (len(found) > 2)} and {found[-1]}"  # noqa: PLR2004
-            raise _refused("CredentialSpec", f"cannot specify both {both} credential specs")
-        super().read(holder, name, given, place)
+        if not sources:
+            reason = 'must either provide "file", "registry", or "config" for credential spec'
+            raise _invalid("CredentialSpec", reason)
+        if len(sources) > 1:
+            conflict = f"{', '.join(sources[:-1])}{',' * (len(sources) > 2)} and {sources[-1]}"  # noqa: PLR2004
+            raise _invalid("CredentialSpec", f"cannot specify both {conflict} credential specs")
+        super().decode(message, name, data, location)
 
 
-def _refused(what: str, why: str) -> InvalidArgumentError:
-    return InvalidArgumentError(f"invalid {what}: {why}")
+def _invalid(field: str, reason: str) -> InvalidArgumentError:
+    return InvalidArgumentError(f"invalid {field}: {reason}")
 
 
 _BIND: Final[Table] = (
@@ -119,33 +121,33 @@ _DNS: Final[Table] = (
     Field("Options", "options", STRINGS),
 )
 _FILE: Final[Table] = (
-    Field("Name", "name", STRING, kept=True),
-    Field("UID", "uid", STRING, kept=True),
-    Field("GID", "gid", STRING, kept=True),
-    Field("Mode", "mode", INTEGER, kept=True),
+    Field("Name", "name", STRING, always=True),
+    Field("UID", "uid", STRING, always=True),
+    Field("GID", "gid", STRING, always=True),
+    Field("Mode", "mode", INTEGER, always=True),
 )
 _SECRET: Final[Table] = (
-    Field("File", "file", Object(_FILE, filled=True, null=True)),
-    Field("SecretID", "secret_id", STRING, kept=True),
-    Field("SecretName", "secret_name", STRING, kept=True),
+    Field("File", "file", Object(_FILE, expand=True, null=True)),
+    Field("SecretID", "secret_id", STRING, always=True),
+    Field("SecretName", "secret_name", STRING, always=True),
 )
 _CONFIG: Final[Table] = (
-    Field("File", "file", Object(_FILE, filled=True)),
+    Field("File", "file", Object(_FILE, expand=True)),
     Field("Runtime", "runtime", Object(()), hidden=True),
-    Field("ConfigID", "config_id", STRING, kept=True),
-    Field("ConfigName", "config_name", STRING, kept=True),
+    Field("ConfigID", "config_id", STRING, always=True),
+    Field("ConfigName", "config_name", STRING, always=True),
 )
 _CREDENTIAL_SPEC: Final[Table] = (
-    Field("Config", "config", STRING, kept=True),
-    Field("File", "file", STRING, kept=True),
-    Field("Registry", "registry", STRING, kept=True),
+    Field("Config", "config", STRING, always=True),
+    Field("File", "file", STRING, always=True),
+    Field("Registry", "registry", STRING, always=True),
 )
 _SELINUX: Final[Table] = (
-    Field("Disable", "disable", BOOL, kept=True),
-    Field("User", "user", STRING, kept=True),
-    Field("Role", "role", STRING, kept=True),
-    Field("Type", "type", STRING, kept=True),
-    Field("Level", "level", STRING, kept=True),
+    Field("Disable", "disable", BOOL, always=True),
+    Field("User", "user", STRING, always=True),
+    Field("Role", "role", STRING, always=True),
+    Field("Type", "type", STRING, always=True),
+    Field("Level", "level", STRING, always=True),
 )
 _SECCOMP: Final[Table] = (
     Field("Mode", "mode", EnumName(SECCOMP_MODES)),
@@ -160,9 +162,9 @@ _PRIVILEGES: Final[Table] = (
     Field("NoNewPrivileges", "no_new_privileges", BOOL),
 )
 _ULIMIT: Final[Table] = (
-    Field("Name", "name", STRING, kept=True),
-    Field("Soft", "soft", INTEGER, kept=True),
-    Field("Hard", "hard", INTEGER, kept=True),
+    Field("Name", "name", STRING, always=True),
+    Field("Soft", "soft", INTEGER, always=True),
+    Field("Hard", "hard", INTEGER, always=True),
 )
 CONTAINER: Final[Table] = (
     Field("Image", "image", STRING),
@@ -176,14 +178,14 @@ CONTAINER: Final[Table] = (
     Field("Groups", "groups", STRINGS),
     Field("Init", "init", OPTIONAL_BOOL),
     Field("StopSignal", "stop_signal", STRING),
-    Field("StopGracePeriod", "stop_grace_period", DURATION, kept=True),
+    Field("StopGracePeriod", "stop_grace_period", DURATION, always=True),
     Field("TTY", "tty", BOOL),
     Field("OpenStdin", "open_stdin", BOOL),
     Field("ReadOnly", "read_only", BOOL),
     Field("Mounts", "mounts", Objects(_MOUNT)),
     Field("Healthcheck", "healthcheck", Object(_HEALTH)),
     Field("Hosts", "hosts", STRINGS),
-    Field("DNSConfig", "dns_config", Object(_DNS, filled=True)),
+    Field("DNSConfig", "dns_config", Object(_DNS, expand=True)),
     Field("Secrets", "secrets", Objects(_SECRET)),
     Field("Configs", "configs", _Configs(_CONFIG)),
     Field("Isolation", "isolation", EnumName(ISOLATIONS)),

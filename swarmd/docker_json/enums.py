@@ -1,4 +1,4 @@
-"""The words that Docker has for the wire's enums: stop-first is STOP_FIRST."""
+"""Docker's names for protobuf enum values, such as "stop-first" for STOP_FIRST."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -9,50 +9,50 @@ from swarmd.errors import InvalidArgumentError
 
 
 def enum_label(enum: Any, value: int) -> str:
-    """STOP_FIRST is stop-first; the bare number of a value that only newer peers know."""
+    """Return the lowercase, hyphenated name of a value, or its number if it is unknown."""
     return str(enum.Name(value) if value in enum.values() else value).lower().replace("_", "-")
 
 
 class EnumNames:
-    """An enum's words, both ways.
+    """A two-way mapping between the values of an enum and their names.
 
-    Words are case-insensitive. An empty word means `empty`, or is invalid if that is None.
-    `refused` is Docker's error message for an invalid word, if it has one.
+    Names are case-insensitive. An empty name maps to `empty`, or is invalid if that is None.
+    `error` is the format of Docker's message for an invalid name, if Docker has one.
     """
 
     def __init__(
         self,
         enum: Any,
-        spelt: Mapping[Any, str] | None = None,
+        overrides: Mapping[Any, str] | None = None,
         *,
-        refused: str = "",
+        error: str = "",
         empty: int | None = 0,
-        nothing: str = "",
+        placeholder: str = "",
     ) -> None:
-        self._words = {value: enum_label(enum, value) for value in enum.values()} | dict(
-            spelt or {}
+        self._names = {value: enum_label(enum, value) for value in enum.values()} | dict(
+            overrides or {}
         )
-        self._values = {word: value for value, word in self._words.items()}
-        self._refused = refused
+        self._values = {name: value for value, name in self._names.items()}
+        self._error = error
         self._empty = empty
-        self.nothing = nothing
-        """The whole shape's word where a reply has none."""
+        self.placeholder = placeholder
+        """The name that the full form uses for a value that API responses omit."""
 
     def __iter__(self) -> Any:
         return iter(self._values)
 
     def name(self, value: int) -> str:
-        return self._words.get(value, str(value))
+        return self._names.get(value, str(value))
 
-    def value(self, word: str, field: str = "value") -> Any:
-        """Raises InvalidArgumentError, in Docker's words."""
-        if not word and self._empty is not None:
+    def value(self, name: str, field: str = "value") -> Any:
+        """Return the value for a name. Raises InvalidArgumentError if there is none."""
+        if not name and self._empty is not None:
             return self._empty
-        if (canonical := word.lower().replace("_", "-")) in self._values:
+        if (canonical := name.lower().replace("_", "-")) in self._values:
             return self._values[canonical]
-        if self._refused:
-            raise InvalidArgumentError(self._refused.format(f'"{word}"', word))
-        raise InvalidArgumentError(f'invalid {field} "{word}": must be one of {", ".join(self)}')
+        if self._error:
+            raise InvalidArgumentError(self._error.format(f'"{name}"', name))
+        raise InvalidArgumentError(f'invalid {field} "{name}": must be one of {", ".join(self)}')
 
 
 _Condition = api.RestartPolicy.RestartCondition
@@ -61,19 +61,19 @@ _Publish = api.VolumePublishStatus.State
 _Update = api.UpdateStatus.UpdateState
 
 CONDITIONS: Final = EnumNames(
-    _Condition, refused="invalid RestartCondition: {}", empty=_Condition.ANY
+    _Condition, error="invalid RestartCondition: {}", empty=_Condition.ANY
 )
 FAILURE_ACTIONS: Final = EnumNames(
-    api.UpdateConfig.FailureAction, refused="unrecognized update failure action {1}"
+    api.UpdateConfig.FailureAction, error="unrecognized update failure action {1}"
 )
-ORDERS: Final = EnumNames(api.UpdateConfig.UpdateOrder, refused="unrecognized update order {1}")
+ORDERS: Final = EnumNames(api.UpdateConfig.UpdateOrder, error="unrecognized update order {1}")
 UPDATE_STATES: Final = EnumNames(
     _Update,
     {value: name.lower() for name, value in _Update.items()} | {_Update.UNKNOWN: ""},
-    nothing="unknown",
+    placeholder="unknown",
 )
 RESOLUTION_MODES: Final = EnumNames(
-    api.EndpointSpec.ResolutionMode, refused="invalid resolution mode: {}"
+    api.EndpointSpec.ResolutionMode, error="invalid resolution mode: {}"
 )
 PROTOCOLS: Final = EnumNames(api.PortConfig.Protocol)
 PUBLISH_MODES: Final = EnumNames(api.PortConfig.PublishMode)
@@ -81,32 +81,30 @@ ISOLATIONS: Final = EnumNames(
     _Isolation,
     {value: name.lower().removeprefix("isolation_") for name, value in _Isolation.items()},
 )
-MOUNT_TYPES: Final = EnumNames(api.Mount.Type, refused="invalid MountType: {}")
+MOUNT_TYPES: Final = EnumNames(api.Mount.Type, error="invalid MountType: {}")
 PROPAGATIONS: Final = EnumNames(
-    api.Mount.BindOptions.Propagation, refused="invalid MountPropagation: {}"
+    api.Mount.BindOptions.Propagation, error="invalid MountPropagation: {}"
 )
 SECCOMP_MODES: Final = EnumNames(
-    api.Privileges.SeccompOpts.SeccompMode, refused="invalid SeccompMode: {}"
+    api.Privileges.SeccompOpts.SeccompMode, error="invalid SeccompMode: {}"
 )
 APPARMOR_MODES: Final = EnumNames(
-    api.Privileges.AppArmorOpts.AppArmorMode, refused="invalid AppArmorMode: {}"
+    api.Privileges.AppArmorOpts.AppArmorMode, error="invalid AppArmorMode: {}"
 )
-ROLES: Final = EnumNames(api.NodeRole, refused="invalid Role: {}", empty=None)
+ROLES: Final = EnumNames(api.NodeRole, error="invalid Role: {}", empty=None)
 AVAILABILITIES: Final = EnumNames(
-    api.NodeSpec.Availability, refused="invalid Availability: {}", empty=None
+    api.NodeSpec.Availability, error="invalid Availability: {}", empty=None
 )
 MEMBERSHIPS: Final = EnumNames(api.NodeSpec.Membership)
 NODE_STATES: Final = EnumNames(api.NodeStatus.State)
 REACHABILITIES: Final = EnumNames(api.RaftMemberStatus.Reachability)
 TASK_STATES: Final = EnumNames(api.TaskState)
-CA_PROTOCOLS: Final = EnumNames(
-    api.ExternalCA.CAProtocol, refused="invalid protocol: {}", empty=None
-)
+CA_PROTOCOLS: Final = EnumNames(api.ExternalCA.CAProtocol, error="invalid protocol: {}", empty=None)
 VOLUME_SCOPES: Final = EnumNames(
-    api.VolumeAccessMode.Scope, {value: word for word, value in volumes.SCOPES.items()}
+    api.VolumeAccessMode.Scope, {value: name for name, value in volumes.SCOPES.items()}
 )
 VOLUME_SHARINGS: Final = EnumNames(
-    api.VolumeAccessMode.Sharing, {value: word for word, value in volumes.SHARINGS.items()}
+    api.VolumeAccessMode.Sharing, {value: name for name, value in volumes.SHARINGS.items()}
 )
 VOLUME_AVAILABILITIES: Final = EnumNames(api.VolumeSpec.VolumeAvailability)
 PUBLISH_STATES: Final = EnumNames(

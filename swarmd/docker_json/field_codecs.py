@@ -1,4 +1,4 @@
-"""The kinds of values in Docker's JSON: how each is written there, and in a message."""
+"""Codecs that convert individual fields between protobuf and Docker's JSON."""
 
 import base64
 import binascii
@@ -17,7 +17,7 @@ ZERO_TIME: Final = "0001-01-01T00:00:00Z"
 
 
 class GoTime(str):
-    """A time: RFC 3339, as JSON has it; in a template, as Go prints a time."""
+    """A timestamp that is RFC 3339 in JSON and uses Go's default time format in templates."""
 
     __slots__ = ()
 
@@ -30,211 +30,214 @@ class GoTime(str):
 
 
 def format_time(stamp: Timestamp) -> str:
-    """As Docker writes it: without the zeros at its end."""
+    """Format a timestamp as Docker does: RFC 3339 without trailing zeros."""
     text = stamp.ToJsonString()
     return f"{text[:-1].rstrip('0').rstrip('.')}Z" if "." in text else text
 
 
 class Scalar:
-    """A value that JSON and the message write alike: text, a number, a truth."""
+    """A string, integer or boolean that needs no conversion."""
 
-    def __init__(self, kind: type, go: str) -> None:
-        self._kind = kind
-        self._go = go
+    def __init__(self, python_type: type, go_type: str) -> None:
+        self._type = python_type
+        self._go_type = go_type
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:
-        value = getattr(holder, name)
-        return value if value or kept or whole else None
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:
+        value = getattr(message, name)
+        return value if value or always or full else None
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        if type(given) is not self._kind:
-            raise place.type_error(given, self._go)
-        if given:  # an empty text, too, would choose the field among those that exclude each other
-            set_field(holder, name, given, place)
-
-
-class _Name(Scalar):
-    """A text that need not be there: an empty one is none."""
-
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:  # noqa: ARG002
-        return getattr(holder, name) or None
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        if type(data) is not self._type:
+            raise location.type_error(data, self._go_type)
+        if data:  # assigning even an empty value would select this field in a oneof
+            set_field(message, name, data, location)
 
 
-def set_field(holder: Any, name: str, value: Any, place: Location) -> None:
-    """Set the field; raises InvalidArgumentError for what no message can hold."""
+class _OptionalString(Scalar):
+    """A string that counts as unset if it is empty."""
+
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:  # noqa: ARG002
+        return getattr(message, name) or None
+
+
+def set_field(message: Any, name: str, value: Any, location: Location) -> None:
+    """Set a field. Raises InvalidArgumentError if protobuf rejects the value."""
     try:
-        setattr(holder, name, value)
+        setattr(message, name, value)
     except ValueError as error:
-        raise InvalidArgumentError(f"invalid JSON: {place.path}: {error}") from error
+        raise InvalidArgumentError(f"invalid JSON: {location.path}: {error}") from error
 
 
 class _Ratio:
-    """A float of the wire: 0.1 has come as 0.10000000149."""
+    """A 32-bit float, rounded in responses so that 0.1 does not appear as 0.10000000149."""
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:  # noqa: ARG002
-        value = getattr(holder, name)
-        return value if whole else _shortest(value)
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:  # noqa: ARG002
+        value = getattr(message, name)
+        return value if full else _shortest_float32(value)
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        if type(given) not in (int, float):
-            raise place.type_error(given, "float32")
-        set_field(holder, name, given, place)
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        if type(data) not in (int, float):
+            raise location.type_error(data, "float32")
+        set_field(message, name, data, location)
 
 
-def _shortest(value: float) -> float:
-    """The shortest decimal that is the same float of 32 bits."""
+def _shortest_float32(value: float) -> float:
+    """Return the shortest decimal that maps to the same 32-bit float."""
     for digits in range(1, 9):
-        found = float(f"{value:.{digits}g}")
-        if struct.pack("f", found) == struct.pack("f", value):
-            return found if found % 1 else int(found)
+        rounded = float(f"{value:.{digits}g}")
+        if struct.pack("f", rounded) == struct.pack("f", value):
+            return rounded if rounded % 1 else int(rounded)
     return value
 
 
 class Bytes:
-    """Bytes, written by base64, or as the text that they are."""
+    """A bytes field, encoded as base64 or as UTF-8 text."""
 
     def __init__(self, *, text: bool = False) -> None:
         self._text = text
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:
-        value: bytes = getattr(holder, name)
-        if not (value or kept or whole):
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:
+        value: bytes = getattr(message, name)
+        if not (value or always or full):
             return None
         return value.decode(errors="replace") if self._text else base64.b64encode(value).decode()
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        if not isinstance(given, str):
-            raise place.type_error(given, "string")
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        if not isinstance(data, str):
+            raise location.type_error(data, "string")
         try:
-            value = given.encode() if self._text else base64.b64decode(given, validate=True)
+            value = data.encode() if self._text else base64.b64decode(data, validate=True)
         except (binascii.Error, UnicodeEncodeError) as error:
-            raise InvalidArgumentError(f"invalid JSON: {place.path}: {error}") from error
-        setattr(holder, name, value)
+            raise InvalidArgumentError(f"invalid JSON: {location.path}: {error}") from error
+        setattr(message, name, value)
 
 
 class _Time:
-    """A moment; one that is not `kept` may be unset."""
+    """A read-only timestamp."""
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:
-        is_set = holder.HasField(name)
-        if whole:
-            return GoTime(getattr(holder, name).ToJsonString()) if kept or is_set else None
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:
+        is_set = message.HasField(name)
+        if full:
+            return GoTime(getattr(message, name).ToJsonString()) if always or is_set else None
         if is_set:
-            return format_time(getattr(holder, name))
-        return ZERO_TIME if kept else None
+            return format_time(getattr(message, name))
+        return ZERO_TIME if always else None
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        raise NotImplementedError("no request has a time")
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        raise NotImplementedError("requests never contain timestamps")
 
 
 class _Duration:
-    """Nanoseconds; at 0, it is only told where `kept`, and there 0 is another thing than null."""
+    """A duration in nanoseconds. In an `always` field, 0 is included and differs from unset."""
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:
-        if not holder.HasField(name):
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:
+        if not message.HasField(name):
             return None
-        value = getattr(holder, name).ToNanoseconds()
-        return value if value or kept or whole else None
+        value = getattr(message, name).ToNanoseconds()
+        return value if value or always or full else None
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        if type(given) is not int:
-            raise place.type_error(given, "time.Duration")
-        if not -(1 << 63) <= given < 1 << 63:
-            raise place.type_error(given, "time.Duration")
-        getattr(holder, name).FromNanoseconds(given)
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        if type(data) is not int:
+            raise location.type_error(data, "time.Duration")
+        if not -(1 << 63) <= data < 1 << 63:
+            raise location.type_error(data, "time.Duration")
+        getattr(message, name).FromNanoseconds(data)
 
 
 class _Wrapped:
-    """A value in a message of its own, for which null, 0 and others are different things."""
+    """A protobuf wrapper type, which distinguishes the zero value from null."""
 
-    def __init__(self, kind: type, go: str) -> None:
-        self._kind = kind
-        self._go = go
+    def __init__(self, python_type: type, go_type: str) -> None:
+        self._type = python_type
+        self._go_type = go_type
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:  # noqa: ARG002
-        return getattr(holder, name).value if holder.HasField(name) else None
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:  # noqa: ARG002
+        return getattr(message, name).value if message.HasField(name) else None
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        if type(given) is not self._kind:
-            raise place.type_error(given, self._go)
-        set_field(getattr(holder, name), "value", given, place)
-        getattr(holder, name).SetInParent()
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        if type(data) is not self._type:
+            raise location.type_error(data, self._go_type)
+        set_field(getattr(message, name), "value", data, location)
+        getattr(message, name).SetInParent()
 
 
 class EnumName:
-    """One of an enum's words."""
+    """An enum value, represented by its name."""
 
-    def __init__(self, words: EnumNames) -> None:
-        self._words = words
+    def __init__(self, names: EnumNames) -> None:
+        self._names = names
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:  # noqa: ARG002
-        return self._words.name(getattr(holder, name)) or (self._words.nothing if whole else None)
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:  # noqa: ARG002
+        return self._names.name(getattr(message, name)) or (
+            self._names.placeholder if full else None
+        )
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        if not isinstance(given, str):
-            raise place.type_error(given, "string")
-        setattr(holder, name, self._words.value(given, place.path))
-
-
-class _Texts:
-    """A list of texts."""
-
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:
-        value = list(getattr(holder, name))
-        return value if value or kept or whole else None
-
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        if not isinstance(given, list) or not all(isinstance(one, str) for one in given):
-            raise place.type_error(given, "[]string")
-        getattr(holder, name).extend(given)
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        if not isinstance(data, str):
+            raise location.type_error(data, "string")
+        setattr(message, name, self._names.value(data, location.path))
 
 
-class _Pairs:
-    """Texts by their names: labels, options."""
+class _Strings:
+    """A list of strings."""
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:
-        value = dict(getattr(holder, name))
-        return value if value or kept or whole else None
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:
+        value = list(getattr(message, name))
+        return value if value or always or full else None
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        if not isinstance(given, dict):
-            raise place.type_error(given, "map[string]string")
-        for key, value in given.items():
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        if not isinstance(data, list) or not all(isinstance(item, str) for item in data):
+            raise location.type_error(data, "[]string")
+        getattr(message, name).extend(data)
+
+
+class _StringMap:
+    """A string-to-string map, such as labels or driver options."""
+
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:
+        value = dict(getattr(message, name))
+        return value if value or always or full else None
+
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        if not isinstance(data, dict):
+            raise location.type_error(data, "map[string]string")
+        for key, value in data.items():
             if not isinstance(value, str | None):
-                raise place.child(key).type_error(value, "string")
-            getattr(holder, name)[key] = value or ""
+                raise location.child(key).type_error(value, "string")
+            getattr(message, name)[key] = value or ""
 
 
 class Object:
-    """A message within the message.
+    """A nested message.
 
-    Where it is not set, a reply leaves it out; unless it is `kept`: then its kept objects are
-    there, or `null` is. swarmctl shows one that is `filled` as if it were set, but empty.
+    Responses omit an unset message by default. With `null` it appears as null, and in an `always`
+    field it appears as an object that contains only its own `always` objects. With `expand`, the
+    full form shows an unset message as if it were set but empty.
     """
 
-    def __init__(self, table: Table, *, filled: bool = False, null: bool = False) -> None:
+    def __init__(self, table: Table, *, expand: bool = False, null: bool = False) -> None:
         self.table = table
-        self._filled = filled
+        self._expand = expand
         self._null = null
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:
-        if holder.HasField(name) or (whole and self._filled):
-            return to_json(self.table, getattr(holder, name), whole=whole)
-        if whole or not (kept or self._null):
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:
+        if message.HasField(name) or (full and self._expand):
+            return to_json(self.table, getattr(message, name), full=full)
+        if full or not (always or self._null):
             return None
-        return NULL if self._null else _bare(self.table)
+        return NULL if self._null else _empty_object(self.table)
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        message = getattr(holder, name)
-        message.SetInParent()
-        from_json(self.table, message, given, place)
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        nested = getattr(message, name)
+        nested.SetInParent()
+        from_json(self.table, nested, data, location)
 
 
-def _bare(table: Table) -> JsonObject:
+def _empty_object(table: Table) -> JsonObject:
     return {
-        field.name: _bare(field.kind.table)
+        field.name: _empty_object(field.codec.table)
         for field in table
-        if field.kept and isinstance(field.kind, Object)
+        if field.always and isinstance(field.codec, Object)
     }
 
 
@@ -244,48 +247,48 @@ class Objects:
     def __init__(self, table: Table) -> None:
         self._table = table
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:
-        value = [to_json(self._table, one, whole=whole) for one in getattr(holder, name)]
-        return value if value or kept or whole else None
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:
+        value = [to_json(self._table, item, full=full) for item in getattr(message, name)]
+        return value if value or always or full else None
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        if not isinstance(given, list):
-            raise place.type_error(given, "array")
-        for one in given:
-            if one is not None:
-                from_json(self._table, getattr(holder, name).add(), one, place)
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        if not isinstance(data, list):
+            raise location.type_error(data, "array")
+        for item in data:
+            if item is not None:
+                from_json(self._table, getattr(message, name).add(), item, location)
 
 
 class Computed:
-    """What a function tells of the message; no request has it."""
+    """A read-only value that a function derives from the message."""
 
-    def __init__(self, tell: Callable[[Any], Any]) -> None:
-        self._tell = tell
+    def __init__(self, compute: Callable[[Any], Any]) -> None:
+        self._compute = compute
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:  # noqa: ARG002
-        value = self._tell(holder)
-        return value if value or kept or whole else None
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:  # noqa: ARG002
+        value = self._compute(message)
+        return value if value or always or full else None
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:  # noqa: ARG002
-        if given:
-            place.warnings.append(f"unsupported field {place.path} is ignored")
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:  # noqa: ARG002
+        if data:
+            location.warnings.append(f"unsupported field {location.path} is ignored")
 
 
 class WriteOnly:
-    """A value that goes in, and never comes out."""
+    """A value that is accepted in requests but never returned, such as secret data."""
 
-    def __init__(self, kind: Codec) -> None:
-        self._kind = kind
+    def __init__(self, codec: Codec) -> None:
+        self._codec = codec
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:  # noqa: ARG002
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:  # noqa: ARG002
         return None
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        self._kind.read(holder, name, given, place)
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        self._codec.decode(message, name, data, location)
 
 
 STRING: Final = Scalar(str, "string")
-OPTIONAL_STRING: Final = _Name(str, "string")
+OPTIONAL_STRING: Final = _OptionalString(str, "string")
 INTEGER: Final = Scalar(int, "int64")
 BOOL: Final = Scalar(bool, "bool")
 RATIO: Final = _Ratio()
@@ -295,5 +298,5 @@ TIME: Final = _Time()
 DURATION: Final = _Duration()
 OPTIONAL_BOOL: Final = _Wrapped(bool, "bool")
 OPTIONAL_INTEGER: Final = _Wrapped(int, "int64")
-STRINGS: Final = _Texts()
-STRING_MAP: Final = _Pairs()
+STRINGS: Final = _Strings()
+STRING_MAP: Final = _StringMap()

@@ -1,4 +1,4 @@
-"""Networks: as lists and inspect show them, as tasks are on them, and how one is asked for."""
+"""Conversion of networks, network attachments and network create requests."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -27,7 +27,7 @@ _IPAM_CONFIG: Final[Table] = (
     Field("Gateway", "gateway", STRING),
 )
 _IPAM: Final[Table] = (
-    Field("Driver", "driver", Object(DRIVER), kept=True),
+    Field("Driver", "driver", Object(DRIVER), always=True),
     Field("Configs", "configs", Objects(_IPAM_CONFIG)),
 )
 
@@ -49,67 +49,69 @@ _SPEC: Final[Table] = (
 )
 _ATTACHED_NETWORK: Final[Table] = (
     *META,
-    Field("Spec", "spec", Object(_SPEC), kept=True),
-    Field("DriverState", "driver_state", Object(DRIVER), kept=True),
+    Field("Spec", "spec", Object(_SPEC), always=True),
+    Field("DriverState", "driver_state", Object(DRIVER), always=True),
     Field("IPAMOptions", "ipam", Object(_IPAM)),
 )
 NETWORK_ATTACHMENT: Final[Table] = (
-    Field("Network", "network", Object(_ATTACHED_NETWORK), kept=True),
+    Field("Network", "network", Object(_ATTACHED_NETWORK), always=True),
     Field("Addresses", "addresses", STRINGS),
 )
 
 
-def network_to_full_json(one: api.Network) -> JsonObject:
-    """All that swarmctl shows; where nothing is allocated yet, what was asked for."""
-    configs = one.ipam.configs or one.spec.ipam.configs
+def network_to_full_json(network: api.Network) -> JsonObject:
+    """Return the full form of a network, using the spec for values that are not yet allocated."""
+    configs = network.ipam.configs or network.spec.ipam.configs
     return {
-        "Name": one.spec.annotations.name,
-        "Id": one.id,
-        "ID": one.id,
-        "Created": GoTime(one.meta.created_at.ToJsonString()),
+        "Name": network.spec.annotations.name,
+        "Id": network.id,
+        "ID": network.id,
+        "Created": GoTime(network.meta.created_at.ToJsonString()),
         "Scope": "swarm",
-        "Driver": networks.shown_driver(one),
+        "Driver": networks.shown_driver(network),
         "IPAM": {
-            "Driver": one.ipam.driver.name or one.spec.ipam.driver.name,
+            "Driver": network.ipam.driver.name or network.spec.ipam.driver.name,
             "Config": [
-                {"Subnet": each.subnet, "IPRange": each.range, "Gateway": each.gateway}
-                for each in configs
+                {"Subnet": pool.subnet, "IPRange": pool.range, "Gateway": pool.gateway}
+                for pool in configs
             ],
         },
-        "Internal": one.spec.internal,
-        "Attachable": one.spec.attachable,
-        "Ingress": one.spec.ingress,
-        "Options": dict(one.driver_state.options or one.spec.driver_config.options),
-        "Labels": dict(one.spec.annotations.labels),
+        "Internal": network.spec.internal,
+        "Attachable": network.spec.attachable,
+        "Ingress": network.spec.ingress,
+        "Options": dict(network.driver_state.options or network.spec.driver_config.options),
+        "Labels": dict(network.spec.annotations.labels),
     }
 
 
-def network_to_json(one: api.Network, minor: int, *, inspected: bool = False) -> JsonObject:
-    """A network for a client of API 1.`minor`."""
-    made = network_to_full_json(one)
-    del made["ID"]
-    pools = [{name: text for name, text in each.items() if text} for each in made["IPAM"]["Config"]]
-    for pool, config in zip(pools, one.ipam.configs or one.spec.ipam.configs, strict=True):
+def network_to_json(network: api.Network, minor: int, *, inspected: bool = False) -> JsonObject:
+    """Return a network as JSON for API version 1.`minor`."""
+    result = network_to_full_json(network)
+    del result["ID"]
+    pools = [
+        {name: text for name, text in pool.items() if text} for pool in result["IPAM"]["Config"]
+    ]
+    for pool, config in zip(pools, network.ipam.configs or network.spec.ipam.configs, strict=True):
         if config.reserved:
             pool["AuxiliaryAddresses"] = dict(config.reserved)
-    made |= {
-        "Created": format_time(one.meta.created_at),
-        "EnableIPv6": one.spec.ipv6_enabled,
+    result |= {
+        "Created": format_time(network.meta.created_at),
+        "EnableIPv6": network.spec.ipv6_enabled,
         "IPAM": {
-            "Driver": made["IPAM"]["Driver"] or "default",
-            "Options": dict(one.ipam.driver.options) or None,
+            "Driver": result["IPAM"]["Driver"] or "default",
+            "Options": dict(network.ipam.driver.options) or None,
             "Config": pools,
         },
-        "Ingress": networks.is_ingress(one),
-        "ConfigFrom": {"Network": one.spec.network},
+        "Ingress": networks.is_ingress(network),
+        "ConfigFrom": {"Network": network.spec.network},
         "ConfigOnly": False,
         "Containers": {} if inspected else None,
-        "Options": made["Options"] or None,
-        "Labels": made["Labels"] or None,
+        "Options": result["Options"] or None,
+        "Labels": result["Labels"] or None,
     }
     if minor >= _IPV4_SINCE:
-        made["EnableIPv4"] = True
-    return made
+        result["EnableIPv4"] = True
+    return result
 
 
 _NEW_POOL: Final[Table] = (
@@ -136,15 +138,15 @@ _NEW: Final[Table] = (
 )
 
 
-def read_network(given: Any, warnings: list[str]) -> api.NetworkSpec:
-    """What POST /networks/create asks for; raises InvalidArgumentError."""
+def read_network(data: Any, warnings: list[str]) -> api.NetworkSpec:
+    """Parse the body of POST /networks/create. Raises InvalidArgumentError."""
     spec = api.NetworkSpec()
-    place = Location(warnings, "NetworkCreate")
+    location = Location(warnings, "NetworkCreate")
     # Duplicate names are always rejected, so CheckDuplicate needs no handling.
-    from_json(_NEW, spec, given, place, ("CheckDuplicate", "ConfigFrom", "EnableIPv4", "Scope"))
-    _check_supported(lowercase_keys(given), spec)
+    from_json(_NEW, spec, data, location, ("CheckDuplicate", "ConfigFrom", "EnableIPv4", "Scope"))
+    _check_supported(lowercase_keys(data), spec)
     spec.driver_config.SetInParent()
-    if name := lowercase_keys(lowercase_keys(given).get("configfrom")).get("network"):
+    if name := lowercase_keys(lowercase_keys(data).get("configfrom")).get("network"):
         spec.network = str(name)
     if spec.HasField("ipam") and not spec.ipam.driver.name:
         spec.ipam.driver.name = "default"

@@ -1,4 +1,4 @@
-"""Nodes, and how one is changed."""
+"""Conversion of nodes and node specs."""
 
 from typing import Any, Final
 
@@ -25,8 +25,8 @@ _SPEC: Final[Table] = (
     Field("Availability", "availability", EnumName(AVAILABILITIES)),
 )
 _PLUGIN: Final[Table] = (
-    Field("Type", "type", STRING, kept=True),
-    Field("Name", "name", STRING, kept=True),
+    Field("Type", "type", STRING, always=True),
+    Field("Name", "name", STRING, always=True),
 )
 _ENGINE: Final[Table] = (
     Field("EngineVersion", "engine_version", STRING),
@@ -46,10 +46,10 @@ _CSI_INFO: Final[Table] = (
 )
 _DESCRIPTION: Final[Table] = (
     Field("Hostname", "hostname", STRING),
-    Field("Platform", "platform", Object(PLATFORM, filled=True), kept=True),
-    Field("Resources", "resources", Object(RESOURCES, filled=True), kept=True),
-    Field("Engine", "engine", Object(_ENGINE, filled=True), kept=True),
-    Field("TLSInfo", "tls_info", Object(TLS_INFO, filled=True), kept=True),
+    Field("Platform", "platform", Object(PLATFORM, expand=True), always=True),
+    Field("Resources", "resources", Object(RESOURCES, expand=True), always=True),
+    Field("Engine", "engine", Object(_ENGINE, expand=True), always=True),
+    Field("TLSInfo", "tls_info", Object(TLS_INFO, expand=True), always=True),
     Field("CSIInfo", "csi_info", Objects(_CSI_INFO), hidden=True),
 )
 _STATUS: Final[Table] = (
@@ -64,17 +64,17 @@ _MANAGER_STATUS: Final[Table] = (
 )
 NODE: Final[Table] = (
     *META,
-    Field("Spec", "spec", Object(_SPEC, filled=True), kept=True),
-    Field("Description", "description", Object(_DESCRIPTION, filled=True), kept=True),
-    Field("Status", "status", Object(_STATUS, filled=True), kept=True),
+    Field("Spec", "spec", Object(_SPEC, expand=True), always=True),
+    Field("Description", "description", Object(_DESCRIPTION, expand=True), always=True),
+    Field("Status", "status", Object(_STATUS, expand=True), always=True),
     Field("ManagerStatus", "manager_status", Object(_MANAGER_STATUS)),
 )
 
 
-def read_node(given: Any, warnings: list[str]) -> api.NodeSpec:
-    """What a node is to be; its role and availability must be said. Raises InvalidArgumentError."""
+def read_node(data: Any, warnings: list[str]) -> api.NodeSpec:
+    """Parse a node spec. Role and Availability are required. Raises InvalidArgumentError."""
     spec = api.NodeSpec()
     from_json(
-        _SPEC, spec, {"Role": "", "Availability": ""} | dict(given), Location(warnings, "NodeSpec")
+        _SPEC, spec, {"Role": "", "Availability": ""} | dict(data), Location(warnings, "NodeSpec")
     )
     return spec

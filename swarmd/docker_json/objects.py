@@ -1,4 +1,4 @@
-"""Any object of the cluster in Docker's shape."""
+"""Conversion of any cluster object to Docker's JSON."""
 
 from typing import Any, Final
 
@@ -23,8 +23,11 @@ _TABLES: Final[dict[type, Table]] = {
 }
 
 
-def to_full_json(one: Any) -> JsonObject:
-    """With every field, as templates see it: {{.Spec.Mode.Replicated.Replicas}}; None is unset."""
-    if isinstance(one, api.Network):
-        return network_to_full_json(one)
-    return to_json(_TABLES[type(one)], one, whole=True)
+def to_full_json(message: Any) -> JsonObject:
+    """Return an object with every field present, using None for unset fields.
+
+    This is the form that templates such as {{.Spec.Mode.Replicated.Replicas}} operate on.
+    """
+    if isinstance(message, api.Network):
+        return network_to_full_json(message)
+    return to_json(_TABLES[type(message)], message, full=True)

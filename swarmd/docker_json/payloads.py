@@ -1,4 +1,4 @@
-"""Secrets and configs, and how one is asked for."""
+"""Conversion of secrets and configs."""
 
 from typing import Any, Final
 
@@ -17,22 +17,28 @@ _SECRET_SPEC: Final[Table] = (
 _CONFIG_SPEC: Final[Table] = (
     *ANNOTATIONS,
     Field("Data", "data", BASE64),
-    Field("Driver", "", Computed(lambda _: None)),  # secrets have one; templates are for both
+    Field("Driver", "", Computed(lambda _: None)),  # lets templates for secrets work here too
     _TEMPLATING,
 )
-SECRET: Final[Table] = (*META, Field("Spec", "spec", Object(_SECRET_SPEC, filled=True), kept=True))
-CONFIG: Final[Table] = (*META, Field("Spec", "spec", Object(_CONFIG_SPEC, filled=True), kept=True))
+SECRET: Final[Table] = (
+    *META,
+    Field("Spec", "spec", Object(_SECRET_SPEC, expand=True), always=True),
+)
+CONFIG: Final[Table] = (
+    *META,
+    Field("Spec", "spec", Object(_CONFIG_SPEC, expand=True), always=True),
+)
 
 
-def read_secret(given: Any, warnings: list[str]) -> api.SecretSpec:
-    """What a secret is to be; raises InvalidArgumentError."""
+def read_secret(data: Any, warnings: list[str]) -> api.SecretSpec:
+    """Parse a secret spec. Raises InvalidArgumentError."""
     spec = api.SecretSpec()
-    from_json(_SECRET_SPEC, spec, given, Location(warnings, "SecretSpec"))
+    from_json(_SECRET_SPEC, spec, data, Location(warnings, "SecretSpec"))
     return spec
 
 
-def read_config(given: Any, warnings: list[str]) -> api.ConfigSpec:
-    """What a config is to be; raises InvalidArgumentError."""
+def read_config(data: Any, warnings: list[str]) -> api.ConfigSpec:
+    """Parse a config spec. Raises InvalidArgumentError."""
     spec = api.ConfigSpec()
-    from_json(_CONFIG_SPEC, spec, given, Location(warnings, "ConfigSpec"))
+    from_json(_CONFIG_SPEC, spec, data, Location(warnings, "ConfigSpec"))
     return spec

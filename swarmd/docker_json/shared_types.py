@@ -1,4 +1,4 @@
-"""What many objects have: an id and a version, a name and labels, drivers, resources."""
+"""Field tables that several object types share, such as metadata, resources and ports."""
 
 from typing import Any, Final
 
@@ -18,49 +18,49 @@ from swarmd.docker_json.tables import Field, JsonObject, Table, to_json
 
 VERSION: Final[Table] = (Field("Index", "index", INTEGER),)
 META: Final[Table] = (
-    Field("ID", "id", STRING, kept=True),
-    Field("Version", "meta.version", Object(VERSION, filled=True), kept=True),
-    Field("CreatedAt", "meta.created_at", TIME, kept=True),
-    Field("UpdatedAt", "meta.updated_at", TIME, kept=True),
+    Field("ID", "id", STRING, always=True),
+    Field("Version", "meta.version", Object(VERSION, expand=True), always=True),
+    Field("CreatedAt", "meta.created_at", TIME, always=True),
+    Field("UpdatedAt", "meta.updated_at", TIME, always=True),
 )
 ANNOTATIONS: Final[Table] = (
     Field("Name", "annotations.name", STRING),
-    Field("Labels", "annotations.labels", STRING_MAP, kept=True),
+    Field("Labels", "annotations.labels", STRING_MAP, always=True),
 )
 DRIVER: Final[Table] = (Field("Name", "name", STRING), Field("Options", "options", STRING_MAP))
 TOPOLOGY: Final[Table] = (Field("Segments", "segments", STRING_MAP),)
 
-_GENERIC: Final[Table] = (
-    Field("Kind", "kind", STRING, kept=True),
-    Field("Value", "value", INTEGER, kept=True),
+_DISCRETE: Final[Table] = (
+    Field("Kind", "kind", STRING, always=True),
+    Field("Value", "value", INTEGER, always=True),
 )
 _NAMED: Final[Table] = (
-    Field("Kind", "kind", STRING, kept=True),
-    Field("Value", "value", STRING, kept=True),
+    Field("Kind", "kind", STRING, always=True),
+    Field("Value", "value", STRING, always=True),
 )
 
 
-class _Generic(Objects):
-    """A list of resources, each of one of two types."""
+class _GenericResources(Objects):
+    """A list of generic resources, each either named or discrete."""
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:
-        value = [_resource(one) for one in getattr(holder, name)]
-        return value if value or kept or whole else None
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:
+        value = [_resource_to_json(resource) for resource in getattr(message, name)]
+        return value if value or always or full else None
 
 
-def _resource(one: Any) -> JsonObject:
-    """Also where its type is not set: a counted one, then, of nothing."""
-    kind = one.WhichOneof("resource") or "discrete_resource_spec"
+def _resource_to_json(resource: Any) -> JsonObject:
+    """Convert a generic resource. One without a type becomes an empty discrete resource."""
+    kind = resource.WhichOneof("resource") or "discrete_resource_spec"
     field = next(field for field in _RESOURCE if field.target == kind)
-    table = _NAMED if kind.startswith("named") else _GENERIC
-    return {field.name: to_json(table, getattr(one, kind))}
+    table = _NAMED if kind.startswith("named") else _DISCRETE
+    return {field.name: to_json(table, getattr(resource, kind))}
 
 
 _RESOURCE: Final[Table] = (
     Field("NamedResourceSpec", "named_resource_spec", Object(_NAMED)),
-    Field("DiscreteResourceSpec", "discrete_resource_spec", Object(_GENERIC)),
+    Field("DiscreteResourceSpec", "discrete_resource_spec", Object(_DISCRETE)),
 )
-GENERIC_RESOURCES: Final = _Generic(_RESOURCE)
+GENERIC_RESOURCES: Final = _GenericResources(_RESOURCE)
 RESOURCES: Final[Table] = (
     Field("NanoCPUs", "nano_cpus", INTEGER),
     Field("MemoryBytes", "memory_bytes", INTEGER),

@@ -1,7 +1,7 @@
-"""The language in which the shapes of Docker's JSON are written down, and its reading both ways.
+"""Field tables, and the functions that use them to convert between protobuf and JSON.
 
-A shape is a table with a line for each field: Docker's name, where the message has it, and which
-kind of value it is. `shown` makes JSON of a message by it, `fill` a message of JSON.
+A table has one row per field, with Docker's name for the field, its path in the protobuf message,
+and the codec that converts its value.
 """
 
 from collections.abc import Collection, Mapping
@@ -13,44 +13,44 @@ JsonObject = dict[str, Any]
 
 
 class _Null:
-    """JSON's null, where a reply has it: None is what a reply leaves out."""
+    """An explicit JSON null. A codec returns None instead to omit the field."""
 
 
 NULL: Final = _Null()
 
 
 class Codec(Protocol):
-    """One kind of value, both ways."""
+    """A converter for one type of field."""
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:
-        """The value of that field in JSON; None where a reply has none."""
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:
+        """Return the JSON value of a field, or None to omit it from a response."""
 
-    def read(self, holder: Any, name: str, given: Any, place: "Location") -> None:
-        """Put what JSON has, which is not null, into the field. Raises InvalidArgumentError."""
+    def decode(self, message: Any, name: str, data: Any, location: "Location") -> None:
+        """Set a field from a non-null JSON value. Raises InvalidArgumentError."""
 
 
 class Field:
-    """A line of a table.
+    """One row of a table.
 
-    `kept` fields stand in Docker's replies even if they are 0 or empty. `hidden` ones are not
-    among those that swarmctl shows.
+    An `always` field appears in API responses even if it is zero or empty. A `hidden` field is
+    omitted from the full form that swarmctl shows.
     """
 
-    __slots__ = ("hidden", "kept", "kind", "name", "parents", "target")
+    __slots__ = ("always", "codec", "hidden", "name", "parents", "target")
 
     def __init__(
         self,
         name: str,
         path: str,
-        kind: Codec,
+        codec: Codec,
         *,
-        kept: bool = False,
+        always: bool = False,
         hidden: bool = False,
     ) -> None:
         self.name = name
         *self.parents, self.target = path.split(".")
-        self.kind = kind
-        self.kept = kept
+        self.codec = codec
+        self.always = always
         self.hidden = hidden
 
 
@@ -69,19 +69,19 @@ class Location:
     def child(self, name: str) -> "Location":
         return Location(self.warnings, f"{self.path}.{name}")
 
-    def warn_unknown(self, given: Mapping[str, Any], known: Collection[str]) -> None:
+    def warn_unknown(self, data: Mapping[str, Any], known: Collection[str]) -> None:
         """Warn about other fields, unless they are empty: Go clients send every zero value."""
         names = {name.lower() for name in known}
-        for name, value in given.items():
+        for name, value in data.items():
             if value and name.lower() not in names:
                 self.warnings.append(f"unsupported field {self.path}.{name} is ignored")
 
-    def type_error(self, given: Any, wanted: str) -> InvalidArgumentError:
-        """What to raise for a value of another type than the one that is `wanted`."""
-        kind = _JSON_TYPES.get(type(given), "null")
+    def type_error(self, data: Any, expected: str) -> InvalidArgumentError:
+        """Return Docker's error for a value that does not have the `expected` Go type."""
+        json_type = _JSON_TYPES.get(type(data), "null")
         return InvalidArgumentError(
-            f"invalid JSON: json: cannot unmarshal {kind} into Go struct field {self.path}"
-            f" of type {wanted}"
+            f"invalid JSON: json: cannot unmarshal {json_type} into Go struct field {self.path}"
+            f" of type {expected}"
         )
 
 
@@ -95,50 +95,50 @@ _JSON_TYPES: Final = {
 }
 
 
-def to_json(table: Table, message: Any, *, whole: bool = False) -> JsonObject:
-    """The message in that shape: as Docker's replies have it, or `whole`.
+def to_json(table: Table, message: Any, *, full: bool = False) -> JsonObject:
+    """Convert a message to JSON, omitting unset fields as Docker does.
 
-    The whole has every field that swarmctl shows, for its templates; None is what is not set.
+    With `full`, include every field that is not hidden, and use None for unset fields.
     """
-    made: JsonObject = {}
+    result: JsonObject = {}
     for field in table:
-        if whole and field.hidden:
+        if full and field.hidden:
             continue
-        holder = message
+        owner = message
         for parent in field.parents:
-            holder = getattr(holder, parent)
-        value = field.kind.show(holder, field.target, kept=field.kept, whole=whole)
+            owner = getattr(owner, parent)
+        value = field.codec.encode(owner, field.target, always=field.always, full=full)
         if value is NULL:
-            made[field.name] = None
-        elif whole or value is not None:
-            made[field.name] = value
-    return made
+            result[field.name] = None
+        elif full or value is not None:
+            result[field.name] = value
+    return result
 
 
-def lowercase_keys(given: Any) -> Mapping[str, Any]:
-    """An object's values by their names in small letters: in Go, the case does not matter."""
-    if not isinstance(given, Mapping):
+def lowercase_keys(data: Any) -> Mapping[str, Any]:
+    """Return a JSON object with lowercase keys, because Go matches keys case-insensitively."""
+    if not isinstance(data, Mapping):
         return {}
-    return {str(name).lower(): value for name, value in given.items()}
+    return {str(name).lower(): value for name, value in data.items()}
 
 
 def from_json(
-    table: Table, message: Any, given: Any, place: Location, handled: Collection[str] = ()
+    table: Table, message: Any, data: Any, location: Location, handled: Collection[str] = ()
 ) -> None:
     """Copy JSON values into the message, whatever API version the client uses.
 
     Fields that are neither in the table nor `handled` by the caller produce a warning.
     Raises InvalidArgumentError.
     """
-    if not isinstance(given, Mapping):
-        raise place.type_error(given, place.path.rpartition(".")[2])
-    place.warn_unknown(given, [*handled, *(field.name for field in table)])
-    values = lowercase_keys(given)
+    if not isinstance(data, Mapping):
+        raise location.type_error(data, location.path.rpartition(".")[2])
+    location.warn_unknown(data, [*handled, *(field.name for field in table)])
+    values = lowercase_keys(data)
     for field in table:
         value = values.get(field.name.lower())
         if value is None:
             continue
-        holder = message
+        owner = message
         for parent in field.parents:
-            holder = getattr(holder, parent)
-        field.kind.read(holder, field.target, value, place.child(field.name))
+            owner = getattr(owner, parent)
+        field.codec.decode(owner, field.target, value, location.child(field.name))

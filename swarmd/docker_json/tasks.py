@@ -1,4 +1,4 @@
-"""Tasks, and the template from which a service makes them."""
+"""Conversion of tasks and task templates."""
 
 from typing import Any, Final
 
@@ -44,42 +44,42 @@ _LIMITS: Final[Table] = (
     Field("MemoryBytes", "memory_bytes", INTEGER),
 )
 _REQUIREMENTS: Final[Table] = (
-    Field("Limits", "limits", Object(_LIMITS, filled=True)),
-    Field("Reservations", "reservations", Object(RESOURCES, filled=True)),
+    Field("Limits", "limits", Object(_LIMITS, expand=True)),
+    Field("Reservations", "reservations", Object(RESOURCES, expand=True)),
     Field("SwapBytes", "swap_bytes", OPTIONAL_INTEGER),
     Field("MemorySwappiness", "memory_swappiness", OPTIONAL_INTEGER),
 )
 
 
 class _Requirements(Object):
-    """Resources: Docker has the limit of processes among them, SwarmKit in the container."""
+    """Resource requirements, plus the PID limit that SwarmKit stores in the container spec."""
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:
-        made = super().show(holder, name, kept=kept, whole=whole)
-        most = holder.container.pidsLimit
-        if whole or most:
-            made = made or {}
-            made.setdefault("Limits", {})["Pids"] = most
-        return made
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:
+        result = super().encode(message, name, always=always, full=full)
+        pids_limit = message.container.pidsLimit
+        if full or pids_limit:
+            result = result or {}
+            result.setdefault("Limits", {})["Pids"] = pids_limit
+        return result
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        limits = lowercase_keys(given).get("limits")
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        limits = lowercase_keys(data).get("limits")
         if isinstance(limits, dict):
-            from_json(_PIDS, holder.container, limits, place.child("Limits"), handled=limits)
+            from_json(_PIDS, message.container, limits, location.child("Limits"), handled=limits)
             others = {key: value for key, value in limits.items() if key.lower() != "pids"}
-            given = {key: others if value is limits else value for key, value in given.items()}
-        super().read(holder, name, given, place)
+            data = {key: others if value is limits else value for key, value in data.items()}
+        super().decode(message, name, data, location)
 
 
 _PIDS: Final[Table] = (Field("Pids", "pidsLimit", INTEGER),)
 _RESTART: Final[Table] = (
     Field("Condition", "condition", EnumName(CONDITIONS)),
-    Field("Delay", "delay", DURATION, kept=True),
-    Field("MaxAttempts", "max_attempts", INTEGER, kept=True),
-    Field("Window", "window", DURATION, kept=True),
+    Field("Delay", "delay", DURATION, always=True),
+    Field("MaxAttempts", "max_attempts", INTEGER, always=True),
+    Field("Window", "window", DURATION, always=True),
 )
-_SPREAD: Final[Table] = (Field("SpreadDescriptor", "spread_descriptor", STRING, kept=True),)
-_PREFERENCE: Final[Table] = (Field("Spread", "spread", Object(_SPREAD, filled=True)),)
+_SPREAD: Final[Table] = (Field("SpreadDescriptor", "spread_descriptor", STRING, always=True),)
+_PREFERENCE: Final[Table] = (Field("Spread", "spread", Object(_SPREAD, expand=True)),)
 PLATFORM: Final[Table] = (
     Field("Architecture", "architecture", STRING),
     Field("OS", "os", STRING),
@@ -92,60 +92,60 @@ _PLACEMENT: Final[Table] = (
 )
 TEMPLATE: Final[Table] = (
     Field("ContainerSpec", "container", Object(CONTAINER)),
-    Field("Resources", "resources", _Requirements(_REQUIREMENTS, filled=True)),
+    Field("Resources", "resources", _Requirements(_REQUIREMENTS, expand=True)),
     Field("RestartPolicy", "restart", Object(_RESTART)),
-    Field("Placement", "placement", Object(_PLACEMENT, filled=True)),
+    Field("Placement", "placement", Object(_PLACEMENT, expand=True)),
     Field("Networks", "networks", Objects(ATTACHMENT)),
     Field("LogDriver", "log_driver", Object(DRIVER)),
-    Field("ForceUpdate", "force_update", INTEGER, kept=True),
+    Field("ForceUpdate", "force_update", INTEGER, always=True),
 )
-_ATTACHED_CONTAINER: Final[Table] = (Field("ContainerID", "container_id", STRING, kept=True),)
+_ATTACHED_CONTAINER: Final[Table] = (Field("ContainerID", "container_id", STRING, always=True),)
 _CONTAINER_STATUS: Final[Table] = (
-    Field("ContainerID", "container_id", STRING, kept=True),
-    Field("PID", "pid", INTEGER, kept=True),
-    Field("ExitCode", "exit_code", INTEGER, kept=True),
+    Field("ContainerID", "container_id", STRING, always=True),
+    Field("PID", "pid", INTEGER, always=True),
+    Field("ExitCode", "exit_code", INTEGER, always=True),
 )
 _PORT_STATUS: Final[Table] = (Field("Ports", "ports", Objects(PORT)),)
 _STATUS: Final[Table] = (
-    Field("Timestamp", "timestamp", TIME, kept=True),
+    Field("Timestamp", "timestamp", TIME, always=True),
     Field("State", "state", EnumName(TASK_STATES)),
     Field("Message", "message", STRING),
     Field("Err", "err", STRING),
-    Field("ContainerStatus", "container", Object(_CONTAINER_STATUS, filled=True)),
-    Field("PortStatus", "port_status", Object(_PORT_STATUS, filled=True), kept=True),
+    Field("ContainerStatus", "container", Object(_CONTAINER_STATUS, expand=True)),
+    Field("PortStatus", "port_status", Object(_PORT_STATUS, expand=True), always=True),
 )
 
 
 class _Runtime:
-    """How a service's tasks run; of a task, Docker only tells that of a container it attached."""
+    """The Runtime field. For a task, Docker includes it only if it is "attachment"."""
 
-    def __init__(self, *, of_task: bool) -> None:
-        self._of_task = of_task
+    def __init__(self, *, for_task: bool) -> None:
+        self._for_task = for_task
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:  # noqa: ARG002
-        runtime = holder.WhichOneof("runtime") or "container"
-        if whole:
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:  # noqa: ARG002
+        runtime = message.WhichOneof("runtime") or "container"
+        if full:
             return runtime
-        if self._of_task:
+        if self._for_task:
             return runtime if runtime == "attachment" else None
-        return holder.generic.kind if runtime == "generic" else runtime
+        return message.generic.kind if runtime == "generic" else runtime
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        """`runtime_of` has looked at it."""
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        """Do nothing, because `check_runtime` has already validated the value."""
 
 
-SERVICE_TEMPLATE: Final[Table] = (*TEMPLATE, Field("Runtime", "", _Runtime(of_task=False)))
+SERVICE_TEMPLATE: Final[Table] = (*TEMPLATE, Field("Runtime", "", _Runtime(for_task=False)))
 TASK: Final[Table] = (
     *META,
     Field("Name", "annotations.name", STRING, hidden=True),
-    Field("Labels", "annotations.labels", STRING_MAP, kept=True),
+    Field("Labels", "annotations.labels", STRING_MAP, always=True),
     Field(
         "Spec",
         "spec",
         Object(
             (
                 *TEMPLATE,
-                Field("Runtime", "", _Runtime(of_task=True)),
+                Field("Runtime", "", _Runtime(for_task=True)),
                 Field(
                     "NetworkAttachmentSpec",
                     "attachment",
@@ -153,14 +153,14 @@ TASK: Final[Table] = (
                     hidden=True,
                 ),
             ),
-            filled=True,
+            expand=True,
         ),
-        kept=True,
+        always=True,
     ),
     Field("ServiceID", "service_id", STRING),
     Field("Slot", "slot", INTEGER),
     Field("NodeID", "node_id", STRING),
-    Field("Status", "status", Object(_STATUS, filled=True), kept=True),
+    Field("Status", "status", Object(_STATUS, expand=True), always=True),
     Field("DesiredState", "desired_state", EnumName(TASK_STATES)),
     Field("NetworksAttachments", "networks", Objects(NETWORK_ATTACHMENT), hidden=True),
     Field("GenericResources", "assigned_generic_resources", GENERIC_RESOURCES, hidden=True),
@@ -168,22 +168,22 @@ TASK: Final[Table] = (
 )
 
 
-def task_to_json(one: api.Task, minor: int) -> JsonObject:
-    """A task for a client of API 1.`minor`."""
-    made = to_json(TASK, one)
+def task_to_json(task: api.Task, minor: int) -> JsonObject:
+    """Return a task as JSON for API version 1.`minor`."""
+    result = to_json(TASK, task)
     if minor >= _VOLUMES_SINCE:
-        made["Volumes"] = None  # Docker has not filled it in yet
-    return made
+        result["Volumes"] = None  # Docker does not populate this field either
+    return result
 
 
 def check_runtime(template: Any) -> None:
-    """Whether a service's template says what runs; raises InvalidArgumentError."""
+    """Raise InvalidArgumentError unless the template has a supported runtime and its spec."""
     values = lowercase_keys(template)
     runtime = values.get("runtime") or "container"
     if runtime not in ("container", "plugin"):
         raise InvalidArgumentError("unsupported runtime")
-    wanted = "containerspec" if runtime == "container" else "pluginspec"
-    if values.get(wanted) is None:
+    spec_key = "containerspec" if runtime == "container" else "pluginspec"
+    if values.get(spec_key) is None:
         raise InvalidArgumentError("mismatched Runtime and *Spec fields")
     if runtime == "plugin":
         raise InvalidArgumentError('runtime type "plugin" only supported in experimental')

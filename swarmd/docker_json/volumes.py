@@ -1,4 +1,4 @@
-"""Cluster volumes, and how one is asked for."""
+"""Conversion of cluster volumes and volume requests."""
 
 from typing import Any, Final
 
@@ -35,27 +35,27 @@ _ACCESS_MODE: Final[Table] = (
     Field("BlockVolume", "block", Object(())),
 )
 _SECRET: Final[Table] = (
-    Field("Key", "key", STRING, kept=True),
-    Field("Secret", "secret", STRING, kept=True),
+    Field("Key", "key", STRING, always=True),
+    Field("Secret", "secret", STRING, always=True),
 )
 _ACCESSIBILITY: Final[Table] = (
     Field("Requisite", "requisite", Objects(TOPOLOGY)),
     Field("Preferred", "preferred", Objects(TOPOLOGY)),
 )
 _CAPACITY: Final[Table] = (
-    Field("RequiredBytes", "required_bytes", INTEGER, kept=True),
-    Field("LimitBytes", "limit_bytes", INTEGER, kept=True),
+    Field("RequiredBytes", "required_bytes", INTEGER, always=True),
+    Field("LimitBytes", "limit_bytes", INTEGER, always=True),
 )
 _SPEC: Final[Table] = (
     Field("Group", "group", STRING),
-    Field("AccessMode", "access_mode", Object(_ACCESS_MODE, filled=True)),
+    Field("AccessMode", "access_mode", Object(_ACCESS_MODE, expand=True)),
     Field("Secrets", "secrets", Objects(_SECRET)),
     Field(
         "AccessibilityRequirements",
         "AccessibilityRequirements",
-        Object(_ACCESSIBILITY, filled=True),
+        Object(_ACCESSIBILITY, expand=True),
     ),
-    Field("CapacityRange", "capacity_range", Object(_CAPACITY, filled=True)),
+    Field("CapacityRange", "capacity_range", Object(_CAPACITY, expand=True)),
     Field("Availability", "availability", EnumName(VOLUME_AVAILABILITIES)),
 )
 _PUBLISH_STATUS: Final[Table] = (
@@ -71,61 +71,61 @@ _INFO: Final[Table] = (
 )
 _CLUSTER_VOLUME: Final[Table] = (
     *META,
-    Field("Spec", "spec", Object(_SPEC, filled=True), kept=True),
+    Field("Spec", "spec", Object(_SPEC, expand=True), always=True),
     Field("PublishStatus", "publish_status", Objects(_PUBLISH_STATUS)),
     Field("Info", "volume_info", Object(_INFO)),
 )
-_ASKED: Final[Table] = (
-    Field("Name", "annotations.name", STRING, kept=True),
-    Field("Driver", "driver.name", STRING, kept=True),
-    Field("Labels", "annotations.labels", STRING_MAP, kept=True),
-    Field("DriverOpts", "driver.options", STRING_MAP, kept=True),
+_CREATE_REQUEST: Final[Table] = (
+    Field("Name", "annotations.name", STRING, always=True),
+    Field("Driver", "driver.name", STRING, always=True),
+    Field("Labels", "annotations.labels", STRING_MAP, always=True),
+    Field("DriverOpts", "driver.options", STRING_MAP, always=True),
 )
 
 
-class _Itself:
-    """The volume once more, as the cluster has it: Docker tells of it below another one."""
+class _ClusterVolume:
+    """The ClusterVolume object, which is built from the same message as its parent."""
 
-    def show(self, holder: Any, name: str, *, kept: bool, whole: bool) -> Any:  # noqa: ARG002
-        return to_json(_CLUSTER_VOLUME, holder, whole=whole)
+    def encode(self, message: Any, name: str, *, always: bool, full: bool) -> Any:  # noqa: ARG002
+        return to_json(_CLUSTER_VOLUME, message, full=full)
 
-    def read(self, holder: Any, name: str, given: Any, place: Location) -> None:
-        raise NotImplementedError("requests have a ClusterVolumeSpec")
+    def decode(self, message: Any, name: str, data: Any, location: Location) -> None:
+        raise NotImplementedError("requests use ClusterVolumeSpec instead")
 
 
 VOLUME: Final[Table] = (
-    Field("Name", "spec.annotations.name", STRING, kept=True),
-    Field("Driver", "spec.driver.name", STRING, kept=True),
-    Field("Mountpoint", "", Computed(lambda _: ""), kept=True),
-    Field("CreatedAt", "meta.created_at", TIME, kept=True),
-    Field("Labels", "spec.annotations.labels", STRING_MAP, kept=True),
+    Field("Name", "spec.annotations.name", STRING, always=True),
+    Field("Driver", "spec.driver.name", STRING, always=True),
+    Field("Mountpoint", "", Computed(lambda _: ""), always=True),
+    Field("CreatedAt", "meta.created_at", TIME, always=True),
+    Field("Labels", "spec.annotations.labels", STRING_MAP, always=True),
     Field("Scope", "", Computed(lambda _: "global")),
-    Field("Options", "spec.driver.options", STRING_MAP, kept=True),
-    Field("ClusterVolume", "", _Itself()),
+    Field("Options", "spec.driver.options", STRING_MAP, always=True),
+    Field("ClusterVolume", "", _ClusterVolume()),
 )
 
 
-def read_volume(given: Any, warnings: list[str]) -> api.VolumeSpec:
-    """What POST /volumes/create asks for; raises InvalidArgumentError."""
+def read_volume(data: Any, warnings: list[str]) -> api.VolumeSpec:
+    """Parse the body of POST /volumes/create. Raises InvalidArgumentError."""
     spec = api.VolumeSpec()
-    place = Location(warnings, "VolumeCreate")
-    from_json(_ASKED, spec, given, place, handled=("ClusterVolumeSpec",))
+    location = Location(warnings, "VolumeCreate")
+    from_json(_CREATE_REQUEST, spec, data, location, handled=("ClusterVolumeSpec",))
     from_json(
         _SPEC,
         spec,
-        lowercase_keys(given).get("clustervolumespec") or {},
-        place.child("ClusterVolumeSpec"),
+        lowercase_keys(data).get("clustervolumespec") or {},
+        location.child("ClusterVolumeSpec"),
     )
     return spec
 
 
-def update_volume(spec: api.VolumeSpec, given: Any, warnings: list[str]) -> None:
+def update_volume(spec: api.VolumeSpec, data: Any, warnings: list[str]) -> None:
     """Apply the body of PUT /volumes/{name}. Raises InvalidArgumentError."""
-    place, values = Location(warnings, "VolumeUpdate"), lowercase_keys(given).get("spec") or {}
-    place.warn_unknown(given, ("Spec",))
+    location, values = Location(warnings, "VolumeUpdate"), lowercase_keys(data).get("spec") or {}
+    location.warn_unknown(data, ("Spec",))
     requested = api.VolumeSpec()
-    from_json(_SPEC, requested, values, place.child("Spec"))
-    old, new = to_json(_SPEC, spec, whole=True), to_json(_SPEC, requested, whole=True)
+    from_json(_SPEC, requested, values, location.child("Spec"))
+    old, new = to_json(_SPEC, spec, full=True), to_json(_SPEC, requested, full=True)
     for name in new:
         if lowercase_keys(values).get(name.lower()) and new[name] != old[name]:
             if name != "Availability":
