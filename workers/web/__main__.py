@@ -1,4 +1,4 @@
-"""python -m workers.web: serve the listeners that the parent hands over, until nobody calls."""
+"""Entry point of the web process: python -m workers.web."""
 
 import os
 import socket
@@ -22,7 +22,7 @@ IDLE_SECONDS: Final = 300.0
 
 
 async def main(link: ParentLink) -> None:
-    """Serve; returns when it was unused for long, and is cancelled for a stop."""
+    """Serve the inherited listeners until the server is idle or this task is cancelled."""
     clock = SystemClock()
     server = Server(clock, IDLE_SECONDS)
     async with Host(link.config) as host:
@@ -30,8 +30,10 @@ async def main(link: ParentLink) -> None:
         for descriptor in os.environ.pop(LISTENERS, "").split():
             os.set_inheritable(int(descriptor), False)
             listener = socket.socket(fileno=int(descriptor))
-            plain = listener.family == socket.AF_UNIX
-            server.listen(listener, api, None if plain else _tls(link.config.engine_api_tls))
+            is_unix = listener.family == socket.AF_UNIX
+            server.listen(
+                listener, api, None if is_unix else _create_tls_context(link.config.engine_api_tls)
+            )
         link.report(Ready())
         try:
             await server.wait_idle()
@@ -39,8 +41,8 @@ async def main(link: ParentLink) -> None:
             await server.close()
 
 
-def _tls(directory: str) -> ssl.SSLContext:
-    """For clients with a certificate of the CA there; raises CannotBootError."""
+def _create_tls_context(directory: str) -> ssl.SSLContext:
+    """Create a mutual TLS context from the files in a directory. Invalid files abort startup."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_mode = ssl.CERT_REQUIRED

@@ -1,4 +1,4 @@
-"""The cluster, as this node's manager tells of it: lists, and one object by what users call it."""
+"""A client for the local manager's gRPC APIs."""
 
 import re
 from collections.abc import Sequence
@@ -15,12 +15,12 @@ from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import KINDS, call_with_retry, read_list
 
-_CALL_SECONDS: Final = 30.0
+_RPC_TIMEOUT: Final = 30.0
 _ID: Final = re.compile(r"[0-9a-z]{25}")
 
 
 class Cluster:
-    """Stubs of one channel. `call` is for the control API; the others have streams."""
+    """Stubs on one channel. Use `call` for the control API, and `logs` or `watch` for streams."""
 
     def __init__(self, channel: aio.Channel) -> None:
         self._control: Any = ControlStub(channel)
@@ -29,53 +29,53 @@ class Cluster:
         self.watch: Any = WatchStub(channel)
 
     async def call(self, method: str, request: Any) -> Any:
-        """Reads are tried again while the managers change their leader.
+        """Call a control API method, retrying reads during a leader election.
 
-        A change is sent once, after a look whether anybody is there: it may have been made where
-        no answer came.
+        A write is sent only once, because it may take effect even if no response arrives. It is
+        preceded by a read that waits for a leader.
         """
 
-        async def once(asked: Any) -> Any:
+        async def send(message: Any) -> Any:
             call = getattr(self._control, method)
-            return await call(asked, timeout=_CALL_SECONDS, metadata=(NO_RECEIVE_LIMIT,))
+            return await call(message, timeout=_RPC_TIMEOUT, metadata=(NO_RECEIVE_LIMIT,))
 
         if not method.startswith(("Get", "List")):
             await self.call("ListClusters", api.ListClustersRequest())
-            return await once(request)
-        return await call_with_retry(once, request)
+            return await send(request)
+        return await call_with_retry(send, request)
 
     async def list(self, kind: str, **filters: Any) -> list[Any]:
-        """Every object of that kind that meets these filters of its List call."""
+        """Return all objects of a kind that match the filters of its List call."""
         return await read_list(
             self._pages, kind, {name: value for name, value in filters.items() if value}
         )
 
-    async def find(self, kind: str, wanted: str) -> Any:
-        """The one with this id, name or beginning of an id, in that order; else in Docker's words.
+    async def find(self, kind: str, reference: str) -> Any:
+        """Find an object by ID, name or ID prefix, in that order.
 
-        Raises NotFoundError, or InvalidArgumentError where it could be several.
+        Raises NotFoundError, or InvalidArgumentError if the reference is ambiguous.
         """
-        if _ID.fullmatch(wanted) and (found := await self.get(kind, wanted)):
-            return found
-        for named in ({"names": [wanted]}, {"id_prefixes": [wanted]}):
-            several = await self._few(kind, named)
-            if len(several) > 1:
+        if _ID.fullmatch(reference) and (match := await self.get(kind, reference)):
+            return match
+        for filters in ({"names": [reference]}, {"id_prefixes": [reference]}):
+            matches = await self._list_unpaged(kind, filters)
+            if len(matches) > 1:
                 raise InvalidArgumentError(
-                    f"{kind} {wanted} is ambiguous ({len(several)} matches found)"
+                    f"{kind} {reference} is ambiguous ({len(matches)} matches found)"
                 )
-            if several:
-                return several[0]
-        raise NotFoundError(kind, wanted)
+            if matches:
+                return matches[0]
+        raise NotFoundError(kind, reference)
 
-    async def _few(self, kind: str, filters: dict[str, Any]) -> Sequence[Any]:
-        """In one answer, which is quicker than pages."""
-        make, field = KINDS[kind]
-        reply = await self.call(f"List{field.capitalize()}", make(filters=filters))
-        found: Sequence[Any] = getattr(reply, field)
-        return found
+    async def _list_unpaged(self, kind: str, filters: dict[str, Any]) -> Sequence[Any]:
+        """List objects in one call, which is faster than paging if there are few."""
+        request_type, field = KINDS[kind]
+        reply = await self.call(f"List{field.capitalize()}", request_type(filters=filters))
+        objects: Sequence[Any] = getattr(reply, field)
+        return objects
 
     async def get(self, kind: str, object_id: str) -> Any:
-        """The one with that id, or None."""
+        """Return the object with this ID, or None."""
         title = kind.capitalize()
         request = getattr(api, f"Get{title}Request")(**{f"{kind}_id": object_id})
         try:
@@ -86,6 +86,6 @@ class Cluster:
         return None
 
     async def swarm(self) -> api.Cluster:
-        """The one object that stands for the whole."""
-        found: api.Cluster = (await self.list("cluster"))[0]
-        return found
+        """Return the cluster object."""
+        cluster: api.Cluster = (await self.list("cluster"))[0]
+        return cluster

@@ -1,4 +1,4 @@
-"""This node, as the web worker sees it: what its parent reports, and the way to its manager."""
+"""Access to the local node: its status report, its manager and its Docker Engine."""
 
 import asyncio
 import json
@@ -16,28 +16,28 @@ from workers.web.engine_api.engine import EngineClient
 if TYPE_CHECKING:
     from grpc import aio
 
-_CONNECT_SECONDS: Final = 5.0
-_PAUSE_SECONDS: Final = 0.2
-_KEPT: Final = 2
-_WORKER: Final = (
+_CONNECT_TIMEOUT: Final = 5.0
+_RETRY_INTERVAL: Final = 0.2
+_MAX_OPEN_CHANNELS: Final = 2
+_NOT_A_MANAGER: Final = (
     "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state."
     " Please run this command on a manager node or promote the current node to a manager."
 )
-_STARTING: Final = (
+_MANAGER_UNAVAILABLE: Final = (
     "This node is not a swarm manager. Manager is being prepared or has trouble connecting to the"
     " cluster."
 )
 
 
 class Host:
-    """Use it in an `async with` block, which closes the channels to the manager."""
+    """The local node. Use it with `async with`, which closes the manager channels on exit."""
 
     def __init__(self, config: NodeConfig) -> None:
         self.config = config
-        self._report = StateDir(config.state_dir).node_report
+        self._report_path = StateDir(config.state_dir).node_report
         self._channel: aio.Channel | None = None
-        self._open: deque[AbstractAsyncContextManager[aio.Channel]] = deque()
-        self._dialling = asyncio.Lock()
+        self._connections: deque[AbstractAsyncContextManager[aio.Channel]] = deque()
+        self._dial_lock = asyncio.Lock()
         self.engine = EngineClient.from_config(config)
         """The Docker Engine of this host, or None."""
 
@@ -49,64 +49,64 @@ class Host:
         await self._close_all_but(0)
 
     def report(self) -> dict[str, Any]:
-        """What the parent last said of this node: node_id, role … (swarmd/node/report.py)."""
+        """Return the parent's latest status report, with fields such as node_id and role."""
         try:
-            found = json.loads(self._report.read_bytes())
+            report = json.loads(self._report_path.read_bytes())
         except (OSError, ValueError):
             return {}
-        return found if isinstance(found, dict) else {}
+        return report if isinstance(report, dict) else {}
 
     def is_manager(self) -> bool:
         return bool(self.report().get("role") == MANAGER)
 
     async def channel(self) -> "aio.Channel":
-        """The channel to this node's manager; raises UnavailableError, in Docker's words, without.
+        """Return the shared channel to the local manager, reconnecting if it has restarted.
 
-        All calls share it. A manager that restarted is dialled again.
+        Raises UnavailableError with Docker's message if there is no manager.
         """
         if self.report().get("role") == WORKER:
-            raise UnavailableError(_WORKER)
-        async with self._dialling:
+            raise UnavailableError(_NOT_A_MANAGER)
+        async with self._dial_lock:
             if self._channel is None or not _is_ready(self._channel):
-                self._channel = await self._dial_patiently()
+                self._channel = await self._dial_with_retries()
             return self._channel
 
-    async def _dial_patiently(self) -> "aio.Channel":
-        """A manager that ended is back in a second or two: nobody who asks meanwhile need know."""
-        until = asyncio.get_running_loop().time() + _CONNECT_SECONDS
+    async def _dial_with_retries(self) -> "aio.Channel":
+        """Retry for a few seconds, so that clients do not notice a manager restart."""
+        deadline = asyncio.get_running_loop().time() + _CONNECT_TIMEOUT
         while True:
             try:
                 return await self._dial()
             except UnavailableError:
-                if asyncio.get_running_loop().time() > until or not self.is_manager():
+                if asyncio.get_running_loop().time() > deadline or not self.is_manager():
                     raise
-            await asyncio.sleep(_PAUSE_SECONDS)
+            await asyncio.sleep(_RETRY_INTERVAL)
 
     async def _dial(self) -> "aio.Channel":
-        # Here, and not above: a ping is answered before grpc is there.
+        # Imported lazily, so that /_ping does not wait for gRPC to load.
         from swarmd.rpc.control_socket import dial_control  # noqa: PLC0415
 
         try:
-            dialled = await dial_control(self.config.listen_control_api)
-            channel = await dialled.__aenter__()
+            connection = await dial_control(self.config.listen_control_api)
+            channel = await connection.__aenter__()
         except UnavailableError as error:
-            raise UnavailableError(f"{_STARTING} ({error})") from error
-        self._open.append(dialled)
-        await self._close_all_but(_KEPT)  # the last calls of a manager that stops may still run
+            raise UnavailableError(f"{_MANAGER_UNAVAILABLE} ({error})") from error
+        self._connections.append(connection)
+        await self._close_all_but(_MAX_OPEN_CHANNELS)  # the previous one may have active calls
         try:
-            async with time_limit(_CONNECT_SECONDS):
+            async with time_limit(_CONNECT_TIMEOUT):
                 await channel.channel_ready()
         except TimeoutError:
-            reason = f"it does not answer within {_CONNECT_SECONDS:g} s"
-            raise UnavailableError(f"{_STARTING} ({reason})") from None
+            reason = f"no response within {_CONNECT_TIMEOUT:g} s"
+            raise UnavailableError(f"{_MANAGER_UNAVAILABLE} ({reason})") from None
         return channel
 
-    async def _close_all_but(self, kept: int) -> None:
-        while len(self._open) > kept:
-            await self._open.popleft().__aexit__(None, None, None)
+    async def _close_all_but(self, count: int) -> None:
+        while len(self._connections) > count:
+            await self._connections.popleft().__aexit__(None, None, None)
 
 
 def _is_ready(channel: "aio.Channel") -> bool:
-    from grpc import ChannelConnectivity  # noqa: PLC0415  as above
+    from grpc import ChannelConnectivity  # noqa: PLC0415  gRPC is loaded lazily
 
     return channel.get_state() is ChannelConnectivity.READY

@@ -1,6 +1,6 @@
 // What can be done: each after a question that shows the command of the same effect.
 
-import { $, make } from "./words.js";
+import { $, make } from "./helpers.js";
 
 function actions(kind, one) {
   if (kind === "node") {

@@ -1,4 +1,4 @@
-"""What can be done from the page, each by the same calls as swarmctl's."""
+"""Dashboard actions. Each one makes the same API calls as the equivalent swarmctl command."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
@@ -8,14 +8,14 @@ from workers.web.cluster import Cluster
 from workers.web.http.messages import HttpError
 
 
-async def _scale(cluster: Cluster, object_id: str, given: Mapping[str, Any]) -> None:
-    count = given.get("count")
+async def _scale(cluster: Cluster, object_id: str, body: Mapping[str, Any]) -> None:
+    count = body.get("count")
     if type(count) is not int or count < 0:
-        raise HttpError(400, f"{count!r} is no number of replicas")
+        raise HttpError(400, f"invalid replica count {count!r}: must be a non-negative integer")
 
     def change(service: api.Service) -> None:
         if not service.spec.HasField("replicated"):
-            raise HttpError(400, "only replicated services are scaled")
+            raise HttpError(400, "only replicated services can be scaled")
         service.spec.replicated.replicas = count
 
     await _update(cluster, object_id, change)
@@ -29,30 +29,30 @@ async def _restart(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> No
 
 
 async def _roll_back(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
-    back = api.UpdateServiceRequest.Rollback.PREVIOUS
-    await _update(cluster, object_id, lambda _: None, rollback=back)
+    previous = api.UpdateServiceRequest.Rollback.PREVIOUS
+    await _update(cluster, object_id, lambda _: None, rollback=previous)
 
 
 async def _update(
-    cluster: Cluster, service_id: str, change: Callable[[api.Service], None], **how: Any
+    cluster: Cluster, service_id: str, change: Callable[[api.Service], None], **options: Any
 ) -> None:
     service = await cluster.find("service", service_id)
     change(service)
     request = api.UpdateServiceRequest(
-        service_id=service.id, service_version=service.meta.version, spec=service.spec, **how
+        service_id=service.id, service_version=service.meta.version, spec=service.spec, **options
     )
     await cluster.call("UpdateService", request)
 
 
 async def _drain(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
-    await _set(cluster, object_id, api.NodeSpec.Availability.DRAIN)
+    await _set_availability(cluster, object_id, api.NodeSpec.Availability.DRAIN)
 
 
 async def _activate(cluster: Cluster, object_id: str, _: Mapping[str, Any]) -> None:
-    await _set(cluster, object_id, api.NodeSpec.Availability.ACTIVE)
+    await _set_availability(cluster, object_id, api.NodeSpec.Availability.ACTIVE)
 
 
-async def _set(
+async def _set_availability(
     cluster: Cluster, node_id: str, availability: api.NodeSpec.Availability.ValueType
 ) -> None:
     node = await cluster.find("node", node_id)

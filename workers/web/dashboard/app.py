@@ -1,4 +1,4 @@
-"""The page's application: who may ask, and what is answered."""
+"""The dashboard's HTTP application: authentication, static files, data and actions."""
 
 import json
 import secrets
@@ -26,8 +26,8 @@ from workers.web.http.messages import (
 )
 
 log = logs.get_logger(__name__)
-_HERE: Final = frozenset({"127.0.0.1", "localhost", "[::1]"})
-_SCRIPTS: Final = ("page", "tiles", "details", "actions", "words")
+_ALLOWED_HOSTS: Final = frozenset({"127.0.0.1", "localhost", "[::1]"})
+_SCRIPTS: Final = ("page", "tiles", "details", "actions", "helpers")
 _FILES: Final[Mapping[str, tuple[str, str]]] = {
     "/": ("page.html", "text/html"),
     "/page.css": ("page.css", "text/css"),
@@ -41,54 +41,53 @@ _HEADERS: Final[Mapping[str, str]] = {
     "Referrer-Policy": "no-referrer",
     "X-Content-Type-Options": "nosniff",
 }
-_STRANGER: Final = (
-    "This link was opened before, by this browser or another one, or it is too old."
-    " `swarmctl ui` makes a new one.\n"
+_INVALID_LINK: Final = (
+    "This link has already been used or has expired. Run `swarmctl ui` to create a new one.\n"
 )
 
 
 class DashboardApp:
-    """The application behind the page's port."""
+    """The application that serves the dashboard port."""
 
     def __init__(self, host: Host, links: Links) -> None:
         self._host = host
         self._links = links
         self._feed = Feed(host)
-        # Browsers keep cookies by address, whatever the port: another node's page has its own.
+        # Cookies are shared across ports, so each node on a host needs its own cookie name.
         self._cookie = f"swarmd-{secrets.token_hex(4)}"
 
     async def __call__(self, request: Request) -> HandlerResult:
-        """Answer it; whatever goes wrong becomes an answer too."""
+        """Handle a request, converting errors to responses."""
         try:
-            answer = await self._answer(request)
+            response = await self._dispatch(request)
         except HttpError as error:
-            answer = error_response(error.status, str(error))
+            response = error_response(error.status, str(error))
         except SwarmError as error:
-            answer = error_response(503, str(error))
+            response = error_response(503, str(error))
         except aio.AioRpcError as error:
-            answer = error_response(502, error.details() or str(error.code()))
+            response = error_response(502, error.details() or str(error.code()))
         return Response(
-            status=answer.status, headers={**_HEADERS, **answer.headers}, body=answer.body
+            status=response.status, headers={**_HEADERS, **response.headers}, body=response.body
         )
 
-    async def _answer(self, request: Request) -> Response:
-        # A name that somebody else gave to this address would bring in the pages of others.
-        if request.headers.get("host", "").rpartition(":")[0] not in _HERE:
-            raise HttpError(421, "this page is served to 127.0.0.1 and localhost")
+    async def _dispatch(self, request: Request) -> Response:
+        # Reject other host names to prevent DNS rebinding attacks.
+        if request.headers.get("host", "").rpartition(":")[0] not in _ALLOWED_HOSTS:
+            raise HttpError(421, "the dashboard is only available at 127.0.0.1 and localhost")
         if key := request.query.get("key"):
-            return self._welcome(key)
+            return self._log_in(key)
         session = self._session(request)
-        rights = self._links.permissions(session)
-        if rights is None:
-            return _text(_STRANGER, 403)
+        permissions = self._links.permissions(session)
+        if permissions is None:
+            return _text_response(_INVALID_LINK, 403)
         request.authenticate(session)
         if request.method == "POST":
-            return await self._act(request, rights)
+            return await self._run_action(request, permissions)
         if request.path in _FILES:
-            name, kind = _FILES[request.path]
+            name, content_type = _FILES[request.path]
             body = files(__package__).joinpath(name).read_bytes()
-            return Response(headers={"Content-Type": f"{kind}; charset=utf-8"}, body=body)
-        return await self._look(request, rights)
+            return Response(headers={"Content-Type": f"{content_type}; charset=utf-8"}, body=body)
+        return await self._get_data(request, permissions)
 
     def _session(self, request: Request) -> str:
         # Browsers also send the cookies of other local programs, which SimpleCookie may reject.
@@ -98,58 +97,58 @@ class DashboardApp:
                 return value
         return ""
 
-    def _welcome(self, key: str) -> Response:
+    def _log_in(self, key: str) -> Response:
         session = self._links.redeem(key)
         if session is None:
-            return _text(_STRANGER, 403)
+            return _text_response(_INVALID_LINK, 403)
         cookie = f"{self._cookie}={session}; HttpOnly; SameSite=Strict; Path=/"
         return Response(status=303, headers={"Location": "/", "Set-Cookie": cookie})
 
-    async def _look(self, request: Request, rights: Permissions) -> Response:
-        what, _, object_id = request.path.strip("/").partition("/")
-        if what == "live":
-            body = self._live(rights)
+    async def _get_data(self, request: Request, permissions: Permissions) -> Response:
+        resource, _, object_id = request.path.strip("/").partition("/")
+        if resource == "live":
+            body = self._stream_updates(permissions)
             return Response(headers={"Content-Type": "text/event-stream"}, body=body)
         channel = await self._host.channel()
-        cluster, known = Cluster(channel), self._feed.tasks(object_id)
-        match what:
+        cluster, cached_tasks = Cluster(channel), self._feed.tasks(object_id)
+        match resource:
             case "service":
                 return json_response(
-                    await details.describe_service(cluster, channel, object_id, known)
+                    await details.describe_service(cluster, channel, object_id, cached_tasks)
                 )
             case "node":
                 return json_response(
-                    await details.describe_node(cluster, channel, object_id, known)
+                    await details.describe_node(cluster, channel, object_id, cached_tasks)
                 )
             case "logs":
                 lines = details.stream_logs(cluster, object_id)
                 return Response(headers={"Content-Type": "text/plain; charset=utf-8"}, body=lines)
             case _:
-                raise HttpError(404, "there is no such page")
+                raise HttpError(404, "page not found")
 
-    async def _live(self, rights: Permissions) -> AsyncIterator[bytes]:
-        async for news in self._feed.changes():
-            news["readOnly"] = rights.read_only
-            yield f"data: {json.dumps(news, ensure_ascii=False)}\n\n".encode()
+    async def _stream_updates(self, permissions: Permissions) -> AsyncIterator[bytes]:
+        async for update in self._feed.changes():
+            update["readOnly"] = permissions.read_only
+            yield f"data: {json.dumps(update, ensure_ascii=False)}\n\n".encode()
 
-    async def _act(self, request: Request, rights: Permissions) -> Response:
-        # Other pages can send forms here, but none with JSON.
+    async def _run_action(self, request: Request, permissions: Permissions) -> Response:
+        # Prevent CSRF: other sites can submit forms to this address, but cannot send JSON.
         if request.headers.get("content-type", "") != "application/json":
-            raise HttpError(415, "only this page's own requests are taken")
-        if rights.read_only:
-            raise HttpError(403, "this link is for looking only: `swarmctl ui` makes another")
-        given = await request.json()
-        act = ACTIONS.get(request.path.strip("/").replace("-", " "))
-        if act is None or not isinstance(given, dict):
-            raise HttpError(404, "there is no such action")
+            raise HttpError(415, "Content-Type must be application/json")
+        if permissions.read_only:
+            raise HttpError(403, "this session is read-only: run `swarmctl ui` for a new link")
+        body = await request.json()
+        action = ACTIONS.get(request.path.strip("/").replace("-", " "))
+        if action is None or not isinstance(body, dict):
+            raise HttpError(404, "unknown action")
         cluster = Cluster(await self._host.channel())
-        await act(cluster, str(given.get("id", "")), given)
-        told = logs.fields(request=request.path, about=given.get("id"))
-        log.info("somebody changed something from the page", extra=told)
+        await action(cluster, str(body.get("id", "")), body)
+        log_fields = logs.fields(request=request.path, about=body.get("id"))
+        log.info("applied dashboard action", extra=log_fields)
         return json_response({})
 
 
-def _text(text: str, status: int) -> Response:
+def _text_response(text: str, status: int) -> Response:
     return Response(
         status=status, headers={"Content-Type": "text/plain; charset=utf-8"}, body=text.encode()
     )

@@ -2,7 +2,7 @@
 
 import { drawActions } from "./actions.js";
 import { isMoving, resources, tone } from "./tiles.js";
-import { $, counted, day, make, moment } from "./words.js";
+import { $, counted, day, make, moment } from "./helpers.js";
 
 const PAUSE = 1000; // milliseconds, at least, between two looks at the same thing
 const SHARE = 5; // … and this many times as long as the look took: it is work for the leader

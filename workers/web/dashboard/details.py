@@ -1,4 +1,4 @@
-"""One service or node, close up: its tasks, its journal, why one waits; and its logs."""
+"""Data for the details panel of a service or node: tasks, placement, journal and logs."""
 
 import itertools
 from collections.abc import AsyncIterator, Sequence
@@ -23,123 +23,129 @@ from workers.web.cluster import Cluster
 from workers.web.dashboard.views import View
 
 MAX_JOURNAL_ENTRIES: Final = 60
-"""Of the journal, the newest."""
-_MOST_TASKS: Final = 200
-_MOST_NODES: Final = 1000
+_MAX_TASKS: Final = 200
+_MAX_NODES: Final = 1000
 _TAIL: Final = -41  # the last 40 lines of each task
 
 
 async def describe_service(
-    cluster: Cluster, channel: aio.Channel, service_id: str, known: Sequence[api.Task] | None
+    cluster: Cluster, channel: aio.Channel, service_id: str, cached: Sequence[api.Task] | None
 ) -> View:
-    """`known` are its tasks, where these are known already."""
-    found = known if known is not None else await cluster.list("task", service_ids=[service_id])
-    explained = ExplainServiceResponse()
-    if any(one.status.state == api.TaskState.PENDING for one in found):  # else nothing is asked
-        explained = await ExplainStub(channel).ExplainService(
-            ExplainServiceRequest(service_id=service_id, max_nodes=_MOST_NODES)
+    """Return the details of a service. Its tasks are fetched unless they are `cached`."""
+    task_list = (
+        cached if cached is not None else await cluster.list("task", service_ids=[service_id])
+    )
+    explanation = ExplainServiceResponse()
+    if any(task.status.state == api.TaskState.PENDING for task in task_list):
+        explanation = await ExplainStub(channel).ExplainService(
+            ExplainServiceRequest(service_id=service_id, max_nodes=_MAX_NODES)
         )
     return {
-        "tasks": _tasks(found),
-        "count": len(found),
-        "waiting": [placement_view(one) for one in explained.waiting],
+        "tasks": _task_views(task_list),
+        "count": len(task_list),
+        "waiting": [placement_view(placement) for placement in explanation.waiting],
         "journal": await list_journal(channel, service_id=service_id),
     }
 
 
 async def describe_node(
-    cluster: Cluster, channel: aio.Channel, node_id: str, known: Sequence[api.Task] | None
+    cluster: Cluster, channel: aio.Channel, node_id: str, cached: Sequence[api.Task] | None
 ) -> View:
-    """As `service`; what waits are tasks that this node cannot take."""
-    found = known if known is not None else await cluster.list("task", node_ids=[node_id])
-    explained = await ExplainStub(channel).ExplainNode(ExplainNodeRequest(node_id=node_id))
+    """Return the details of a node, including the pending tasks that it cannot run."""
+    task_list = cached if cached is not None else await cluster.list("task", node_ids=[node_id])
+    explanation = await ExplainStub(channel).ExplainNode(ExplainNodeRequest(node_id=node_id))
     return {
-        "tasks": _tasks(found),
-        "count": len(found),
+        "tasks": _task_views(task_list),
+        "count": len(task_list),
         "waiting": [],
-        "closed": explained.closed,
-        "refused": [[one.alike, one.reason or one.said] for one in explained.waiting],
-        "ports": list(explained.host_ports),
+        "closed": explanation.closed,
+        "refused": [
+            [placement.alike, placement.reason or placement.said]
+            for placement in explanation.waiting
+        ],
+        "ports": list(explanation.host_ports),
         "journal": await list_journal(channel, node_id=node_id),
     }
 
 
 async def list_journal(channel: aio.Channel, **subject: str) -> list[View]:
-    """The newest first."""
+    """Return the most recent journal entries, newest first."""
     request = ListJournalRequest(limit=MAX_JOURNAL_ENTRIES, **subject)
     reply = await JournalStub(channel).ListJournal(request)
-    return [entry_view(one) for one in reversed(reply.entries)]
+    return [entry_view(entry) for entry in reversed(reply.entries)]
 
 
-def entry_view(one: JournalEntry) -> View:
+def entry_view(entry: JournalEntry) -> View:
     return {
-        "at": times.seconds(one.at),
-        "what": one.what,
-        "why": one.why,
-        "service": one.service_name,
-        "node": one.node_id,
-        "count": one.task_count,
+        "at": times.seconds(entry.at),
+        "what": entry.what,
+        "why": entry.why,
+        "service": entry.service_name,
+        "node": entry.node_id,
+        "count": entry.task_count,
     }
 
 
-def _tasks(found: Sequence[api.Task]) -> list[View]:
-    """Those that live first, by slot; then the latest to end."""
+def _task_views(task_list: Sequence[api.Task]) -> list[View]:
+    """List active tasks by slot, followed by finished tasks with the most recent first."""
     ordered = sorted(
-        found,
-        key=lambda one: (
-            (0, one.slot, one.node_id)
-            if not tasks.is_terminal(one)
-            else (1, -times.seconds(one.status.timestamp), "")
+        task_list,
+        key=lambda task: (
+            (0, task.slot, task.node_id)
+            if not tasks.is_terminal(task)
+            else (1, -times.seconds(task.status.timestamp), "")
         ),
     )
     return [
         {
-            "id": one.id,
-            "service": one.service_annotations.name,
-            "slot": one.slot,
-            "node": one.node_id,
-            "state": TASK_STATES.name(one.status.state),
-            "over": tasks.is_terminal(one),
-            "version": one.spec_version.index,
-            "since": times.seconds(one.status.timestamp),
-            "error": one.status.err,
+            "id": task.id,
+            "service": task.service_annotations.name,
+            "slot": task.slot,
+            "node": task.node_id,
+            "state": TASK_STATES.name(task.status.state),
+            "over": tasks.is_terminal(task),
+            "version": task.spec_version.index,
+            "since": times.seconds(task.status.timestamp),
+            "error": task.status.err,
         }
-        for one in ordered[:_MOST_TASKS]
+        for task in ordered[:_MAX_TASKS]
     ]
 
 
-def placement_view(one: Placement) -> View:
-    """Which filter cost which nodes: each counts for the first filter that refuses it."""
-    costs: dict[str, list[tuple[str, str]]] = {}
-    for verdict in one.nodes:
-        for asked in verdict.filters:
-            costs.setdefault(asked.filter, [])
-        if refusal := _refusal(verdict):
-            costs[refusal[0]].append((verdict.hostname or verdict.node_id, refusal[1]))
+def placement_view(placement: Placement) -> View:
+    """Describe a placement attempt, listing each node under the first filter that rejects it."""
+    rejections: dict[str, list[tuple[str, str]]] = {}
+    for verdict in placement.nodes:
+        for result in verdict.filters:
+            rejections.setdefault(result.filter, [])
+        if rejection := _first_rejection(verdict):
+            rejections[rejection[0]].append((verdict.hostname or verdict.node_id, rejection[1]))
     return {
-        "alike": one.alike,
-        "reason": one.reason or one.said,
-        "nodes": one.node_count,
-        "fitting": one.fitting_count,
-        "filters": [[name, _alike(cost)] for name, cost in costs.items()],
+        "alike": placement.alike,
+        "reason": placement.reason or placement.said,
+        "nodes": placement.node_count,
+        "fitting": placement.fitting_count,
+        "filters": [[name, _group_by_reason(rejected)] for name, rejected in rejections.items()],
     }
 
 
-def _refusal(verdict: NodeVerdict) -> tuple[str, str] | None:
-    return next(((one.filter, one.detail) for one in verdict.filters if not one.passes), None)
+def _first_rejection(verdict: NodeVerdict) -> tuple[str, str] | None:
+    return next(
+        ((result.filter, result.detail) for result in verdict.filters if not result.passes), None
+    )
 
 
-def _alike(cost: list[tuple[str, str]]) -> list[tuple[str, list[str]]]:
-    """The nodes that are refused with the same words, together."""
-    ordered = sorted(cost, key=lambda pair: pair[1])
+def _group_by_reason(rejected: list[tuple[str, str]]) -> list[tuple[str, list[str]]]:
+    """Group rejected nodes by reason, with the largest group first."""
+    ordered = sorted(rejected, key=lambda pair: pair[1])
     groups = itertools.groupby(ordered, key=lambda pair: pair[1])
-    found = [(words, [name for name, _ in group]) for words, group in groups]
-    return sorted(found, key=lambda pair: -len(pair[1]))
+    reasons = [(reason, [name for name, _ in group]) for reason, group in groups]
+    return sorted(reasons, key=lambda pair: -len(pair[1]))
 
 
 async def stream_logs(cluster: Cluster, service_id: str) -> AsyncIterator[bytes]:
-    """Each line with the task that said it; it goes on while somebody reads."""
-    known = {one.id: one for one in await cluster.list("task", service_ids=[service_id])}
+    """Follow a service's logs, prefixing each line with the task that wrote it."""
+    tasks_by_id = {task.id: task for task in await cluster.list("task", service_ids=[service_id])}
     options = api.LogSubscriptionOptions(follow=True, tail=_TAIL)
     selector = api.LogSelector(service_ids=[service_id])
     stream: Any = cluster.logs.SubscribeLogs(
@@ -148,9 +154,9 @@ async def stream_logs(cluster: Cluster, service_id: str) -> AsyncIterator[bytes]
     try:
         async for reply in stream:
             for message in reply.messages:
-                task = known.get(message.context.task_id)
-                who = str(task.slot or task.node_id[:8]) if task else message.context.task_id[:8]
+                task = tasks_by_id.get(message.context.task_id)
+                prefix = str(task.slot or task.node_id[:8]) if task else message.context.task_id[:8]
                 text = message.data.decode(errors="replace").rstrip("\n")
-                yield f"{who} | {text}\n".encode()
+                yield f"{prefix} | {text}\n".encode()
     finally:
         stream.cancel()

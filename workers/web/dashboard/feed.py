@@ -1,4 +1,4 @@
-"""Follows the managers, and tells every open page what changed since it last heard."""
+"""Watch the cluster and stream incremental updates to every open dashboard."""
 
 import asyncio
 import time
@@ -23,243 +23,255 @@ from workers.web.dashboard.views import View
 from workers.web.host import Host
 
 log = logs.get_logger(__name__)
-_PAUSE_SECONDS: Final = 0.4  # between two looks: a page need not draw more often
-_NODE_SECONDS: Final = 0.001  # … and less often, the more there is to draw
+_MIN_PUBLISH_INTERVAL: Final = 0.4
+_INTERVAL_PER_NODE: Final = 0.001  # larger clusters take longer to render
 _RETRY_SECONDS: Final = 1.0
-_CONDITION_SECONDS: Final = 5.0  # as often as nodes say how they fare
+_CONDITION_SECONDS: Final = 5.0  # the rate at which nodes report resource usage
 _MAX_REMOVALS: Final = 1000
-_GONE: Final = api.WatchActionKind.WATCH_ACTION_REMOVE
+_REMOVE: Final = api.WatchActionKind.WATCH_ACTION_REMOVE
 _KINDS: Final = ("node", "service", "task")
-_SHOWN: Final = ("node", "service", "vitals")
+_VIEW_KINDS: Final = ("node", "service", "vitals")
 
 
 class Feed:
-    """One for all pages; it follows only while one is open."""
+    """A feed that all dashboards share. It watches the cluster only while it has readers."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
         self._readers = 0
         self._serial = 0
-        self._following: asyncio.Task[None] | None = None
+        self._watcher: asyncio.Task[None] | None = None
         self._changed = asyncio.Event()
-        self._forget()
+        self._reset()
 
-    def _forget(self) -> None:
+    def _reset(self) -> None:
         self._objects: dict[str, dict[str, Any]] = {kind: {} for kind in _KINDS}
-        self._of: dict[str, set[str]] = {}
-        """Ids of tasks, by the id of their service and of their node."""
+        self._task_ids: dict[str, set[str]] = {}
+        """Task IDs, indexed by both service ID and node ID."""
         self._breakers: dict[str, Breaker] = {}
         self._condition = GetConditionResponse()
         self._dirty: set[str] = set()
-        self._shown: dict[str, dict[str, Any]] = {kind: {} for kind in _SHOWN}
+        self._views: dict[str, dict[str, Any]] = {kind: {} for kind in _VIEW_KINDS}
         self._serials: dict[tuple[str, str], int] = {}
         self._complete_since = self._serial + 1
         """A reader that has seen less may have missed a removal, and gets a full snapshot."""
         self._entries: deque[tuple[int, View]] = deque(maxlen=details.MAX_JOURNAL_ENTRIES)
-        self._told: View | None = None
+        self._summary: View | None = None
         self._listed = asyncio.Event()
-        self._lost = False
+        self._disconnected = False
 
     def tasks(self, owner_id: str) -> list[api.Task] | None:
-        """Those of a service or node; None while it is not known which there are."""
-        if self._told is None:
+        """Return the tasks of a service or node, or None if they have not been loaded yet."""
+        if self._summary is None:
             return None
-        known = self._objects["task"]
-        return [known[one] for one in self._of.get(owner_id, ())]
+        tasks = self._objects["task"]
+        return [tasks[task_id] for task_id in self._task_ids.get(owner_id, ())]
 
     async def changes(self) -> AsyncIterator[View]:
-        """All that there is, then what changes; `lost` while no manager answers."""
+        """Yield a snapshot and then updates. Yield {"lost": True} if no manager is reachable."""
         self._readers += 1
-        if self._following is None:
-            self._following = asyncio.create_task(self._follow_for_ever(), name="feed")
+        if self._watcher is None:
+            self._watcher = asyncio.create_task(self._watch_with_retries(), name="feed")
         seen = 0
         try:
             while True:
-                changed, news = self._changed, self._since(seen)
-                seen = self._serial if self._told is not None else 0
-                if news:
-                    yield news
+                changed, update = self._changed, self._changes_since(seen)
+                seen = self._serial if self._summary is not None else 0
+                if update:
+                    yield update
                 await changed.wait()
         finally:
             self._readers -= 1
             if not self._readers:
-                self._following.cancel()
-                self._following = None
-                self._forget()
+                self._watcher.cancel()
+                self._watcher = None
+                self._reset()
 
-    def _since(self, seen: int) -> View:
-        if self._told is None:
-            return {"lost": True} if self._lost else {}
+    def _changes_since(self, seen: int) -> View:
+        if self._summary is None:
+            return {"lost": True} if self._disconnected else {}
         if seen < self._complete_since:
             seen = 0
-        found: View = {kind: {} for kind in _SHOWN}
+        changed: View = {kind: {} for kind in _VIEW_KINDS}
         for (kind, object_id), serial in self._serials.items():
             if serial > seen:
-                found[kind][object_id] = self._shown[kind].get(object_id)
+                changed[kind][object_id] = self._views[kind].get(object_id)
         entries = [entry for serial, entry in self._entries if serial > seen]
-        return {**found, **self._told, "all": not seen, "journal": entries}
+        return {**changed, **self._summary, "all": not seen, "journal": entries}
 
-    def _wake(self) -> None:
+    def _notify_readers(self) -> None:
         self._changed.set()
         self._changed = asyncio.Event()
 
-    async def _follow_for_ever(self) -> None:
+    async def _watch_with_retries(self) -> None:
         while True:
             try:
-                await self._follow()
+                await self._watch()
             except (SwarmError, aio.AioRpcError, ConnectionError) as error:
-                log.debug("no manager answers the page", extra=logs.fields(reason=error))
+                log.debug("dashboard feed cannot reach a manager", extra=logs.fields(reason=error))
             except Exception:
-                log.exception("following the managers failed: trying again")
-            self._forget()
-            self._lost = True
-            self._wake()
+                log.exception("dashboard feed failed; retrying")
+            self._reset()
+            self._disconnected = True
+            self._notify_readers()
             await asyncio.sleep(_RETRY_SECONDS)
 
-    async def _follow(self) -> None:
-        """Until the manager ends; raises what ended it."""
+    async def _watch(self) -> None:
+        """Run all watch loops until one of them exits, and propagate its error."""
         channel = await self._host.channel()
-        parts = [
-            asyncio.create_task(one)
-            for one in (
-                self._read(Cluster(channel)),
-                self._read_journal(channel),
-                self._read_condition(channel),
-                self._draw(),
+        loops = [
+            asyncio.create_task(coroutine)
+            for coroutine in (
+                self._watch_objects(Cluster(channel)),
+                self._watch_journal(channel),
+                self._poll_condition(channel),
+                self._publish(),
             )
         ]
         try:
-            done, _ = await asyncio.wait(parts, return_when=asyncio.FIRST_COMPLETED)
-            for one in done:
-                one.result()
+            finished, _ = await asyncio.wait(loops, return_when=asyncio.FIRST_COMPLETED)
+            for task in finished:
+                task.result()
         finally:
-            for one in parts:
-                one.cancel()
-            await asyncio.gather(*parts, return_exceptions=True)
+            for task in loops:
+                task.cancel()
+            await asyncio.gather(*loops, return_exceptions=True)
 
-    async def _read(self, cluster: Cluster) -> None:
+    async def _watch_objects(self, cluster: Cluster) -> None:
         entries = [api.WatchRequest.WatchEntry(kind=kind, action=ANY_ACTION) for kind in _KINDS]
         watch = cluster.watch.Watch(api.WatchRequest(entries=entries))
         messages = aiter(watch)
         try:
-            await anext(messages)  # from here on nothing is missed
+            await anext(messages)  # the watch is established, so no later change is missed
             for kind in _KINDS:
-                for one in await cluster.list(kind):
-                    self._take(kind, one)
+                for record in await cluster.list(kind):
+                    self._update_object(kind, record)
             self._listed.set()
             async for message in messages:
                 for event in message.events:
                     kind = event.object.WhichOneof("Object") or ""
-                    self._take(kind, getattr(event.object, kind), gone=event.action == _GONE)
+                    self._update_object(
+                        kind, getattr(event.object, kind), removed=event.action == _REMOVE
+                    )
         finally:
             watch.cancel()
 
-    def _take(self, kind: str, one: Any, *, gone: bool = False) -> None:
-        """The list may be newer than the first events, and then counts."""
-        known = self._objects[kind].get(one.id)
-        if known is not None and known.meta.version.index > one.meta.version.index and not gone:
+    def _update_object(self, kind: str, record: Any, *, removed: bool = False) -> None:
+        """Store or remove an object. Updates that are older than the initial list are ignored."""
+        cached = self._objects[kind].get(record.id)
+        if (
+            cached is not None
+            and cached.meta.version.index > record.meta.version.index
+            and not removed
+        ):
             return
-        for owner in (one.service_id, one.node_id) if kind == "task" else (one.id,):
+        for owner in (record.service_id, record.node_id) if kind == "task" else (record.id,):
             self._dirty.add(owner)
             if kind == "task" and owner:
-                tasks = self._of.setdefault(owner, set())
-                (tasks.discard if gone else tasks.add)(one.id)
+                tasks = self._task_ids.setdefault(owner, set())
+                (tasks.discard if removed else tasks.add)(record.id)
                 if not tasks:
-                    del self._of[owner]
-        if gone:
-            self._objects[kind].pop(one.id, None)
+                    del self._task_ids[owner]
+        if removed:
+            self._objects[kind].pop(record.id, None)
         else:
-            self._objects[kind][one.id] = one
+            self._objects[kind][record.id] = record
 
-    async def _read_journal(self, channel: aio.Channel) -> None:
+    async def _watch_journal(self, channel: aio.Channel) -> None:
         watch = JournalStub(channel).WatchJournal(WatchJournalRequest())
         messages = aiter(watch)
         try:
             await anext(messages)
-            known = await details.list_journal(channel)
-            for entry in reversed(known):
-                self._add(entry)
+            history = await details.list_journal(channel)
+            for entry in reversed(history):
+                self._add_entry(entry)
             async for message in messages:
                 for entry in map(details.entry_view, message.entries):
-                    if entry not in known:  # it may have been written before they were listed
-                        self._add(entry)
+                    if entry not in history:  # the watch and the history can overlap
+                        self._add_entry(entry)
         finally:
             watch.cancel()
 
-    def _add(self, entry: View) -> None:
+    def _add_entry(self, entry: View) -> None:
         self._serial += 1
         self._entries.append((self._serial, entry))
 
-    async def _read_condition(self, channel: aio.Channel) -> None:
+    async def _poll_condition(self, channel: aio.Channel) -> None:
         governor: Any = GovernorStub(channel)
         condition: Any = ConditionStub(channel)
         while True:
             reply = await governor.ListBreakers(ListBreakersRequest())
-            found = {one.id: one for one in reply.breakers}
-            self._dirty |= found.keys() ^ self._breakers.keys()
-            self._breakers = found
+            breakers = {breaker.id: breaker for breaker in reply.breakers}
+            self._dirty |= breakers.keys() ^ self._breakers.keys()
+            self._breakers = breakers
             try:
                 self._condition = await condition.GetCondition(GetConditionRequest())
             except aio.AioRpcError as error:
-                if error.code() is not StatusCode.UNIMPLEMENTED:  # by a leader of an older version
+                if error.code() is not StatusCode.UNIMPLEMENTED:  # the leader runs an older version
                     raise
             await self._listed.wait()
-            self._take_condition()
+            self._apply_condition()
             await asyncio.sleep(_CONDITION_SECONDS)
 
-    def _take_condition(self) -> None:
-        nodes, services = self._objects["node"], self._shown["service"]
-        for one in self._condition.nodes:
-            if one.node_id in nodes:
-                memory = nodes[one.node_id].description.resources.memory_bytes
-                self._put("vitals", one.node_id, views.vitals_view(one, memory))
-        # A service fails for a while only: it is well again without any change of it.
-        self._dirty |= {name for name, one in services.items() if one["state"] == "failing"}
+    def _apply_condition(self) -> None:
+        nodes, services = self._objects["node"], self._views["service"]
+        for condition in self._condition.nodes:
+            if condition.node_id in nodes:
+                memory = nodes[condition.node_id].description.resources.memory_bytes
+                self._set_view("vitals", condition.node_id, views.vitals_view(condition, memory))
+        # The "failing" state expires with time, so recompute it even if nothing has changed.
+        self._dirty |= {
+            service_id for service_id, view in services.items() if view["state"] == "failing"
+        }
 
-    async def _draw(self) -> None:
+    async def _publish(self) -> None:
         await self._listed.wait()
-        drawn = 0
+        published = 0
         while True:
             dirty, self._dirty = self._dirty, set()
-            self._show(dirty)
-            if drawn != self._serial:
-                drawn = self._serial
-                self._wake()
-            await asyncio.sleep(max(_PAUSE_SECONDS, _NODE_SECONDS * len(self._shown["node"])))
+            self._rebuild_views(dirty)
+            if published != self._serial:
+                published = self._serial
+                self._notify_readers()
+            await asyncio.sleep(
+                max(_MIN_PUBLISH_INTERVAL, _INTERVAL_PER_NODE * len(self._views["node"]))
+            )
 
-    def _show(self, dirty: set[str]) -> None:
+    def _rebuild_views(self, dirty: set[str]) -> None:
         for object_id in dirty:
-            mine = [self._objects["task"][one] for one in self._of.get(object_id, ())]
+            tasks = [
+                self._objects["task"][task_id] for task_id in self._task_ids.get(object_id, ())
+            ]
             if node := self._objects["node"].get(object_id):
-                self._put("node", object_id, views.node_view(node, mine))
+                self._set_view("node", object_id, views.node_view(node, tasks))
             elif service := self._objects["service"].get(object_id):
-                held = self._breakers.get(object_id)
-                shape = views.service_view(service, mine, held, time.time())
-                self._put("service", object_id, shape)
+                breaker = self._breakers.get(object_id)
+                view = views.service_view(service, tasks, breaker, time.time())
+                self._set_view("service", object_id, view)
             else:
-                for kind in self._shown:
-                    if self._shown[kind].pop(object_id, None):
-                        self._note(kind, object_id)
+                for kind in self._views:
+                    if self._views[kind].pop(object_id, None):
+                        self._mark_changed(kind, object_id)
         self._prune_removals()
-        told = views.cluster_view(self._condition, self._shown["node"], self._shown["service"])
-        if told != self._told:
-            self._told = told
+        summary = views.cluster_view(self._condition, self._views["node"], self._views["service"])
+        if summary != self._summary:
+            self._summary = summary
             self._serial += 1
 
     def _prune_removals(self) -> None:
-        if len(self._serials) > sum(map(len, self._shown.values())) + _MAX_REMOVALS:
+        if len(self._serials) > sum(map(len, self._views.values())) + _MAX_REMOVALS:
             self._serials = {
                 (kind, object_id): serial
                 for (kind, object_id), serial in self._serials.items()
-                if object_id in self._shown[kind]
+                if object_id in self._views[kind]
             }
             self._complete_since = self._serial
 
-    def _put(self, kind: str, object_id: str, shape: Any) -> None:
-        if self._shown[kind].get(object_id) != shape:
-            self._shown[kind][object_id] = shape
-            self._note(kind, object_id)
+    def _set_view(self, kind: str, object_id: str, view: Any) -> None:
+        if self._views[kind].get(object_id) != view:
+            self._views[kind][object_id] = view
+            self._mark_changed(kind, object_id)
 
-    def _note(self, kind: str, object_id: str) -> None:
+    def _mark_changed(self, kind: str, object_id: str) -> None:
         self._serial += 1
         self._serials[kind, object_id] = self._serial

@@ -1,4 +1,4 @@
-"""The page's port on loopback: it is open from the first link on, until the worker ends."""
+"""Open the dashboard port when the first link is requested. It then stays open until exit."""
 
 import asyncio
 import socket
@@ -20,11 +20,11 @@ from workers.web.http.routes import Call, Route
 from workers.web.http.server import Server
 
 _LOOPBACK: Final = "127.0.0.1"
-_SOON_SECONDS: Final = 0.01  # once the link is on its way
+_PRELOAD_DELAY: Final = 0.01  # long enough to send the link first
 
 
 class DashboardLauncher:
-    """Links to one page, of one worker."""
+    """The Engine API endpoints that create and revoke dashboard links."""
 
     def __init__(self, server: Server, host: Host, clock: Clock) -> None:
         self._server = server
@@ -35,34 +35,34 @@ class DashboardLauncher:
 
     @property
     def routes(self) -> Sequence[Route]:
-        """What `swarmctl ui` asks of the Engine API's socket."""
+        """The routes that `swarmctl ui` calls."""
         path = "/swarmd/pages"
-        return Route("POST", path, self._create), Route("DELETE", path, self._end)
+        return Route("POST", path, self._create), Route("DELETE", path, self._revoke)
 
     async def _create(self, call: Call) -> Response:
-        given = await call.request.json()
-        if unknown := [name for name in given if name.lower() != "readonly"]:
+        body = await call.request.json()
+        if unknown := [name for name in body if name.lower() != "readonly"]:
             raise HttpError(400, f"unknown field {unknown[0]}: only ReadOnly is supported")
-        read_only = any(given.values())
-        return json_response({"Link": self._link(Permissions(read_only))}, 201)
+        read_only = any(body.values())
+        return json_response({"Link": self._create_link(Permissions(read_only))}, 201)
 
-    async def _end(self, _: Call) -> Response:
+    async def _revoke(self, _: Call) -> Response:
         self._links.revoke_all()
         return Response(status=204)
 
-    def _link(self, rights: Permissions) -> str:
+    def _create_link(self, permissions: Permissions) -> str:
         if not self._port:
             listener = socket.create_server((_LOOPBACK, 0))
             self._port = listener.getsockname()[1]
-            self._server.listen(listener, self._answer)
-            asyncio.get_running_loop().call_later(_SOON_SECONDS, self._load)
-        return f"http://{_LOOPBACK}:{self._port}/?key={self._links.create(rights)}"
+            self._server.listen(listener, self._handle)
+            asyncio.get_running_loop().call_later(_PRELOAD_DELAY, self._load_app)
+        return f"http://{_LOOPBACK}:{self._port}/?key={self._links.create(permissions)}"
 
-    async def _answer(self, request: Request) -> HandlerResult:
-        return await self._load()(request)
+    async def _handle(self, request: Request) -> HandlerResult:
+        return await self._load_app()(request)
 
-    def _load(self) -> App:
-        """The application brings in gRPC. That is imported while the browser starts."""
+    def _load_app(self) -> App:
+        """Load the application lazily, so that gRPC is imported while the browser starts."""
         if self._app is None:
             from workers.web.dashboard.app import DashboardApp  # noqa: PLC0415
 

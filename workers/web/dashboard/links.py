@@ -1,4 +1,4 @@
-"""Links that work once, and the browsers that opened them."""
+"""Single-use login links and the browser sessions that they create."""
 
 import secrets
 from dataclasses import dataclass
@@ -11,41 +11,41 @@ LINK_SECONDS: Final = 300.0
 
 @dataclass(frozen=True, slots=True)
 class Permissions:
-    """What a link lets its browser do."""
+    """The permissions that a link grants."""
 
     read_only: bool
 
 
 class Links:
-    """All of them end together, by `end` or with the worker."""
+    """The pending links and active sessions. All are lost when the web process exits."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._fresh: dict[str, tuple[float, Permissions]] = {}
-        self._known: dict[str, Permissions] = {}
+        self._pending: dict[str, tuple[float, Permissions]] = {}
+        self._sessions: dict[str, Permissions] = {}
 
-    def create(self, rights: Permissions) -> str:
-        """The key of a new link."""
+    def create(self, permissions: Permissions) -> str:
+        """Create a link and return its key."""
         now = self._clock.monotonic()
-        self._fresh = {key: link for key, link in self._fresh.items() if link[0] >= now}
+        self._pending = {key: link for key, link in self._pending.items() if link[0] >= now}
         key = secrets.token_urlsafe(24)
-        self._fresh[key] = now + LINK_SECONDS, rights
+        self._pending[key] = now + LINK_SECONDS, permissions
         return key
 
     def redeem(self, key: str) -> str | None:
-        """What the browser is known by from now on; None where the link is used up or too old."""
-        found = self._fresh.pop(key, None)
-        if found is None or self._clock.monotonic() > found[0]:
+        """Exchange a key for a session token. Return None if the key is used or expired."""
+        link = self._pending.pop(key, None)
+        if link is None or self._clock.monotonic() > link[0]:
             return None
         session = secrets.token_urlsafe(24)
-        self._known[session] = found[1]
+        self._sessions[session] = link[1]
         return session
 
     def permissions(self, session: str) -> Permissions | None:
-        """None for an unknown browser."""
-        return self._known.get(session)
+        """Return the permissions of a session, or None if it is unknown."""
+        return self._sessions.get(session)
 
     def revoke_all(self) -> None:
-        """No browser is known any more, and no link works."""
-        self._fresh.clear()
-        self._known.clear()
+        """Revoke all links and sessions."""
+        self._pending.clear()
+        self._sessions.clear()

@@ -2,7 +2,7 @@
 
 import { hide, isAbout, isOpen, refresh, show, told } from "./details.js";
 import { byRank, described, nodeTile, place, placeNodes, roam, serviceTile } from "./tiles.js";
-import { $, colour, counted, day, make, order, put, span } from "./words.js";
+import { $, colour, counted, day, make, order, put, span } from "./helpers.js";
 
 const ENTRIES = 60;
 const MANAGER_LAG = 5; // seconds, from which on one counts as behind

@@ -1,6 +1,6 @@
 // The tiles of services and nodes: made once, then only what changed in them is drawn.
 
-import { colour, counted, gibibytes, make, order, put, widen } from "./words.js";
+import { colour, counted, gibibytes, make, order, put, widen } from "./helpers.js";
 
 export const RANKS = ["held", "failing", "paused", "waiting", "updating", "rolling back", "ok"];
 const TONES = { ok: "good", updating: "busy", "rolling back": "busy", waiting: "busy" };

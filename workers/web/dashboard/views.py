@@ -1,4 +1,4 @@
-"""What the page shows of a node, of a service, and of what is wrong (pure)."""
+"""Build the JSON views of nodes, services and cluster problems that the dashboard renders."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -11,12 +11,12 @@ from swarmd.api.protos.governor_pb2 import Breaker
 from swarmd.docker_json.enums import AVAILABILITIES, NODE_STATES
 
 View = dict[str, Any]
-_LATE_SECONDS: Final = 300.0
-_LOOPS: Final = 3  # failures in that time, from which on a service counts as failing
-_MOST_WRONG: Final = 20
+_FAILURE_WINDOW: Final = 300.0
+_FAILURE_THRESHOLD: Final = 3  # failures within the window that mark a service as failing
+_MAX_PROBLEMS: Final = 20
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 _Update = api.UpdateStatus.UpdateState
-_UNDER_WAY: Final = {_Update.UPDATING: "updating", _Update.ROLLBACK_STARTED: "rolling back"}
+_IN_PROGRESS: Final = {_Update.UPDATING: "updating", _Update.ROLLBACK_STARTED: "rolling back"}
 _PAUSED: Final = frozenset({_Update.PAUSED, _Update.ROLLBACK_PAUSED})
 STATES_BY_SEVERITY: Final = (
     "held",
@@ -27,13 +27,13 @@ STATES_BY_SEVERITY: Final = (
     "rolling back",
     "ok",
 )
-"""The states of a service, the worst first."""
+"""Service states, most severe first."""
 
 
-def node_view(node: api.Node, there: Iterable[api.Task]) -> View:
-    """`there` are the tasks on it, ended ones too."""
-    living = [one for one in there if tasks.is_assigned(one)]
-    reserved = [one.spec.resources.reservations for one in living]
+def node_view(node: api.Node, all_tasks: Iterable[api.Task]) -> View:
+    """Return the view of a node. `all_tasks` includes its finished tasks."""
+    active = [task for task in all_tasks if tasks.is_assigned(task)]
+    reserved = [task.spec.resources.reservations for task in active]
     total = node.description.resources
     return {
         "id": node.id,
@@ -43,20 +43,22 @@ def node_view(node: api.Node, there: Iterable[api.Task]) -> View:
         "leader": node.manager_status.leader,
         "state": NODE_STATES.name(node.status.state),
         "availability": AVAILABILITIES.name(node.spec.availability),
-        "cpus": [sum(one.nano_cpus for one in reserved) / 1e9, total.nano_cpus / 1e9],
-        "memory": [sum(one.memory_bytes for one in reserved), total.memory_bytes],
-        "tasks": sorted(Counter(one.service_id for one in living).items()),
+        "cpus": [sum(resources.nano_cpus for resources in reserved) / 1e9, total.nano_cpus / 1e9],
+        "memory": [sum(resources.memory_bytes for resources in reserved), total.memory_bytes],
+        "tasks": sorted(Counter(task.service_id for task in active).items()),
     }
 
 
 def service_view(
-    service: api.Service, there: Sequence[api.Task], breaker: Breaker | None, now: float
+    service: api.Service, all_tasks: Sequence[api.Task], breaker: Breaker | None, now: float
 ) -> View:
-    """`there` are all its tasks; `breaker` is the one that holds it."""
-    wanted = [one for one in there if tasks.is_wanted_job(one) and not tasks.is_terminal(one)]
-    running = sum(map(tasks.is_running, wanted))
-    count = service.spec.replicated.replicas if services.is_replicated(service) else len(wanted)
-    state, why = _state(service, there, wanted, breaker, now)
+    """Return the view of a service. `breaker` is its open circuit breaker, if any."""
+    desired = [
+        task for task in all_tasks if tasks.is_wanted_job(task) and not tasks.is_terminal(task)
+    ]
+    running = sum(map(tasks.is_running, desired))
+    count = service.spec.replicated.replicas if services.is_replicated(service) else len(desired)
+    state, reason = _service_state(service, all_tasks, desired, breaker, now)
     newest = service.spec_version.index
     return {
         "id": service.id,
@@ -67,82 +69,92 @@ def service_view(
         "running": running,
         "wanted": count,
         "state": state,
-        "why": why,
-        "new": sum(tasks.is_running(one) and one.spec_version.index == newest for one in wanted),
+        "why": reason,
+        "new": sum(
+            tasks.is_running(task) and task.spec_version.index == newest for task in desired
+        ),
         "version": newest,
     }
 
 
-def vitals_view(one: NodeCondition, memory: int) -> View:
-    """How its host fares; rounded, so that a page redraws only what can be seen to change."""
-    known = one.HasField("use")
+def vitals_view(condition: NodeCondition, memory: int) -> View:
+    """Return a node's resource usage, rounded so that tiny changes do not cause a redraw."""
+    has_usage = condition.HasField("use")
     return {
-        "cpu": 5 * round(one.use.cpu_percent / 5) if known else None,
-        "memory": round(100 * one.use.memory_bytes / memory) if known and memory else None,
-        "lag": round(one.lag_seconds) if one.HasField("lag_seconds") else None,
-        "ends": times.seconds(one.certificate_ends_at),
+        "cpu": 5 * round(condition.use.cpu_percent / 5) if has_usage else None,
+        "memory": round(100 * condition.use.memory_bytes / memory)
+        if has_usage and memory
+        else None,
+        "lag": round(condition.lag_seconds) if condition.HasField("lag_seconds") else None,
+        "ends": times.seconds(condition.certificate_ends_at),
     }
 
 
-def _state(
+def _service_state(
     service: api.Service,
-    there: Sequence[api.Task],
-    wanted: Sequence[api.Task],
+    all_tasks: Sequence[api.Task],
+    desired: Sequence[api.Task],
     breaker: Breaker | None,
     now: float,
 ) -> tuple[str, str]:
     if breaker is not None:
-        return "held", f"its tasks fail everywhere in the same way ({breaker.reason})"
-    late = [
-        one
-        for one in there
-        if one.status.state in _FAILED and now - times.seconds(one.status.timestamp) < _LATE_SECONDS
+        return "held", f"its tasks fail with the same error on multiple nodes ({breaker.reason})"
+    failures = [
+        task
+        for task in all_tasks
+        if task.status.state in _FAILED
+        and now - times.seconds(task.status.timestamp) < _FAILURE_WINDOW
     ]
-    if len(late) >= _LOOPS and not runs.has_schedule(service):
-        last = max(late, key=lambda one: times.seconds(one.status.timestamp))
-        return "failing", f"{len(late)} tasks failed of late, the last one: {last.status.err}"
+    if len(failures) >= _FAILURE_THRESHOLD and not runs.has_schedule(service):
+        last = max(failures, key=lambda task: times.seconds(task.status.timestamp))
+        return "failing", f"{len(failures)} tasks failed recently; last error: {last.status.err}"
     update = service.update_status
     if update.state in _PAUSED and not runs.has_schedule(service):
         return "paused", update.message
-    told = next((one.status.err for one in wanted if one.status.err), "")
-    if told and not all(map(tasks.is_running, wanted)):
-        return "waiting", told
-    return _UNDER_WAY.get(update.state, "ok"), ""
+    error = next((task.status.err for task in desired if task.status.err), "")
+    if error and not all(map(tasks.is_running, desired)):
+        return "waiting", error
+    return _IN_PROGRESS.get(update.state, "ok"), ""
 
 
 def cluster_view(
-    condition: GetConditionResponse, there: Mapping[str, View], running: Mapping[str, View]
+    condition: GetConditionResponse,
+    node_views: Mapping[str, View],
+    service_views: Mapping[str, View],
 ) -> View:
-    """What concerns all; `there` and `running` are nodes and services as they are shown."""
-    told = [
-        *find_problems(there, running),
-        *((one.sentence, one.command) for one in condition.warnings),
+    """Return the cluster-wide summary: problems, last backup and root CA expiry."""
+    problems = [
+        *find_problems(node_views, service_views),
+        *((warning.sentence, warning.command) for warning in condition.warnings),
     ]
     return {
-        "wrong": told[:_MOST_WRONG],
-        "more": len(told[_MOST_WRONG:]),
+        "wrong": problems[:_MAX_PROBLEMS],
+        "more": len(problems[_MAX_PROBLEMS:]),
         "backup": times.seconds(condition.last_backup_at),
         "root": times.seconds(condition.root_ca_ends_at),
     }
 
 
 def find_problems(
-    there: Mapping[str, View], running: Mapping[str, View]
+    node_views: Mapping[str, View], service_views: Mapping[str, View]
 ) -> Iterator[tuple[str, str]]:
-    """Each thing that is wrong in one sentence, with the command that helps; the worst first."""
-    down = [one for one in there.values() if one["state"] != "ready"]
-    if lost := [one["name"] for one in down if one["manager"]]:
-        yield f"{_named(lost, 'manager')} not there; to see why, on its host", "swarmd status"
+    """Yield a message and a suggested command for each problem, most severe first."""
+    down = [node for node in node_views.values() if node["state"] != "ready"]
+    if managers := [node["name"] for node in down if node["manager"]]:
+        yield (
+            f"{_format_subject(managers, 'manager')} down; to find the cause, run on the host",
+            "swarmd status",
+        )
     for state in STATES_BY_SEVERITY[:4]:
-        for one in running.values():
-            if one["state"] == state:
-                sentence = f"{one['name']} is {state}: {one['why']}"
-                yield sentence, f"swarmctl explain {one['name']}"
-    if workers := [one["name"] for one in down if not one["manager"]]:
-        yield f"{_named(workers, 'node')} not there", "swarmctl node ls"
+        for service in service_views.values():
+            if service["state"] == state:
+                message = f"{service['name']} is {state}: {service['why']}"
+                yield message, f"swarmctl explain {service['name']}"
+    if workers := [node["name"] for node in down if not node["manager"]]:
+        yield f"{_format_subject(workers, 'node')} down", "swarmctl node ls"
 
 
-def _named(names: Sequence[str], what: str) -> str:
+def _format_subject(names: Sequence[str], noun: str) -> str:
     if names[1:]:
-        return f"{len(names)} {what}s ({', '.join(names[:3])}{' …' if names[3:] else ''}) are"
-    return f"{what} {names[0]} is"
+        return f"{len(names)} {noun}s ({', '.join(names[:3])}{' …' if names[3:] else ''}) are"
+    return f"{noun} {names[0]} is"

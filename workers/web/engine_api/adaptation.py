@@ -1,9 +1,8 @@
-"""What a service that was written for Docker gets where the cluster lacks what it asks for (pure).
+"""Adapt a service spec to a cluster that has no overlay networking.
 
-Networks and the routing mesh are carried by Docker Engines in the swarm, or by swarmd's own nodes,
-which have them for host processes too. Where there is neither, host processes are on their host's
-network, and containers on their own engine's. So that the service runs all the same, its ports are
-then published on the nodes of its tasks.
+Overlay networks and the routing mesh are provided by swarmd nodes or by Docker Engines in the
+swarm. Without them, host processes use the host's network and containers use their engine's default
+network. Ports are then published in host mode, so that the service can still run.
 """
 
 from collections.abc import Mapping
@@ -16,21 +15,29 @@ from swarmd.api.networks import is_predefined
 def adapt(
     spec: api.ServiceSpec, networks: Mapping[str, api.Network], *, has_overlay: bool
 ) -> list[str]:
-    """Change the spec so that it can run here, and say how.
+    """Modify the spec in place so that it can run, and return a warning for each change.
 
-    `networks` are those that it names, by id; `carried` says whether its tasks can be on them.
+    `networks` contains the networks that the spec refers to, by ID.
     """
     if has_overlay:
         return []
-    told = []
-    lost = [one for one in spec.task.networks if not is_predefined(networks[one.target])]
-    if lost:
-        titles = ", ".join(networks[one.target].spec.annotations.name for one in lost)
-        told.append(
-            f"no task is attached to {titles}: containers are on their engine's default network,"
-            " host processes on the host's"
+    warnings = []
+    unsupported = [
+        attachment
+        for attachment in spec.task.networks
+        if not is_predefined(networks[attachment.target])
+    ]
+    if unsupported:
+        names = ", ".join(
+            networks[attachment.target].spec.annotations.name for attachment in unsupported
         )
-        kept = [one for one in spec.task.networks if one not in lost]
+        warnings.append(
+            f"tasks will not be attached to {names}: containers use Docker's default network"
+            " and host processes use the host's network"
+        )
+        remaining = [
+            attachment for attachment in spec.task.networks if attachment not in unsupported
+        ]
         del spec.task.networks[:]
-        spec.task.networks.extend(kept)
-    return [*told, *routing_mesh.fall_back(spec.endpoint.ports)]
+        spec.task.networks.extend(remaining)
+    return [*warnings, *routing_mesh.fall_back(spec.endpoint.ports)]

@@ -1,4 +1,4 @@
-"""Docker's Engine API: a request's version, its handler, and errors in Docker's shape."""
+"""The Engine API application: version checks, request dispatch and error responses."""
 
 import json
 import re
@@ -27,7 +27,7 @@ from workers.web.http.routes import MAX_VERSION, MIN_VERSION, Call, Route, Route
 log = logs.get_logger(__name__)
 _MAX_WARNINGS: Final = 10
 _MAX_WARNING_LENGTH: Final = 250
-_READS: Final = frozenset({"GET", "HEAD"})
+_READ_METHODS: Final = frozenset({"GET", "HEAD"})
 _VERSIONED: Final = re.compile(r"/v(\d{1,9})(?:\.(\d{1,9}))?(/.*)")
 
 HEADERS: Final[Mapping[str, str]] = {
@@ -37,7 +37,7 @@ HEADERS: Final[Mapping[str, str]] = {
     "Server": f"Docker/{__version__} (linux)",
 }
 
-_STATUS: Final[Mapping[int, int]] = {
+_HTTP_STATUS: Final[Mapping[int, int]] = {
     Status.INVALID_ARGUMENT: 400,
     Status.FAILED_PRECONDITION: 400,
     Status.OUT_OF_RANGE: 400,
@@ -51,58 +51,60 @@ _STATUS: Final[Mapping[int, int]] = {
 
 
 class EngineApi:
-    """The application behind the listeners of --listen-engine-api, and of `further` routes."""
+    """The application that serves the --listen-engine-api sockets."""
 
-    def __init__(self, host: Host, *further: Route) -> None:
+    def __init__(self, host: Host, *extra_routes: Route) -> None:
         self._host = host
-        self._first = Router((*system.ROUTES, *further))
-        self._routes: Router | None = None
+        self._base_router = Router((*system.ROUTES, *extra_routes))
+        self._swarm_router: Router | None = None
 
     async def __call__(self, request: Request) -> HandlerResult:
-        """Answer it; whatever goes wrong becomes an answer too."""
+        """Handle a request, converting errors to responses."""
         try:
-            answer = await self._answer(request)
+            result = await self._dispatch(request)
         except (ClientDisconnectedError, OverBudgetError):
             raise
         except HttpError as error:
-            answer = error_response(error.status, str(error))
+            result = error_response(error.status, str(error))
         except SwarmError as error:
-            answer = error_response(_STATUS.get(error.status, 500), str(error))
-        except Exception as error:  # noqa: BLE001  a manager's refusal, or logged
-            answer = _failure(error)
-        if isinstance(answer, Response):
+            result = error_response(_HTTP_STATUS.get(error.status, 500), str(error))
+        except Exception as error:  # noqa: BLE001  anything but a gRPC error is logged
+            result = _exception_response(error)
+        if isinstance(result, Response):
             return Response(
-                status=answer.status, headers={**HEADERS, **answer.headers}, body=answer.body
+                status=result.status, headers={**HEADERS, **result.headers}, body=result.body
             )
-        return answer
+        return result
 
-    async def _answer(self, request: Request) -> HandlerResult:
+    async def _dispatch(self, request: Request) -> HandlerResult:
         version, path = split_version(request.path)
-        found = self._first.find(request.method, path) or self._all().find(request.method, path)
-        handler, names = found or (None, {})
+        match = self._base_router.find(request.method, path) or self._load_swarm_router().find(
+            request.method, path
+        )
+        handler, params = match or (None, {})
         query = TrackedQuery(request.query)
         request = replace(request, query=query)
-        call = Call(request=request, host=self._host, params=names, version=version, path=path)
+        call = Call(request=request, host=self._host, params=params, version=version, path=path)
         if handler is not None:
-            answer = await handler(call)
+            result = await handler(call)
         elif request.method == "OPTIONS":
             return Response()
         elif path.split("/")[1] in passthrough.PATH_PREFIXES:
-            answer = await passthrough.forward(call)
+            result = await passthrough.forward(call)
         else:
             raise HttpError(404, "page not found")
-        if request.method not in _READS:
-            told = logs.fields(by=request.caller, request=f"{request.method} {path}")
-            log.info("a client of the Engine API changed something", extra=told)
-        return _with_warnings(answer, call, query) if isinstance(answer, Response) else answer
+        if request.method not in _READ_METHODS:
+            details = logs.fields(by=request.caller, request=f"{request.method} {path}")
+            log.info("handled Engine API write request", extra=details)
+        return _with_warnings(result, call, query) if isinstance(result, Response) else result
 
-    def _all(self) -> Router:
-        """Those of the swarm bring in gRPC: a ping is answered before that is there."""
-        if self._routes is None:
+    def _load_swarm_router(self) -> Router:
+        """Load the swarm routes lazily, so that /_ping does not wait for gRPC to be imported."""
+        if self._swarm_router is None:
             from workers.web.engine_api.swarm_routes import ROUTES  # noqa: PLC0415
 
-            self._routes = Router(ROUTES)
-        return self._routes
+            self._swarm_router = Router(ROUTES)
+        return self._swarm_router
 
 
 def _with_warnings(response: Response, call: Call, query: TrackedQuery) -> Response:
@@ -117,36 +119,38 @@ def _with_warnings(response: Response, call: Call, query: TrackedQuery) -> Respo
     if not warnings:
         return response
     texts = [json.dumps(warning[:_MAX_WARNING_LENGTH]) for warning in warnings[:_MAX_WARNINGS]]
-    if call.request.method not in _READS:
-        about = logs.fields(path=call.path, warnings=", ".join(texts))
-        log.warning("part of an Engine API request had no effect", extra=about)
+    if call.request.method not in _READ_METHODS:
+        details = logs.fields(path=call.path, warnings=", ".join(texts))
+        log.warning("part of an Engine API request had no effect", extra=details)
     header = ", ".join(f"299 - {text}" for text in texts)
     return replace(response, headers={**response.headers, "Warning": header})
 
 
 def split_version(path: str) -> tuple[Version, str]:
-    """The version that a path begins with, and the rest; without one, it is the newest served."""
+    """Split a path into its API version and the rest. The default is the latest version."""
     match = _VERSIONED.fullmatch(path)
     if match is None:
         return MAX_VERSION, path
     version = int(match[1]), int(match[2] or 0)
-    asked, oldest, newest = (".".join(map(str, one)) for one in (version, MIN_VERSION, MAX_VERSION))
+    requested, oldest, newest = (
+        ".".join(map(str, parts)) for parts in (version, MIN_VERSION, MAX_VERSION)
+    )
     if version < MIN_VERSION:
-        reason = f"client version {asked} is too old. Minimum supported API version is {oldest}"
+        reason = f"client version {requested} is too old. Minimum supported API version is {oldest}"
         raise HttpError(400, f"{reason}, please upgrade your client to a newer version")
     if version > MAX_VERSION:
-        reason = f"client version {asked} is too new. Maximum supported API version is {newest}"
+        reason = f"client version {requested} is too new. Maximum supported API version is {newest}"
         raise HttpError(400, reason)
     return version, match[3]
 
 
-def _failure(error: Exception) -> Response:
-    """What a manager refused, with its code and sentence; else our own mistake, which is logged."""
-    grpc: Any = sys.modules.get("grpc")  # who never dialled has none
+def _exception_response(error: Exception) -> Response:
+    """Convert a gRPC error to a response. Log any other exception as an internal error."""
+    grpc: Any = sys.modules.get("grpc")  # if it is not loaded, this is not a gRPC error
     if grpc is not None and isinstance(error, grpc.aio.AioRpcError):
-        code, words = error.code(), error.details() or ""
+        code, details = error.code(), error.details() or ""
         name = "".join(word.capitalize() for word in code.name.split("_"))
-        sentence = f"rpc error: code = {name} desc = {words}"
-        return error_response(_STATUS.get(code.value[0], 500), sentence)
-    log.error("an Engine API request failed", exc_info=error)
+        message = f"rpc error: code = {name} desc = {details}"
+        return error_response(_HTTP_STATUS.get(code.value[0], 500), message)
+    log.error("Engine API request failed", exc_info=error)
     return error_response(500, f"internal error: {type(error).__name__}: {error}")

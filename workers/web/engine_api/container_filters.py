@@ -66,7 +66,8 @@ def _has_port(task: api.Task, field: str, value: str) -> bool:
         raise HttpError(
             400, f"invalid port filter {value!r}: use PORT[-PORT][/PROTOCOL]"
         ) from error
-    wanted = PROTOCOLS.value(protocol)
+    protocol_number = PROTOCOLS.value(protocol)
     return any(
-        port.protocol == wanted and getattr(port, field) in numbers for port in task.endpoint.ports
+        port.protocol == protocol_number and getattr(port, field) in numbers
+        for port in task.endpoint.ports
     )

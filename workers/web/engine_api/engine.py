@@ -1,9 +1,4 @@
-"""The Docker Engine of this host: what is its own is passed on to it as it is.
-
-engine = Engine.of(config)                       # None where this node uses none
-return await engine.take_over(call)              # the client talks to it from here on
-status, value = await engine.ask("GET", "/info") # … or its answer is one part of ours
-"""
+"""A client and proxy for the Docker Engine on this host."""
 
 import asyncio
 import contextlib
@@ -28,32 +23,34 @@ from workers.web.http.messages import Hijack, HttpError, RawStream, Request
 
 _SOCKET: Final = Path("/var/run/docker.sock")
 _SCHEMES: Final = frozenset({"unix", "tcp", "http"})
-_SECONDS: Final = 30.0
-_PATH: Final = re.compile(r"/v([\d.]+)(/.*)")
+_TIMEOUT: Final = 30.0
+_VERSIONED_PATH: Final = re.compile(r"/v([\d.]+)(/.*)")
 
 
 class EngineClient:
-    """One engine; `ask` and `take_over` raise UnavailableError where it does not answer."""
+    """A Docker Engine client. Methods raise UnavailableError if the engine is unreachable."""
 
     def __init__(self, address: str) -> None:
         self.address = address
-        self._parts = urlsplit(address)
+        self._url = urlsplit(address)
         self._versions: list[str] | None = None
 
     @classmethod
     def from_config(cls, config: NodeConfig) -> Self | None:
-        """The first that the node has, or the one of this host, as its agent uses it."""
-        given = [one for one in config.engine_addr if urlsplit(one).scheme in _SCHEMES]
+        """Return a client for the engine that the agent uses, or None if there is none."""
+        addresses = [
+            address for address in config.engine_addr if urlsplit(address).scheme in _SCHEMES
+        ]
         if not config.engine_addr and _SOCKET.is_socket():
-            given = [f"unix://{_SOCKET}"]
-        return cls(given[0]) if given else None
+            addresses = [f"unix://{_SOCKET}"]
+        return cls(addresses[0]) if addresses else None
 
     async def request(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
-        """The status and the JSON of an answer that ends; the path is one without a version."""
+        """Send a non-streaming request to an unversioned path. Return the status and JSON body."""
         try:
-            return await asyncio.to_thread(self._ask, method, path, body)
+            return await asyncio.to_thread(self._request_blocking, method, path, body)
         except (OSError, HTTPException, ValueError) as error:
-            raise self._silent(error) from error
+            raise self._unavailable_error(error) from error
 
     async def fetch(self, method: str, path: str) -> Any:
         """Return the JSON of a successful response, or raise the engine's error as HttpError."""
@@ -63,15 +60,15 @@ class EngineClient:
         return value
 
     async def proxy(self, request: Request) -> Hijack:
-        """Have the engine answer this request, whatever comes of it: a stream, an upgrade."""
+        """Relay a request to the engine as raw bytes, so that streams and upgrades work."""
         path = request.path
-        if versioned := _PATH.fullmatch(path):
-            path = f"/v{await self._supported(versioned[1])}{versioned[2]}"
-        return Hijack(partial(_relay, await self._open(), _head(request, path)))
+        if versioned := _VERSIONED_PATH.fullmatch(path):
+            path = f"/v{await self._negotiate_version(versioned[1])}{versioned[2]}"
+        return Hijack(partial(_relay, await self._open(), _encode_head(request, path)))
 
     async def events(self, query: Mapping[str, str], version: str) -> AsyncGenerator[Any, None]:
         """Yield the engine's events until it ends the stream."""
-        version = await self._supported(version)
+        version = await self._negotiate_version(version)
         target = f"/v{version}/events?{urlencode(query)}"
         try:
             with contextlib.closing(await self._open()) as stream:
@@ -84,34 +81,34 @@ class EngineClient:
                     if line.startswith(b"{"):  # not a header
                         yield json.loads(line)
         except (OSError, ValueError) as error:
-            raise self._silent(error) from error
+            raise self._unavailable_error(error) from error
 
     async def _open(self) -> EngineStream:
         try:
-            async with time_limit(_SECONDS), contextlib.AsyncExitStack() as on_failure:
+            async with time_limit(_TIMEOUT), contextlib.AsyncExitStack() as on_failure:
                 reader, writer = await (
-                    asyncio.open_unix_connection(self._parts.path)
-                    if self._parts.scheme == "unix"
-                    else asyncio.open_connection(self._parts.hostname, self._port)
+                    asyncio.open_unix_connection(self._url.path)
+                    if self._url.scheme == "unix"
+                    else asyncio.open_connection(self._url.hostname, self._port)
                 )
                 stream = EngineStream(reader, writer)
                 on_failure.callback(stream.close)
                 if self._tls:
-                    await stream.start_tls(self._tls, self._parts.hostname)
+                    await stream.start_tls(self._tls, self._url.hostname)
                 on_failure.pop_all()
         except OSError as error:
-            raise self._silent(error) from error
+            raise self._unavailable_error(error) from error
         return stream
 
     @property
     def _port(self) -> int:
-        return self._parts.port or (2376 if self._tls else 2375)
+        return self._url.port or (2376 if self._tls else 2375)
 
     @cached_property
     def _tls(self) -> ssl.SSLContext | None:
         """Read DOCKER_TLS_VERIFY and DOCKER_CERT_PATH as the agent's Docker SDK does."""
         verify, path = os.environ.get("DOCKER_TLS_VERIFY"), os.environ.get("DOCKER_CERT_PATH")
-        if self._parts.scheme != "tcp" or not (verify or path):
+        if self._url.scheme != "tcp" or not (verify or path):
             return None
         directory = Path(path) if path else Path.home() / ".docker"
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -128,37 +125,35 @@ class EngineClient:
             ) from error
         return context
 
-    def _ask(self, method: str, path: str, body: Any) -> tuple[int, Any]:
-        with contextlib.closing(self._connection()) as connection:
+    def _request_blocking(self, method: str, path: str, body: Any) -> tuple[int, Any]:
+        with contextlib.closing(self._create_connection()) as connection:
             headers = {"Content-Type": "application/json"} if body is not None else {}
             data = json.dumps(body) if body is not None else None
             connection.request(method, path, data, headers)
-            answer = connection.getresponse()
-            text = answer.read()
-            return answer.status, json.loads(text) if text.strip() else None
+            response = connection.getresponse()
+            text = response.read()
+            return response.status, json.loads(text) if text.strip() else None
 
-    def _connection(self) -> HTTPConnection:
-        if self._parts.scheme == "unix":
-            return UnixConnection(self._parts.path)
-        host = self._parts.hostname or ""
+    def _create_connection(self) -> HTTPConnection:
+        if self._url.scheme == "unix":
+            return UnixConnection(self._url.path)
+        host = self._url.hostname or ""
         if self._tls:
-            return HTTPSConnection(host, self._port, timeout=_SECONDS, context=self._tls)
-        return HTTPConnection(host, self._port, timeout=_SECONDS)
+            return HTTPSConnection(host, self._port, timeout=_TIMEOUT, context=self._tls)
+        return HTTPConnection(host, self._port, timeout=_TIMEOUT)
 
-    async def _supported(self, version: str) -> str:
+    async def _negotiate_version(self, version: str) -> str:
         """Return the closest API version that the engine accepts."""
         if self._versions is None:
-            facts = await self.fetch("GET", "/version") or {}
-            self._versions = [
-                str(facts.get(key, "1.24")) for key in ("MinAPIVersion", "ApiVersion")
-            ]
+            info = await self.fetch("GET", "/version") or {}
+            self._versions = [str(info.get(key, "1.24")) for key in ("MinAPIVersion", "ApiVersion")]
         return sorted([version, *self._versions], key=lambda text: [*map(int, text.split("."))])[1]
 
-    def _silent(self, error: Exception) -> UnavailableError:
-        return UnavailableError(f"the Docker Engine at {self.address} does not answer: {error}")
+    def _unavailable_error(self, error: Exception) -> UnavailableError:
+        return UnavailableError(f"cannot reach the Docker Engine at {self.address}: {error}")
 
 
-def _head(request: Request, path: str) -> bytes:
+def _encode_head(request: Request, path: str) -> bytes:
     """Encode the request head for a connection that serves only this request."""
     headers = dict(request.headers)
     if "upgrade" not in headers:
@@ -169,22 +164,22 @@ def _head(request: Request, path: str) -> bytes:
 
 
 async def _relay(engine: EngineStream, head: bytes, client: RawStream) -> None:
-    """Copy both ways; either side may end its half, as `docker exec -i` does, and still read."""
+    """Copy data in both directions. Either side may half-close, as `docker exec -i` does."""
 
-    async def ask() -> None:
+    async def upload() -> None:
         await engine.write(head)
         with contextlib.suppress(ConnectionError):
             while data := await client.read():
                 await engine.write(data)
         engine.write_eof()
 
-    asking = asyncio.create_task(ask())
+    uploader = asyncio.create_task(upload())
     try:
         while data := await engine.read():
             await client.write(data)
         client.write_eof()
     finally:
-        asking.cancel()
+        uploader.cancel()
         engine.close()
         with contextlib.suppress(asyncio.CancelledError, OSError):
-            await asking
+            await uploader

@@ -16,7 +16,7 @@ _T = TypeVar("_T")
 
 
 class EngineStream:
-    """Methods raise OSError if the connection fails."""
+    """A connection to a Docker Engine. Methods raise OSError if it fails."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader

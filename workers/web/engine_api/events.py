@@ -1,6 +1,6 @@
-"""/events: what changes in the cluster, one JSON object a line, and what this host's engine tells.
+"""GET /events: a stream of cluster events and local Docker Engine events, as JSON lines.
 
-The managers keep changes of late: so `since` finds them also when this worker is new.
+The managers keep recent changes, so `since` works even if this process has just started.
 """
 
 import asyncio
@@ -43,47 +43,49 @@ _ACTIONS: Final = {
     api.WatchActionKind.WATCH_ACTION_REMOVE: "remove",
 }
 
-_TOLD: Final[Mapping[str, Mapping[str, Callable[[Any], str]]]] = {
+_UPDATE_ATTRIBUTES: Final[Mapping[str, Mapping[str, Callable[[Any], str]]]] = {
     "service": {
-        "image": lambda one: one.spec.task.container.image,
-        "replicas": lambda one: (
-            str(one.spec.replicated.replicas) if one.spec.HasField("replicated") else ""
+        "image": lambda service: service.spec.task.container.image,
+        "replicas": lambda service: (
+            str(service.spec.replicated.replicas) if service.spec.HasField("replicated") else ""
         ),
-        "updatestate": lambda one: (
-            UPDATE_STATES.name(one.update_status.state) if one.HasField("update_status") else ""
+        "updatestate": lambda service: (
+            UPDATE_STATES.name(service.update_status.state)
+            if service.HasField("update_status")
+            else ""
         ),
     },
     "node": {
-        "availability": lambda one: AVAILABILITIES.name(one.spec.availability),
-        "role": lambda one: ROLES.name(one.spec.desired_role),
-        "state": lambda one: NODE_STATES.name(one.status.state),
-        "leader": lambda one: str(one.manager_status.leader).lower() if _manages(one) else "",
-        "reachability": lambda one: (
-            REACHABILITIES.name(one.manager_status.reachability) if _manages(one) else ""
+        "availability": lambda node: AVAILABILITIES.name(node.spec.availability),
+        "role": lambda node: ROLES.name(node.spec.desired_role),
+        "state": lambda node: NODE_STATES.name(node.status.state),
+        "leader": lambda node: str(node.manager_status.leader).lower() if _is_manager(node) else "",
+        "reachability": lambda node: (
+            REACHABILITIES.name(node.manager_status.reachability) if _is_manager(node) else ""
         ),
     },
 }
-"""What an update tells of, as it was and as it is."""
+"""The attributes whose old and new values are included in an update event."""
 
 
-def _manages(node: api.Node) -> bool:
+def _is_manager(node: api.Node) -> bool:
     return node.HasField("manager_status")
 
 
 async def events(call: Call) -> Response:
     query = call.request.query
-    wanted = queries.parse_filters(query, _FILTERS)
-    queries.check_choices(wanted, "scope", ("local", "swarm"))
+    filters = queries.parse_filters(query, _FILTERS)
+    queries.check_choices(filters, "scope", ("local", "swarm"))
     since, until = (parse_nanoseconds(query.get(name, ""), name) for name in ("since", "until"))
     if since and until and since > until:
         raise HttpError(400, f"`since` time ({since}) cannot be after `until` time ({until})")
     now = time.time_ns()
     is_past = 0 < until <= now
     sources = []
-    engine = call.host.engine if _includes_local(wanted) else None
+    engine = call.host.engine if _includes_local(filters) else None
     if engine is None or call.host.report().get("role") != WORKER:
         cluster = await call.cluster()
-        sources.append(_cluster_events(cluster, wanted, since if since or until else None, until))
+        sources.append(_cluster_events(cluster, filters, since if since or until else None, until))
     if engine is not None:
         try:
             await engine.fetch("GET", "/version")
@@ -92,7 +94,7 @@ async def events(call: Call) -> Response:
                 raise
             call.warnings.append(f"local events are omitted: {error}")
         else:
-            local = {"filters": json.dumps({**wanted, "scope": ["local"]})}
+            local = {"filters": json.dumps({**filters, "scope": ["local"]})}
             for name, value in (("since", since if since or until else now), ("until", until)):
                 if value:
                     local[name] = f"{value // NANO}.{value % NANO:09d}"
@@ -105,19 +107,19 @@ async def events(call: Call) -> Response:
     return Response(headers=headers, body=_merge(sources, until))
 
 
-def _includes_local(wanted: queries.Filters) -> bool:
-    types = set(wanted.get("type", ["container"])) - {"service", "node", "secret", "config"}
-    return bool(types) and "local" in wanted.get("scope", ["local"])
+def _includes_local(filters: queries.Filters) -> bool:
+    types = set(filters.get("type", ["container"])) - {"service", "node", "secret", "config"}
+    return bool(types) and "local" in filters.get("scope", ["local"])
 
 
-def _line(event: JsonObject) -> bytes:
+def _encode_event(event: JsonObject) -> bytes:
     return json.dumps(event, ensure_ascii=False, separators=(",", ":")).encode() + b"\n"
 
 
 async def _replay(past: Sequence[JsonObject]) -> AsyncIterator[bytes]:
     """Send one event per chunk, as the Docker SDK expects."""
     for event in past:
-        yield _line(event)
+        yield _encode_event(event)
 
 
 async def _merge(
@@ -127,11 +129,11 @@ async def _merge(
     pending = {asyncio.ensure_future(anext(source, None)): source for source in sources}
     try:
         while pending:
-            done, _ = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
-            for task in done:
+            finished, _ = await asyncio.wait(pending, return_when=asyncio.FIRST_COMPLETED)
+            for task in finished:
                 source = pending.pop(task)
                 if event := task.result():
-                    yield _line(event)
+                    yield _encode_event(event)
                     pending[asyncio.ensure_future(anext(source, None))] = source
                 elif not 0 < until <= time.time_ns() + NANO:
                     return
@@ -147,7 +149,7 @@ async def _merge(
 
 
 async def _cluster_events(
-    cluster: Cluster, wanted: queries.Filters, since: int | None, until: int
+    cluster: Cluster, filters: queries.Filters, since: int | None, until: int
 ) -> AsyncGenerator[JsonObject, None]:
     """Yield matching events, starting with the manager's history unless `since` is None.
 
@@ -168,7 +170,7 @@ async def _cluster_events(
                 return
             if markers and not message.events:
                 markers -= 1
-            for event in _convert(message, wanted, live=not markers):
+            for event in _convert(message, filters, live=not markers):
                 if (since or 0) <= event["timeNano"] <= (until or event["timeNano"]):
                     yield event
     finally:
@@ -176,7 +178,7 @@ async def _cluster_events(
 
 
 def _convert(
-    message: api.WatchMessage, wanted: queries.Filters, *, live: bool
+    message: api.WatchMessage, filters: queries.Filters, *, live: bool
 ) -> Iterator[JsonObject]:
     for change in message.events:
         kind = change.object.WhichOneof("Object") or ""
@@ -184,42 +186,42 @@ def _convert(
         action = _ACTIONS[change.action]
         # In its history, the manager sets updated_at to the time of a removal.
         stamp = changed.meta.created_at if action == "create" else changed.meta.updated_at
-        moment = time.time_ns() if live and action == "remove" else stamp.ToNanoseconds()
+        timestamp = time.time_ns() if live and action == "remove" else stamp.ToNanoseconds()
         event = {
             "Type": kind,
             "Action": action,
             "Actor": {"ID": changed.id, "Attributes": _attributes(kind, action, changed, old)},
             "scope": "swarm",
-            "time": moment // NANO,
-            "timeNano": moment,
+            "time": timestamp // NANO,
+            "timeNano": timestamp,
         }
-        if _fits(event, changed.spec.annotations.labels, wanted):
+        if _matches(event, changed.spec.annotations.labels, filters):
             yield event
 
 
-def _attributes(kind: str, action: str, one: Any, old: Any) -> dict[str, str]:
-    name = one.spec.annotations.name
-    told = {"name": name or (one.description.hostname if kind == "node" else "")}
-    for what, tell in _TOLD.get(kind, {}).items() if action == "update" else ():
-        before, after = tell(old), tell(one)
+def _attributes(kind: str, action: str, new: Any, old: Any) -> dict[str, str]:
+    name = new.spec.annotations.name
+    attributes = {"name": name or (new.description.hostname if kind == "node" else "")}
+    for key, get_value in _UPDATE_ATTRIBUTES.get(kind, {}).items() if action == "update" else ():
+        before, after = get_value(old), get_value(new)
         if after and before != after:
-            told |= {f"{what}.new": after} | ({f"{what}.old": before} if before else {})
-    return dict(sorted(told.items()))
+            attributes |= {f"{key}.new": after} | ({f"{key}.old": before} if before else {})
+    return dict(sorted(attributes.items()))
 
 
-def _fits(event: JsonObject, labels: Mapping[str, str], wanted: queries.Filters) -> bool:
+def _matches(event: JsonObject, labels: Mapping[str, str], filters: queries.Filters) -> bool:
     actor = event["Actor"]
     exact = {"type": event["Type"], "event": event["Action"], "scope": event["scope"]}
-    if any(value not in wanted[name] for name, value in exact.items() if name in wanted):
+    if any(value not in filters[name] for name, value in exact.items() if name in filters):
         return False
-    if not queries.has_labels({**labels, **actor["Attributes"]}, wanted.get("label", ())):
+    if not queries.has_labels({**labels, **actor["Attributes"]}, filters.get("label", ())):
         return False
-    named = [kind for kind in wanted if kind not in (*exact, "label")]
-    if not named:
+    kinds = [kind for kind in filters if kind not in (*exact, "label")]
+    if not kinds:
         return True
-    return event["Type"] in named and any(
-        actor["ID"].startswith(one) or actor["Attributes"]["name"].startswith(one)
-        for one in wanted[event["Type"]]
+    return event["Type"] in kinds and any(
+        actor["ID"].startswith(prefix) or actor["Attributes"]["name"].startswith(prefix)
+        for prefix in filters[event["Type"]]
     )
 
 

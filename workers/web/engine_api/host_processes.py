@@ -1,7 +1,7 @@
-"""Host tasks of this node among the containers: `docker ps` lists them, with the image host.
+"""Present this node's host processes as containers, so that `docker ps` and similar commands work.
 
-They are shown as what they are: no image, no file system, no network of their own. What is asked of
-any other container is the engine's business.
+They appear with the image "host" and have no file system or network of their own. Requests for any
+other container are proxied to the Docker Engine.
 """
 
 import asyncio
@@ -40,47 +40,51 @@ _TITLES: Final = ("UID", "PID", "PPID", "C", "STIME", "TTY", "TIME", "CMD")
 async def list_containers(call: Call) -> Response:
     """List the engine's containers and this node's host tasks, newest first."""
     query = call.request.query
-    wanted = dict(queries.parse_filters(query, passthrough.CONTAINER_FILTERS))
-    wanted |= {name: [query[name]] for name in ("before", "since") if query.get(name)}
-    container_filters.validate(wanted)
+    filters = dict(queries.parse_filters(query, passthrough.CONTAINER_FILTERS))
+    filters |= {name: [query[name]] for name in ("before", "since") if query.get(name)}
+    container_filters.validate(filters)
     limit, size = max(queries.parse_integer(query, "limit") or 0, 0), queries.is_set(query, "size")
-    everything = queries.is_set(query, "all") or bool(limit) or "status" in wanted
-    local = await _here(call) if call.host.is_manager() else []
+    include_stopped = queries.is_set(query, "all") or bool(limit) or "status" in filters
+    local = await _list_local_tasks(call) if call.host.is_manager() else []
     local.sort(key=lambda task: times.seconds(task.meta.created_at), reverse=True)
     # The engine cannot resolve the name of a host task, so those bounds are applied here.
-    before = await _created(call, local, wanted, "before") or math.inf
-    since = await _created(call, local, wanted, "since")
+    before = await _resolve_time_bound(call, local, filters, "before") or math.inf
+    since = await _resolve_time_bound(call, local, filters, "since")
     containers: list[JsonObject] = []
     if call.host.engine is not None:
-        forwarded = {"all": everything, "size": size, "filters": json.dumps(wanted)}
-        theirs = await call.host.engine.fetch("GET", f"/containers/json?{urlencode(forwarded)}")
-        containers += [item for item in theirs if int(since) <= item["Created"] <= before]
+        forwarded = {"all": include_stopped, "size": size, "filters": json.dumps(filters)}
+        engine_containers = await call.host.engine.fetch(
+            "GET", f"/containers/json?{urlencode(forwarded)}"
+        )
+        containers += [
+            item for item in engine_containers if int(since) <= item["Created"] <= before
+        ]
     for task in local:
         summary = _summary(task) | (_SIZES if size else {})
         if (
-            (everything or tasks.is_running(task))
+            (include_stopped or tasks.is_running(task))
             and since < times.seconds(task.meta.created_at) < before
-            and container_filters.matches(task, summary, wanted)
+            and container_filters.matches(task, summary, filters)
         ):
             containers.append(summary)
     containers.sort(key=lambda item: item["Created"], reverse=True)
     return json_response(containers[: limit or None])
 
 
-async def _created(
-    call: Call, local: Sequence[api.Task], wanted: dict[str, Sequence[str]], name: str
+async def _resolve_time_bound(
+    call: Call, local: Sequence[api.Task], filters: dict[str, Sequence[str]], name: str
 ) -> float:
     """Return the creation time of the container that a filter names, or 0 without that filter.
 
-    If it is a host task, the filter is removed from `wanted`.
+    If it is a host task, the filter is removed from `filters`.
     """
-    if name not in wanted:
+    if name not in filters:
         return 0
-    reference, *others = wanted[name]
+    reference, *others = filters[name]
     if others:
         raise HttpError(400, f"invalid filter '{name}': only one container may be given")
     if task := await _resolve(call, local, reference):
-        del wanted[name]
+        del filters[name]
         return times.seconds(task.meta.created_at)
     if call.host.engine is None:
         raise HttpError(404, f"No such container: {reference}")
@@ -88,14 +92,16 @@ async def _created(
     return parse_nanoseconds(details["Created"], name) / NANO
 
 
-async def _here(call: Call) -> list[api.Task]:
-    """Those that began on this node."""
+async def _list_local_tasks(call: Call) -> list[api.Task]:
+    """Return the host tasks that have been started on this node."""
     node_id = str(call.host.report().get("node_id", ""))
-    found = await (await call.cluster()).list("task", node_ids=[node_id], runtimes=["container"])
+    node_tasks = await (await call.cluster()).list(
+        "task", node_ids=[node_id], runtimes=["container"]
+    )
     return [
-        one
-        for one in found
-        if images.is_host(one.spec.container.image) and one.status.container.container_id
+        task
+        for task in node_tasks
+        if images.is_host(task.spec.container.image) and task.status.container.container_id
     ]
 
 
@@ -110,15 +116,15 @@ def _command(task: api.Task) -> list[str]:
 
 
 def _labels(task: api.Task) -> dict[str, str]:
-    """As Docker marks a service's containers."""
-    mark = "com.docker.swarm"
+    """Return the task's labels, plus those that Docker adds to service containers."""
+    prefix = "com.docker.swarm"
     return dict(task.spec.container.labels) | {
-        mark: "",
-        f"{mark}.node.id": task.node_id,
-        f"{mark}.service.id": task.service_id,
-        f"{mark}.service.name": task.service_annotations.name,
-        f"{mark}.task.id": task.id,
-        f"{mark}.task.name": _name(task),
+        prefix: "",
+        f"{prefix}.node.id": task.node_id,
+        f"{prefix}.service.id": task.service_id,
+        f"{prefix}.service.name": task.service_annotations.name,
+        f"{prefix}.task.id": task.id,
+        f"{prefix}.task.name": _name(task),
     }
 
 
@@ -144,7 +150,7 @@ def _summary(task: api.Task) -> JsonObject:
     }
 
 
-def _whole(task: api.Task) -> JsonObject:
+def _details(task: api.Task) -> JsonObject:
     container, status = task.spec.container, task.status
     running = tasks.is_running(task)
     path, *args = _command(task) or [""]
@@ -187,37 +193,37 @@ def _whole(task: api.Task) -> JsonObject:
 
 async def inspect(call: Call, task: api.Task) -> Response:
     return json_response(
-        _whole(task) | (_SIZES if queries.is_set(call.request.query, "size") else {})
+        _details(task) | (_SIZES if queries.is_set(call.request.query, "size") else {})
     )
 
 
-async def log(call: Call, task: api.Task) -> Response:
+async def container_logs(call: Call, task: api.Task) -> Response:
     return await logs.stream_logs(call, api.LogSelector(task_ids=[task.id]), tty=False)
 
 
 async def top(call: Call, task: api.Task) -> Response:
-    """Its processes, as `ps -ef` shows them."""
+    """List the task's processes in the format of `ps -ef`."""
     if (arguments := call.request.query.get("ps_args") or "-ef") != "-ef":
         raise HttpError(400, f"unsupported ps options {arguments!r}: host tasks support only -ef")
     try:
-        rows = list(_processes(_main_process(task)))
+        rows = list(_process_rows(_main_process(task)))
     except psutil.NoSuchProcess as error:
         raise HttpError(409, f"container {task.id} is not running") from error
     return json_response({"Titles": _TITLES, "Processes": rows})
 
 
-def _processes(first: psutil.Process) -> Iterator[list[str]]:
-    for one in (first, *first.children(recursive=True)):
-        spent = sum(one.cpu_times()[:2])
+def _process_rows(main: psutil.Process) -> Iterator[list[str]]:
+    for process in (main, *main.children(recursive=True)):
+        cpu_seconds = sum(process.cpu_times()[:2])
         yield [
-            one.username(),
-            str(one.pid),
-            str(one.ppid()),
+            process.username(),
+            str(process.pid),
+            str(process.ppid()),
             "0",
-            time.strftime("%H:%M", time.localtime(one.create_time())),
+            time.strftime("%H:%M", time.localtime(process.create_time())),
             "?",
-            time.strftime("%H:%M:%S", time.gmtime(spent)),
-            shlex.join(one.cmdline()) or one.name(),
+            time.strftime("%H:%M:%S", time.gmtime(cpu_seconds)),
+            shlex.join(process.cmdline()) or process.name(),
         ]
 
 
@@ -235,7 +241,7 @@ def _main_process(task: api.Task) -> psutil.Process:
     raise psutil.NoSuchProcess(pid)
 
 
-def _signal(name: str) -> int:
+def _parse_signal(name: str) -> int:
     try:
         return host_tasks.stop_signal(name)
     except InvalidArgumentError as error:
@@ -244,7 +250,7 @@ def _signal(name: str) -> int:
 
 async def kill(call: Call, task: api.Task) -> Response:
     """Signal the main process. If it exits, the service's restart policy applies."""
-    number = _signal(call.request.query.get("signal") or "KILL")
+    number = _parse_signal(call.request.query.get("signal") or "KILL")
     try:
         _main_process(task).send_signal(number)
     except psutil.NoSuchProcess as error:
@@ -259,7 +265,7 @@ async def stop(call: Call, task: api.Task) -> Response:
     """
     name, timeout = call.request.query.get("signal"), queries.parse_integer(call.request.query, "t")
     if name or timeout is not None:
-        number = _signal(name or task.spec.container.stop_signal)
+        number = _parse_signal(name or task.spec.container.stop_signal)
         seconds = defaults.stop_grace(task.spec) if timeout is None else timeout
         with contextlib.suppress(psutil.NoSuchProcess):
             process = _main_process(task)
@@ -281,42 +287,42 @@ async def _resolve(call: Call, local: Sequence[api.Task], reference: str) -> api
     reference = reference.removeprefix("/")
     exact = [task for task in local if reference in {task.id, _name(task)}]
     matching = exact or [task for task in local if task.id.startswith(reference)]
-    if len(matching) == 1 and (exact or not await _is_theirs(call, reference)):
+    if len(matching) == 1 and (exact or not await _engine_has_container(call, reference)):
         return matching[0]
     return None
 
 
-async def _is_theirs(call: Call, wanted: str) -> bool:
-    """Whether the engine has a container of that name, or with an id that begins so."""
+async def _engine_has_container(call: Call, reference: str) -> bool:
+    """Return whether the engine has a container with this name or ID prefix."""
     if call.host.engine is None:
         return False
     with contextlib.suppress(UnavailableError):
         status, _ = await call.host.engine.request(
-            "GET", f"/containers/{quote(wanted, safe='')}/json"
+            "GET", f"/containers/{quote(reference, safe='')}/json"
         )
         return status == HTTPStatus.OK
     return False
 
 
-def _ours_or_theirs(handler: Any) -> Handler:
-    """The handler for a host task of that name; else the engine answers."""
+def _with_engine_fallback(handler: Any) -> Handler:
+    """Wrap a host task handler so that requests for other containers go to the engine."""
 
-    async def answer(call: Call) -> HandlerResult:
-        local = await _here(call) if call.host.is_manager() else []
+    async def dispatch(call: Call) -> HandlerResult:
+        local = await _list_local_tasks(call) if call.host.is_manager() else []
         if task := await _resolve(call, local, call.params["id"]):
-            done: HandlerResult = await handler(call, task)
-            return done
+            result: HandlerResult = await handler(call, task)
+            return result
         return await passthrough.forward(call)
 
-    return answer
+    return dispatch
 
 
 ROUTES: Final = (
     Route("GET", "/containers/json", list_containers),
-    Route("GET", "/containers/{id}/json", _ours_or_theirs(inspect)),
-    Route("GET", "/containers/{id}/logs", _ours_or_theirs(log)),
-    Route("GET", "/containers/{id}/top", _ours_or_theirs(top)),
-    Route("POST", "/containers/{id}/stop", _ours_or_theirs(stop)),
-    Route("POST", "/containers/{id}/restart", _ours_or_theirs(stop)),
-    Route("POST", "/containers/{id}/kill", _ours_or_theirs(kill)),
+    Route("GET", "/containers/{id}/json", _with_engine_fallback(inspect)),
+    Route("GET", "/containers/{id}/logs", _with_engine_fallback(container_logs)),
+    Route("GET", "/containers/{id}/top", _with_engine_fallback(top)),
+    Route("POST", "/containers/{id}/stop", _with_engine_fallback(stop)),
+    Route("POST", "/containers/{id}/restart", _with_engine_fallback(stop)),
+    Route("POST", "/containers/{id}/kill", _with_engine_fallback(kill)),
 )

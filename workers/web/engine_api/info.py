@@ -1,4 +1,4 @@
-"""/info: this host, its engine, and its place in the cluster."""
+"""GET /info: details of the host, its Docker Engine and its cluster membership."""
 
 import platform
 from datetime import UTC, datetime
@@ -8,7 +8,7 @@ import psutil
 
 from swarmd import __version__, api
 from swarmd.api import nodes
-from swarmd.docker_json.swarm import swarm_to_json as shape
+from swarmd.docker_json.swarm import swarm_to_json
 from swarmd.docker_json.tables import JsonObject
 from workers.web.engine_api.swarm import get_tls_info
 from workers.web.http.messages import Response, json_response
@@ -18,15 +18,15 @@ _RELEASE: Final = "PRETTY_NAME"
 
 
 async def info(call: Call) -> Response:
-    facts = _own()
+    result = _host_info()
     if call.host.engine is not None:
-        theirs = await call.host.engine.fetch("GET", "/info")
-        facts |= theirs or {}
-    return json_response(facts | {"Swarm": await _swarm(call)})
+        engine_info = await call.host.engine.fetch("GET", "/info")
+        result |= engine_info or {}
+    return json_response(result | {"Swarm": await _swarm_info(call)})
 
 
-def _own() -> JsonObject:
-    """What clients look at, of a host without an engine."""
+def _host_info() -> JsonObject:
+    """Return the fields that clients expect even if the host has no Docker Engine."""
     system = platform.uname()
     return {
         "ID": "",
@@ -55,9 +55,9 @@ def _own() -> JsonObject:
     }
 
 
-async def _swarm(call: Call) -> JsonObject:
+async def _swarm_info(call: Call) -> JsonObject:
     report = call.host.report()
-    found: JsonObject = {
+    result: JsonObject = {
         "NodeID": str(report.get("node_id", "")),
         "NodeAddr": "",
         "LocalNodeState": "locked" if report.get("phase") == "locked" else "active",
@@ -66,20 +66,22 @@ async def _swarm(call: Call) -> JsonObject:
         "RemoteManagers": None,
     }
     if not call.host.is_manager() or report.get("phase") == "locked":
-        return found
+        return result
     cluster = await call.cluster()
-    there = await cluster.list("node")
-    own = next((one for one in there if one.id == found["NodeID"]), api.Node())
-    managers = [one for one in there if nodes.is_manager(one)]
-    whole = shape(await cluster.swarm(), await get_tls_info(cluster, call))
-    del whole["JoinTokens"]
-    return found | {
-        "NodeAddr": own.status.addr,
+    all_nodes = await cluster.list("node")
+    local_node = next((node for node in all_nodes if node.id == result["NodeID"]), api.Node())
+    managers = [node for node in all_nodes if nodes.is_manager(node)]
+    cluster_info = swarm_to_json(await cluster.swarm(), await get_tls_info(cluster, call))
+    del cluster_info["JoinTokens"]
+    return result | {
+        "NodeAddr": local_node.status.addr,
         "ControlAvailable": True,
-        "RemoteManagers": [{"NodeID": m.id, "Addr": m.manager_status.addr} for m in managers],
-        "Nodes": len(there),
+        "RemoteManagers": [
+            {"NodeID": node.id, "Addr": node.manager_status.addr} for node in managers
+        ],
+        "Nodes": len(all_nodes),
         "Managers": len(managers),
-        "Cluster": whole,
+        "Cluster": cluster_info,
     }
 
 

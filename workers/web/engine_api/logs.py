@@ -1,4 +1,4 @@
-"""Logs of services and tasks, in the frames that Docker's clients take apart."""
+"""Service and task logs in Docker's multiplexed stream format."""
 
 import re
 import struct
@@ -18,70 +18,70 @@ from workers.web.engine_api.timestamps import NANO, parse_nanoseconds
 from workers.web.http.messages import HttpError, Response
 from workers.web.http.routes import Call, Route
 
-_HEAD: Final = struct.Struct(">BxxxI")
-_SERVERS_ERROR: Final = 3
+_FRAME_HEADER: Final = struct.Struct(">BxxxI")
+_SYSTEM_ERROR_STREAM: Final = 3
 _MULTIPLEXED_SINCE: Final = 42
 _DELIVERY_SECONDS: Final = 2.0  # for lines written just before `until`
-_LINES: Final = re.compile(r"\d{1,18}", re.ASCII)
+_LINE_COUNT: Final = re.compile(r"\d{1,18}", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
-class _Form:
-    """How a line is to look."""
+class _Formatter:
+    """The output format of a log stream."""
 
     timestamps: bool
     details: bool
     framed: bool
 
-    def line(self, message: api.LogMessage) -> bytes:
-        stamp = f"{_nanoseconds(message.timestamp)} " if self.timestamps else ""
-        told = f"{_details(message)} " if self.details else ""
-        text = stamp.encode() + told.encode() + message.data
-        return _HEAD.pack(message.stream, len(text)) + text if self.framed else text
+    def format_line(self, message: api.LogMessage) -> bytes:
+        stamp = f"{_format_timestamp(message.timestamp)} " if self.timestamps else ""
+        details = f"{_format_details(message)} " if self.details else ""
+        text = stamp.encode() + details.encode() + message.data
+        return _FRAME_HEADER.pack(message.stream, len(text)) + text if self.framed else text
 
-    def failure(self, reason: str) -> bytes:
+    def format_error(self, reason: str) -> bytes:
         text = f"Error grabbing logs: {reason}\n".encode()
-        return _HEAD.pack(_SERVERS_ERROR, len(text)) + text if self.framed else text
+        return _FRAME_HEADER.pack(_SYSTEM_ERROR_STREAM, len(text)) + text if self.framed else text
 
 
-def _nanoseconds(stamp: Timestamp) -> str:
-    """With all nine digits, so that lines can be told apart, and sorted as text."""
+def _format_timestamp(stamp: Timestamp) -> str:
+    """Format a timestamp with all nine fractional digits, so that lines sort as text."""
     return f"{stamp.ToDatetime():%Y-%m-%dT%H:%M:%S}.{stamp.nanos:09d}Z"
 
 
-def _details(message: api.LogMessage) -> str:
-    context, mark = message.context, "com.docker.swarm"
-    told = {one.key: one.value for one in message.attrs} | {
-        f"{mark}.node.id": context.node_id,
-        f"{mark}.service.id": context.service_id,
-        f"{mark}.task.id": context.task_id,
+def _format_details(message: api.LogMessage) -> str:
+    context, prefix = message.context, "com.docker.swarm"
+    details = {attribute.key: attribute.value for attribute in message.attrs} | {
+        f"{prefix}.node.id": context.node_id,
+        f"{prefix}.service.id": context.service_id,
+        f"{prefix}.task.id": context.task_id,
     }
-    return ",".join(f"{quote_plus(key)}={quote_plus(told[key])}" for key in sorted(told))
+    return ",".join(f"{quote_plus(key)}={quote_plus(details[key])}" for key in sorted(details))
 
 
-def _options(query: Mapping[str, str]) -> api.LogSubscriptionOptions:
+def _parse_options(query: Mapping[str, str]) -> api.LogSubscriptionOptions:
     streams = {"stdout": api.LogStream.LOG_STREAM_STDOUT, "stderr": api.LogStream.LOG_STREAM_STDERR}
-    chosen = [value for name, value in streams.items() if queries.is_set(query, name)]
-    if not chosen:
+    selected = [value for name, value in streams.items() if queries.is_set(query, name)]
+    if not selected:
         raise HttpError(400, "must specify at least one of 'stdout' or 'stderr'")
     return api.LogSubscriptionOptions(
-        streams=chosen if len(chosen) < len(streams) else (),
+        streams=selected if len(selected) < len(streams) else (),
         follow=queries.is_set(query, "follow"),
-        tail=_tail(query.get("tail") or "all"),
-        since=_since(query.get("since") or "0"),
+        tail=_parse_tail(query.get("tail") or "all"),
+        since=_parse_since(query.get("since") or "0"),
     )
 
 
-def _tail(text: str) -> int:
-    """SwarmKit's form: 0 is all, and -n the last n - 1 lines."""
+def _parse_tail(text: str) -> int:
+    """Convert `tail` to SwarmKit's encoding: 0 for all lines, or -n-1 for the last n."""
     if text == "all":
         return 0
-    if not _LINES.fullmatch(text):
+    if not _LINE_COUNT.fullmatch(text):
         raise HttpError(500, f'strconv.ParseInt: parsing "{text}": invalid syntax')
     return -int(text) - 1
 
 
-def _since(text: str) -> Timestamp | None:
+def _parse_since(text: str) -> Timestamp | None:
     seconds, nanos = divmod(parse_nanoseconds(text, "since"), NANO)
     return Timestamp(seconds=seconds, nanos=nanos) if seconds or nanos else None
 
@@ -104,11 +104,11 @@ async def task_logs(call: Call) -> Response:
 
 async def stream_logs(call: Call, selector: api.LogSelector, *, tty: bool) -> Response:
     query = call.request.query
-    request = api.SubscribeLogsRequest(selector=selector, options=_options(query))
+    request = api.SubscribeLogsRequest(selector=selector, options=_parse_options(query))
     until = parse_nanoseconds(query.get("until", ""), "until")
     if 0 < until <= time.time_ns():
         request.options.follow = False
-    form = _Form(
+    formatter = _Formatter(
         timestamps=queries.is_set(query, "timestamps"),
         details=queries.is_set(query, "details"),
         framed=not tty,
@@ -116,14 +116,14 @@ async def stream_logs(call: Call, selector: api.LogSelector, *, tty: bool) -> Re
     kind = "multiplexed" if call.minor >= _MULTIPLEXED_SINCE and not tty else "raw"
     return Response(
         headers={"Content-Type": f"application/vnd.docker.{kind}-stream"},
-        body=_lines(await call.cluster(), request, form, until),
+        body=_stream_lines(await call.cluster(), request, formatter, until),
     )
 
 
-async def _lines(
-    cluster: Cluster, request: api.SubscribeLogsRequest, form: _Form, until: int
+async def _stream_lines(
+    cluster: Cluster, request: api.SubscribeLogsRequest, formatter: _Formatter, until: int
 ) -> AsyncIterator[bytes]:
-    """What comes, as it comes; an error in the midst is told where the lines are."""
+    """Yield log lines as they arrive. An error is reported as a final line in the stream."""
     timeout = None
     if until and request.options.follow:
         timeout = until / NANO - time.time() + _DELIVERY_SECONDS
@@ -131,7 +131,7 @@ async def _lines(
     try:
         async for reply in subscription:
             lines = [
-                form.line(message)
+                formatter.format_line(message)
                 for message in reply.messages
                 if not until or message.timestamp.ToNanoseconds() <= until
             ]
@@ -139,7 +139,7 @@ async def _lines(
                 yield b"".join(lines)
     except aio.AioRpcError as error:
         if timeout is None or error.code() is not StatusCode.DEADLINE_EXCEEDED:
-            yield form.failure(error.details() or str(error.code()))
+            yield formatter.format_error(error.details() or str(error.code()))
     finally:
         subscription.cancel()
 

@@ -1,4 +1,4 @@
-"""Names for services that were given none: an adjective and an animal (pure)."""
+"""Generate names for services that are created without one."""
 
 from random import Random
 from typing import Final
@@ -19,7 +19,7 @@ _ANIMALS: Final = (
 )
 
 
-def generate_name(random: Random) -> str:
-    """With a number, as a cluster may have many."""
-    words = random.choice(_ADJECTIVES), random.choice(_ANIMALS)
-    return f"{'_'.join(words)}{random.randrange(1000)}"
+def generate_name(rng: Random) -> str:
+    """Return a name such as "brave_otter42". The number makes collisions unlikely."""
+    parts = rng.choice(_ADJECTIVES), rng.choice(_ANIMALS)
+    return f"{'_'.join(parts)}{rng.randrange(1000)}"

@@ -1,4 +1,4 @@
-"""/networks: the cluster's, and beside them those of this host's own engine."""
+"""The /networks endpoints, which combine swarm networks with those of the local Docker Engine."""
 
 from typing import Any, Final
 
@@ -7,8 +7,7 @@ from grpc import StatusCode, aio
 from swarmd import api
 from swarmd.api import service_warnings, tasks
 from swarmd.api.networks import OVERLAY, is_encrypted, is_ingress, is_predefined, overlay_drivers
-from swarmd.docker_json.networks import network_to_json as shape
-from swarmd.docker_json.networks import read_network
+from swarmd.docker_json.networks import network_to_json, read_network
 from swarmd.docker_json.tables import lowercase_keys
 from swarmd.errors import NotFoundError
 from workers.web.cluster import Cluster
@@ -22,24 +21,34 @@ _FILTERS: Final = ("name", "id", "label", "driver", "scope", "type", "dangling")
 
 
 async def list_networks(call: Call) -> Response:
-    wanted = queries.parse_filters(call.request.query, _FILTERS)
-    queries.check_choices(wanted, "type", ("builtin", "custom"))
-    queries.check_choices(wanted, "scope", _SCOPES)
-    dangling = queries.boolean_filter(wanted, "dangling")
-    ours: list[Any] = []
-    if "swarm" in wanted.get("scope", ["swarm"]) and call.host.is_manager():
+    filters = queries.parse_filters(call.request.query, _FILTERS)
+    queries.check_choices(filters, "type", ("builtin", "custom"))
+    queries.check_choices(filters, "scope", _SCOPES)
+    dangling = queries.boolean_filter(filters, "dangling")
+    swarm_networks: list[Any] = []
+    if "swarm" in filters.get("scope", ["swarm"]) and call.host.is_manager():
         cluster = await call.cluster()
-        found = await cluster.list("network", labels=queries.parse_labels(wanted.get("label", ())))
+        networks = await cluster.list(
+            "network", labels=queries.parse_labels(filters.get("label", ()))
+        )
         if dangling is not None:
             used = await _used_ids(cluster)
-            found = [net for net in found if dangling != (net.id in used or is_ingress(net))]
-        ours = [shape(one, call.minor) for one in found if not is_predefined(one)]
-        ours = [one for one in ours if _fits(one, wanted)]
+            networks = [net for net in networks if dangling != (net.id in used or is_ingress(net))]
+        swarm_networks = [
+            network_to_json(network, call.minor)
+            for network in networks
+            if not is_predefined(network)
+        ]
+        swarm_networks = [network for network in swarm_networks if _matches(network, filters)]
     if call.host.engine is None:
-        return json_response(ours)
-    theirs = await call.host.engine.fetch("GET", f"/networks{call.request.query_suffix}")
-    own = [one for one in theirs or () if isinstance(one, dict) and one.get("Scope") != "swarm"]
-    return json_response([*ours, *own])
+        return json_response(swarm_networks)
+    engine_networks = await call.host.engine.fetch("GET", f"/networks{call.request.query_suffix}")
+    local_networks = [
+        network
+        for network in engine_networks or ()
+        if isinstance(network, dict) and network.get("Scope") != "swarm"
+    ]
+    return json_response([*swarm_networks, *local_networks])
 
 
 async def _used_ids(cluster: Cluster) -> set[str]:
@@ -49,31 +58,31 @@ async def _used_ids(cluster: Cluster) -> set[str]:
     return used | {link.network.id for task in active for link in task.networks}
 
 
-def _fits(one: dict[str, Any], wanted: queries.Filters) -> bool:
+def _matches(network: dict[str, Any], filters: queries.Filters) -> bool:
     tests = {
-        "name": lambda value: queries.search(value, one["Name"]),
-        "id": one["Id"].startswith,
-        "driver": lambda value: one["Driver"] == value,
+        "name": lambda value: queries.search(value, network["Name"]),
+        "id": network["Id"].startswith,
+        "driver": lambda value: network["Driver"] == value,
         "type": lambda value: value == "custom",
     }
-    return queries.matches(wanted, one["Labels"] or {}, tests)
+    return queries.matches(filters, network["Labels"] or {}, tests)
 
 
 async def inspect(call: Call) -> HandlerResult:
-    """The cluster's, and only then the engine's, unless another scope is asked for."""
-    scope, wanted = call.request.query.get("scope", ""), call.params["id"]
+    """Look up a network in the cluster and then in the engine, unless `scope` selects one."""
+    scope, reference = call.request.query.get("scope", ""), call.params["id"]
     verbose = queries.is_true(call.request.query, "verbose")
     if scope in ("", "swarm") and call.host.is_manager():
         cluster = await call.cluster()
-        if found := await _find(cluster, wanted):
-            details = {"Services": await _services(cluster, found.id)} if verbose else {}
-            return json_response(shape(found, call.minor, inspected=True) | details)
+        if network := await _find(cluster, reference):
+            details = {"Services": await _describe_services(cluster, network.id)} if verbose else {}
+            return json_response(network_to_json(network, call.minor, inspected=True) | details)
     if scope == "swarm" or call.host.engine is None:
-        raise NotFoundError("network", wanted)
+        raise NotFoundError("network", reference)
     return await call.host.engine.proxy(call.request)
 
 
-async def _services(cluster: Cluster, network_id: str) -> dict[str, Any]:
+async def _describe_services(cluster: Cluster, network_id: str) -> dict[str, Any]:
     """Describe the services that have running tasks on the network."""
     services: dict[str, Any] = {}
     for task in filter(tasks.is_running, await cluster.list("task")):
@@ -95,21 +104,23 @@ async def _services(cluster: Cluster, network_id: str) -> dict[str, Any]:
     return services
 
 
-async def _find(cluster: Cluster, wanted: str) -> api.Network | None:
+async def _find(cluster: Cluster, reference: str) -> api.Network | None:
     try:
-        found: api.Network = await cluster.find("network", wanted)
+        network: api.Network = await cluster.find("network", reference)
     except NotFoundError:
         return None
-    return None if is_predefined(found) else found
+    return None if is_predefined(network) else network
 
 
 async def create(call: Call) -> Response:
     body = await call.request.json()
-    given = lowercase_keys(body)
-    spans = given.get("driver") == OVERLAY or given.get("scope") == "swarm" or given.get("ingress")
-    if (not spans or given.get("configonly")) and call.host.engine is not None:
-        status, answer = await call.host.engine.request("POST", "/networks/create", body)
-        return json_response(answer, status)
+    values = lowercase_keys(body)
+    is_swarm_scoped = (
+        values.get("driver") == OVERLAY or values.get("scope") == "swarm" or values.get("ingress")
+    )
+    if (not is_swarm_scoped or values.get("configonly")) and call.host.engine is not None:
+        status, result = await call.host.engine.request("POST", "/networks/create", body)
+        return json_response(result, status)
     cluster = await call.cluster()
     spec = read_network(body, call.warnings)
     spec.driver_config.name = spec.driver_config.name or OVERLAY
@@ -143,8 +154,8 @@ def _drop_default_drivers(spec: api.NetworkSpec, warnings: list[str]) -> None:
 async def remove(call: Call) -> HandlerResult:
     if call.host.is_manager():
         cluster = await call.cluster()
-        if found := await _find(cluster, call.params["id"]):
-            await cluster.call("RemoveNetwork", api.RemoveNetworkRequest(network_id=found.id))
+        if network := await _find(cluster, call.params["id"]):
+            await cluster.call("RemoveNetwork", api.RemoveNetworkRequest(network_id=network.id))
             return Response(status=204)
     if call.host.engine is None:
         raise NotFoundError("network", call.params["id"])
@@ -152,30 +163,38 @@ async def remove(call: Call) -> HandlerResult:
 
 
 async def prune(call: Call) -> Response:
-    """Remove those that nothing is on, the engine's own too."""
-    wanted = queries.parse_filters(call.request.query, ("label", "label!", "until"))
-    cutoffs = [parse_nanoseconds(value, "until") for value in wanted.get("until", ())]
-    gone: list[str] = []
+    """Remove unused networks from both the cluster and the engine."""
+    filters = queries.parse_filters(call.request.query, ("label", "label!", "until"))
+    cutoffs = [parse_nanoseconds(value, "until") for value in filters.get("until", ())]
+    deleted: list[str] = []
     if call.host.is_manager():
         cluster = await call.cluster()
-        found = await cluster.list("network", labels=queries.parse_labels(wanted.get("label", ())))
-        ours = [network for network in found if _may_prune(network, wanted, cutoffs)]
-        gone += [one.spec.annotations.name for one in ours if await _is_removed(cluster, one)]
+        networks = await cluster.list(
+            "network", labels=queries.parse_labels(filters.get("label", ()))
+        )
+        candidates = [network for network in networks if _may_prune(network, filters, cutoffs)]
+        deleted += [
+            network.spec.annotations.name
+            for network in candidates
+            if await _try_remove(cluster, network)
+        ]
     if call.host.engine is not None:
-        answer = await call.host.engine.fetch("POST", f"/networks/prune{call.request.query_suffix}")
-        gone += (answer or {}).get("NetworksDeleted") or ()
-    return json_response({"NetworksDeleted": gone or None})
+        result = await call.host.engine.fetch("POST", f"/networks/prune{call.request.query_suffix}")
+        deleted += (result or {}).get("NetworksDeleted") or ()
+    return json_response({"NetworksDeleted": deleted or None})
 
 
-def _may_prune(network: api.Network, wanted: queries.Filters, cutoffs: list[int]) -> bool:
+def _may_prune(network: api.Network, filters: queries.Filters, cutoffs: list[int]) -> bool:
     if is_ingress(network) or is_predefined(network):
         return False
-    if "label!" in wanted and queries.has_labels(network.spec.annotations.labels, wanted["label!"]):
+    if "label!" in filters and queries.has_labels(
+        network.spec.annotations.labels, filters["label!"]
+    ):
         return False
     return all(network.meta.created_at.ToNanoseconds() <= cutoff for cutoff in cutoffs)
 
 
-async def _is_removed(cluster: Cluster, network: api.Network) -> bool:
+async def _try_remove(cluster: Cluster, network: api.Network) -> bool:
     try:
         await cluster.call("RemoveNetwork", api.RemoveNetworkRequest(network_id=network.id))
     except aio.AioRpcError as error:

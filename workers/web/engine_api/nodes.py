@@ -1,4 +1,4 @@
-"""/nodes: which there are, what is asked of one, and its removal."""
+"""The /nodes endpoints."""
 
 from typing import Any, Final
 
@@ -15,38 +15,43 @@ _FILTERS: Final = ("name", "id", "label", "node.label", "role", "membership")
 
 
 async def list_nodes(call: Call) -> Response:
-    wanted = queries.parse_filters(call.request.query, _FILTERS)
-    roles = [_value(ROLES, "role", one) for one in wanted.get("role", ())]
-    members = [_value(MEMBERSHIPS, "membership", one) for one in wanted.get("membership", ())]
-    found = await (await call.cluster()).list(
+    filters = queries.parse_filters(call.request.query, _FILTERS)
+    roles = [_parse_enum_filter(ROLES, "role", value) for value in filters.get("role", ())]
+    memberships = [
+        _parse_enum_filter(MEMBERSHIPS, "membership", value)
+        for value in filters.get("membership", ())
+    ]
+    nodes = await (await call.cluster()).list(
         "node",
-        name_prefixes=wanted.get("name"),
-        id_prefixes=wanted.get("id"),
-        labels=queries.parse_labels(wanted.get("label", ())),
-        node_labels=queries.parse_labels(wanted.get("node.label", ())),
+        name_prefixes=filters.get("name"),
+        id_prefixes=filters.get("id"),
+        labels=queries.parse_labels(filters.get("label", ())),
+        node_labels=queries.parse_labels(filters.get("node.label", ())),
         roles=roles,
-        memberships=members,
+        memberships=memberships,
     )
-    return json_response([_shape(one) for one in found])
+    return json_response([_node_to_json(node) for node in nodes])
 
 
-def _shape(node: api.Node) -> JsonObject:
-    """Without what only managers of ours read in a description."""
-    made = to_json(NODE, node)
-    engine = made["Description"].get("Engine", {})
+def _node_to_json(node: api.Node) -> JsonObject:
+    """Convert a node, omitting the pseudo-plugins that swarmd uses to advertise capabilities."""
+    result = to_json(NODE, node)
+    engine = result["Description"].get("Engine", {})
     if "Plugins" in engine:
-        engine["Plugins"] = [one for one in engine["Plugins"] if one["Type"] in _PLUGINS]
-    return made
+        engine["Plugins"] = [plugin for plugin in engine["Plugins"] if plugin["Type"] in _PLUGINS]
+    return result
 
 
-def _value(words: EnumNames, what: str, word: str) -> Any:
-    if word not in words:
-        raise HttpError(500, f"Invalid {what} filter: '{word}'")
-    return words.value(word)
+def _parse_enum_filter(names: EnumNames, filter_name: str, value: str) -> Any:
+    if value not in names:
+        raise HttpError(500, f"Invalid {filter_name} filter: '{value}'")
+    return names.value(value)
 
 
 async def inspect(call: Call) -> Response:
-    return json_response(_shape(await (await call.cluster()).find("node", call.params["id"])))
+    return json_response(
+        _node_to_json(await (await call.cluster()).find("node", call.params["id"]))
+    )
 
 
 async def update(call: Call) -> Response:
@@ -55,7 +60,7 @@ async def update(call: Call) -> Response:
     spec = read_node(body, call.warnings)
     cluster = await call.cluster()
     node = await cluster.find("node", call.params["id"])
-    spec.membership = node.spec.membership  # Docker's clients do not know it
+    spec.membership = node.spec.membership  # the Engine API has no such field
     await cluster.call(
         "UpdateNode",
         api.UpdateNodeRequest(node_id=node.id, node_version=api.Version(index=version), spec=spec),

@@ -1,6 +1,6 @@
-"""What is no swarm's: containers, images, builds … belong to this host's own Docker Engine.
+"""Proxy non-swarm endpoints, such as containers, images and builds, to the local Docker Engine.
 
-Where there is none, lists are empty, and the rest is refused with a sentence.
+If there is no engine, lists are empty and other requests fail.
 """
 
 from typing import Final
@@ -14,7 +14,7 @@ PATH_PREFIXES: Final = frozenset(
         *("networks", "plugins", "session", "system", "volumes"),
     }
 )
-"""The first words of its paths."""
+"""The first path segments of the proxied endpoints."""
 CONTAINER_FILTERS: Final = frozenset(
     {
         *(
@@ -31,7 +31,7 @@ CONTAINER_FILTERS: Final = frozenset(
         *("name", "network", "publish", "since", "status", "volume"),
     }
 )
-_EMPTY: Final = {
+_EMPTY_RESPONSES: Final = {
     "/containers/json": [],
     "/images/json": [],
     "/plugins": [],
@@ -43,21 +43,21 @@ _EMPTY: Final = {
         "BuildCache": [],
     },
 }
-_NAMED: Final = {"containers": "container", "images": "image"}
+_OBJECT_TYPES: Final = {"containers": "container", "images": "image"}
 
 
 async def forward(call: Call) -> HandlerResult:
-    """Have the engine answer it."""
+    """Proxy a request to the engine, or respond locally if there is none."""
     path = call.path
     if call.host.engine is not None:
         return await call.host.engine.proxy(call.request)
     if call.request.method in ("GET", "HEAD"):
-        if path in _EMPTY:
-            return json_response(_EMPTY[path])
-        place, _, name = path.strip("/").partition("/")
-        if place in _NAMED and name:
+        if path in _EMPTY_RESPONSES:
+            return json_response(_EMPTY_RESPONSES[path])
+        prefix, _, name = path.strip("/").partition("/")
+        if prefix in _OBJECT_TYPES and name:
             name = name.rpartition("/")[0] or name
-            raise HttpError(404, f"No such {_NAMED[place]}: {name}")
+            raise HttpError(404, f"No such {_OBJECT_TYPES[prefix]}: {name}")
     raise HttpError(
-        501, "this node has no Docker Engine: its tasks are host processes. Ask a node that has one"
+        501, "this node has no Docker Engine and only runs host processes: use a node that has one"
     )

@@ -1,4 +1,4 @@
-"""/secrets and /configs, which are alike but for what may be seen of them."""
+"""The /secrets and /configs endpoints, which share their handlers."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -14,7 +14,7 @@ from workers.web.http.routes import Call, Route
 
 @dataclass(frozen=True, slots=True)
 class PayloadHandlers:
-    """The calls for one kind."""
+    """The handlers for either secrets or configs."""
 
     kind: str
     table: Table
@@ -22,33 +22,33 @@ class PayloadHandlers:
     filters: Sequence[str]
 
     async def list_objects(self, call: Call) -> Response:
-        """Docker takes those that have the name or the id, where both are asked for."""
-        wanted = queries.parse_filters(call.request.query, self.filters)
+        """List objects. As in Docker, name and ID filters are combined with OR."""
+        filters = queries.parse_filters(call.request.query, self.filters)
         cluster = await call.cluster()
-        labels = queries.parse_labels(wanted.get("label", ()))
-        ways = [
-            {field: wanted[name]}
+        labels = queries.parse_labels(filters.get("label", ()))
+        selectors = [
+            {field: filters[name]}
             for name, field in (
                 ("name", "name_prefixes"),
                 ("names", "names"),
                 ("id", "id_prefixes"),
             )
-            if name in wanted
+            if name in filters
         ]
-        found = {
-            one.id: one
-            for way in ways or [{}]
-            for one in await cluster.list(self.kind, labels=labels, **way)
+        matches = {
+            payload.id: payload
+            for selector in selectors or [{}]
+            for payload in await cluster.list(self.kind, labels=labels, **selector)
         }
-        return json_response([to_json(self.table, one) for one in found.values()])
+        return json_response([to_json(self.table, payload) for payload in matches.values()])
 
     async def inspect(self, call: Call) -> Response:
-        found = await (await call.cluster()).find(self.kind, call.params["id"])
-        return json_response(to_json(self.table, found))
+        payload = await (await call.cluster()).find(self.kind, call.params["id"])
+        return json_response(to_json(self.table, payload))
 
     async def create(self, call: Call) -> Response:
         spec = self.read(await call.request.json(), call.warnings)
-        reply = await (await call.cluster()).call(*self._request("Create", spec=spec))
+        reply = await (await call.cluster()).call(*self._build_request("Create", spec=spec))
         return json_response({"ID": getattr(reply, self.kind).id}, 201)
 
     async def update(self, call: Call) -> Response:
@@ -56,18 +56,18 @@ class PayloadHandlers:
         version = api.Version(index=queries.parse_version(call.request.query, self.kind))
         spec = self.read(body, call.warnings)
         cluster = await call.cluster()
-        found = await cluster.find(self.kind, call.params["id"])
-        known = {f"{self.kind}_id": found.id, f"{self.kind}_version": version}
-        await cluster.call(*self._request("Update", spec=spec, **known))
+        payload = await cluster.find(self.kind, call.params["id"])
+        identity = {f"{self.kind}_id": payload.id, f"{self.kind}_version": version}
+        await cluster.call(*self._build_request("Update", spec=spec, **identity))
         return Response()
 
     async def remove(self, call: Call) -> Response:
         cluster = await call.cluster()
-        found = await cluster.find(self.kind, call.params["id"])
-        await cluster.call(*self._request("Remove", **{f"{self.kind}_id": found.id}))
+        payload = await cluster.find(self.kind, call.params["id"])
+        await cluster.call(*self._build_request("Remove", **{f"{self.kind}_id": payload.id}))
         return Response(status=204)
 
-    def _request(self, verb: str, **fields: Any) -> tuple[str, Any]:
+    def _build_request(self, verb: str, **fields: Any) -> tuple[str, Any]:
         method = verb + self.kind.capitalize()
         return method, getattr(api, f"{method}Request")(**fields)
 

@@ -1,4 +1,4 @@
-"""What a request's query says, by Docker's rules; each raises HttpError, in Docker's words."""
+"""Parse query parameters and filters as Docker does. Invalid input raises HttpError."""
 
 import json
 import re
@@ -8,28 +8,28 @@ from typing import Any, Final
 from workers.web.http.messages import HttpError
 
 Filters = Mapping[str, Sequence[str]]
-_NO: Final = frozenset({"", "0", "no", "false", "none"})
+_UNSET: Final = frozenset({"", "0", "no", "false", "none"})
 _TRUE: Final = frozenset({"1", "t", "T", "TRUE", "true", "True"})
 _FALSE: Final = frozenset({"0", "f", "F", "FALSE", "false", "False"})
-_LARGEST: Final = (1 << 64) - 1
+_MAX_UINT64: Final = (1 << 64) - 1
 
 
 class TrackedQuery(Mapping[str, str]):
     """Query parameters that record which of them a handler has read."""
 
     def __init__(self, values: Mapping[str, str]) -> None:
-        self._values = values
+        self._parse_values = values
         self.unread = {name for name, value in values.items() if value}
 
     def __getitem__(self, name: str) -> str:
         self.unread.discard(name)
-        return self._values[name]
+        return self._parse_values[name]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._values)
+        return iter(self._parse_values)
 
     def __len__(self) -> int:
-        return len(self._values)
+        return len(self._parse_values)
 
 
 def parse_integer(query: Mapping[str, str], name: str) -> int | None:
@@ -40,12 +40,12 @@ def parse_integer(query: Mapping[str, str], name: str) -> int | None:
 
 
 def is_set(query: Mapping[str, str], name: str) -> bool:
-    """A switch that takes almost every word for yes."""
-    return query.get(name, "").strip().lower() not in _NO
+    """Parse a lenient boolean: anything other than "", 0, no, false or none is true."""
+    return query.get(name, "").strip().lower() not in _UNSET
 
 
 def is_true(query: Mapping[str, str], name: str) -> bool:
-    """A switch that takes Go's words alone."""
+    """Parse a strict boolean, as Go's strconv.ParseBool does."""
     text = query.get(name, "")
     if text and text not in _TRUE | _FALSE:
         raise HttpError(
@@ -56,53 +56,53 @@ def is_true(query: Mapping[str, str], name: str) -> bool:
 
 
 def parse_version(query: Mapping[str, str], kind: str) -> int:
-    """The version of the object that the client knew."""
+    """Parse the object version that an update is based on."""
     text = query.get("version", "")
-    wrong = "" if text.isascii() and text.isdigit() else "invalid syntax"
-    if not wrong and int(text) > _LARGEST:
-        wrong = "value out of range"
-    if wrong:
+    error = "" if text.isascii() and text.isdigit() else "invalid syntax"
+    if not error and int(text) > _MAX_UINT64:
+        error = "value out of range"
+    if error:
         raise HttpError(
-            400, f"invalid {kind} version '{text}': strconv.ParseUint: parsing \"{text}\": {wrong}"
+            400, f"invalid {kind} version '{text}': strconv.ParseUint: parsing \"{text}\": {error}"
         )
     return int(text)
 
 
-def parse_filters(query: Mapping[str, str], known: Collection[str]) -> Filters:
-    """By name, what is wanted.
+def parse_filters(query: Mapping[str, str], supported: Collection[str]) -> Filters:
+    """Parse the `filters` parameter into a list of values for each filter name.
 
-    Clients write {"name": {"web": true}}, older ones {"name": ["web"]}.
+    Current clients send {"name": {"web": true}}, and older ones send {"name": ["web"]}.
     """
     text = query.get("filters", "")
     if not text.strip():
         return {}
     try:
-        given = json.loads(text)
+        data = json.loads(text)
     except (ValueError, RecursionError):
-        given = ()
-    if given is None:
+        data = ()
+    if data is None:
         return {}
-    if not isinstance(given, dict):
+    if not isinstance(data, dict):
         raise HttpError(400, "invalid filter")
-    found = {name: _values(value) for name, value in given.items()}
-    for name in found:
-        if name not in known:
+    filters = {name: _parse_values(value) for name, value in data.items()}
+    for name in filters:
+        if name not in supported:
             raise HttpError(400, f"invalid filter '{name}'")
-    return {name: values for name, values in found.items() if values}
+    return {name: values for name, values in filters.items() if values}
 
 
-def _values(given: Any) -> list[str]:
-    if isinstance(given, dict):
-        return list(given)  # a set of values: Docker does not read the booleans
-    if isinstance(given, list) and all(isinstance(one, str) for one in given):
-        return given
+def _parse_values(data: Any) -> list[str]:
+    if isinstance(data, dict):
+        return list(data)  # a set of values: Docker does not read the booleans
+    if isinstance(data, list) and all(isinstance(value, str) for value in data):
+        return data
     raise HttpError(400, "invalid filter")
 
 
-def parse_labels(wanted: Sequence[str]) -> dict[str, str]:
-    """What SwarmKit's filters take for `a=b` and `c`: an empty value stands for any."""
+def parse_labels(selectors: Sequence[str]) -> dict[str, str]:
+    """Convert `key` and `key=value` selectors to a SwarmKit filter, in which "" is any value."""
     required: dict[str, str] = {}
-    for name, _, value in (selector.partition("=") for selector in wanted):
+    for name, _, value in (selector.partition("=") for selector in selectors):
         if value and required.get(name, "") not in ("", value):
             raise HttpError(400, f"conflicting filters for label '{name}': all must match at once")
         required[name] = value or required.get(name, "")
@@ -116,11 +116,11 @@ def has_labels(actual: Mapping[str, str], selectors: Sequence[str]) -> bool:
 
 
 def matches(
-    wanted: Filters, object_labels: Mapping[str, str], tests: Mapping[str, Callable[[str], bool]]
+    filters: Filters, object_labels: Mapping[str, str], tests: Mapping[str, Callable[[str], bool]]
 ) -> bool:
     """Return whether all label selectors match, and at least one value of each other filter."""
-    return has_labels(object_labels, wanted.get("label", ())) and all(
-        any(map(test, wanted[name])) for name, test in tests.items() if name in wanted
+    return has_labels(object_labels, filters.get("label", ())) and all(
+        any(map(test, filters[name])) for name, test in tests.items() if name in filters
     )
 
 
@@ -132,15 +132,15 @@ def search(pattern: str, text: str) -> bool:
         raise HttpError(400, f"invalid filter pattern {pattern!r}: {error}") from error
 
 
-def check_choices(wanted: Filters, name: str, choices: Sequence[str]) -> None:
-    for value in wanted.get(name, ()):
+def check_choices(filters: Filters, name: str, choices: Sequence[str]) -> None:
+    for value in filters.get(name, ()):
         if value not in choices:
             raise HttpError(400, f"invalid filter '{name}={value}': use {', '.join(choices)}")
 
 
-def boolean_filter(wanted: Filters, name: str) -> bool | None:
+def boolean_filter(filters: Filters, name: str) -> bool | None:
     """Return the value of a boolean filter, or None if it is absent."""
-    values = {is_true({name: value}, name) for value in wanted.get(name, ())}
+    values = {is_true({name: value}, name) for value in filters.get(name, ())}
     if len(values) > 1:
         raise HttpError(400, f"invalid filter '{name}': cannot be both true and false")
     return values.pop() if values else None

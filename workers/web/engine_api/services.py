@@ -1,4 +1,4 @@
-"""/services: lists, changes, and counts of running tasks."""
+"""The /services endpoints."""
 
 from random import SystemRandom
 from typing import Any, Final
@@ -17,45 +17,45 @@ from workers.web.http.routes import Call, Route
 _FILTERS: Final = ("name", "id", "label", "mode", "runtime")
 _AUTHORIZATION: Final = "x-registry-auth"
 _MODES: Final = ("replicated", "global", "replicated-job", "global-job")
-_SOURCES: Final = ("spec", "previous-spec")
+_AUTH_SOURCES: Final = ("spec", "previous-spec")
 
 
 async def list_services(call: Call) -> Response:
     query = call.request.query
-    wanted, counted = queries.parse_filters(query, _FILTERS), queries.is_true(query, "status")
-    queries.check_choices(wanted, "mode", _MODES)
+    filters, with_status = queries.parse_filters(query, _FILTERS), queries.is_true(query, "status")
+    queries.check_choices(filters, "mode", _MODES)
     cluster = await call.cluster()
-    found = await cluster.list(
+    services = await cluster.list(
         "service",
-        name_prefixes=wanted.get("name"),
-        id_prefixes=wanted.get("id"),
-        labels=queries.parse_labels(wanted.get("label", ())),
-        runtimes=wanted.get("runtime", ["container"]),
+        name_prefixes=filters.get("name"),
+        id_prefixes=filters.get("id"),
+        labels=queries.parse_labels(filters.get("label", ())),
+        runtimes=filters.get("runtime", ["container"]),
     )
-    if modes := wanted.get("mode"):
-        found = [one for one in found if _mode(one) in modes]
-    shapes = [to_json(SERVICE, one) for one in found]
-    if counted and found:
-        await _count(cluster, shapes)
-    return json_response(shapes)
+    if modes := filters.get("mode"):
+        services = [service for service in services if _mode(service) in modes]
+    results = [to_json(SERVICE, service) for service in services]
+    if with_status and services:
+        await _add_task_counts(cluster, results)
+    return json_response(results)
 
 
 def _mode(service: api.Service) -> str:
     return (service.spec.WhichOneof("mode") or "replicated").replace("_", "-")
 
 
-async def _count(cluster: Cluster, shapes: list[JsonObject]) -> None:
-    asked = api.ListServiceStatusesRequest(services=[one["ID"] for one in shapes])
-    reply = await cluster.call("ListServiceStatuses", asked)
-    counts = {one.service_id: to_json(STATUS, one) for one in reply.statuses}
-    for one in shapes:
-        one["ServiceStatus"] = counts.get(one["ID"])
+async def _add_task_counts(cluster: Cluster, results: list[JsonObject]) -> None:
+    request = api.ListServiceStatusesRequest(services=[service["ID"] for service in results])
+    reply = await cluster.call("ListServiceStatuses", request)
+    counts = {status.service_id: to_json(STATUS, status) for status in reply.statuses}
+    for service in results:
+        service["ServiceStatus"] = counts.get(service["ID"])
 
 
 async def inspect(call: Call) -> Response:
-    whole = queries.is_true(call.request.query, "insertDefaults")
+    insert_defaults = queries.is_true(call.request.query, "insertDefaults")
     service = await (await call.cluster()).find("service", call.params["id"])
-    if whole:
+    if insert_defaults:
         service.spec.CopyFrom(defaults.interpolate(service.spec))
     return json_response(to_json(SERVICE, service))
 
@@ -64,13 +64,13 @@ async def create(call: Call) -> Response:
     body = await call.request.json()
     cluster = await call.cluster()
     spec = read_service(body, call.warnings)
-    call.warnings.extend([*await _settle(cluster, spec), *service_warnings.of_spec(spec)])
+    call.warnings.extend([*await _resolve_networks(cluster, spec), *service_warnings.of_spec(spec)])
     spec.annotations.name = spec.annotations.name or generate_name(SystemRandom())
-    if given := call.request.headers.get(_AUTHORIZATION, ""):
-        spec.task.container.pull_options.registry_auth = given
+    if credentials := call.request.headers.get(_AUTHORIZATION, ""):
+        spec.task.container.pull_options.registry_auth = credentials
     reply = await cluster.call("CreateService", api.CreateServiceRequest(spec=spec))
-    made = {"ID": reply.service.id} | ({"Warnings": call.warnings} if call.warnings else {})
-    return json_response(made, 201)
+    result = {"ID": reply.service.id} | ({"Warnings": call.warnings} if call.warnings else {})
+    return json_response(result, 201)
 
 
 async def update(call: Call) -> Response:
@@ -81,15 +81,15 @@ async def update(call: Call) -> Response:
     )
     if (rollback := query.get("rollback") or "none") not in ("none", "previous"):
         raise HttpError(400, f"invalid rollback '{rollback}': use previous or none")
-    if source not in _SOURCES:
+    if source not in _AUTH_SOURCES:
         raise HttpError(400, f"invalid registryAuthFrom '{source}'")
     cluster = await call.cluster()
     spec = read_service(body, call.warnings)
-    call.warnings.extend([*await _settle(cluster, spec), *service_warnings.of_spec(spec)])
+    call.warnings.extend([*await _resolve_networks(cluster, spec), *service_warnings.of_spec(spec)])
     service = await cluster.find("service", call.params["id"])
-    _keep_credentials(spec, service, call.request.headers.get(_AUTHORIZATION, ""), source)
+    _set_credentials(spec, service, call.request.headers.get(_AUTHORIZATION, ""), source)
     if 0 < service.spec_version.index < version:
-        # Its spec is as the client knows it: what changed since is how far its last update is.
+        # The client has the current spec. Only the update status has changed since it read it.
         version = max(version, service.meta.version.index)
     request = api.UpdateServiceRequest(
         service_id=service.id, service_version=api.Version(index=version), spec=spec
@@ -107,31 +107,30 @@ async def remove(call: Call) -> Response:
     return Response()
 
 
-async def _settle(cluster: Cluster, spec: api.ServiceSpec) -> list[str]:
-    """Put ids in place of the networks' names, and what is there in place of what is not.
-
-    What has changed in its meaning, in sentences.
-    """
+async def _resolve_networks(cluster: Cluster, spec: api.ServiceSpec) -> list[str]:
+    """Replace network names with IDs, adapt the spec to the cluster, and return any warnings."""
     if not spec.task.networks and spec.networks:
         spec.task.networks.extend(spec.networks)
     spec.ClearField("networks")
-    named = {}
-    for one in spec.task.networks:
-        found = await cluster.find("network", one.target)
-        one.target = found.id
-        named[found.id] = found
-    if not (named or spec.endpoint.ports):
+    networks = {}
+    for attachment in spec.task.networks:
+        network = await cluster.find("network", attachment.target)
+        attachment.target = network.id
+        networks[network.id] = network
+    if not (networks or spec.endpoint.ports):
         return []
-    carried = routing_mesh.is_available(spec, await cluster.list("node"))
-    return adapt(spec, named, has_overlay=carried)
+    has_overlay = routing_mesh.is_available(spec, await cluster.list("node"))
+    return adapt(spec, networks, has_overlay=has_overlay)
 
 
-def _keep_credentials(spec: api.ServiceSpec, service: api.Service, given: str, source: str) -> None:
-    """Who updates without credentials for the registry leaves those that the service had."""
-    before: Any = service.spec if source == "spec" else service.previous_spec
-    kept = before.task.container.pull_options.registry_auth
-    if given or kept:
-        spec.task.container.pull_options.registry_auth = given or kept
+def _set_credentials(
+    spec: api.ServiceSpec, service: api.Service, credentials: str, source: str
+) -> None:
+    """Set the registry credentials, keeping the stored ones if the request has none."""
+    old_spec: Any = service.spec if source == "spec" else service.previous_spec
+    stored = old_spec.task.container.pull_options.registry_auth
+    if credentials or stored:
+        spec.task.container.pull_options.registry_auth = credentials or stored
 
 
 ROUTES: Final = (

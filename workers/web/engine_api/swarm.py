@@ -1,7 +1,4 @@
-"""/swarm: the cluster as a whole, its tokens and its unlock key.
-
-A node of ours is always in one: so it cannot begin or join another in this way.
-"""
+"""The /swarm endpoints: cluster settings, join tokens and the unlock key."""
 
 from typing import Any, Final
 
@@ -11,8 +8,7 @@ from swarmd import api
 from swarmd.api.protos.autolock_pb2 import UnlockRequest
 from swarmd.api.protos.autolock_pb2_grpc import AutolockStub
 from swarmd.api.protos.ca_pb2_grpc import CAStub
-from swarmd.docker_json.swarm import read_swarm
-from swarmd.docker_json.swarm import swarm_to_json as shape
+from swarmd.docker_json.swarm import read_swarm, swarm_to_json
 from swarmd.docker_json.tables import lowercase_keys
 from swarmd.security import unlock_key as keys
 from workers.web.cluster import Cluster
@@ -20,38 +16,38 @@ from workers.web.engine_api import queries
 from workers.web.http.messages import HttpError, Response, json_response
 from workers.web.http.routes import Call, Route
 
-_CALL_SECONDS: Final = 30.0
+_RPC_TIMEOUT: Final = 30.0
 _RAFT_DEFAULTS: Final = {
     "snapshot_interval": 10000,
     "log_entries_for_slow_followers": 500,
     "election_tick": 10,
     "heartbeat_tick": 1,
 }
-_MEMBER: Final = (
+_ALREADY_IN_SWARM: Final = (
     'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join'
     " another one."
 )
-_MANAGES: Final = (
+_MANAGER_CANNOT_LEAVE: Final = (
     "You are attempting to leave the swarm on a node that is participating as a manager. Removing"
     " the last manager erases all current state of the swarm. Use `--force` to ignore this message."
     " "
 )
-_LEAVING: Final = (
-    "this node leaves its cluster by a command of its own, which also ends its tasks:"
-    " `swarmd leave` on this host"
+_LEAVE_UNSUPPORTED: Final = (
+    "cannot leave the cluster through the Engine API:"
+    " run `swarmd leave` on this host, which also stops its tasks"
 )
 
 
 async def inspect(call: Call) -> Response:
     cluster = await call.cluster()
-    return json_response(shape(await cluster.swarm(), await get_tls_info(cluster, call)))
+    return json_response(swarm_to_json(await cluster.swarm(), await get_tls_info(cluster, call)))
 
 
 async def get_tls_info(cluster: Cluster, call: Call) -> api.NodeTLSInfo:
-    """The root certificate as this node describes the one that it trusts."""
+    """Return the root CA details from this node's description."""
     node = await cluster.get("node", str(call.host.report().get("node_id", "")))
-    found: api.NodeTLSInfo = node.description.tls_info if node else api.NodeTLSInfo()
-    return found
+    tls_info: api.NodeTLSInfo = node.description.tls_info if node else api.NodeTLSInfo()
+    return tls_info
 
 
 async def update(call: Call) -> Response:
@@ -64,10 +60,10 @@ async def update(call: Call) -> Response:
     )
     spec = read_swarm(body, call.warnings)
     cluster = await call.cluster()
-    found = await cluster.swarm()
-    _keep(found.spec, spec)
+    current = await cluster.swarm()
+    _merge_settings(current.spec, spec)
     request = api.UpdateClusterRequest(
-        cluster_id=found.id,
+        cluster_id=current.id,
         cluster_version=api.Version(index=version),
         spec=spec,
         rotation=rotation,
@@ -76,7 +72,7 @@ async def update(call: Call) -> Response:
     return Response()
 
 
-def _keep(old: api.ClusterSpec, new: api.ClusterSpec) -> None:
+def _merge_settings(old: api.ClusterSpec, new: api.ClusterSpec) -> None:
     """Keep the settings that the client omitted, and reject changes that would have no effect."""
     new.acceptance_policy.CopyFrom(old.acceptance_policy)
     if not new.task_defaults.HasField("log_driver"):
@@ -91,19 +87,19 @@ def _keep(old: api.ClusterSpec, new: api.ClusterSpec) -> None:
 
 
 async def unlock_key(call: Call) -> Response:
-    """Empty where the managers do not lock themselves."""
+    """Return the unlock key, which is empty if autolock is disabled."""
     ca: Any = CAStub(await call.host.channel())
-    reply = await ca.GetUnlockKey(api.GetUnlockKeyRequest(), timeout=_CALL_SECONDS)
+    reply = await ca.GetUnlockKey(api.GetUnlockKeyRequest(), timeout=_RPC_TIMEOUT)
     return json_response({"UnlockKey": keys.encode(reply.unlock_key) if reply.unlock_key else ""})
 
 
 async def unlock(call: Call) -> Response:
-    given = lowercase_keys(await call.request.json()).get("unlockkey", "")
+    key = lowercase_keys(await call.request.json()).get("unlockkey", "")
     if call.host.report().get("phase") != "locked":
         raise HttpError(409, "swarm is not locked")
     lock: Any = AutolockStub(await call.host.channel())
     try:
-        await lock.Unlock(UnlockRequest(unlock_key=str(given)), timeout=_CALL_SECONDS)
+        await lock.Unlock(UnlockRequest(unlock_key=str(key)), timeout=_RPC_TIMEOUT)
     except aio.AioRpcError as error:
         if error.code() is StatusCode.UNAVAILABLE:
             raise
@@ -112,15 +108,15 @@ async def unlock(call: Call) -> Response:
 
 
 async def init_or_join(call: Call) -> Response:
-    """To begin a swarm, or to join one."""
+    """Reject the request, because a swarmd node is always part of a cluster."""
     await call.request.json()
-    raise HttpError(503, _MEMBER)
+    raise HttpError(503, _ALREADY_IN_SWARM)
 
 
 async def leave(call: Call) -> Response:
     if call.host.is_manager() and not queries.is_set(call.request.query, "force"):
-        raise HttpError(503, _MANAGES)
-    raise HttpError(501, _LEAVING)
+        raise HttpError(503, _MANAGER_CANNOT_LEAVE)
+    raise HttpError(501, _LEAVE_UNSUPPORTED)
 
 
 ROUTES: Final = (

@@ -1,4 +1,4 @@
-"""Everything that is served of the cluster; each file has its own part of the list."""
+"""The combined routes of all endpoints that need a manager."""
 
 from typing import Final
 

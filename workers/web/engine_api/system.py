@@ -1,4 +1,4 @@
-"""What a client asks first, before it knows whom it talks to: /_ping and /version."""
+"""GET /_ping and GET /version, which clients use to negotiate the API version."""
 
 import os
 import platform
@@ -21,9 +21,9 @@ async def ping(_: Call) -> Response:
 
 
 async def version(_: Call) -> Response:
-    newest, oldest = (".".join(map(str, one)) for one in (MAX_VERSION, MIN_VERSION))
+    newest, oldest = (".".join(map(str, parts)) for parts in (MAX_VERSION, MIN_VERSION))
     system = os.uname()
-    facts = {
+    info = {
         "Version": __version__,
         "ApiVersion": newest,
         "MinAPIVersion": oldest,
@@ -34,12 +34,12 @@ async def version(_: Call) -> Response:
         "KernelVersion": system.release,
         "BuildTime": "",
     }
-    details = {name: text for name, text in facts.items() if name != "Version"}
+    details = {name: text for name, text in info.items() if name != "Version"}
     details["Experimental"] = "false"
     component = {"Name": "Engine", "Version": __version__, "Details": details}
     python = {"Name": "python", "Version": platform.python_version(), "Details": {}}
     return json_response(
-        {"Platform": {"Name": "swarmd"}, "Components": [component, python], **facts}
+        {"Platform": {"Name": "swarmd"}, "Components": [component, python], **info}
     )
 
 

@@ -1,4 +1,4 @@
-"""/volumes: the cluster's, and beside them those of this host's own engine."""
+"""The /volumes endpoints, which combine cluster volumes with those of the local Docker Engine."""
 
 from typing import Any, Final
 
@@ -10,27 +10,30 @@ from workers.web.engine_api import queries
 from workers.web.http.messages import HandlerResult, HttpError, Response, json_response
 from workers.web.http.routes import Call, Route
 
-_SINCE: Final = 42
+_CLUSTER_VOLUMES_SINCE: Final = 42
 
 
 async def list_volumes(call: Call) -> Response:
-    wanted = queries.parse_filters(call.request.query, ("name", "driver", "label", "dangling"))
-    dangling = queries.boolean_filter(wanted, "dangling")
-    found: dict[str, Any] = {"Volumes": [], "Warnings": None}
+    filters = queries.parse_filters(call.request.query, ("name", "driver", "label", "dangling"))
+    dangling = queries.boolean_filter(filters, "dangling")
+    result: dict[str, Any] = {"Volumes": [], "Warnings": None}
     if call.host.engine is not None:
-        answer = await call.host.engine.fetch("GET", f"/volumes{call.request.query_suffix}")
-        found |= answer or {}
-    if call.minor >= _SINCE and call.host.is_manager():
-        ours = await (await call.cluster()).list("volume")
-        ours = [volume for volume in ours if _matches(volume, wanted, dangling)]
-        found["Volumes"] = [*(to_json(VOLUME, one) for one in ours), *(found["Volumes"] or ())]
-    return json_response(found)
+        engine_result = await call.host.engine.fetch("GET", f"/volumes{call.request.query_suffix}")
+        result |= engine_result or {}
+    if call.minor >= _CLUSTER_VOLUMES_SINCE and call.host.is_manager():
+        volumes = await (await call.cluster()).list("volume")
+        volumes = [volume for volume in volumes if _matches(volume, filters, dangling)]
+        result["Volumes"] = [
+            *(to_json(VOLUME, volume) for volume in volumes),
+            *(result["Volumes"] or ()),
+        ]
+    return json_response(result)
 
 
-def _matches(volume: api.Volume, wanted: queries.Filters, dangling: bool | None) -> bool:
+def _matches(volume: api.Volume, filters: queries.Filters, dangling: bool | None) -> bool:
     spec = volume.spec
     return queries.matches(
-        wanted,
+        filters,
         spec.annotations.labels,
         {
             "name": lambda value: queries.search(value, spec.annotations.name),
@@ -41,7 +44,7 @@ def _matches(volume: api.Volume, wanted: queries.Filters, dangling: bool | None)
 
 
 async def _find(call: Call) -> Any:
-    """The cluster's volume of that name, or None."""
+    """Return the cluster volume that the request refers to, or None."""
     if call.host.is_manager():
         try:
             return await (await call.cluster()).find("volume", call.params["name"])
@@ -51,8 +54,8 @@ async def _find(call: Call) -> Any:
 
 
 async def inspect(call: Call) -> HandlerResult:
-    if found := await _find(call):
-        return json_response(to_json(VOLUME, found))
+    if volume := await _find(call):
+        return json_response(to_json(VOLUME, volume))
     if call.host.engine is None:
         raise HttpError(404, f"get {call.params['name']}: no such volume")
     return await call.host.engine.proxy(call.request)
@@ -62,32 +65,32 @@ async def create(call: Call) -> Response:
     body = await call.request.json()
     if lowercase_keys(body).get("clustervolumespec") is None:
         if call.host.engine is None:
-            raise HttpError(501, "this node has no Docker Engine that could make a volume")
-        status, answer = await call.host.engine.request("POST", "/volumes/create", body)
-        return json_response(answer, status)
+            raise HttpError(501, "cannot create a local volume: this node has no Docker Engine")
+        status, engine_result = await call.host.engine.request("POST", "/volumes/create", body)
+        return json_response(engine_result, status)
     spec = read_volume(body, call.warnings)
     reply = await (await call.cluster()).call("CreateVolume", api.CreateVolumeRequest(spec=spec))
     return json_response(to_json(VOLUME, reply.volume), 201)
 
 
 async def update(call: Call) -> Response:
-    """All that may change is whether tasks can have it."""
+    """Update a cluster volume. Only its availability can be changed."""
     body, version = await call.request.json(), queries.parse_version(call.request.query, "volume")
     cluster = await call.cluster()
-    found = await cluster.find("volume", call.params["name"])
-    update_volume(found.spec, body, call.warnings)
-    known = api.Version(index=version)
+    volume = await cluster.find("volume", call.params["name"])
+    update_volume(volume.spec, body, call.warnings)
+    base_version = api.Version(index=version)
     await cluster.call(
         "UpdateVolume",
-        api.UpdateVolumeRequest(volume_id=found.id, volume_version=known, spec=found.spec),
+        api.UpdateVolumeRequest(volume_id=volume.id, volume_version=base_version, spec=volume.spec),
     )
     return Response()
 
 
 async def remove(call: Call) -> HandlerResult:
     force = queries.is_set(call.request.query, "force")
-    if found := await _find(call):
-        request = api.RemoveVolumeRequest(volume_id=found.id, force=force)
+    if volume := await _find(call):
+        request = api.RemoveVolumeRequest(volume_id=volume.id, force=force)
         await (await call.cluster()).call("RemoveVolume", request)
         return Response(status=204)
     if call.host.engine is None:

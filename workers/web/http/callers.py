@@ -1,4 +1,4 @@
-"""Who is at the other end of a connection, in a word for the log and the journal."""
+"""Identify the client of a connection, for logging and resource limits."""
 
 import asyncio
 import pwd
@@ -7,12 +7,12 @@ import struct
 from dataclasses import dataclass
 from typing import Final
 
-_PEER: Final = struct.Struct("3i")  # of SO_PEERCRED: process, user and group
+_PEER_CREDENTIALS: Final = struct.Struct("3i")  # SO_PEERCRED: PID, UID and GID
 
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """`name` is for logs. `client` selects the budget, and is empty if the peer is anonymous."""
+    """A peer. `name` is for logs; `client` selects the budget and is empty if anonymous."""
 
     name: str = "unknown"
     client: str = ""
@@ -24,16 +24,18 @@ def identify_caller(transport: asyncio.BaseTransport) -> Caller:
         subject = {name: text for part in certificate["subject"] for name, text in part}
         serial = certificate["serialNumber"]
         return Caller(f"certificate {subject.get('commonName', serial)}", serial)
-    plain = transport.get_extra_info("socket")
-    if plain is None or plain.family != socket.AF_UNIX:
+    raw_socket = transport.get_extra_info("socket")
+    if raw_socket is None or raw_socket.family != socket.AF_UNIX:
         return Caller()
-    pid, uid, _ = _PEER.unpack(plain.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))
+    pid, uid, _ = _PEER_CREDENTIALS.unpack(
+        raw_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER_CREDENTIALS.size)
+    )
     # Budgets are per process, because most Docker clients run as root.
     return Caller(f"user {user_name(uid)}", f"process {pid}")
 
 
 def user_name(uid: int) -> str:
-    """Its name, or the number where this host has no such user any more."""
+    """Return the name of a user, or the numeric ID if the user does not exist."""
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:

@@ -1,4 +1,4 @@
-"""One client's connection: HTTP/1.1 by h11 between its bytes and an application."""
+"""HTTP/1.1 handling for a single client connection."""
 
 import asyncio
 import contextlib
@@ -27,22 +27,24 @@ from workers.web.http.messages import (
 
 log = logs.get_logger(__name__)
 CHUNK: Final = 1 << 16
-MAX_HEAD_BYTES: Final = 1 << 20  # a filter with hundreds of ids, a registry's token
+MAX_HEAD_BYTES: Final = 1 << 20  # allows for filters with hundreds of IDs, and registry tokens
 _FIRST_READ_BYTES: Final = 4096
-_REST_SECONDS: Final = 5.0
+_DISCARD_SECONDS: Final = 5.0
 _HEAD_SECONDS: Final = 10.0
 _BODY_SECONDS: Final = 60.0
 _WRITE_SECONDS: Final = 60.0
 _MAX_FIELDS: Final = 100  # headers, and query parameters
 _ORIGIN: Final = re.compile(r"^https?://([^/?]*)/?", re.IGNORECASE)
 _NO_CONTENT: Final = 204
-_Event = (
-    h11.Event | type[h11.NEED_DATA] | type[h11.PAUSED]
-)  # the first never leaves this file's loop
+_Event = h11.Event | type[h11.NEED_DATA] | type[h11.PAUSED]
 
 
 class Connection:
-    """`idle` is called with whether it waits for a request; nobody is cut off while it does not."""
+    """A client connection.
+
+    It calls `set_idle` to report whether it is waiting for a request. The idle timeout only applies
+    while it is.
+    """
 
     def __init__(
         self,
@@ -50,7 +52,7 @@ class Connection:
         writer: asyncio.StreamWriter,
         app: App,
         caller: Caller,
-        idle: Callable[[bool], None],
+        set_idle: Callable[[bool], None],
         *,
         account: Account,
     ) -> None:
@@ -59,12 +61,12 @@ class Connection:
         self._writer = writer
         self._app = app
         self._caller = caller
-        self._idle = idle
+        self._set_idle = set_idle
         self._is_head = False
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=MAX_HEAD_BYTES)
 
     async def serve(self) -> None:
-        """Answer one request after the other until either side wants no more."""
+        """Serve requests until either side closes the connection."""
         if self._caller.client:
             with contextlib.suppress(OverBudgetError):  # reported in response to its request
                 self._account.authenticate(self._caller.client, busy=False)
@@ -74,31 +76,33 @@ class Connection:
                     self._account.end_request()
                     self._http.start_next_cycle()
             except (HttpError, OverBudgetError) as error:
-                refusal = error_response(error.status, str(error))
+                response = error_response(error.status, str(error))
             else:
                 return
-            await self._refuse(refusal)
+            await self._send_final_error(response)
 
     async def _serve_one(self) -> bool:
         """Serve one request, and return whether another may follow."""
-        self._idle(True)
+        self._set_idle(True)
         head = await self._read_head()
-        self._idle(False)
+        self._set_idle(False)
         if not isinstance(head, h11.Request):
             return False
         self._is_head = head.method == b"HEAD"
         if self._caller.client:
             self._account.authenticate(self._caller.client)
         with self._account.call():
-            answer = await self._app(self._request(head))
-        if isinstance(answer, Hijack):
-            await answer.handler(_Wire(self._reader, self._writer, self._http.trailing_data[0]))
+            result = await self._app(self._build_request(head))
+        if isinstance(result, Hijack):
+            await result.handler(
+                _HijackedStream(self._reader, self._writer, self._http.trailing_data[0])
+            )
             return False
         # Only reads are refused at this point: a change has already been made.
-        if head.method in (b"GET", b"HEAD") and isinstance(answer.body, bytes):
-            self._account.charge_response(len(answer.body))
-        await self._respond(answer, headless=self._is_head)
-        return await self._read_rest()
+        if head.method in (b"GET", b"HEAD") and isinstance(result.body, bytes):
+            self._account.charge_response(len(result.body))
+        await self._respond(result, omit_body=self._is_head)
+        return await self._discard_body()
 
     async def _read_head(self) -> _Event:
         self._is_head = False
@@ -115,7 +119,7 @@ class Connection:
             reason = f"not an HTTP request: {error!s:.200}"
             raise HttpError(error.error_status_hint, reason) from error
 
-    def _request(self, head: h11.Request) -> Request:
+    def _build_request(self, head: h11.Request) -> Request:
         if len(head.headers) > _MAX_FIELDS:
             raise HttpError(431, f"too many request headers: the limit is {_MAX_FIELDS}")
         headers: dict[str, str] = {}
@@ -137,12 +141,12 @@ class Connection:
             raw_query=query,
             query=dict(reversed(parse_qsl(query, keep_blank_values=True))),
             headers=headers,
-            body=self._body(),
+            body=self._read_body(),
             caller=self._caller.name,
             authenticate=self._account.authenticate,
         )
 
-    async def _body(self) -> AsyncIterator[bytes]:
+    async def _read_body(self) -> AsyncIterator[bytes]:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + _BODY_SECONDS
         while True:
@@ -155,7 +159,7 @@ class Connection:
                 reason = f"request body incomplete after {_BODY_SECONDS:g} s"
                 raise HttpError(408, reason) from error
             except h11.RemoteProtocolError as error:
-                reason = f"the request's body is not sound HTTP: {error!s:.200}"
+                reason = f"malformed request body: {error!s:.200}"
                 raise HttpError(error.error_status_hint, reason) from error
             if not isinstance(event, h11.Data):
                 return
@@ -170,59 +174,59 @@ class Connection:
             self._http.receive_data(data)
         return event
 
-    async def _respond(self, response: Response, *, headless: bool) -> None:
+    async def _respond(self, response: Response, *, omit_body: bool) -> None:
         headers, body = list(response.headers.items()), response.body
         if isinstance(body, bytes):
             if response.status != _NO_CONTENT:
                 headers.append(("Content-Length", str(len(body))))
             async with time_limit(_WRITE_SECONDS):
                 await self._send(h11.Response(status_code=response.status, headers=headers))
-            for start in range(0, 0 if headless else len(body), CHUNK):
+            for start in range(0, 0 if omit_body else len(body), CHUNK):
                 async with time_limit(_WRITE_SECONDS):
                     await self._send(h11.Data(data=body[start : start + CHUNK]))
         else:
-            await self._read_rest()
+            await self._discard_body()
             await self._send(h11.Response(status_code=response.status, headers=headers))
-            if not headless:
+            if not omit_body:
                 await self._stream(body)
         await self._send(h11.EndOfMessage())
 
-    async def _stream(self, parts: AsyncIterator[bytes]) -> None:
-        """Send each part as it comes; a client that leaves ends their source at once."""
-        sending = asyncio.create_task(self._send_parts(parts))
-        leaving = asyncio.create_task(self._wait_left())
+    async def _stream(self, chunks: AsyncIterator[bytes]) -> None:
+        """Send each chunk as it is produced, and close the source if the client disconnects."""
+        sender = asyncio.create_task(self._send_chunks(chunks))
+        disconnect = asyncio.create_task(self._wait_disconnect())
         try:
-            await asyncio.wait([sending, leaving], return_when=asyncio.FIRST_COMPLETED)
-            if not sending.done():
+            await asyncio.wait([sender, disconnect], return_when=asyncio.FIRST_COMPLETED)
+            if not sender.done():
                 raise ClientDisconnectedError
-            sending.result()
+            sender.result()
         finally:
-            for task in (sending, leaving):
+            for task in (sender, disconnect):
                 task.cancel()
-            await asyncio.gather(sending, leaving, return_exceptions=True)
+            await asyncio.gather(sender, disconnect, return_exceptions=True)
 
-    async def _send_parts(self, parts: AsyncIterator[bytes]) -> None:
+    async def _send_chunks(self, chunks: AsyncIterator[bytes]) -> None:
         try:
-            async for part in parts:
-                await self._send(h11.Data(data=part))
+            async for chunk in chunks:
+                await self._send(h11.Data(data=chunk))
         finally:
-            if isinstance(parts, AsyncGenerator):
-                await parts.aclose()
+            if isinstance(chunks, AsyncGenerator):
+                await chunks.aclose()
 
-    async def _wait_left(self) -> None:
+    async def _wait_disconnect(self) -> None:
         """Return when the client disconnects, or pipelines more than CHUNK bytes."""
-        ahead = len(self._http.trailing_data[0])
-        while ahead < CHUNK and (data := await self._reader.read(CHUNK - ahead)):
+        buffered = len(self._http.trailing_data[0])
+        while buffered < CHUNK and (data := await self._reader.read(CHUNK - buffered)):
             self._http.receive_data(data)
-            ahead += len(data)
+            buffered += len(data)
 
-    async def _read_rest(self) -> bool:
-        """Let go of a body that nobody wanted; whether it ended, so that a request can follow.
+    async def _discard_body(self) -> bool:
+        """Discard the unread request body, and return whether the connection can be reused.
 
-        Without that, the client could not write on, and would never read the answer.
+        Otherwise the client could block while sending the body and never read the response.
         """
         try:
-            async with time_limit(_REST_SECONDS):
+            async with time_limit(_DISCARD_SECONDS):
                 while self._http.their_state is h11.SEND_BODY:
                     await self._next_event()
         except (TimeoutError, h11.RemoteProtocolError):
@@ -232,16 +236,16 @@ class Connection:
             h11.SEND_RESPONSE,
         }
 
-    async def _refuse(self, response: Response) -> None:
+    async def _send_final_error(self, response: Response) -> None:
         """Send a final error response if that is still possible, and free the request."""
         if self._http.our_state in {h11.IDLE, h11.SEND_RESPONSE}:
             headers = {**response.headers, "Connection": "close"}
-            await self._respond(replace(response, headers=headers), headless=self._is_head)
+            await self._respond(replace(response, headers=headers), omit_body=self._is_head)
         self._http = h11.Connection(h11.SERVER)
         self._account.end_request()
-        _Wire(self._reader, self._writer, b"").write_eof()
+        _HijackedStream(self._reader, self._writer, b"").write_eof()
         # Closing with unread input would reset the connection and could discard the response.
-        async with time_limit(_REST_SECONDS):
+        async with time_limit(_DISCARD_SECONDS):
             while await self._reader.read(CHUNK):
                 pass
 
@@ -251,8 +255,8 @@ class Connection:
             await self._writer.drain()
 
 
-class _Wire:
-    """The connection as plain bytes; `received` are those that were read with the head."""
+class _HijackedStream:
+    """A raw connection. `received` is data that was read along with the request headers."""
 
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, received: bytes
@@ -270,5 +274,5 @@ class _Wire:
         await self._writer.drain()
 
     def write_eof(self) -> None:
-        with contextlib.suppress(OSError, NotImplementedError):  # it is closed; TLS has no such end
+        with contextlib.suppress(OSError, NotImplementedError):  # already closed, or using TLS
             self._writer.write_eof()

@@ -1,16 +1,16 @@
-"""A request and its response, as handlers see them; nothing here knows of sockets."""
+"""The request and response types that handlers use."""
 
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
-MAX_JSON_BYTES: Final = 4 << 20  # a manager takes no larger message either
+MAX_JSON_BYTES: Final = 4 << 20  # the same as the manager's message size limit
 _JSON: Final = "application/json"
 
 
 class HttpError(Exception):
-    """The request is refused with this status; the text is a sentence for who sent it."""
+    """An error that is returned to the client with an HTTP status and a message."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -18,14 +18,15 @@ class HttpError(Exception):
 
 
 class ClientDisconnectedError(Exception):
-    """The client closed its connection, or broke off in the middle of a request."""
+    """The client disconnected before the request or the response was complete."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    """`path` is still percent-encoded; of a key that stands twice in the query, the first counts.
+    """An HTTP request.
 
-    `body` comes as the client sends it, and can be read once: whole by `read` and `json`.
+    `path` is still percent-encoded. If a query parameter is repeated, its first value is used.
+    `body` is a stream that can be consumed only once, either directly or through `read` or `json`.
     """
 
     method: str
@@ -34,34 +35,34 @@ class Request:
     query: Mapping[str, str] = field(default_factory=dict)
     headers: Mapping[str, str] = field(default_factory=dict)  # names in lower case
     body: AsyncIterator[bytes]
-    caller: str = ""  # who is at the other end, for the journal
+    caller: str = ""  # the client's identity, for logging
     authenticate: Callable[[str], None] = lambda _: None
     """Give the connection the budgets of this authenticated client. Raises OverBudgetError."""
 
     @property
     def query_suffix(self) -> str:
-        """The query as it came, to be put behind another path."""
+        """The raw query string with its leading "?", or "" if there is none."""
         return f"?{self.raw_query}" if self.raw_query else ""
 
     async def read(self, max_bytes: int = MAX_JSON_BYTES) -> bytes:
-        """The whole body; raises HttpError 413 as soon as it is longer than `most` bytes."""
+        """Read the entire body. Raises HttpError 413 as soon as it exceeds `max_bytes`."""
         data = bytearray()
-        async for part in self.body:
-            data += part
+        async for chunk in self.body:
+            data += chunk
             if len(data) > max_bytes:
-                raise HttpError(413, f"the request's body is longer than {max_bytes} bytes")
+                raise HttpError(413, f"request body exceeds {max_bytes} bytes")
         return bytes(data)
 
     async def json(self) -> Any:
-        """The body, by Docker's rules: an empty one is an empty object."""
-        kind = self.headers.get("content-type", "")
+        """Parse the body as a JSON object. As in Docker, an empty body is an empty object."""
+        content_type = self.headers.get("content-type", "")
         if (encoding := self.headers.get("content-encoding", "identity")) != "identity":
             raise HttpError(415, f"unsupported Content-Encoding {encoding}: send plain JSON")
         data = await self.read()
         if not data.strip():
             return {}
-        if kind.partition(";")[0].strip().lower() not in {"", _JSON}:
-            reason = f"unsupported Content-Type header ({kind}): must be '{_JSON}'"
+        if content_type.partition(";")[0].strip().lower() not in {"", _JSON}:
+            reason = f"unsupported Content-Type header ({content_type}): must be '{_JSON}'"
             raise HttpError(400, reason)
         try:
             body = json.loads(data)
@@ -74,7 +75,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Response:
-    """Without a body that is bytes, it is streamed: each part is sent as soon as it comes."""
+    """An HTTP response. If the body is an iterator, each chunk is sent immediately."""
 
     status: int = 200
     headers: Mapping[str, str] = field(default_factory=dict)
@@ -82,21 +83,21 @@ class Response:
 
 
 class RawStream(Protocol):
-    """A client's connection as plain bytes, from the end of the request's head on."""
+    """The raw bytes of a client connection, starting after the request headers."""
 
     async def read(self) -> bytes:
-        """What comes next; empty once the client has closed its writing side."""
+        """Return the next bytes, or b"" once the client has closed its writing side."""
 
     async def write(self, data: bytes) -> None:
-        """Send this, and wait while the client is behind."""
+        """Send data, waiting if the client is slow to read."""
 
     def write_eof(self) -> None:
-        """Close our writing side; the client may go on writing."""
+        """Close the writing side. The client can still send data."""
 
 
 @dataclass(frozen=True, slots=True)
 class Hijack:
-    """In place of a response: `talk` has the connection for itself, until it returns."""
+    """A result that gives `handler` exclusive use of the connection until it returns."""
 
     handler: Callable[[RawStream], Awaitable[None]]
 
@@ -106,7 +107,7 @@ App = Callable[[Request], Awaitable[HandlerResult]]
 
 
 def json_response(value: Any, status: int = 200) -> Response:
-    """The value as Docker writes it: dense, and with a newline at its end."""
+    """Return a response with compact JSON and a trailing newline, as Docker does."""
     text = json.dumps(value, ensure_ascii=False, separators=(",", ":"))
     return Response(
         status=status, headers={"Content-Type": _JSON}, body=text.encode(errors="replace") + b"\n"
@@ -114,5 +115,5 @@ def json_response(value: Any, status: int = 200) -> Response:
 
 
 def error_response(status: int, message: str) -> Response:
-    """An error in the shape that every Docker client reads."""
+    """Return an error response in Docker's format."""
     return json_response({"message": message}, status)

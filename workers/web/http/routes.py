@@ -1,4 +1,4 @@
-"""Which handler answers which method and path (pure)."""
+"""Route requests to handlers by method and path."""
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -18,7 +18,7 @@ MAX_VERSION: Final[Version] = (1, 51)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Call:
-    """What a handler gets: the request, what its path names, and the version that was asked for."""
+    """The argument of a handler: the request, its path parameters and its API version."""
 
     request: Request
     host: Host
@@ -30,12 +30,12 @@ class Call:
 
     @property
     def minor(self) -> int:
-        """Of the API's version 1.…, in which the client speaks."""
+        """The minor number of the requested API version."""
         return self.version[1]
 
     async def cluster(self) -> "Cluster":
-        """Through this node's manager; raises UnavailableError."""
-        from workers.web.cluster import Cluster  # noqa: PLC0415  a ping is answered before grpc is there
+        """Return a client for the local manager. Raises UnavailableError."""
+        from workers.web.cluster import Cluster  # noqa: PLC0415  gRPC is loaded lazily
 
         return Cluster(await self.host.channel())
 
@@ -45,7 +45,7 @@ Handler = Callable[[Call], Awaitable[HandlerResult]]
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """`path` is one without a version, such as /services/{id}/update."""
+    """An endpoint. `path` has no version prefix, for example /services/{id}/update."""
 
     method: str
     path: str
@@ -53,28 +53,34 @@ class Route:
 
 
 class Router:
-    """All routes of a listener. Where two fit, the one with more fixed words answers."""
+    """A set of routes. Literal path segments take precedence over parameters."""
 
     def __init__(self, routes: Iterable[Route]) -> None:
         self._routes: dict[tuple[str, int], list[tuple[tuple[str, ...], Handler]]] = {}
         for route in routes:
-            words = _words(route.path)
-            here = self._routes.setdefault((route.method, len(words)), [])
-            here.append((words, route.handler))
-            here.sort(key=lambda one: [word.startswith("{") for word in one[0]])
+            segments = _split_path(route.path)
+            candidates = self._routes.setdefault((route.method, len(segments)), [])
+            candidates.append((segments, route.handler))
+            candidates.sort(
+                key=lambda candidate: [segment.startswith("{") for segment in candidate[0]]
+            )
 
     def find(self, method: str, path: str) -> tuple[Handler, dict[str, str]] | None:
-        """The handler and what the path names, decoded; a HEAD is answered like a GET."""
-        words = _words(path)
+        """Return the handler and the decoded path parameters. HEAD uses the GET handler."""
+        segments = _split_path(path)
         for pattern, handler in self._routes.get(
-            ("GET" if method == "HEAD" else method, len(words)), ()
+            ("GET" if method == "HEAD" else method, len(segments)), ()
         ):
-            pairs = list(zip(pattern, words, strict=True))
-            if all(fixed == word or fixed.startswith("{") for fixed, word in pairs):
-                named = {fixed[1:-1]: unquote(word) for fixed, word in pairs if fixed[0] == "{"}
-                return handler, named
+            pairs = list(zip(pattern, segments, strict=True))
+            if all(expected == segment or expected.startswith("{") for expected, segment in pairs):
+                params = {
+                    expected[1:-1]: unquote(segment)
+                    for expected, segment in pairs
+                    if expected[0] == "{"
+                }
+                return handler, params
         return None
 
 
-def _words(path: str) -> tuple[str, ...]:
+def _split_path(path: str) -> tuple[str, ...]:
     return tuple(path.strip("/").split("/"))

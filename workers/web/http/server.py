@@ -1,4 +1,4 @@
-"""The clients of the listeners that the parent holds: let in, counted, and cut off when idle."""
+"""Accept connections on the listening sockets, and close those that become idle."""
 
 import asyncio
 import contextlib
@@ -29,25 +29,26 @@ class _Listener:
 
 
 class Server:
-    """Serves until `close`; `idle_seconds` is how long a client may ask nothing."""
+    """An HTTP server that disconnects clients after `idle_seconds` without a request."""
 
     def __init__(self, clock: Clock, idle_seconds: float) -> None:
         self._clock = clock
         self._idle_seconds = idle_seconds
         self._listeners: list[socket.socket] = []
-        self._clients: dict[asyncio.Task[None], float | None] = {}  # idle since; None: at work
+        self._clients: dict[asyncio.Task[None], float | None] = {}  # idle since, or None if busy
         self._empty_since = clock.monotonic()
 
     def listen(self, listener: socket.socket, app: App, tls: ssl.SSLContext | None = None) -> None:
-        """Let clients in from now on."""
+        """Start accepting connections on a socket."""
         listener.setblocking(False)
         self._listeners.append(listener)
         self._watch(_Listener(listener, app, tls, ListenerBudgets()))
 
     async def wait_idle(self) -> None:
-        """Cut off who is idle for too long; returns when for as long there was nobody.
+        """Close idle connections, and return once there have been none for `idle_seconds`.
 
-        Nobody is let in any more then: who comes now waits in the listener, for the next worker.
+        The server then stops accepting. New clients wait in the listen backlog for the next web
+        process.
         """
         while True:
             now = self._clock.monotonic()
@@ -60,7 +61,7 @@ class Server:
         self._stop_listening()
 
     async def close(self) -> None:
-        """Cut off everybody."""
+        """Stop accepting, and close all connections."""
         self._stop_listening()
         clients = list(self._clients)
         for task in clients:
@@ -72,10 +73,10 @@ class Server:
             asyncio.get_running_loop().remove_reader(self._listeners.pop())
 
     def _accept(self, listener: _Listener) -> None:
-        """Accept without awaiting, so that no client is accepted while the worker exits."""
+        """Accept without awaiting, so that no client is accepted while the process exits."""
         for _ in range(_ACCEPT_BATCH):
             try:
-                plain, address = listener.socket.accept()
+                raw_socket, address = listener.socket.accept()
             except (BlockingIOError, ConnectionAbortedError):
                 return
             except OSError as error:  # out of descriptors: pause to avoid a busy loop
@@ -85,57 +86,60 @@ class Server:
                 loop.call_later(_RETRY_SECONDS, self._watch, listener)
                 return
             host = address[0] if isinstance(address, tuple) else ""
-            task = asyncio.create_task(self._serve(plain, host, listener), name="client")
+            task = asyncio.create_task(self._serve(raw_socket, host, listener), name="client")
             self._clients[task] = self._clock.monotonic()
-            task.add_done_callback(self._forget)
+            task.add_done_callback(self._remove_client)
 
     def _watch(self, listener: _Listener) -> None:
         if listener.socket in self._listeners:
             asyncio.get_running_loop().add_reader(listener.socket, self._accept, listener)
 
-    def _forget(self, task: asyncio.Task[None]) -> None:
+    def _remove_client(self, task: asyncio.Task[None]) -> None:
         del self._clients[task]
         self._empty_since = self._clock.monotonic()
         if not task.cancelled() and (error := task.exception()):
-            log.error("a client's connection failed", exc_info=error)
+            log.error("client connection failed", exc_info=error)
 
-    async def _serve(self, plain: socket.socket, host: str, listener: _Listener) -> None:
+    async def _serve(self, raw_socket: socket.socket, host: str, listener: _Listener) -> None:
         task = asyncio.current_task()
         assert task is not None
 
-        def idle(waits: bool) -> None:
-            self._clients[task] = self._clock.monotonic() if waits else None
+        def set_idle(is_idle: bool) -> None:
+            self._clients[task] = self._clock.monotonic() if is_idle else None
 
         with contextlib.closing(Account(listener.budgets, host, task.cancel)) as account:
             try:
-                reader, writer = await _open_streams(plain, listener.tls)
+                reader, writer = await _open_streams(raw_socket, listener.tls)
             except OSError as error:  # includes a missing or untrusted client certificate
-                log.info("refused a client", extra=logs.fields(reason=error))
+                log.info("rejected client connection", extra=logs.fields(reason=error))
                 return
             try:
                 caller = identify_caller(writer.transport)
                 await Connection(
-                    reader, writer, listener.app, caller, idle, account=account
+                    reader, writer, listener.app, caller, set_idle, account=account
                 ).serve()
                 account.end_request()
-                idle(True)
+                set_idle(True)
                 writer.close()
                 with contextlib.suppress(OSError):
                     await writer.wait_closed()
             finally:
                 # close() alone keeps the socket open for as long as the client does not read.
-                if plain.fileno() >= 0:
+                if raw_socket.fileno() >= 0:
                     writer.transport.abort()
 
 
 async def _open_streams(
-    plain: socket.socket, tls: ssl.SSLContext | None
+    raw_socket: socket.socket, tls: ssl.SSLContext | None
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     loop = asyncio.get_running_loop()
     reader = asyncio.StreamReader(limit=CHUNK // 4)
     protocol = _BoundedProtocol(reader)
     transport, _ = await loop.connect_accepted_socket(
-        lambda: protocol, plain, ssl=tls, ssl_handshake_timeout=_HANDSHAKE_SECONDS if tls else None
+        lambda: protocol,
+        raw_socket,
+        ssl=tls,
+        ssl_handshake_timeout=_HANDSHAKE_SECONDS if tls else None,
     )
     return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
 
