@@ -1,34 +1,14 @@
-"""The figures that swarmd holds: `python -m bench` measures those of one node, as a table or JSON.
+"""Benchmarks for swarmd.
 
-    node.py        one node: start, a killed worker, memory, creates, 1,000 tasks, stop
-    figures.py     a figure, and how they are shown
-    daemon.py      the real daemon that is measured, in a directory of its own
-    join.py        python -m bench.join: one node and many joining, the remote port, a secret
-    engine_api.py  python -m bench.engine_api: Docker's Engine API, ours beside Docker Engine's own
-    port.py        what the remote port costs, against plain grpcio; measured by join.py
-    fleet/         python -m bench.fleet: many tasks on many simulated nodes
-    growth.py      python -m bench.growth: more nodes, more tasks; plot.py draws it
-    beside.py      python -m bench.beside: the same fleet drives Docker Engine's manager, in turn
-    supervisord.py  python -m bench.supervisord: host processes, compared with plain supervisord
-    page.py        python -m bench.page: the live page in a browser, with a large cluster
-    mesh.py        python -m bench.mesh: a published port beside plain TCP and HAProxy
-    soak.py        python -m bench.soak: a cluster lives for a while; does anything grow?
-    store.py       python -m bench.store: transactions a second, on each backend
-    backup.py      python -m bench.backup: backup and restore of 100,000 objects
-    failover.py    python -m bench.failover: a quorum that loses its leader; its writes
-    failing.py     how that is measured, of any managers
-    writer.py      the client that does not get on meanwhile
-    managers.py    swarmd's managers, real ones, on this host
-    docker_managers.py  Docker Engine's, beside them
-    large.py       a quorum with a large store; measured by failover.py
-    simulation.py  python -m bench.simulation: simulated seconds and events a second
-    scheduler.py   python -m bench.scheduler: placing up to a million tasks
+`python -m bench` measures a single node. Run any other benchmark with `python -m bench.NAME`:
+backup, beside (compared with Docker Swarm), engine_api, failover, fleet, growth, join, mesh, page
+(the dashboard), scheduler, simulation, soak, store or supervisord.
 
-Nothing here asserts: a loaded machine is no failure. docs/reference/benchmarks.md keeps what was measured, and
-on what machine.
+Benchmarks report results but never fail because of them, since timings depend on the machine's
+load. The manual's benchmark page lists the current results and the hardware used.
 """
 
 import os
 
-# What is measured starts as an installed program does: with byte code that was kept.
+# Measure start-up with cached bytecode, as in a real installation.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)

@@ -1,4 +1,4 @@
-"""python -m bench [--json] [--runs N]: the figures of one node."""
+"""Single-node benchmarks: python -m bench [--json] [--runs N]."""
 
 import click
 
@@ -8,9 +8,9 @@ from bench.node import measure
 
 @click.command()
 @click.option("--json", "as_json", is_flag=True, help="Print JSON instead of a table.")
-@click.option("--runs", default=5, show_default=True, help="Runs whose median is taken.")
+@click.option("--runs", default=5, show_default=True, help="Runs to take the median of.")
 def main(as_json: bool, runs: int) -> None:
-    """Measure one node of swarmd on this machine."""
+    """Benchmark a single swarmd node on this machine."""
     show(measure(runs), as_json=as_json)
 
 

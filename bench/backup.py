@@ -1,8 +1,7 @@
 """Backup and restore of a large cluster: python -m bench.backup [--objects 100000] [--json].
 
-A real manager has that many objects: a tenth of them are running tasks, on nodes that it waits for,
-the others configs of 400 bytes. While `swarmctl backup` runs, another client asks for the cluster
-again and again: what it waits at most is what a backup costs the others.
+A tenth of the objects are running tasks, and the rest are 400-byte configs. While `swarmctl backup`
+runs, a second client polls the manager to measure how much the backup delays other calls.
 """
 
 import asyncio
@@ -33,24 +32,24 @@ from swarmd.security import data_key
 from swarmd.store import SqliteBackend, Store, WriteTx
 
 _CONFIG_BYTES = 400
-_random = random.Random(1)
-_PERIOD_SECONDS = 3600.0  # of heartbeats: nobody is taken for lost meanwhile
+_rng = random.Random(1)
+_HEARTBEAT_SECONDS = 3600.0  # long enough that no node is marked down during the run
 
 
-def fill(one: Daemon, count: int, tasks: int) -> None:
-    """Give a daemon that does not run so many objects; those that are no tasks are configs."""
-    asyncio.run(_filled(one, count, tasks))
+def fill(node: Daemon, count: int, tasks: int) -> None:
+    """Add `count` objects to a stopped node's store: `tasks` tasks, and configs for the rest."""
+    asyncio.run(_populate(node, count, tasks))
 
 
-async def _filled(one: Daemon, count: int, running: int) -> None:
-    keys = data_key.ensure_data_keys(one.state_dir.node_key)
-    backend = SqliteBackend(one.state_dir.store, keys.make_cipher(one.state_dir.node_key))
+async def _populate(node: Daemon, count: int, running: int) -> None:
+    keys = data_key.ensure_data_keys(node.state_dir.node_key)
+    backend = SqliteBackend(node.state_dir.store, keys.make_cipher(node.state_dir.node_key))
     async with Store(backend, SystemClock()) as store:
         await store.update(_slow_heartbeats)
-        tasks = [_running(number) for number in range(running)]
+        tasks = [_running_task(number) for number in range(running)]
         configs = [_config(number) for number in range(count - len(tasks))]
-        owners = sorted({task.service_id for task in tasks})
-        services = [_service(number, owner) for number, owner in enumerate(owners)]
+        service_ids = sorted({task.service_id for task in tasks})
+        services = [_service(number, service_id) for number, service_id in enumerate(service_ids)]
         nodes = [_node(node_id) for node_id in sorted({task.node_id for task in tasks})]
         await store.batch([lambda tx, new=new: tx.nodes.create(new) for new in nodes])
         await store.batch([lambda tx, new=new: tx.services.create(new) for new in services])
@@ -59,13 +58,13 @@ async def _filled(one: Daemon, count: int, running: int) -> None:
 
 
 def _slow_heartbeats(tx: WriteTx) -> None:
-    (found,) = tx.clusters.find()
-    cluster = tx.clusters.copy(found.id)
-    cluster.spec.dispatcher.heartbeat_period.CopyFrom(times.duration(_PERIOD_SECONDS))
+    (stored,) = tx.clusters.find()
+    cluster = tx.clusters.copy(stored.id)
+    cluster.spec.dispatcher.heartbeat_period.CopyFrom(times.duration(_HEARTBEAT_SECONDS))
     tx.clusters.update(cluster)
 
 
-def _running(number: int) -> api.Task:
+def _running_task(number: int) -> api.Task:
     task = new_task(number)
     task.status.state = api.TaskState.RUNNING
     return task
@@ -73,9 +72,9 @@ def _running(number: int) -> api.Task:
 
 def _config(number: int) -> api.Config:
     annotations = api.Annotations(name=f"config-{number}")
-    data = _random.randbytes(_CONFIG_BYTES // 2).hex().encode()
+    data = _rng.randbytes(_CONFIG_BYTES // 2).hex().encode()
     spec = api.ConfigSpec(annotations=annotations, data=data)
-    return api.Config(id=new_id(_random), spec=spec)
+    return api.Config(id=new_id(_rng), spec=spec)
 
 
 def _service(number: int, service_id: str) -> api.Service:
@@ -96,72 +95,74 @@ def _node(node_id: str) -> api.Node:
 
 
 class _Client(threading.Thread):
-    """Asks again and again, and notes how long each answer took."""
+    """A client that polls the manager and records the latency of each call."""
 
     def __init__(self, path: Path) -> None:
         super().__init__(daemon=True)
-        self.waits: list[float] = []
+        self.latencies: list[float] = []
         self._path = path
-        self._enough = threading.Event()
+        self._stopped = threading.Event()
 
     def run(self) -> None:
-        with socket.socket(socket.AF_UNIX) as plain:
-            plain.connect(str(self._path))
-            credentials = grpc.ssl_channel_credentials(fetch_server_certificate(plain))
+        with socket.socket(socket.AF_UNIX) as raw_socket:
+            raw_socket.connect(str(self._path))
+            credentials = grpc.ssl_channel_credentials(fetch_server_certificate(raw_socket))
         with grpc.secure_channel(f"unix:{self._path}", credentials, OPTIONS) as channel:
             stub = ControlStub(channel)  # type: ignore[no-untyped-call]
-            while not self._enough.is_set():
-                begun = time.monotonic()
+            while not self._stopped.is_set():
+                start = time.monotonic()
                 stub.ListClusters(api.ListClustersRequest(), timeout=60)
-                self.waits.append(time.monotonic() - begun)
+                self.latencies.append(time.monotonic() - start)
                 time.sleep(0.005)
 
     def stop(self) -> list[float]:
-        self._enough.set()
+        self._stopped.set()
         self.join()
-        return self.waits
+        return self.latencies
 
 
-def _timed(command: Sequence[str]) -> float:
-    begun = time.monotonic()
+def _time_command(command: Sequence[str]) -> float:
+    start = time.monotonic()
     subprocess.run([sys.executable, "-m", *command], check=True, stdout=subprocess.DEVNULL)
-    return time.monotonic() - begun
+    return time.monotonic() - start
 
 
-def _waits(path: Path, during: Callable[[], float]) -> tuple[float, list[float]]:
+def _sample_latencies(path: Path, during: Callable[[], float]) -> tuple[float, list[float]]:
     client = _Client(path)
     client.start()
     time.sleep(1)
-    del client.waits[:]
+    del client.latencies[:]
     return during(), client.stop()
 
 
 def measure(count: int) -> Iterator[Figure]:
-    """A run; nothing is left of it."""
-    with daemon() as one, tempfile.TemporaryDirectory(prefix="swb") as directory:
-        one.start()
-        one.stop()
-        fill(one, count, count // 10)
-        yield Figure(f"start with {count} objects", one.start(), "s")
+    """Run the benchmark on a temporary node."""
+    with daemon() as node, tempfile.TemporaryDirectory(prefix="swb") as directory:
+        node.start()
+        node.stop()
+        fill(node, count, count // 10)
+        yield Figure(f"start with {count} objects", node.start(), "s")
         file, secret = Path(directory) / "backup", Path(directory) / "secret"
         secret.write_text("correct horse battery staple\n")
-        under = ["--passphrase-file", str(secret)]
-        backup = ["swarmd.ctl", "--socket", str(one.socket), "backup", *under, str(file)]
-        _, idle = _waits(one.socket, lambda: time.sleep(3) or 0.0)
-        seconds, waits = _waits(one.socket, lambda: _timed(backup))
+        passphrase = ["--passphrase-file", str(secret)]
+        backup = ["swarmd.ctl", "--socket", str(node.socket), "backup", *passphrase, str(file)]
+        _, idle = _sample_latencies(node.socket, lambda: time.sleep(3) or 0.0)
+        seconds, latencies = _sample_latencies(node.socket, lambda: _time_command(backup))
         yield Figure("backup", seconds, "s")
-        yield Figure("its size", file.stat().st_size / (1 << 20), "MiB")
-        yield Figure("a call meanwhile, p50", statistics.median(waits) * 1000, "ms")
-        yield Figure("a call meanwhile, worst", max(waits) * 1000, "ms")
-        yield Figure("a call without a backup, worst", max(idle) * 1000, "ms")
-        one.stop()
-        state = ["--state-dir", str(one.state_dir.root)]
-        yield Figure("store check", _timed(["swarmd", "store", "check", *state]), "s")
+        yield Figure("backup size", file.stat().st_size / (1 << 20), "MiB")
+        yield Figure("call latency during backup, p50", statistics.median(latencies) * 1000, "ms")
+        yield Figure("call latency during backup, worst", max(latencies) * 1000, "ms")
+        yield Figure("call latency when idle, worst", max(idle) * 1000, "ms")
+        node.stop()
+        state = ["--state-dir", str(node.state_dir.root)]
+        yield Figure("store check", _time_command(["swarmd", "store", "check", *state]), "s")
         state = ["--state-dir", str(Path(directory) / "state")]
-        yield Figure("restore", _timed(["swarmd", "restore", *state, *under, str(file)]), "s")
+        yield Figure(
+            "restore", _time_command(["swarmd", "restore", *state, *passphrase, str(file)]), "s"
+        )
         restored = Daemon(Path(directory))
         try:
-            yield Figure("start after it", restored.start(), "s")
+            yield Figure("start after restore", restored.start(), "s")
         finally:
             restored.stop()
             restored.stop_tasks()

@@ -1,7 +1,7 @@
-"""python -m bench.beside: our manager and Docker Engine's, under the same fleet, in turn.
+"""Compare the swarmd manager with Docker Swarm's under the same load: python -m bench.beside.
 
-Docker Engine's is SwarmKit's own, in Go. Each round starts both anew, and asks both by their remote
-port. Needs root, and what `deploy/test` installs.
+Each round starts a fresh manager of each kind and drives it through its remote API with simulated
+nodes. Requires root and the programs that the full test suite uses.
 """
 
 import asyncio
@@ -30,60 +30,60 @@ _IDLE_SECONDS = 20.0
 _SUBNET = "10.64.0.0/16"
 Size = dict[str, Any]
 Row = tuple[str, str, str]
-"""What a line is about, its own name, and the unit."""
+"""The heading, name and unit of a result."""
 
 
 @click.command()
 @click.option("--nodes", default=100, show_default=True, help="Simulated nodes.")
-@click.option("--tasks", default=10_000, show_default=True, help="Tasks of one service on them.")
-@click.option("--rounds", default=3, show_default=True, help="Of which the median is taken.")
-@click.option("--network", is_flag=True, help="Put the tasks on one network, and measure no more.")
-@click.option("--manager", hidden=True, help="Measure this one: ADDRESS,STATE_DIR,PID.")
+@click.option("--tasks", default=10_000, show_default=True, help="Replicas of the test service.")
+@click.option("--rounds", default=3, show_default=True, help="Rounds to take the median of.")
+@click.option("--network", is_flag=True, help="Only measure task creation on an overlay network.")
+@click.option("--manager", hidden=True, help="Measure an existing manager: ADDRESS,STATE_DIR,PID.")
 def main(rounds: int, manager: str | None, **size: Any) -> None:
-    """Measure both, and show what ours takes for each second of theirs."""
+    """Benchmark the swarmd and Docker Swarm managers and show the ratio of their results."""
     if manager is not None:
         show(_measure(manager, size), as_json=True)
         return
-    ours: dict[Row, list[float]] = defaultdict(list)
-    theirs: dict[Row, list[float]] = defaultdict(list)
+    swarmd: dict[Row, list[float]] = defaultdict(list)
+    docker: dict[Row, list[float]] = defaultdict(list)
     for _ in range(rounds):
-        for known, found in ((ours, _ours(size)), (theirs, _dockers(size))):
-            for row, value in found:
-                known[row].append(value)
-    Console().print(_table(ours, theirs))
+        for samples, results in ((swarmd, _measure_swarmd(size)), (docker, _measure_docker(size))):
+            for row, value in results:
+                samples[row].append(value)
+    Console().print(_build_table(swarmd, docker))
 
 
-def _ours(size: Size) -> Iterator[tuple[Row, float]]:
-    with daemon() as one:
-        one.start()
-        address, pid = one.report()["remote_addr"], one.child("manager")["pid"]
-        yield from _figures((), f"{address},{one.state_dir.root},{pid}", size)
+def _measure_swarmd(size: Size) -> Iterator[tuple[Row, float]]:
+    with daemon() as node:
+        node.start()
+        address, pid = node.report()["remote_addr"], node.child("manager")["pid"]
+        yield from _run_fleet((), f"{address},{node.state_dir.root},{pid}", size)
 
 
-def _dockers(size: Size) -> Iterator[tuple[Row, float]]:
-    # Imported here: who measures ours alone needs no Docker Engine.
+def _measure_docker(size: Size) -> Iterator[tuple[Row, float]]:
+    # Imported lazily, so that measuring only swarmd does not require Docker Engine.
     from tests.interop.docker_hosts import docker_host  # noqa: PLC0415
     from tests.support.networks import lan  # noqa: PLC0415
 
-    with lan() as net, docker_host(net) as one:
-        one.docker("swarm", "init", f"--advertise-addr={one.host.address}")
-        pid = int((one.root / "dockerd.pid").read_text())
-        manager = f"{one.manager_address},{one.root / 'data' / 'swarm'},{pid}"
-        yield from _figures(one.host.enter(), manager, size)
+    with lan() as net, docker_host(net) as node:
+        node.docker("swarm", "init", f"--advertise-addr={node.host.address}")
+        pid = int((node.root / "dockerd.pid").read_text())
+        manager = f"{node.manager_address},{node.root / 'data' / 'swarm'},{pid}"
+        yield from _run_fleet(node.host.enter(), manager, size)
 
 
-def _figures(where: Sequence[str], manager: str, size: Size) -> Iterator[tuple[Row, float]]:
-    """What a fleet in a process of its own finds: that has to be on the manager's host."""
-    command = [*where, sys.executable, "-m", "bench.beside", f"--manager={manager}"]
+def _run_fleet(prefix: Sequence[str], manager: str, size: Size) -> Iterator[tuple[Row, float]]:
+    """Run the fleet in a subprocess. `prefix` enters the manager's network namespace."""
+    command = [*prefix, sys.executable, "-m", "bench.beside", f"--manager={manager}"]
     command += [f"--nodes={size['nodes']}", f"--tasks={size['tasks']}"]
     command += ["--network"] if size["network"] else []
-    done = subprocess.run(command, stdout=subprocess.PIPE, check=True, cwd=Path.cwd())
-    found: list[dict[str, Any]] = json.loads(done.stdout)["figures"]
-    about = ""
-    for one in found:
-        name = str(one["name"])
-        about = about if name.startswith("…") else name
-        yield (about, name, str(one["unit"])), one["value"]
+    process = subprocess.run(command, stdout=subprocess.PIPE, check=True, cwd=Path.cwd())
+    results: list[dict[str, Any]] = json.loads(process.stdout)["figures"]
+    heading = ""
+    for figure in results:
+        name = str(figure["name"])
+        heading = heading if name.startswith("…") else name
+        yield (heading, name, str(figure["unit"])), figure["value"]
 
 
 def _measure(manager: str, size: Size) -> Iterator[Figure]:
@@ -101,7 +101,7 @@ async def _phases(manager: str, size: Size) -> AsyncIterator[Figure]:
         Fleet(cluster.address, cluster.token) as fleet,
     ):
         await cluster.drain_all()
-        chosen = [
+        default_phases = [
             phases.creates(cluster),
             phases.join(cluster, fleet, size["nodes"]),
             phases.idle(cluster, _IDLE_SECONDS),
@@ -109,12 +109,12 @@ async def _phases(manager: str, size: Size) -> AsyncIterator[Figure]:
             phases.update(cluster),
             phases.lose(cluster, fleet, size["tasks"]),
         ]
-        for phase in [_on_a_network(cluster, fleet, size)] if size["network"] else chosen:
+        for phase in [_network_phases(cluster, fleet, size)] if size["network"] else default_phases:
             async for figure in phase:
                 yield figure
 
 
-async def _on_a_network(cluster: Cluster, fleet: Fleet, size: Size) -> AsyncIterator[Figure]:
+async def _network_phases(cluster: Cluster, fleet: Fleet, size: Size) -> AsyncIterator[Figure]:
     async for figure in phases.join(
         cluster, fleet, size["nodes"], Behaviour(supports_overlay=True)
     ):
@@ -124,14 +124,17 @@ async def _on_a_network(cluster: Cluster, fleet: Fleet, size: Size) -> AsyncIter
         yield figure
 
 
-def _table(ours: dict[Row, list[float]], theirs: dict[Row, list[float]]) -> Table:
+def _build_table(swarmd: dict[Row, list[float]], docker: dict[Row, list[float]]) -> Table:
     load = f"load {os.getloadavg()[0]:.1f}"
     table = Table(load, "swarmd", "Docker Engine", "ratio", box=None, pad_edge=False)
-    for row, values in ours.items():
+    for row, values in swarmd.items():
         _, name, unit = row
-        own, other = statistics.median(values), statistics.median(theirs.get(row) or [0.0])
-        ratio = f"{own / other:.2f}" if other else ""
-        table.add_row(name, f"{own:.3g} {unit}", f"{other:.3g} {unit}", ratio)
+        swarmd_median, docker_median = (
+            statistics.median(values),
+            statistics.median(docker.get(row) or [0.0]),
+        )
+        ratio = f"{swarmd_median / docker_median:.2f}" if docker_median else ""
+        table.add_row(name, f"{swarmd_median:.3g} {unit}", f"{docker_median:.3g} {unit}", ratio)
     return table
 
 

@@ -1,4 +1,4 @@
-"""A real node in a directory of its own, for measuring it from outside."""
+"""Run a real node in a temporary directory for benchmarks."""
 
 import contextlib
 import json
@@ -21,20 +21,20 @@ POLL_INTERVAL = 0.005
 
 
 def wait(condition: Callable[[], Any], seconds: float = TIMEOUT) -> Any:
-    """The first true value of `condition`; raises TimeoutError."""
+    """Poll `condition` and return its first true value. Raises TimeoutError."""
     deadline = time.monotonic() + seconds
     while not (value := condition()):
         if time.monotonic() > deadline:
-            raise TimeoutError(f"nothing after {seconds} s")
+            raise TimeoutError(f"condition not met after {seconds} s")
         time.sleep(POLL_INTERVAL)
     return value
 
 
 @dataclass
 class Daemon:
-    """`swarmd run` on a directory; `start` may be called again after `stop`.
+    """A `swarmd run` process, which can be started again after it has stopped.
 
-    `environment` goes to it beside ours: options, such as SWARMD_JOIN_ADDR.
+    `environment` contains additional variables, such as SWARMD_JOIN_ADDR.
     """
 
     home: Path
@@ -50,48 +50,48 @@ class Daemon:
         return StateDir(self.home / "state")
 
     def start(self) -> float:
-        """Seconds from the command to ready."""
-        begin = time.monotonic()
+        """Start the node, and return the seconds until it was ready."""
+        start = time.monotonic()
         command = [sys.executable, "-m", "swarmd", "run", "--state-dir", str(self.state_dir.root)]
         command += ["--listen-control-api", str(self.socket)]
         command += ["--listen-remote-api", f"127.0.0.1:{_free_port()}"]
-        # No figure is of networks, and this host's own devices are no business of ours.
+        # These benchmarks need no overlay networks and must not change the host's devices.
         environment = {**os.environ, "SWARMD_NETWORKS": "off", **self.environment}
         with (self.home / "log").open("ab") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
         pid = self.process.pid
         wait(lambda: self.report().get("pid") == pid and self.report().get("ready"))
-        return time.monotonic() - begin
+        return time.monotonic() - start
 
     def stop(self) -> float:
-        """Seconds from SIGTERM to the end of the process."""
-        assert self.process is not None, "started first"
-        begin = time.monotonic()
+        """Send SIGTERM, and return the seconds until the process exited."""
+        assert self.process is not None, "the node has not been started"
+        start = time.monotonic()
         self.process.terminate()
         self.process.wait(TIMEOUT)
-        return time.monotonic() - begin
+        return time.monotonic() - start
 
     def report(self) -> dict[str, Any]:
-        """What the parent says of itself and its workers."""
+        """Return the node's status report."""
         try:
-            facts: dict[str, Any] = json.loads(self.state_dir.node_report.read_bytes())
+            report: dict[str, Any] = json.loads(self.state_dir.node_report.read_bytes())
         except (FileNotFoundError, json.JSONDecodeError):
             return {}
-        return facts
+        return report
 
     def child(self, name: str) -> dict[str, Any]:
-        return next(one for one in self.report()["processes"] if one["name"] == name)
+        return next(process for process in self.report()["processes"] if process["name"] == name)
 
-    def kill(self, worker: str) -> float:
-        """Seconds from kill -9 of a worker to a node that is ready again."""
-        pid = self.child(worker)["pid"]
-        begin = time.monotonic()
+    def kill(self, name: str) -> float:
+        """Kill a subprocess, and return the seconds until the node was ready again."""
+        pid = self.child(name)["pid"]
+        start = time.monotonic()
         os.kill(pid, signal.SIGKILL)
-        wait(lambda: self.child(worker)["pid"] not in (pid, None, 0) and self.report()["ready"])
-        return time.monotonic() - begin
+        wait(lambda: self.child(name)["pid"] not in (pid, None, 0) and self.report()["ready"])
+        return time.monotonic() - start
 
     def stop_tasks(self) -> None:
-        """`swarmd stop --tasks`: nothing is left running."""
+        """Stop all tasks with `swarmd stop --tasks`."""
         command = [sys.executable, "-m", "swarmd", "stop", "--tasks"]
         command += ["--state-dir", str(self.state_dir.root)]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
@@ -99,15 +99,15 @@ class Daemon:
 
 @contextlib.contextmanager
 def daemon(**environment: str) -> Iterator[Daemon]:
-    """One that leaves nothing behind."""
+    """Yield a node that has not been started. Stop it and delete its state on exit."""
     with tempfile.TemporaryDirectory(prefix="swb") as home:
-        one = Daemon(Path(home), environment)
+        node = Daemon(Path(home), environment)
         try:
-            yield one
+            yield node
         finally:
-            if one.process is not None and one.process.poll() is None:
-                one.stop()
-            one.stop_tasks()
+            if node.process is not None and node.process.poll() is None:
+                node.stop()
+            node.stop_tasks()
 
 
 def _free_port() -> int:

@@ -1,4 +1,4 @@
-"""Docker Engine's own managers, each on a host of its own: a network namespace on one switch."""
+"""Docker Swarm managers for comparison, each in its own network namespace on a shared bridge."""
 
 import contextlib
 import threading
@@ -10,69 +10,69 @@ from bench.writer import Connector
 from tests.interop.docker_hosts import DockerHost, docker_host
 from tests.support.networks import lan
 
-_PATIENCE_SECONDS = 120.0
+_TIMEOUT = 120.0
 
 
 class DockerManagers:
-    """Of one swarm; containerd lives on when one is killed, as it has no part in it."""
+    """The managers of a Docker swarm. `kill` spares containerd, which is not part of the quorum."""
 
     settle_seconds = 4.0
 
     def __init__(self, hosts: Sequence[DockerHost]) -> None:
-        self.name = f"Docker's, {len(hosts)} manager{'s' if len(hosts) > 1 else ''}"
+        self.name = f"Docker, {len(hosts)} manager{'s' if len(hosts) > 1 else ''}"
         self._hosts = hosts
-        self._ids = [one.node_id for one in hosts]
+        self._ids = [node.node_id for node in hosts]
         self._stops: list[threading.Thread] = []
 
     @property
     def connectors(self) -> Sequence[Connector]:
-        return [_door(host) for host in self._hosts]
+        return [_connector(host) for host in self._hosts]
 
     def leader(self) -> int:
-        def found() -> list[str]:
-            form = ("--format", "{{.ID}} {{.ManagerStatus}}")
-            listed = self._hosts[0].docker("node", "ls", *form, check=False).splitlines()
-            return [line.split()[0] for line in listed if line.endswith("Leader")]
+        def leader_ids() -> list[str]:
+            template = ("--format", "{{.ID}} {{.ManagerStatus}}")
+            lines = self._hosts[0].docker("node", "ls", *template, check=False).splitlines()
+            return [line.split()[0] for line in lines if line.endswith("Leader")]
 
-        return self._ids.index(wait(found, _PATIENCE_SECONDS)[0])
+        return self._ids.index(wait(leader_ids, _TIMEOUT)[0])
 
-    def kill(self, number: int) -> None:
-        self._hosts[number].kill()
+    def kill(self, index: int) -> None:
+        self._hosts[index].kill()
 
-    def stop(self, number: int) -> None:
-        self._stops.append(threading.Thread(target=self._hosts[number].stop))
+    def stop(self, index: int) -> None:
+        self._stops.append(threading.Thread(target=self._hosts[index].stop))
         self._stops[-1].start()
 
-    def restart(self, number: int) -> None:
+    def restart(self, index: int) -> None:
         while self._stops:
             self._stops.pop().join()
-        self._hosts[number].start()
-        wait(lambda: all(map(_is_whole, self._hosts)), _PATIENCE_SECONDS)
+        self._hosts[index].start()
+        wait(lambda: all(map(_is_healthy, self._hosts)), _TIMEOUT)
 
 
 @contextlib.contextmanager
 def docker_managers(count: int) -> Iterator[DockerManagers]:
-    """So many in one swarm; nothing of them is left. Raises pytest's Skipped with what lacks."""
+    """Yield a temporary swarm. Raises pytest's Skipped if a prerequisite is missing."""
     with contextlib.ExitStack() as stack:
         net = stack.enter_context(lan())
         first, *others = hosts = [stack.enter_context(docker_host(net)) for _ in range(count)]
         first.docker("swarm", "init", f"--advertise-addr={first.host.address}")
-        for one in others:
-            own = f"--advertise-addr={one.host.address}"
+        for node in others:
+            advertise = f"--advertise-addr={node.host.address}"
             token = first.token("manager")
-            one.docker("swarm", "join", own, "--token", token, first.manager_address)
+            node.docker("swarm", "join", advertise, "--token", token, first.manager_address)
         yield DockerManagers(hosts)
 
 
-def _is_whole(host: DockerHost) -> bool:
-    said = host.docker("node", "ls", "--format", "{{.ManagerStatus}}", check=False).split()
-    return "Leader" in said and "Unreachable" not in said
+def _is_healthy(host: DockerHost) -> bool:
+    statuses = host.docker("node", "ls", "--format", "{{.ManagerStatus}}", check=False).split()
+    return "Leader" in statuses and "Unreachable" not in statuses
 
 
-def _door(host: DockerHost) -> Connector:
+def _connector(host: DockerHost) -> Connector:
     @contextlib.contextmanager
-    def door() -> Iterator[Callable[[], object]]:
+    def connect() -> Iterator[Callable[[], object]]:
         with contextlib.closing(host.client()) as client:
             yield lambda: client.create_config(config_name(), b"x" * 100)
 
-    return door
+    return connect

@@ -1,9 +1,9 @@
-"""A quorum of managers that loses its leader: python -m bench.failover [--runs 20] [--json].
+"""Leader failover and quorum writes: python -m bench.failover [--runs 20] [--json].
 
-On one host, so all of them share its cores and its disk. A client at a follower creates without a
-pause; a failover is the longest time from one acknowledged creation to the next, in the seconds
-after the signal. The same is then asked of Docker Engine's managers, where there is one. With
---objects, also what managers of a large store take to join, to start and to take over.
+All managers run on one host and share its CPUs and disk. A client writes continuously through a
+follower, and the failover time is the longest gap between acknowledged writes after the leader is
+signalled. Docker Swarm is measured in the same way if it is installed. With --objects, join,
+start-up and failover times are also measured with a large store.
 """
 
 import statistics
@@ -22,83 +22,89 @@ from bench.large_store import measure_large_store
 from bench.managers import Managers, SwarmdManagers, managers
 from bench.writer import Connector, Writer
 
-_HOLD_SECONDS: Final = 3.0
-_HANDOVER_SECONDS: Final = 0.3
+_FAILOVER_TARGET: Final = 3.0
+_HANDOVER_TARGET: Final = 0.3
 _WRITES: Final = 500
 _CLIENTS: Final = 16
 _WRITING_SECONDS: Final = 5
-_FORM: Final = 3
+_CLUSTER_SIZE: Final = 3
 
 
-def _both(name: str, spent: list[float], hold: float | None = None) -> Iterator[Figure]:
-    yield Figure(f"{name}, p50", statistics.median(spent), "s", hold)
-    yield Figure(f"{name}, worst of {len(spent)}", max(spent), "s", hold)
+def _summarize(name: str, durations: list[float], target: float | None = None) -> Iterator[Figure]:
+    yield Figure(f"{name}, p50", statistics.median(durations), "s", target)
+    yield Figure(f"{name}, worst of {len(durations)}", max(durations), "s", target)
 
 
-def writes(of: Managers) -> Iterator[Figure]:
-    """By one client at the leader, then by many."""
-    door = of.connectors[of.leader()]
-    spent = sorted(_creates(door))
-    yield Figure(f"{of.name}: a create, p50", spent[len(spent) // 2] * 1000, "ms")
-    yield Figure(f"{of.name}: a create, p99", spent[len(spent) * 99 // 100] * 1000, "ms")
-    writers = [Writer([door]) for _ in range(_CLIENTS)]
+def measure_writes(cluster: Managers) -> Iterator[Figure]:
+    """Measure the leader's write latency with one client and its throughput with many."""
+    connect = cluster.connectors[cluster.leader()]
+    durations = sorted(_time_creates(connect))
+    yield Figure(
+        f"{cluster.name}: create latency, p50", durations[len(durations) // 2] * 1000, "ms"
+    )
+    yield Figure(
+        f"{cluster.name}: create latency, p99", durations[len(durations) * 99 // 100] * 1000, "ms"
+    )
+    writers = [Writer([connect]) for _ in range(_CLIENTS)]
     for writer in writers:
         writer.start()
     time.sleep(_WRITING_SECONDS)
     for writer in writers:
         writer.stop()
     total = sum(len(writer.acknowledged) for writer in writers)
-    yield Figure(f"{of.name}: creates by {_CLIENTS} clients", total / _WRITING_SECONDS, "/s")
+    yield Figure(f"{cluster.name}: creates by {_CLIENTS} clients", total / _WRITING_SECONDS, "/s")
 
 
-def _creates(door: Connector) -> Iterator[float]:
-    with door() as create:
+def _time_creates(connect: Connector) -> Iterator[float]:
+    with connect() as create:
         for _ in range(_WRITES):
-            begun = time.monotonic()
+            start = time.monotonic()
             create()
-            yield time.monotonic() - begun
+            yield time.monotonic() - start
 
 
-def ours(three: SwarmdManagers, runs: int) -> Iterator[Figure]:
-    """Of swarmd's managers, each way for the lead to end."""
-    hold, handover = _HOLD_SECONDS, _HANDOVER_SECONDS
-    yield from _both("leader's host killed", time_failovers(three, three.kill, runs), hold)
-    killed = time_failovers(three, three.kill_manager_process, runs)
-    yield from _both("leader's manager worker killed", killed, hold)
-    yield from _both("leader stopped", time_failovers(three, three.stop, runs), handover)
+def measure_swarmd_failover(cluster: SwarmdManagers, runs: int) -> Iterator[Figure]:
+    """Measure swarmd's failover time for each way of losing the leader."""
+    target, handover = _FAILOVER_TARGET, _HANDOVER_TARGET
+    yield from _summarize(
+        "leader's host killed", time_failovers(cluster, cluster.kill, runs), target
+    )
+    killed = time_failovers(cluster, cluster.kill_manager_process, runs)
+    yield from _summarize("leader's manager process killed", killed, target)
+    yield from _summarize("leader stopped", time_failovers(cluster, cluster.stop, runs), handover)
 
 
-def dockers(three: DockerManagers, runs: int) -> Iterator[Figure]:
-    """The same of Docker Engine's, which are one process each."""
-    yield from _both("Docker's leader killed", time_failovers(three, three.kill, runs))
-    yield from _both("Docker's leader stopped", time_failovers(three, three.stop, runs))
+def measure_docker_failover(cluster: DockerManagers, runs: int) -> Iterator[Figure]:
+    """Measure Docker Swarm's failover time. Each of its managers is a single process."""
+    yield from _summarize("Docker's leader killed", time_failovers(cluster, cluster.kill, runs))
+    yield from _summarize("Docker's leader stopped", time_failovers(cluster, cluster.stop, runs))
 
 
 def measure(runs: int, docker_runs: int, sizes: Sequence[int], objects: int) -> Iterator[Figure]:
-    """Ours, Docker's beside them, and the large store if asked for."""
+    """Run the selected benchmarks."""
     for size in sizes:
-        with managers(size) as some:
-            yield from writes(some)
-        if docker_runs and size <= _FORM:
-            yield from _of_docker(size, writes)
+        with managers(size) as cluster:
+            yield from measure_writes(cluster)
+        if docker_runs and size <= _CLUSTER_SIZE:
+            yield from _with_docker(size, measure_writes)
     if runs:
-        with managers(_FORM) as three:
-            yield from ours(three, runs)
+        with managers(_CLUSTER_SIZE) as cluster:
+            yield from measure_swarmd_failover(cluster, runs)
     if docker_runs:
-        yield from _of_docker(_FORM, partial(dockers, runs=docker_runs))
+        yield from _with_docker(_CLUSTER_SIZE, partial(measure_docker_failover, runs=docker_runs))
     if objects:
         yield from measure_large_store(objects, objects // 10)
         yield from measure_large_store(objects, objects)
 
 
-def _of_docker(
-    count: int, measured: Callable[[DockerManagers], Iterator[Figure]]
+def _with_docker(
+    count: int, benchmark: Callable[[DockerManagers], Iterator[Figure]]
 ) -> Iterator[Figure]:
     try:
-        with docker_managers(count) as some:
-            yield from measured(some)
+        with docker_managers(count) as cluster:
+            yield from benchmark(cluster)
     except pytest.skip.Exception as reason:
-        click.echo(f"Docker's managers are left out: {reason}", err=True)
+        click.echo(f"Skipping Docker Swarm: {reason}", err=True)
 
 
 @click.command()

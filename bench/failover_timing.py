@@ -1,4 +1,4 @@
-"""Failovers of any managers: one ends, again and again, while a client creates."""
+"""Measure how long writes are interrupted when the leader fails."""
 
 import time
 from collections.abc import Callable
@@ -7,18 +7,20 @@ from bench.managers import Managers
 from bench.writer import Writer
 
 
-def time_failovers(of: Managers, end: Callable[[int], None], runs: int) -> list[float]:
-    """Each run's seconds; whoever was ended is back before the next."""
-    spent = []
+def time_failovers(managers: Managers, terminate: Callable[[int], None], runs: int) -> list[float]:
+    """Terminate and restart the leader `runs` times, and return each outage in seconds."""
+    durations = []
     for _ in range(runs):
-        time.sleep(of.settle_seconds)
-        leader = of.leader()
-        writer = Writer([door for number, door in enumerate(of.connectors) if number != leader])
+        time.sleep(managers.settle_seconds)
+        leader = managers.leader()
+        writer = Writer(
+            [connector for index, connector in enumerate(managers.connectors) if index != leader]
+        )
         writer.start()
         writer.wait_first()
-        begun = time.monotonic()
-        end(leader)
-        spent.append(writer.gap_after(begun))
+        start = time.monotonic()
+        terminate(leader)
+        durations.append(writer.gap_after(start))
         writer.stop()
-        of.restart(leader)
-    return spent
+        managers.restart(leader)
+    return durations

@@ -1,4 +1,4 @@
-"""One measured figure, and how many of them are shown."""
+"""Benchmark results and their output formats."""
 
 import json
 import os
@@ -14,7 +14,7 @@ from rich.table import Table
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """One line of the table; `load` is what else the machine did when it was known."""
+    """One result. `hold` is its target, and `load` is the load average when it was measured."""
 
     name: str
     value: float
@@ -24,22 +24,22 @@ class Figure:
 
 
 def show(figures: Iterable[Figure], *, as_json: bool) -> None:
-    """Each on stderr as soon as it is known, then all of them on stdout."""
+    """Print each result to stderr as it arrives, then print the full report to stdout."""
     console = Console(stderr=True)
-    known = []
+    results = []
     for figure in figures:
         console.print(f"{figure.name}: {figure.value:.3g} {figure.unit}")
-        known.append(figure)
-    machine = _machine()
+        results.append(figure)
+    machine = _describe_machine()
     if as_json:
-        facts = {"machine": machine, "figures": [asdict(figure) for figure in known]}
-        click.echo(json.dumps(facts, indent=2))
+        report = {"machine": machine, "figures": [asdict(figure) for figure in results]}
+        click.echo(json.dumps(report, indent=2))
         return
     click.echo(", ".join(f"{name} {value}" for name, value in machine.items()))
-    Console().print(_table(known))
+    Console().print(_build_table(results))
 
 
-def _machine() -> dict[str, object]:
+def _describe_machine() -> dict[str, object]:
     return {
         "cores": psutil.cpu_count(),
         "memory_gib": round(psutil.virtual_memory().total / (1 << 30)),
@@ -49,9 +49,9 @@ def _machine() -> dict[str, object]:
     }
 
 
-def _table(figures: list[Figure]) -> Table:
-    table = Table("what", "measured", "hold", "load", box=None, pad_edge=False)
-    for one in figures:
-        hold = f"{one.hold:g} {one.unit}" if one.hold is not None else ""
-        table.add_row(one.name, f"{one.value:.4g} {one.unit}", hold, f"{one.load:g}")
+def _build_table(figures: list[Figure]) -> Table:
+    table = Table("benchmark", "measured", "target", "load", box=None, pad_edge=False)
+    for figure in figures:
+        target = f"{figure.hold:g} {figure.unit}" if figure.hold is not None else ""
+        table.add_row(figure.name, f"{figure.value:.4g} {figure.unit}", target, f"{figure.load:g}")
     return table

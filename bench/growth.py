@@ -1,6 +1,6 @@
-"""python -m bench.growth KEPT.json PLOT.svg: what more nodes, and more tasks, cost a manager.
+"""Plot how a manager scales with nodes and tasks: python -m bench.growth CACHE.json PLOT.svg.
 
-Sizes that the first file has are drawn, and not measured again: delete one there to have it anew.
+Sizes that are already in the cache file are not measured again. Delete an entry to repeat it.
 """
 
 import asyncio
@@ -21,77 +21,79 @@ from swarmd.rpc.wakeups import batch_grpc_events
 
 _NODES: Final = (100, 300, 1_000, 3_000)
 _TASKS: Final = (1_000, 10_000, 100_000)
-_USUAL_NODES: Final = 100
-_USUAL_TASKS: Final = 10_000
-_AT_ONCE: Final = 1_000
+_BASE_NODES: Final = 100
+_BASE_TASKS: Final = 10_000
+_JOIN_BATCH: Final = 1_000
 _IDLE_SECONDS: Final = 15.0
 _BY_NODES: Final = {
-    "join": "all join: processor, s",
+    "join": "all join: CPU time, s",
     "idle": "idle: % of a core",
     "memory": "memory, MiB",
     "beat": "slowest heartbeat, s",
 }
 _BY_TASKS: Final = {
-    "work": "create to RUNNING: processor, s",
+    "work": "create to RUNNING: CPU time, s",
     "running": "create to RUNNING, s",
     "memory": "memory, MiB",
     "beat": "slowest heartbeat, s",
 }
-Found = dict[str, float]
-"""Of one size, by the names above."""
+Result = dict[str, float]
+"""The measurements for one cluster size, by metric name."""
 
 
 @click.command()
-@click.argument("kept", type=click.Path(path_type=Path, dir_okay=False))
+@click.argument("cache", type=click.Path(path_type=Path, dir_okay=False))
 @click.argument("plot", type=click.Path(path_type=Path, dir_okay=False))
-def main(kept: Path, plot: Path) -> None:
-    """Measure each size once, and draw them all."""
-    known: dict[str, Found] = json.loads(kept.read_text()) if kept.exists() else {}
-    by_tasks = [(_USUAL_NODES, tasks) for tasks in _TASKS]
-    by_nodes = [(nodes, _USUAL_TASKS) for nodes in _NODES]
+def main(cache: Path, plot: Path) -> None:
+    """Measure each cluster size that is not in CACHE, and write all results to PLOT."""
+    results: dict[str, Result] = json.loads(cache.read_text()) if cache.exists() else {}
+    by_tasks = [(_BASE_NODES, tasks) for tasks in _TASKS]
+    by_nodes = [(nodes, _BASE_TASKS) for nodes in _NODES]
     with asyncio.Runner() as runner:
         batch_grpc_events(runner.get_loop())
         for nodes, tasks in dict.fromkeys([*by_tasks, *by_nodes]):
-            if f"{nodes}/{tasks}" not in known:
-                known[f"{nodes}/{tasks}"] = found = _measure(runner, nodes, tasks)
-                click.echo(f"{nodes:,} nodes, {tasks:,} tasks: {found}")
-                kept.write_text(json.dumps(known, indent=2))
+            if f"{nodes}/{tasks}" not in results:
+                results[f"{nodes}/{tasks}"] = result = _measure(runner, nodes, tasks)
+                click.echo(f"{nodes:,} nodes, {tasks:,} tasks: {result}")
+                cache.write_text(json.dumps(results, indent=2))
     rows = {
-        f"nodes, with {_USUAL_TASKS:,} tasks": [
-            Panel(title, {nodes: known[f"{nodes}/{tasks}"][name] for nodes, tasks in by_nodes})
+        f"nodes, with {_BASE_TASKS:,} tasks": [
+            Panel(title, {nodes: results[f"{nodes}/{tasks}"][name] for nodes, tasks in by_nodes})
             for name, title in _BY_NODES.items()
         ],
-        f"tasks, on {_USUAL_NODES} nodes": [
-            Panel(title, {tasks: known[f"{nodes}/{tasks}"][name] for nodes, tasks in by_tasks})
+        f"tasks, on {_BASE_NODES} nodes": [
+            Panel(title, {tasks: results[f"{nodes}/{tasks}"][name] for nodes, tasks in by_tasks})
             for name, title in _BY_TASKS.items()
         ],
     }
     plot.write_text(render_svg(rows))
 
 
-def _measure(runner: asyncio.Runner, nodes: int, tasks: int) -> Found:
-    with daemon() as one:
-        one.start()
-        return runner.run(_grow(one, nodes, tasks))
+def _measure(runner: asyncio.Runner, nodes: int, tasks: int) -> Result:
+    with daemon() as node:
+        node.start()
+        return runner.run(_run_phases(node, nodes, tasks))
 
 
-async def _grow(one: Daemon, nodes: int, tasks: int) -> Found:
-    async with Cluster.connect(one) as cluster, Fleet(cluster.address, cluster.token) as fleet:
+async def _run_phases(node: Daemon, nodes: int, tasks: int) -> Result:
+    async with Cluster.connect(node) as cluster, Fleet(cluster.address, cluster.token) as fleet:
         await cluster.drain_all()
-        spent = cluster.cpu_seconds
+        cpu_before = cluster.cpu_seconds
         while missing := nodes - len(fleet.agents):
-            await fleet.join(min(missing, _AT_ONCE), share_root_ca=True)
-        join = cluster.cpu_seconds - spent
+            await fleet.join(min(missing, _JOIN_BATCH), share_root_ca=True)
+        join = cluster.cpu_seconds - cpu_before
         await cluster.wait_idle(nodes)
         (idle,) = await _values(phases.idle(cluster, _IDLE_SECONDS))
-        _, running, _, work, *_, memory, beat = await _values(phases.tasks(cluster, fleet, tasks))
+        _, running, _, work, *_, memory, heartbeat = await _values(
+            phases.tasks(cluster, fleet, tasks)
+        )
     return {
         "join": join,
         "idle": idle,
         "work": work,
         "running": running,
         "memory": memory,
-        "beat": beat,
+        "beat": heartbeat,
         "load": os.getloadavg()[0],
     }
 

@@ -1,4 +1,4 @@
-"""What a quorum takes with a large store: to join, to start, and to be led by another."""
+"""Join, start-up and failover times with a large store."""
 
 import statistics
 from collections.abc import Iterator
@@ -13,21 +13,24 @@ _RUNS = 3
 
 
 def measure_large_store(objects: int, tasks: int) -> Iterator[Figure]:
-    """So many objects, that many of them tasks that run; the others are configs."""
+    """Measure a store with `objects` objects: `tasks` running tasks, and configs for the rest."""
     name = f"with {objects:,} objects, {tasks:,} of them tasks"
     with daemon() as first:
         first.start()
         first.stop()
         fill(first, objects, tasks)
-        yield Figure(f"a manager alone starts {name}", first.start(), "s")
+        yield Figure(f"single manager starts {name}", first.start(), "s")
         with daemon(**manager_join_environment(first)) as second:
-            yield Figure("… a second one joins, the store moves", second.start(), "s")
+            yield Figure("… second manager joins (store migrates to etcd)", second.start(), "s")
             with daemon(**manager_join_environment(first)) as third:
-                yield Figure("… a third one joins, which reads it all", third.start(), "s")
-                three = SwarmdManagers([first, second, third])
-                follower = three.nodes[(three.leader() + 1) % len(three.nodes)]
+                yield Figure("… third manager joins (loads the full store)", third.start(), "s")
+                cluster = SwarmdManagers([first, second, third])
+                follower = cluster.nodes[(cluster.leader() + 1) % len(cluster.nodes)]
                 follower.stop()
                 yield Figure("… a follower starts", follower.start(), "s")
-                for what, end in (("stopped", three.stop), ("killed with its host", three.kill)):
-                    spent = statistics.median(time_failovers(three, end, _RUNS))
-                    yield Figure(f"… the leader is {what}, p50 of {_RUNS}", spent, "s")
+                for scenario, terminate in (
+                    ("stopped", cluster.stop),
+                    ("killed with its host", cluster.kill),
+                ):
+                    median = statistics.median(time_failovers(cluster, terminate, _RUNS))
+                    yield Figure(f"… the leader is {scenario}, p50 of {_RUNS}", median, "s")

@@ -1,4 +1,4 @@
-"""Managers in one quorum, real ones, each in a directory of its own; all on this host."""
+"""Run a quorum of real managers on this host, each with its own state directory."""
 
 import contextlib
 import os
@@ -21,98 +21,98 @@ from swarmd.rpc.channel import OPTIONS, fetch_server_certificate
 
 
 class Managers(Protocol):
-    """What is measured of managers, ours or others'; each is known by its number."""
+    """A quorum of swarmd or Docker managers, which are addressed by index."""
 
     name: str
     settle_seconds: float
-    """After one came back, until who leads is as it stays."""
+    """The time that leadership needs to stabilize after a manager rejoins."""
 
     @property
     def connectors(self) -> Sequence[Connector]: ...
 
     def leader(self) -> int: ...
 
-    def kill(self, number: int) -> None:
-        """Every process of it that is part of the quorum, at once."""
+    def kill(self, index: int) -> None:
+        """Kill all of a manager's processes that take part in the quorum."""
 
-    def stop(self, number: int) -> None:
-        """In good order; does not wait for it."""
+    def stop(self, index: int) -> None:
+        """Begin a graceful shutdown without waiting for it."""
 
-    def restart(self, number: int) -> None:
-        """Once it is gone, so that all of them are there again."""
+    def restart(self, index: int) -> None:
+        """Restart a manager after it has exited, and wait until all managers are ready."""
 
 
 class SwarmdManagers:
-    """swarmd's."""
+    """A quorum of swarmd managers."""
 
-    settle_seconds = 4.0  # until the raft's lead is on another host than the swarm's
+    settle_seconds = 4.0  # until the etcd leader and the swarm leader are on different nodes
 
-    def __init__(self, of: Sequence[Daemon]) -> None:
-        self.nodes = list(of)
-        self.name = f"{len(of)} manager{'s' if len(of) > 1 else ''}"
+    def __init__(self, nodes: Sequence[Daemon]) -> None:
+        self.nodes = list(nodes)
+        self.name = f"{len(nodes)} manager{'s' if len(nodes) > 1 else ''}"
 
     @property
     def connectors(self) -> Sequence[Connector]:
-        return [_door(one.socket) for one in self.nodes]
+        return [_connector(node.socket) for node in self.nodes]
 
     def leader(self) -> int:
         return self.nodes.index(wait_for_leader(self.nodes))
 
-    def kill(self, number: int) -> None:
-        names = ("manager", "agent", "etcd")  # etcd itself ends with its worker
-        one = self.nodes[number]
-        for pid in (one.report()["pid"], *(one.child(name)["pid"] for name in names)):
+    def kill(self, index: int) -> None:
+        names = ("manager", "agent", "etcd")  # the etcd server exits with its wrapper
+        node = self.nodes[index]
+        for pid in (node.report()["pid"], *(node.child(name)["pid"] for name in names)):
             os.kill(pid, signal.SIGKILL)
 
-    def kill_manager_process(self, number: int) -> None:
-        """The manager worker alone: its parent starts it again."""
-        os.kill(self.nodes[number].child("manager")["pid"], signal.SIGKILL)
+    def kill_manager_process(self, index: int) -> None:
+        """Kill only the manager process, which its parent then restarts."""
+        os.kill(self.nodes[index].child("manager")["pid"], signal.SIGKILL)
 
-    def stop(self, number: int) -> None:
-        process = self.nodes[number].process
+    def stop(self, index: int) -> None:
+        process = self.nodes[index].process
         assert process is not None
         process.terminate()
 
-    def restart(self, number: int) -> None:
-        process = self.nodes[number].process
+    def restart(self, index: int) -> None:
+        process = self.nodes[index].process
         assert process is not None
-        if process.poll() is not None or not self._is_ready(number):
+        if process.poll() is not None or not self._is_ready(index):
             process.wait(60)
-            self.nodes[number].start()
+            self.nodes[index].start()
         wait(lambda: all(map(self._is_ready, range(len(self.nodes)))))
 
     def other_processes(self, leader: Daemon) -> dict[str, psutil.Process]:
-        """The quorum's processes beside the leader's manager, by what they are."""
-        found = {}
-        for number, one in enumerate(self.nodes, 1):
-            place = "leader" if one is leader else f"follower {number}"
-            workers = {each["name"]: each["pid"] for each in one.report()["processes"]}
-            if one is not leader:
-                found[f"{place}'s manager"] = psutil.Process(workers["manager"])
-            if "etcd" in workers:
-                found[f"{place}'s etcd worker"] = psutil.Process(workers["etcd"])
-                (etcd,) = found[f"{place}'s etcd worker"].children()
-                found[f"{place}'s etcd"] = etcd
-        return found
+        """Return the quorum's processes by name, except for the leader's manager process."""
+        processes = {}
+        for number, node in enumerate(self.nodes, 1):
+            role = "leader" if node is leader else f"follower {number}"
+            pids = {child["name"]: child["pid"] for child in node.report()["processes"]}
+            if node is not leader:
+                processes[f"{role}'s manager"] = psutil.Process(pids["manager"])
+            if "etcd" in pids:
+                processes[f"{role}'s etcd wrapper"] = psutil.Process(pids["etcd"])
+                (etcd,) = processes[f"{role}'s etcd wrapper"].children()
+                processes[f"{role}'s etcd"] = etcd
+        return processes
 
-    def _is_ready(self, number: int) -> bool:
-        return bool(self.nodes[number].report().get("ready"))
+    def _is_ready(self, index: int) -> bool:
+        return bool(self.nodes[index].report().get("ready"))
 
 
 @contextlib.contextmanager
 def managers(count: int) -> Iterator[SwarmdManagers]:
-    """So many in one quorum, ready."""
+    """Start a temporary quorum of `count` managers."""
     with contextlib.ExitStack() as stack:
-        found = [stack.enter_context(daemon())]
-        found[0].start()
-        while len(found) < count:
-            found.append(stack.enter_context(daemon(**manager_join_environment(found[0]))))
-            found[-1].start()
-        yield SwarmdManagers(found)
+        nodes = [stack.enter_context(daemon())]
+        nodes[0].start()
+        while len(nodes) < count:
+            nodes.append(stack.enter_context(daemon(**manager_join_environment(nodes[0]))))
+            nodes[-1].start()
+        yield SwarmdManagers(nodes)
 
 
 def manager_join_environment(first: Daemon) -> dict[str, str]:
-    """The environment of one that joins it."""
+    """Return the environment variables with which a node joins `first` as a manager."""
     with control(first.socket) as stub:
         cluster = stub.ListClusters(api.ListClustersRequest(), timeout=10).clusters[0]
     address = str(first.report()["remote_addr"])
@@ -120,38 +120,40 @@ def manager_join_environment(first: Daemon) -> dict[str, str]:
     return {"SWARMD_JOIN_ADDR": address, "SWARMD_JOIN_TOKEN": token}
 
 
-def wait_for_leader(some: Sequence[Daemon]) -> Daemon:
-    """The one that leads, as soon as one does."""
+def wait_for_leader(candidates: Sequence[Daemon]) -> Daemon:
+    """Wait until there is a leader, and return it."""
 
-    def found() -> Daemon | None:
-        with contextlib.suppress(grpc.RpcError, OSError), control(some[0].socket) as stub:
+    def find_leader() -> Daemon | None:
+        with contextlib.suppress(grpc.RpcError, OSError), control(candidates[0].socket) as stub:
             nodes = stub.ListNodes(api.ListNodesRequest(), timeout=10).nodes
-            ids = [one.id for one in nodes if one.manager_status.leader]
-            return next((one for one in some if [one.report().get("node_id")] == ids), None)
+            ids = [node.id for node in nodes if node.manager_status.leader]
+            return next(
+                (node for node in candidates if [node.report().get("node_id")] == ids), None
+            )
         return None
 
-    leader: Daemon = wait(found)
+    leader: Daemon = wait(find_leader)
     return leader
 
 
 @contextlib.contextmanager
 def control(path: Path) -> Iterator[Any]:
-    """A stub of that manager's control API."""
-    with socket.socket(socket.AF_UNIX) as plain:
-        plain.settimeout(5)
-        plain.connect(str(path))
-        credentials = grpc.ssl_channel_credentials(fetch_server_certificate(plain))
+    """Yield a control API stub for the socket at `path`."""
+    with socket.socket(socket.AF_UNIX) as raw_socket:
+        raw_socket.settimeout(5)
+        raw_socket.connect(str(path))
+        credentials = grpc.ssl_channel_credentials(fetch_server_certificate(raw_socket))
     with grpc.secure_channel(f"unix:{path}", credentials, OPTIONS) as channel:
         yield ControlStub(channel)  # type: ignore[no-untyped-call]
 
 
-def _door(path: Path) -> Connector:
+def _connector(path: Path) -> Connector:
     @contextlib.contextmanager
-    def door() -> Iterator[Callable[[], object]]:
+    def connect() -> Iterator[Callable[[], object]]:
         with control(path) as stub:
             yield lambda: stub.CreateConfig(_config(), timeout=10)
 
-    return door
+    return connect
 
 
 def _config() -> api.CreateConfigRequest:
@@ -160,5 +162,5 @@ def _config() -> api.CreateConfigRequest:
 
 
 def config_name() -> str:
-    """One that no other has."""
+    """Return a unique config name."""
     return f"c{time.time_ns()}-{threading.get_ident()}"

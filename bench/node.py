@@ -1,4 +1,4 @@
-"""One node, measured from outside: the figures of design §8 that one node has."""
+"""Single-node benchmarks: start-up, shutdown, crash recovery, memory and API latency."""
 
 import asyncio
 import statistics
@@ -17,61 +17,61 @@ from swarmd.rpc.channel import dial_control
 MEBIBYTE = 1 << 20
 CREATES = 1_000
 TASKS = 1_000
-KILLED_WITH = 50
+RECOVERY_TASKS = 50
 
 
 def measure(runs: int) -> Iterator[Figure]:
-    """Every figure, as soon as it is known; medians of so many runs where one is cheap."""
+    """Yield each result as it is measured. Quick measurements are the median of `runs` runs."""
     starts, stops = zip(*(_start_and_stop() for _ in range(runs)), strict=True)
     yield Figure("start to ready, fresh state", statistics.median(starts), "s", 1.5)
-    yield Figure("clean stop, workers idle", statistics.median(stops), "s", 2.0)
-    with daemon() as one:
-        one.start()
-        yield from _memory(one)
-        yield from asyncio.run(_creates(one))
-        one.stop()
-        yield Figure("start to ready, 1,000 services in the store", one.start(), "s")
-    with daemon() as one:
-        one.start()
-        asyncio.run(_run_tasks(one, KILLED_WITH))
-        for worker in ("manager", "agent"):
-            killed = [one.kill(worker) for _ in range(runs)]
-            name = f"killed {worker} to ready, {KILLED_WITH} tasks"
-            yield Figure(name, statistics.median(killed), "s", 1.5)
-    with daemon() as one:
-        one.start()
-        spent = asyncio.run(_run_tasks(one, TASKS))
-        yield Figure(f"{TASKS:,} tasks of sleep, create to all RUNNING", spent, "s")
-        yield from _memory(one, f" with {TASKS:,} tasks")
+    yield Figure("graceful stop of an idle node", statistics.median(stops), "s", 2.0)
+    with daemon() as node:
+        node.start()
+        yield from _measure_memory(node)
+        yield from asyncio.run(_measure_creates(node))
+        node.stop()
+        yield Figure("start to ready, 1,000 services in the store", node.start(), "s")
+    with daemon() as node:
+        node.start()
+        asyncio.run(_run_tasks(node, RECOVERY_TASKS))
+        for process in ("manager", "agent"):
+            durations = [node.kill(process) for _ in range(runs)]
+            name = f"killed {process} to ready, {RECOVERY_TASKS} tasks"
+            yield Figure(name, statistics.median(durations), "s", 1.5)
+    with daemon() as node:
+        node.start()
+        elapsed = asyncio.run(_run_tasks(node, TASKS))
+        yield Figure(f"{TASKS:,} tasks of sleep, create to all RUNNING", elapsed, "s")
+        yield from _measure_memory(node, f" with {TASKS:,} tasks")
 
 
 def _start_and_stop() -> tuple[float, float]:
-    with daemon() as one:
-        return one.start(), one.stop()
+    with daemon() as node:
+        return node.start(), node.stop()
 
 
-def _memory(one: Daemon, when: str = "") -> Iterator[Figure]:
-    """Pages that several processes have count in part for each (PSS)."""
-    pids = {"parent": one.report()["pid"]}
-    pids |= {each["name"]: each["pid"] for each in one.report()["processes"] if each["pid"]}
+def _measure_memory(node: Daemon, suffix: str = "") -> Iterator[Figure]:
+    """Measure each process's PSS, which divides shared pages among the processes using them."""
+    pids = {"parent": node.report()["pid"]}
+    pids |= {child["name"]: child["pid"] for child in node.report()["processes"] if child["pid"]}
     wait(lambda: not _has_template(pids["parent"]))
     sizes = {
         name: psutil.Process(pid).memory_full_info().pss / MEBIBYTE for name, pid in pids.items()
     }
     for name, size in sizes.items():
-        yield Figure(f"memory of the {name}{when}", size, "MiB", 30 if name == "parent" else None)
-    yield Figure(f"memory of all{when}", sum(sizes.values()), "MiB", None if when else 80)
+        yield Figure(f"memory of the {name}{suffix}", size, "MiB", 30 if name == "parent" else None)
+    yield Figure(f"total memory{suffix}", sum(sizes.values()), "MiB")
 
 
 def _has_template(parent: int) -> bool:
-    """Whether the node's start still is in memory."""
+    """Return whether the fork server used during start-up is still running."""
     commands = (
-        one.as_dict(["cmdline"], ad_value=())["cmdline"]
-        for one in psutil.Process(parent).children()
+        child.as_dict(["cmdline"], ad_value=())["cmdline"]
+        for child in psutil.Process(parent).children()
     )
     try:
         return any("workers.template" in command for command in commands)
-    except psutil.NoSuchProcess:  # it ends just now
+    except psutil.NoSuchProcess:  # it is exiting
         return True
 
 
@@ -83,37 +83,37 @@ def _spec(name: str, replicas: int) -> api.ServiceSpec:
     return spec
 
 
-async def _creates(one: Daemon) -> list[Figure]:
-    """CreateService, one after another; of no replicas, so that the call alone is measured."""
-    spent = []
-    async with await dial_control(one.socket) as channel:
+async def _measure_creates(node: Daemon) -> list[Figure]:
+    """Time sequential CreateService calls. The services have no replicas, to isolate the call."""
+    latencies = []
+    async with await dial_control(node.socket) as channel:
         control: Any = ControlStub(channel)
         for number in range(CREATES):
             request = api.CreateServiceRequest(spec=_spec(f"s{number}", 0))
-            begin = time.monotonic()
+            start = time.monotonic()
             await control.CreateService(request)
-            spent.append(1000 * (time.monotonic() - begin))
-    cuts = statistics.quantiles(spent, n=100)
+            latencies.append(1000 * (time.monotonic() - start))
+    percentiles = statistics.quantiles(latencies, n=100)
     return [
-        Figure("CreateService one after another", 1000 * CREATES / sum(spent), "1/s"),
-        Figure("… p50", cuts[49], "ms", 3.0),
-        Figure("… p99", cuts[98], "ms", 8.0),
+        Figure("sequential CreateService", 1000 * CREATES / sum(latencies), "1/s"),
+        Figure("… p50", percentiles[49], "ms", 3.0),
+        Figure("… p99", percentiles[98], "ms", 8.0),
     ]
 
 
-async def _run_tasks(one: Daemon, count: int) -> float:
-    """Seconds from the create of one service to all of its tasks RUNNING."""
-    async with await dial_control(one.socket) as channel:
+async def _run_tasks(node: Daemon, count: int) -> float:
+    """Create a service, and return the seconds until all of its tasks are running."""
+    async with await dial_control(node.socket) as channel:
         control: Any = ControlStub(channel)
-        begin = time.monotonic()
+        start = time.monotonic()
         reply = await control.CreateService(api.CreateServiceRequest(spec=_spec("many", count)))
         request = api.ListServiceStatusesRequest(services=[reply.service.id])
         while True:
-            # Counts alone: listing the tasks themselves would be most of the manager's work.
+            # Poll only the counts: listing the tasks would dominate the manager's load.
             (status,) = (await control.ListServiceStatuses(request)).statuses
-            spent = time.monotonic() - begin
+            elapsed = time.monotonic() - start
             if status.running_tasks == count:
-                return spent
-            if spent > TIMEOUT:
-                raise TimeoutError(f"{status.running_tasks} of {count} run")
+                return elapsed
+            if elapsed > TIMEOUT:
+                raise TimeoutError(f"only {status.running_tasks} of {count} tasks are running")
             await asyncio.sleep(POLL_INTERVAL * 10)

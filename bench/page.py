@@ -1,7 +1,7 @@
-"""The live page in a real Chromium, of a large cluster: python -m bench.page.
+"""Dashboard performance in Chromium: python -m bench.page.
 
-How soon it shows something, from a node whose web worker nobody has woken; and how many frames a
-second it draws with a fleet of simulated nodes, while nothing happens and during a rolling update.
+Measures the time to first render, and the frame rate for a large simulated cluster, both when idle
+and during a rolling update.
 """
 
 import asyncio
@@ -20,26 +20,28 @@ from swarmd.rpc.unix_http import UnixConnection
 from swarmd.rpc.wakeups import batch_grpc_events
 from tests.support.browser import Browser, browser
 
-_LOOK_SECONDS = 8.0
-_COUNT = "(window.drawn = 0, (function next() { drawn++; requestAnimationFrame(next) })(), 0)"
+_SAMPLE_SECONDS = 8.0
+_FRAME_COUNTER = (
+    "(window.drawn = 0, (function next() { drawn++; requestAnimationFrame(next) })(), 0)"
+)
 
 
 @click.command()
 @click.option("--json", "as_json", is_flag=True, help="Print JSON instead of a table.")
 @click.option("--nodes", default=1_000, show_default=True, help="Simulated nodes.")
-@click.option("--tasks", default=10_000, show_default=True, help="Tasks of one service on them.")
+@click.option("--tasks", default=10_000, show_default=True, help="Replicas of the test service.")
 def main(as_json: bool, nodes: int, tasks: int) -> None:
-    """Measure it."""
+    """Benchmark the dashboard."""
     show(measure(nodes, tasks), as_json=as_json)
 
 
 def measure(nodes: int, tasks: int) -> Iterator[Figure]:
-    """Every figure, as soon as it is known."""
+    """Yield each result as it is measured."""
     with browser() as page:
-        page.open("about:blank")  # no figure is of the browser's own start
+        page.open("about:blank")  # exclude the browser's start-up time
         with daemon(SWARMD_ENGINE_ADDR="supervisor://") as node:
             node.start()
-            yield Figure("first picture, from a web worker that slept", _opened(node, page), "s", 1)
+            yield Figure("first render (cold start)", _time_first_render(node, page), "s", 1)
         with daemon(SWARMD_ENGINE_ADDR="supervisor://") as node, asyncio.Runner() as runner:
             node.start()
             batch_grpc_events(runner.get_loop())
@@ -55,40 +57,40 @@ async def _with_fleet(node: Daemon, page: Browser, nodes: int, tasks: int) -> As
             pass
         async for _ in phases.tasks(cluster, fleet, tasks):
             pass
-        first = await asyncio.to_thread(_opened, node, page)
-        yield Figure(f"first picture of {nodes:,} nodes and {tasks:,} tasks", first, "s")
-        await asyncio.to_thread(page.run, _COUNT)
-        yield Figure("… frames a second while nothing happens", await _frames(page), "")
-        update = asyncio.create_task(_updated(cluster))
-        await asyncio.sleep(_LOOK_SECONDS / 2)  # by then its tasks are there, and it goes on
-        yield Figure("… during a rolling update", await _frames(page), "")
+        first = await asyncio.to_thread(_time_first_render, node, page)
+        yield Figure(f"first render of {nodes:,} nodes and {tasks:,} tasks", first, "s")
+        await asyncio.to_thread(page.run, _FRAME_COUNTER)
+        yield Figure("… frames per second when idle", await _measure_frame_rate(page), "")
+        update = asyncio.create_task(_run_update(cluster))
+        await asyncio.sleep(_SAMPLE_SECONDS / 2)  # let the update begin
+        yield Figure("… during a rolling update", await _measure_frame_rate(page), "")
         update.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await update
 
 
-async def _updated(cluster: Cluster) -> None:
+async def _run_update(cluster: Cluster) -> None:
     async for _ in phases.update(cluster):
         pass
 
 
-async def _frames(page: Browser) -> float:
-    begun = time.monotonic()
+async def _measure_frame_rate(page: Browser) -> float:
+    start = time.monotonic()
     before = await asyncio.to_thread(page.run, "drawn")
-    await asyncio.sleep(_LOOK_SECONDS)
+    await asyncio.sleep(_SAMPLE_SECONDS)
     after = await asyncio.to_thread(page.run, "drawn")
-    return float((after - before) / (time.monotonic() - begun))
+    return float((after - before) / (time.monotonic() - start))
 
 
-def _opened(node: Daemon, page: Browser) -> float:
-    """Seconds from the wish for a link until nodes are on the page."""
-    begun = time.monotonic()
-    page.open(_link(node))
+def _time_first_render(node: Daemon, page: Browser) -> float:
+    """Return the seconds from requesting a link until the nodes are visible."""
+    start = time.monotonic()
+    page.open(_create_link(node))
     wait(lambda: page.run("document.querySelector('#nodes b') !== null"))
-    return time.monotonic() - begun
+    return time.monotonic() - start
 
 
-def _link(node: Daemon) -> str:
+def _create_link(node: Daemon) -> str:
     connection = UnixConnection(str(node.home / "swarmd-docker.sock"))
     with contextlib.closing(connection):
         body = json.dumps({"ReadOnly": True})

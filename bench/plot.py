@@ -1,7 +1,7 @@
-"""A drawing (SVG) of how figures grow with size: both axes by powers of ten.
+"""Render log-log SVG plots of results against cluster size.
 
-A dashed line grows as size does: what is steeper costs more for each at larger sizes. The exponent
-beside a title is that of the last step.
+The dashed line shows linear growth, so a steeper line means a rising cost per item. The exponent
+next to each title is the slope between the last two points.
 """
 
 import math
@@ -20,19 +20,19 @@ _STYLE = (
 
 
 class Panel(NamedTuple):
-    """One figure, by size."""
+    """The values of one metric by size."""
 
     title: str
     values: Mapping[int, float]
 
     @property
     def exponent(self) -> float:
-        (size, value), (larger, more) = list(self.values.items())[-2:]
-        return math.log(more / value) / math.log(larger / size)
+        (size, value), (next_size, next_value) = list(self.values.items())[-2:]
+        return math.log(next_value / value) / math.log(next_size / size)
 
 
 def render_svg(rows: Mapping[str, Sequence[Panel]]) -> str:
-    """A row of panels for each thing of which there is more."""
+    """Return an SVG document with one row of panels for each dimension."""
     width, height = _WIDTH * max(map(len, rows.values())), _HEIGHT * len(rows)
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}">',
@@ -43,27 +43,27 @@ def render_svg(rows: Mapping[str, Sequence[Panel]]) -> str:
         parts.append(f'<text class="row" x="{_LEFT}" y="{top + 16}">By {escape(name)}</text>')
         for column, panel in enumerate(panels):
             parts.append(f'<g transform="translate({column * _WIDTH + _LEFT},{top + _TOP})">')
-            parts += _panel(panel)
+            parts += _render_panel(panel)
             parts.append("</g>")
     return "\n".join([*parts, "</svg>", ""])
 
 
-def _panel(panel: Panel) -> Iterator[str]:
+def _render_panel(panel: Panel) -> Iterator[str]:
     sizes, values = list(panel.values), list(panel.values.values())
-    even = [values[0] * size / sizes[0] for size in sizes]
-    lowest, highest = math.log(min(values)), math.log(max(*values, *even))
+    linear = [values[0] * size / sizes[0] for size in sizes]
+    lowest, highest = math.log(min(values)), math.log(max(*values, *linear))
 
-    def place(size: int, value: float) -> tuple[float, float]:
-        along = math.log(size / sizes[0]) / math.log(sizes[-1] / sizes[0])
-        up = (math.log(value) - lowest) / (highest - lowest)
-        return round(along * _INNER_WIDTH, 1), round((1 - up) * _INNER_HEIGHT, 1)
+    def position(size: int, value: float) -> tuple[float, float]:
+        x_fraction = math.log(size / sizes[0]) / math.log(sizes[-1] / sizes[0])
+        y_fraction = (math.log(value) - lowest) / (highest - lowest)
+        return round(x_fraction * _INNER_WIDTH, 1), round((1 - y_fraction) * _INNER_HEIGHT, 1)
 
     yield f'<text y="-12">{escape(panel.title)} (^{panel.exponent:.2f})</text>'
-    for kind, line in (("even", even), ("", values)):
-        points = " ".join(f"{x},{y}" for x, y in map(place, sizes, line))
-        yield f'<polyline class="{kind}" points="{points}"/>'
+    for css_class, line in (("even", linear), ("", values)):
+        points = " ".join(f"{x},{y}" for x, y in map(position, sizes, line))
+        yield f'<polyline class="{css_class}" points="{points}"/>'
     for size, value in panel.values.items():
-        x, y = place(size, value)
+        x, y = position(size, value)
         yield f'<circle cx="{x}" cy="{y}" r="2.5"/>'
         yield f'<text x="{x + 4}" y="{y + 11}">{value:.3g}</text>'
         yield f'<text x="{x - 6}" y="{_INNER_HEIGHT + 24}" fill="#777">{size:,}</text>'

@@ -1,7 +1,7 @@
-"""Our server against grpcio's: handshakes a second, calls a second, latency, bytes a second.
+"""Compare swarmd's gRPC server with grpcio's: handshake rate, call rate, latency and throughput.
 
-Each server runs in a process of its own, on loopback, under mutual TLS with real certificates, with
-the same servicer behind it. Plain grpcio is what could be if every client had a certificate.
+Each server runs the same servicer in its own process, on loopback with mutual TLS. Plain grpcio is
+the baseline that swarmd could use if every client had a certificate.
 """
 
 import asyncio
@@ -38,9 +38,9 @@ from swarmd.security.tls import client_context
 _CLUSTER = "c" * 25
 _ROUNDS = 5
 _HANDSHAKES = 300
-_AT_ONCE = 50
+_CONCURRENT_HANDSHAKES = 50
 _CALLS = 1_000
-_CALLS_AT_ONCE = 64
+_CONCURRENT_CALLS = 64
 _MESSAGES = 32
 _MESSAGE_BYTES = 1 << 20
 _MEBIBYTE = 1 << 20
@@ -48,44 +48,47 @@ _WARM_UP = 50
 
 
 @dataclass(frozen=True, slots=True)
-class Measured:
-    """What one server does."""
+class Result:
+    """The measurements of one server."""
 
     handshakes: float
     calls: float
     latency: float
-    worst: float
+    latency_p99: float
     stream: float
 
 
 def measure() -> Iterator[Figure]:
-    """Both run at once and are measured in turn, as a loaded machine is fair to neither."""
+    """Measure the two servers in alternating rounds, so that background load affects both."""
     root = RootCA.create(time.time())
-    manager, client = (_certified(root, role) for role in (MANAGER, WORKER))
-    with _process(_serve_ours, manager) as ours_port, _process(_serve_plain, manager) as plain_port:
+    manager, client = (_issue_certificates(root, role) for role in (MANAGER, WORKER))
+    with (
+        _run_server(_serve_swarmd, manager) as swarmd_port,
+        _run_server(_serve_plain, manager) as plain_port,
+    ):
         rounds = [
-            [asyncio.run(_measure(port, client)) for port in (ours_port, plain_port)]
+            [asyncio.run(_measure(port, client)) for port in (swarmd_port, plain_port)]
             for _ in range(_ROUNDS)
         ]
-    ours, plain = (_median(each) for each in zip(*rounds, strict=True))
-    for name, one in (("ours", ours), ("plain grpcio", plain)):
-        yield Figure(f"{name}: handshakes, with a certificate", one.handshakes, "1/s")
-        yield Figure(f"{name}: calls, {_CALLS_AT_ONCE} at once", one.calls, "1/s")
-        yield Figure(f"{name}: a call, p50", 1000 * one.latency, "ms")
-        yield Figure(f"{name}: a call, p99", 1000 * one.worst, "ms")
-        yield Figure(f"{name}: a stream of 1 MiB messages", one.stream / _MEBIBYTE, "MiB/s")
+    swarmd, plain = (_median(results) for results in zip(*rounds, strict=True))
+    for name, result in (("swarmd", swarmd), ("plain grpcio", plain)):
+        yield Figure(f"{name}: handshakes, with a certificate", result.handshakes, "1/s")
+        yield Figure(f"{name}: calls, {_CONCURRENT_CALLS} at once", result.calls, "1/s")
+        yield Figure(f"{name}: call latency, p50", 1000 * result.latency, "ms")
+        yield Figure(f"{name}: call latency, p99", 1000 * result.latency_p99, "ms")
+        yield Figure(f"{name}: a stream of 1 MiB messages", result.stream / _MEBIBYTE, "MiB/s")
 
 
-def _median(several: Iterable[Measured]) -> Measured:
-    columns = zip(*map(astuple, several), strict=True)
-    return Measured(*(statistics.median(column) for column in columns))
+def _median(results: Iterable[Result]) -> Result:
+    columns = zip(*map(astuple, results), strict=True)
+    return Result(*(statistics.median(column) for column in columns))
 
 
 # The servers.
 
 
-class _Answers(DispatcherServicer):
-    """A call that does nothing, and a stream that sends much."""
+class _Servicer(DispatcherServicer):
+    """A servicer with one empty call and one high-volume stream."""
 
     async def Heartbeat(self, request: Any, context: Any) -> api.HeartbeatResponse:  # noqa: ARG002, N802
         return api.HeartbeatResponse()
@@ -96,26 +99,26 @@ class _Answers(DispatcherServicer):
             yield message
 
 
-async def _serve_ours(certificates: NodeCertificates, tell: Callable[[int], None]) -> None:
+async def _serve_swarmd(certificates: NodeCertificates, report_port: Callable[[int], None]) -> None:
     server = make_server(
-        [_Answers()],  # type: ignore[abstract]  # the two calls are all
+        [_Servicer()],  # type: ignore[abstract]  # only two methods are called
         Authorizer(certificates.identity),
         certificates=certificates,
         clock=SystemClock(),
         rng=random.Random(0),
     )
-    tell(server.listen_remote("127.0.0.1:0"))
+    report_port(server.listen_remote("127.0.0.1:0"))
     await server.run()
 
 
-async def _serve_plain(certificates: NodeCertificates, tell: Callable[[int], None]) -> None:
+async def _serve_plain(certificates: NodeCertificates, report_port: Callable[[int], None]) -> None:
     server = aio.server()
-    add_DispatcherServicer_to_server(_Answers(), server)  # type: ignore[abstract]
+    add_DispatcherServicer_to_server(_Servicer(), server)  # type: ignore[abstract]
     pair = (certificates.key_pem, certificates.certificate_pem)
     credentials = grpc.ssl_server_credentials(
         [pair], certificates.root_pem, require_client_auth=True
     )
-    tell(server.add_secure_port("127.0.0.1:0", credentials))
+    report_port(server.add_secure_port("127.0.0.1:0", credentials))
     try:
         await server.start()
         await server.wait_for_termination()
@@ -131,19 +134,19 @@ def _child(serve: _Serve, certificates: NodeCertificates, ready: "Connection[int
 
 
 @contextmanager
-def _process(serve: _Serve, certificates: NodeCertificates) -> Iterator[int]:
+def _run_server(serve: _Serve, certificates: NodeCertificates) -> Iterator[int]:
     context = multiprocessing.get_context("spawn")  # grpcio does not survive a fork
-    ours, theirs = context.Pipe()
-    child = context.Process(target=_child, args=(serve, certificates, theirs))
+    parent_end, child_end = context.Pipe()
+    child = context.Process(target=_child, args=(serve, certificates, child_end))
     child.start()
     try:
-        yield ours.recv()
+        yield parent_end.recv()
     finally:
         child.terminate()
         child.join()
 
 
-def _certified(root: RootCA, role: str) -> NodeCertificates:
+def _issue_certificates(root: RootCA, role: str) -> NodeCertificates:
     csr, key = new_request()
     identity = Identity(role[-6:] * 4, role, _CLUSTER)
     chain = root.signer().sign(csr, identity, DEFAULT_EXPIRY_SECONDS, time.time())
@@ -153,58 +156,58 @@ def _certified(root: RootCA, role: str) -> NodeCertificates:
 # The client.
 
 
-async def _measure(port: int, certificates: NodeCertificates) -> Measured:
+async def _measure(port: int, certificates: NodeCertificates) -> Result:
     async with dial_manager(f"127.0.0.1:{port}", certificates) as channel:
         stub: Any = DispatcherStub(channel)
         for _ in range(_WARM_UP):
             await stub.Heartbeat(api.HeartbeatRequest(), wait_for_ready=True)
-        cuts = statistics.quantiles(await _latencies(stub), n=100)
-        calls = await _calls(stub)
-        stream = await _stream(stub)
-    handshakes = await _handshakes(port, certificates)
-    return Measured(handshakes, calls, cuts[49], cuts[98], stream)
+        percentiles = statistics.quantiles(await _measure_latencies(stub), n=100)
+        calls = await _measure_call_rate(stub)
+        stream = await _measure_stream(stub)
+    handshakes = await _measure_handshakes(port, certificates)
+    return Result(handshakes, calls, percentiles[49], percentiles[98], stream)
 
 
-async def _latencies(stub: Any) -> list[float]:
-    spent = []
+async def _measure_latencies(stub: Any) -> list[float]:
+    latencies = []
     for _ in range(_CALLS):
-        begin = time.monotonic()
+        start = time.monotonic()
         await stub.Heartbeat(api.HeartbeatRequest())
-        spent.append(time.monotonic() - begin)
-    return spent
+        latencies.append(time.monotonic() - start)
+    return latencies
 
 
-async def _calls(stub: Any) -> float:
-    async def some() -> None:
-        for _ in range(_CALLS // _CALLS_AT_ONCE):
+async def _measure_call_rate(stub: Any) -> float:
+    async def call_repeatedly() -> None:
+        for _ in range(_CALLS // _CONCURRENT_CALLS):
             await stub.Heartbeat(api.HeartbeatRequest())
 
-    begin = time.monotonic()
-    await asyncio.gather(*(some() for _ in range(_CALLS_AT_ONCE)))
-    return _CALLS // _CALLS_AT_ONCE * _CALLS_AT_ONCE / (time.monotonic() - begin)
+    start = time.monotonic()
+    await asyncio.gather(*(call_repeatedly() for _ in range(_CONCURRENT_CALLS)))
+    return _CALLS // _CONCURRENT_CALLS * _CONCURRENT_CALLS / (time.monotonic() - start)
 
 
-async def _stream(stub: Any) -> float:
-    begin, received = time.monotonic(), 0
+async def _measure_stream(stub: Any) -> float:
+    start, received = time.monotonic(), 0
     async for message in stub.Assignments(api.AssignmentsRequest()):
         received += len(message.results_in)
-    return received / (time.monotonic() - begin)
+    return received / (time.monotonic() - start)
 
 
-async def _handshakes(port: int, certificates: NodeCertificates) -> float:
-    """A second, until the gRPC server has said its first bytes on each connection."""
+async def _measure_handshakes(port: int, certificates: NodeCertificates) -> float:
+    """Return handshakes per second, counting each until the server's first frame arrives."""
     context = client_context(certificates, certificates.root_pem)
     context.set_alpn_protocols(["h2"])
-    at_once = asyncio.Semaphore(_AT_ONCE)
-    begin = time.monotonic()
-    await asyncio.gather(*(_handshake(port, context, at_once) for _ in range(_HANDSHAKES)))
-    return _HANDSHAKES / (time.monotonic() - begin)
+    limit = asyncio.Semaphore(_CONCURRENT_HANDSHAKES)
+    start = time.monotonic()
+    await asyncio.gather(*(_handshake(port, context, limit) for _ in range(_HANDSHAKES)))
+    return _HANDSHAKES / (time.monotonic() - start)
 
 
-async def _handshake(port: int, context: ssl.SSLContext, at_once: asyncio.Semaphore) -> None:
-    async with at_once:
+async def _handshake(port: int, context: ssl.SSLContext, limit: asyncio.Semaphore) -> None:
+    async with limit:
         reader, writer = await asyncio.open_connection(
             "127.0.0.1", port, ssl=context, server_hostname=MANAGER
         )
-        await reader.readexactly(9)  # the frame with its settings begins
+        await reader.readexactly(9)  # the header of the SETTINGS frame
         writer.close()

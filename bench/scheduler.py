@@ -1,9 +1,7 @@
-"""The scheduler alone, in memory: seconds of processor time to place tasks on nodes.
+"""CPU time of the scheduler in isolation: python -m bench.scheduler [--largest].
 
-    python -m bench.scheduler [--largest]
-
-Nodes and tasks are real messages; building them is not counted, placing them (with the accounting
-on each node) is. `--largest` adds 1,000,000 tasks on 100,000 nodes, which takes 2 GiB.
+Only placement and resource accounting are timed, not the creation of the node and task messages.
+`--largest` adds 1,000,000 tasks on 100,000 nodes, which needs 2 GiB of memory.
 """
 
 import gc
@@ -39,7 +37,7 @@ LARGEST = [
 ]
 
 
-def node_set(case: Case) -> NodeSet:
+def build_nodes(case: Case) -> NodeSet:
     nodes = NodeSet()
     for number in range(case.nodes):
         node = api.Node(id=f"node{number:021}")
@@ -52,44 +50,46 @@ def node_set(case: Case) -> NodeSet:
     return nodes
 
 
-def groups(case: Case) -> list[list[api.Task]]:
-    built = []
+def build_task_groups(case: Case) -> list[list[api.Task]]:
+    task_groups = []
     for service in range(case.services):
-        model = api.Task(service_id=f"service{service:018}", spec_version=api.Version(index=1))
-        model.spec.container.image = "nginx"
-        model.spec.resources.reservations.nano_cpus = 10_000_000
-        model.spec.resources.reservations.memory_bytes = 16 << 20
-        model.desired_state = api.TaskState.RUNNING
+        template = api.Task(service_id=f"service{service:018}", spec_version=api.Version(index=1))
+        template.spec.container.image = "nginx"
+        template.spec.resources.reservations.nano_cpus = 10_000_000
+        template.spec.resources.reservations.memory_bytes = 16 << 20
+        template.desired_state = api.TaskState.RUNNING
         if case.constraints:
-            model.spec.placement.constraints.append("node.labels.zone != z1")
-            model.spec.placement.constraints.append("node.platform.os == linux")
-        each = case.tasks // case.services
-        built.append([_task(model, service * each + number) for number in range(each)])
-    return built
+            template.spec.placement.constraints.append("node.labels.zone != z1")
+            template.spec.placement.constraints.append("node.platform.os == linux")
+        replicas = case.tasks // case.services
+        task_groups.append(
+            [_task(template, service * replicas + number) for number in range(replicas)]
+        )
+    return task_groups
 
 
-def _task(model: api.Task, number: int) -> api.Task:
+def _task(template: api.Task, number: int) -> api.Task:
     task = api.Task()
-    task.CopyFrom(model)
+    task.CopyFrom(template)
     task.id = f"task{number:021}"
     return task
 
 
 def measure(case: Case) -> dict[str, object]:
-    nodes, waiting = node_set(case), groups(case)
-    random.Random(0).shuffle(waiting)
+    nodes, pending = build_nodes(case), build_task_groups(case)
+    random.Random(0).shuffle(pending)
     gc.collect()
-    begun = time.process_time()
-    placed = sum(len(place(nodes, group, now=0.0).assigned) for group in waiting)
-    seconds = time.process_time() - begun
+    start = time.process_time()
+    placed = sum(len(place(nodes, group, now=0.0).assigned) for group in pending)
+    seconds = time.process_time() - start
     return {**asdict(case), "placed": placed, "seconds": round(seconds, 3)}
 
 
 def main() -> None:
     cases = CASES + (LARGEST if "--largest" in sys.argv else [])
     rows = []
-    heads = ("nodes", "tasks", "services", "constraints", "seconds", "target")
-    print("".join(f"{head:>12}" for head in heads))
+    headings = ("nodes", "tasks", "services", "constraints", "seconds", "target")
+    print("".join(f"{heading:>12}" for heading in headings))
     for case in cases:
         row = measure(case)
         rows.append(row)

@@ -1,7 +1,4 @@
-"""The simulation's speed: simulated seconds and events a second, in one process.
-
-python -m bench.simulation [--seeds N] [--json]
-"""
+"""Speed of the cluster simulation in one process: python -m bench.simulation [--seeds N]."""
 
 import json
 import time
@@ -15,7 +12,7 @@ from workers.simulation.scenario import Plan
 
 @dataclass(frozen=True)
 class Speed:
-    """Rates over some seeds; `violations` is 0, or the figures mean little."""
+    """Rates over a batch of seeds. They are only meaningful if `violations` is 0."""
 
     seeds: int
     seeds_a_second: float
@@ -26,16 +23,16 @@ class Speed:
 
 
 def measure(seeds: int) -> Speed:
-    run_batch(range(1), Plan())  # imports and caches are no part of it
-    began = time.monotonic()
+    run_batch(range(1), Plan())  # warm up imports and caches
+    start = time.monotonic()
     summary = run_batch(range(seeds), Plan())
-    spent = time.monotonic() - began
+    elapsed = time.monotonic() - start
     return Speed(
         seeds,
-        seeds / spent,
-        summary.simulated_seconds / spent,
-        summary.calls / spent,
-        summary.commits / spent,
+        seeds / elapsed,
+        summary.simulated_seconds / elapsed,
+        summary.calls / elapsed,
+        summary.commits / elapsed,
         len(summary.violations),
     )
 

@@ -1,8 +1,8 @@
-"""How fast the store is: python -m bench.store [--count 10000] [--load 100000] [--json].
+"""Store performance: python -m bench.store [--count 10000] [--load 100000] [--json].
 
-Creates and updates tasks through `update` (200 writers at a time, and one alone) and through
-`batch`, on each backend, then loads a large store; `sealed` is SQLite as managers have it, under a
-data key. Medians of --runs runs.
+For each backend, creates and updates tasks with concurrent writers, with a single writer and in
+batches, and then loads a large store. The `sealed` backend is encrypted SQLite, which managers use.
+Results are the median of --runs runs.
 """
 
 import argparse
@@ -24,17 +24,17 @@ from swarmd.store import Backend, MemoryBackend, SqliteBackend, Store, WriteTx
 WRITERS = 200
 TASKS_PER_SERVICE = 1_000
 NODES = 100
-_random = random.Random(1)
+_rng = random.Random(1)
 
 Figures = dict[str, float]
-Open = Callable[[], Backend]
+BackendFactory = Callable[[], Backend]
 
 
 def new_task(number: int) -> api.Task:
-    """A task as an orchestrator makes it, some 400 bytes of it."""
+    """Return a typical task of about 400 bytes."""
     service = number // TASKS_PER_SERVICE
     return api.Task(
-        id=ids.new_id(_random),
+        id=ids.new_id(_rng),
         service_id=f"service{service:018}",
         slot=number % TASKS_PER_SERVICE + 1,
         node_id=f"node{number % NODES:021}",
@@ -64,13 +64,13 @@ def assign(task_id: str) -> Callable[[WriteTx], api.Task]:
     return change
 
 
-async def a_second(count: int, work: Awaitable[object]) -> float:
+async def measure_rate(count: int, work: Awaitable[object]) -> float:
     start = time.perf_counter()
     await work
     return count / (time.perf_counter() - start)
 
 
-async def concurrently(store: Store, changes: list[Callable[[WriteTx], api.Task]]) -> None:
+async def apply_concurrently(store: Store, changes: list[Callable[[WriteTx], api.Task]]) -> None:
     async def writer(first: int) -> None:
         for change in changes[first::WRITERS]:
             await store.update(change)
@@ -80,34 +80,34 @@ async def concurrently(store: Store, changes: list[Callable[[WriteTx], api.Task]
             group.create_task(writer(first))
 
 
-async def one_by_one(store: Store, ids: list[str]) -> tuple[float, float]:
-    """The median and the 99th percentile, in milliseconds."""
+async def measure_latency(store: Store, ids: list[str]) -> tuple[float, float]:
+    """Return the median and 99th percentile latency of sequential updates, in milliseconds."""
     times = []
     for task_id in ids:
         start = time.perf_counter()
         await store.update(assign(task_id))
         times.append((time.perf_counter() - start) * 1000)
-    cuts = statistics.quantiles(times, n=100)
-    return cuts[49], cuts[98]
+    percentiles = statistics.quantiles(times, n=100)
+    return percentiles[49], percentiles[98]
 
 
-async def measure(reopen: Open, count: int, load: int) -> Figures:
+async def measure(reopen: BackendFactory, count: int, load: int) -> Figures:
     figures: Figures = {}
     tasks = [new_task(number) for number in range(2 * count)]
     async with Store(reopen(), SystemClock()) as store:
         changes = [create(task) for task in tasks]
-        figures["creates/s, 200 writers"] = await a_second(
-            count, concurrently(store, changes[:count])
+        figures["creates/s, 200 writers"] = await measure_rate(
+            count, apply_concurrently(store, changes[:count])
         )
-        figures["creates/s, batch"] = await a_second(count, store.batch(changes[count:]))
+        figures["creates/s, batch"] = await measure_rate(count, store.batch(changes[count:]))
         changes = [assign(task.id) for task in tasks]
-        figures["updates/s, batch"] = await a_second(2 * count, store.batch(changes))
-        p50, p99 = await one_by_one(store, [task.id for task in tasks[:1000]])
+        figures["updates/s, batch"] = await measure_rate(2 * count, store.batch(changes))
+        p50, p99 = await measure_latency(store, [task.id for task in tasks[:1000]])
         figures["one update alone, ms p50"] = p50
         figures["one update alone, ms p99"] = p99
         more = [create(new_task(number)) for number in range(2 * count, load)]
         await store.batch(more)
-        figures[f"updates/s, batch, among {load}"] = await a_second(
+        figures[f"updates/s, batch, among {load}"] = await measure_rate(
             2 * count, store.batch([assign(task.id) for task in tasks])
         )
     start = time.perf_counter()
@@ -116,23 +116,23 @@ async def measure(reopen: Open, count: int, load: int) -> Figures:
     return figures
 
 
-def measure_each(runs: int, count: int, load: int) -> dict[str, Figures]:
-    found: dict[str, list[Figures]] = {"memory": [], "sqlite": [], "sealed": []}
+def measure_backends(runs: int, count: int, load: int) -> dict[str, Figures]:
+    samples: dict[str, list[Figures]] = {"memory": [], "sqlite": [], "sealed": []}
     for _ in range(runs):
         memory = MemoryBackend()
-        found["memory"].append(asyncio.run(measure(partial(_same, memory), count, load)))
+        samples["memory"].append(asyncio.run(measure(partial(_identity, memory), count, load)))
         for name, sealer in (("sqlite", None), ("sealed", RecordCipher(bytes(32), Path("bench")))):
             with tempfile.TemporaryDirectory(prefix="swarmd-bench") as directory:
                 path = Path(directory) / "swarm.db"
                 run = measure(partial(SqliteBackend, path, sealer), count, load)
-                found[name].append(asyncio.run(run))
+                samples[name].append(asyncio.run(run))
     return {
         name: {key: statistics.median(run[key] for run in all_runs) for key in all_runs[0]}
-        for name, all_runs in found.items()
+        for name, all_runs in samples.items()
     }
 
 
-def _same(backend: Backend) -> Backend:
+def _identity(backend: Backend) -> Backend:
     return backend
 
 
@@ -143,13 +143,13 @@ def main() -> None:
     parser.add_argument("--load", type=int, default=100_000)
     parser.add_argument("--json", action="store_true")
     options = parser.parse_args()
-    figures = measure_each(options.runs, options.count, options.load)
+    figures = measure_backends(options.runs, options.count, options.load)
     if options.json:
         print(json.dumps(figures, indent=2))
         return
     print(f"{'':40}" + "".join(f"{name:>12}" for name in figures))
     for key in figures["memory"]:
-        print(f"{key:40}" + "".join(f"{one[key]:12,.2f}" for one in figures.values()))
+        print(f"{key:40}" + "".join(f"{column[key]:12,.2f}" for column in figures.values()))
 
 
 if __name__ == "__main__":

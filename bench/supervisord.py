@@ -94,8 +94,10 @@ def main(rounds: int, scale: int) -> None:
     load = f"load {os.getloadavg()[0]:.1f}"
     table = Table(load, "swarmd", "supervisord", "ratio", "target", box=None, pad_edge=False)
     for (case, target), columns in samples.items():
-        ours, plain = map(statistics.median, columns)
-        table.add_row(case, f"{ours:.3f} s", f"{plain:.3f} s", f"{ours / plain:.2f}", f"{target}")
+        swarmd, plain = map(statistics.median, columns)
+        table.add_row(
+            case, f"{swarmd:.3f} s", f"{plain:.3f} s", f"{swarmd / plain:.2f}", f"{target}"
+        )
     Console().print(table)
 
 

@@ -1,4 +1,4 @@
-"""A client that creates without a pause, and how long it could not meanwhile."""
+"""A client that writes continuously and measures interruptions."""
 
 import contextlib
 import itertools
@@ -13,31 +13,30 @@ from docker.errors import DockerException
 from bench.daemon import wait
 
 Connector = Callable[[], AbstractContextManager[Callable[[], object]]]
-"""The way to a manager; what it gives creates one object, durably, or raises what says it cannot.
-"""
-_WATCHED_SECONDS = 4.0
-_PAUSE_SECONDS = 0.005
+"""Connects to a manager, and yields a function that durably creates one object or raises."""
+_OBSERVATION_SECONDS = 4.0
+_RETRY_INTERVAL = 0.005
 
 
 class Writer(threading.Thread):
-    """Creates, one after the other, by the first of these doors that opens; notes the times."""
+    """A thread that creates objects in a loop, and switches to the next manager after an error."""
 
-    def __init__(self, doors: Sequence[Connector]) -> None:
+    def __init__(self, connectors: Sequence[Connector]) -> None:
         super().__init__(daemon=True)
         self.acknowledged: list[float] = []
-        self._doors = doors
+        self._connectors = connectors
         self._stopped = threading.Event()
 
     def run(self) -> None:
-        for door in itertools.cycle(self._doors):
+        for connect in itertools.cycle(self._connectors):
             with (
                 contextlib.suppress(OSError, grpc.RpcError, DockerException),
-                door() as create,
+                connect() as create,
             ):
                 while not self._stopped.is_set():
                     create()
                     self.acknowledged.append(time.monotonic())
-            if self._stopped.wait(_PAUSE_SECONDS):
+            if self._stopped.wait(_RETRY_INTERVAL):
                 return
 
     def stop(self) -> None:
@@ -48,8 +47,8 @@ class Writer(threading.Thread):
         wait(lambda: self.acknowledged)
 
     def gap_after(self, since: float) -> float:
-        """The longest time without an acknowledged write, of those seconds that come then."""
-        wait(lambda: self.acknowledged and self.acknowledged[-1] > since + _WATCHED_SECONDS)
-        last = max(end for end in self.acknowledged if end < since)
-        ends = [end for end in self.acknowledged if end >= last]
-        return max(later - earlier for earlier, later in itertools.pairwise(ends))
+        """Return the longest gap between acknowledged writes in the few seconds after `since`."""
+        wait(lambda: self.acknowledged and self.acknowledged[-1] > since + _OBSERVATION_SECONDS)
+        last = max(timestamp for timestamp in self.acknowledged if timestamp < since)
+        timestamps = [timestamp for timestamp in self.acknowledged if timestamp >= last]
+        return max(later - earlier for earlier, later in itertools.pairwise(timestamps))

@@ -1,4 +1,4 @@
-"""What a simulated node makes of its tasks: which states it reports, and when."""
+"""The task states that a simulated node reports, and their timing."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -8,57 +8,59 @@ from typing import Final
 from swarmd import api
 
 _State = api.TaskState
-_ON_THE_WAY: Final = (_State.ACCEPTED, _State.PREPARING, _State.STARTING)
-_BEFORE_START: Final = (_State.ACCEPTED, _State.PREPARING)
+_BEFORE_RUNNING: Final = (_State.ACCEPTED, _State.PREPARING, _State.STARTING)
+_BEFORE_READY: Final = (_State.ACCEPTED, _State.PREPARING)
 READY: Final[int] = _State.READY
 RUNNING: Final[int] = _State.RUNNING
 COMPLETE: Final[int] = _State.COMPLETE
 
 Step = tuple[float, "_State.ValueType"]
-"""Seconds after the step before, and the state that is reported then."""
+"""A delay in seconds after the previous step, and the state to report then."""
 
 
 @dataclass(frozen=True, slots=True)
 class Behaviour:
-    """The knobs. A task starts, runs, and ends; by default at once, for ever, never."""
+    """Settings of a simulated node. By default, tasks start immediately and run forever."""
 
     start_seconds: float = 0.0
     run_seconds: float | None = None
-    """How long a task runs before it completes; None is for ever."""
+    """The time until a task completes, or None to run forever."""
     failure_rate: float = 0.0
-    """The share of tasks that fail where others run: 0 to 1."""
+    """The fraction of tasks that fail to start, from 0 to 1."""
     every_state: bool = False
-    """Report each state on the way to RUNNING, as real agents do, and not RUNNING alone."""
+    """Whether to report the states before RUNNING, as real agents do."""
     supports_overlay: bool = False
-    """Overlay networks, as Docker Engines do: the manager gives addresses then."""
+    """Whether to advertise Docker's overlay driver, so that the manager allocates addresses."""
     hostname: str = "fleet"
     labels: dict[str, str] = field(default_factory=dict)
 
 
-def plan_steps(task: api.Task, told: int, how: Behaviour, chance: Random) -> Iterator[Step]:
-    """What to report about a task that is new, or wanted otherwise, after the state `told`."""
-    wanted = task.desired_state
-    if told >= COMPLETE:
+def plan_steps(task: api.Task, reported: int, behaviour: Behaviour, rng: Random) -> Iterator[Step]:
+    """Yield the steps from a task's last `reported` state to its desired state."""
+    desired = task.desired_state
+    if reported >= COMPLETE:
         return
-    if wanted > COMPLETE:
+    if desired > COMPLETE:
         yield 0.0, _State.SHUTDOWN
-    elif wanted == READY and told < READY:
-        yield from _on_the_way(_BEFORE_START, how)
+    elif desired == READY and reported < READY:
+        yield from _intermediate_steps(_BEFORE_READY, behaviour)
         yield 0.0, _State.READY
-    elif wanted > READY and told < _State.STARTING:
-        yield from _on_the_way(_ON_THE_WAY if told < READY else (), how)
-        yield from _run(how, chance)
+    elif desired > READY and reported < _State.STARTING:
+        yield from _intermediate_steps(_BEFORE_RUNNING if reported < READY else (), behaviour)
+        yield from _run_steps(behaviour, rng)
 
 
-def _on_the_way(states: tuple["_State.ValueType", ...], how: Behaviour) -> Iterator[Step]:
-    if how.every_state:
+def _intermediate_steps(
+    states: tuple["_State.ValueType", ...], behaviour: Behaviour
+) -> Iterator[Step]:
+    if behaviour.every_state:
         yield from ((0.0, state) for state in states)
 
 
-def _run(how: Behaviour, chance: Random) -> Iterator[Step]:
-    if chance.random() < how.failure_rate:
-        yield how.start_seconds, _State.FAILED
+def _run_steps(behaviour: Behaviour, rng: Random) -> Iterator[Step]:
+    if rng.random() < behaviour.failure_rate:
+        yield behaviour.start_seconds, _State.FAILED
         return
-    yield how.start_seconds, _State.RUNNING
-    if how.run_seconds is not None:
-        yield how.run_seconds, _State.COMPLETE
+    yield behaviour.start_seconds, _State.RUNNING
+    if behaviour.run_seconds is not None:
+        yield behaviour.run_seconds, _State.COMPLETE

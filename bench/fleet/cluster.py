@@ -1,4 +1,4 @@
-"""The manager under a fleet: asked over its control socket, measured from outside."""
+"""Control the manager under test and measure its resource usage."""
 
 import asyncio
 import contextlib
@@ -19,16 +19,16 @@ from swarmd.security.certificates import NodeCertificates
 from swarmd.state.state_dir import StateDir
 
 MEBIBYTE = 1 << 20
-_LOOK_SECONDS = 0.1
-_LOOK_SECONDS_A_TASK = 1e-5  # each look counts them: oftener would measure the looks
+_POLL_INTERVAL = 0.1
+_POLL_INTERVAL_PER_TASK = 1e-5  # each poll counts all tasks, which would distort the result
 _UPDATE_TRIES = 5
-_QUIET_SECONDS = 0.5
-_QUIET_SHARE = 0.1
-_BEATING_SHARE = 0.0005  # of a core, for each node's heartbeats
+_IDLE_WINDOW = 0.5
+_IDLE_CPU = 0.1
+_HEARTBEAT_CPU = 0.0005  # the fraction of a core that each node's heartbeats use
 
 
 class Cluster:
-    """Calls that a benchmark makes of a cluster, by the manager that leads it."""
+    """A benchmark client for the leading manager."""
 
     def __init__(self, control: Any, address: str, token: str, pid: int) -> None:
         self.control = control
@@ -37,24 +37,24 @@ class Cluster:
         self.manager = psutil.Process(pid)
         self.others: dict[str, psutil.Process] = {}
         self.network_id = ""
-        """The tasks of new services are on it."""
+        """The network that new services are attached to, if any."""
 
     @classmethod
     @contextlib.asynccontextmanager
-    async def connect(cls, one: Daemon) -> AsyncIterator[Self]:
-        """That of a daemon which is ready."""
-        async with await dial_control(one.socket) as channel:
+    async def connect(cls, node: Daemon) -> AsyncIterator[Self]:
+        """Connect to a running node through its control socket."""
+        async with await dial_control(node.socket) as channel:
             control: Any = ControlStub(channel)
             (cluster,) = (await control.ListClusters(api.ListClustersRequest())).clusters
             token = cluster.root_ca.join_tokens.worker
-            yield cls(control, one.report()["remote_addr"], token, one.child("manager")["pid"])
+            yield cls(control, node.report()["remote_addr"], token, node.child("manager")["pid"])
 
     @classmethod
     @contextlib.asynccontextmanager
     async def connect_remote(
         cls, address: str, state_dir: StateDir, pid: int
     ) -> AsyncIterator[Self]:
-        """Any manager of SwarmKit's protocol, with its own node's certificate."""
+        """Connect to the remote API of any SwarmKit manager, using that node's certificate."""
         async with dial_manager(address, NodeCertificates.load(state_dir)) as channel:
             control: Any = ControlStub(channel)
             (cluster,) = (await control.ListClusters(api.ListClustersRequest())).clusters
@@ -64,7 +64,7 @@ class Cluster:
         return list((await self.control.ListNodes(api.ListNodesRequest())).nodes)
 
     async def drain_all(self) -> None:
-        """Nodes that are there already get no tasks: the fleet's alone will."""
+        """Drain the existing nodes, so that tasks are only scheduled on simulated ones."""
         for node in await self.nodes():
             node.spec.availability = api.NodeSpec.Availability.DRAIN
             await self.control.UpdateNode(
@@ -74,7 +74,7 @@ class Cluster:
             )
 
     async def create_network(self, subnet: str) -> None:
-        """One for all services from here on."""
+        """Create an overlay network for all services that are created later."""
         spec = api.NetworkSpec(annotations=api.Annotations(name="wide"))
         spec.driver_config.name = "overlay"
         spec.ipam.driver.name = "default"
@@ -83,7 +83,7 @@ class Cluster:
         self.network_id = reply.network.id
 
     async def create(self, name: str, replicas: int) -> str:
-        """A service of containers, which simulated nodes pretend to run; its id."""
+        """Create a container service and return its ID."""
         spec = api.ServiceSpec(annotations=api.Annotations(name=name))
         spec.replicated.replicas = replicas
         spec.task.container.image = "nginx:alpine"
@@ -94,12 +94,12 @@ class Cluster:
 
     async def service(self, service_id: str) -> api.Service:
         request = api.GetServiceRequest(service_id=service_id)
-        found: api.Service = (await self.control.GetService(request)).service
-        return found
+        service: api.Service = (await self.control.GetService(request)).service
+        return service
 
     async def update(self, service_id: str, edit: Callable[[api.ServiceSpec], None]) -> None:
-        """Edit the spec; from its newest version again if the manager wrote meanwhile."""
-        for left in reversed(range(_UPDATE_TRIES)):
+        """Update a service spec, retrying after a version conflict."""
+        for retries_left in reversed(range(_UPDATE_TRIES)):
             service = await self.service(service_id)
             edit(service.spec)
             request = api.UpdateServiceRequest(
@@ -108,7 +108,7 @@ class Cluster:
             try:
                 await self.control.UpdateService(request)
             except aio.AioRpcError as error:
-                if not left or not isinstance(from_rpc_error(error), OutOfSequenceError):
+                if not retries_left or not isinstance(from_rpc_error(error), OutOfSequenceError):
                     raise
             else:
                 return
@@ -117,35 +117,35 @@ class Cluster:
         await self.control.RemoveService(api.RemoveServiceRequest(service_id=service_id))
 
     async def wait_running(self, service_id: str, count: int, seconds: float = 300.0) -> None:
-        """So many of its tasks run, by what the store says; raises TimeoutError."""
+        """Wait until the manager reports `count` running tasks. Raises TimeoutError."""
         request = api.ListServiceStatusesRequest(services=[service_id])
         async with asyncio.timeout(seconds):
             while True:
                 if (await self._status(request)).running_tasks == count:
                     return
-                await asyncio.sleep(max(_LOOK_SECONDS, count * _LOOK_SECONDS_A_TASK))
+                await asyncio.sleep(max(_POLL_INTERVAL, count * _POLL_INTERVAL_PER_TASK))
 
     async def wait_idle(self, nodes: int = 0) -> float:
-        """When the manager had stopped working, by time.monotonic().
+        """Wait until the manager is idle, and return the monotonic time at which it became so.
 
-        That is a tenth of a core or less, beside the heartbeats of so many nodes.
+        Idle means less than 10% of a core, plus an allowance for the heartbeats of `nodes` nodes.
         """
-        share = _QUIET_SHARE + nodes * _BEATING_SHARE
+        threshold = _IDLE_CPU + nodes * _HEARTBEAT_CPU
         while True:
-            begin, spent = time.monotonic(), self.cpu_seconds
-            await asyncio.sleep(_QUIET_SECONDS)
-            if self.cpu_seconds - spent < share * _QUIET_SECONDS:
-                return begin
+            start, cpu_before = time.monotonic(), self.cpu_seconds
+            await asyncio.sleep(_IDLE_WINDOW)
+            if self.cpu_seconds - cpu_before < threshold * _IDLE_WINDOW:
+                return start
 
     @property
     def cpu_seconds(self) -> float:
-        """What the manager has spent so far."""
+        """The total CPU time of the manager process."""
         return _cpu_seconds(self.manager)
 
     @property
     def others_cpu_seconds(self) -> dict[str, float]:
-        """The same of the quorum's other processes, by what they are."""
-        return {name: _cpu_seconds(one) for name, one in self.others.items()}
+        """The total CPU time of each other process in the quorum, by name."""
+        return {name: _cpu_seconds(process) for name, process in self.others.items()}
 
     @property
     def memory_mebibytes(self) -> float:

@@ -15,28 +15,28 @@ from bench.fleet.enrolment import enrol, fetch_root_ca
 
 
 class Fleet:
-    """Nodes of the cluster whose manager listens at `address`; they leave with the block.
+    """A group of simulated nodes that join the manager at `address`.
 
-    With `further` managers, each node keeps to one of them all, in turn. They vanish without a
-    word: whoever goes on with the cluster removes them.
+    With `other_managers`, sessions are distributed round-robin across all managers. When the `async
+    with` block exits, the nodes disconnect but are not removed from the cluster.
     """
 
     def __init__(
         self,
         address: str,
         token: str,
-        random: Random | None = None,
+        rng: Random | None = None,
         other_managers: Sequence[str] = (),
     ) -> None:
         self.agents: list[Agent] = []
         self._address = address
         self._addresses = itertools.cycle([address, *other_managers])
         self._token = token
-        self._random = random or Random(0)
+        self._rng = rng or Random(0)
         self._running: list[asyncio.Task[None]] = []
 
     async def __aenter__(self) -> Self:
-        _allow_many_connections()
+        _raise_file_limit()
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -45,25 +45,28 @@ class Fleet:
     async def join(
         self, count: int, behaviour: Behaviour | None = None, *, share_root_ca: bool = False
     ) -> list[Agent]:
-        """So many more, all at once, each registered; a `trusting` one is given the root CA."""
+        """Add nodes concurrently and wait until they are registered.
+
+        With `share_root_ca`, the root CA is fetched once instead of by every node.
+        """
         root = await fetch_root_ca(self._address, self._token) if share_root_ca else b""
-        how = behaviour or Behaviour()
+        behaviour = behaviour or Behaviour()
         async with asyncio.TaskGroup() as group:
-            joins = [group.create_task(self._join(how, root)) for _ in range(count)]
-        return [one.result() for one in joins]
+            joins = [group.create_task(self._join(behaviour, root)) for _ in range(count)]
+        return [task.result() for task in joins]
 
     async def lose(self, count: int) -> list[Agent]:
-        """The first so many are gone, as if their hosts had been switched off."""
+        """Disconnect the first `count` nodes, as if their hosts had lost power."""
         lost, self.agents = self.agents[:count], self.agents[count:]
         running, self._running = self._running[:count], self._running[count:]
-        for one in running:
-            one.cancel()
+        for task in running:
+            task.cancel()
         await asyncio.gather(*running, return_exceptions=True)
         return lost
 
     @property
     def task_states(self) -> Counter[int]:
-        """How many assigned tasks are in each state, by what the nodes reported last."""
+        """The number of assigned tasks in each state, as last reported by the nodes."""
         return Counter(state for agent in self.agents for state in agent.reported.values())
 
     @property
@@ -72,24 +75,24 @@ class Fleet:
 
     @property
     def losses(self) -> Counter[str]:
-        """How many sessions broke, by reason."""
+        """The number of lost sessions by reason."""
         return Counter(reason for agent in self.agents for reason in agent.losses)
 
     async def wait_registered(self) -> None:
-        """Every node has a session."""
+        """Wait until every node has a session."""
         await asyncio.gather(*(agent.registered.wait() for agent in self.agents))
 
-    async def _join(self, how: Behaviour, root: bytes) -> Agent:
-        chance = Random(self._random.random())
-        certificates = await enrol(self._address, self._token, chance, root)
-        agent = Agent(next(self._addresses), certificates, how, chance)
+    async def _join(self, behaviour: Behaviour, root: bytes) -> Agent:
+        rng = Random(self._rng.random())
+        certificates = await enrol(self._address, self._token, rng, root)
+        agent = Agent(next(self._addresses), certificates, behaviour, rng)
         self._running.append(asyncio.get_running_loop().create_task(agent.run()))
         self.agents.append(agent)
         await agent.registered.wait()
         return agent
 
 
-def _allow_many_connections() -> None:
+def _raise_file_limit() -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(ValueError):
         resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, hard), hard))
