@@ -1,69 +1,95 @@
-// What can be done: each after a question that shows the command of the same effect.
+// Action buttons. Each opens a confirmation dialog that shows the equivalent swarmctl command.
 
-import { $, make } from "./helpers.js";
+import { $, createElement } from "./helpers.js";
 
-function actions(kind, one) {
+function availableActions(kind, target) {
   if (kind === "node") {
-    return [one.availability === "active"
-      ? ["drain", `Move all tasks away from ${one.name}?`, () => `swarmctl node drain ${one.name}`]
-      : ["activate", `Let tasks come to ${one.name} again?`, () => `swarmctl node activate ${one.name}`]];
+    return [
+      target.availability === "active"
+        ? [
+            "drain",
+            `Drain ${target.name} and move its tasks to other nodes?`,
+            () => `swarmctl node drain ${target.name}`,
+          ]
+        : [
+            "activate",
+            `Allow tasks to be scheduled on ${target.name} again?`,
+            () => `swarmctl node activate ${target.name}`,
+          ],
+    ];
   }
   return [
-    one.scales && ["scale", `How many tasks of ${one.name} are to run?`, (count) => `swarmctl service scale ${one.name}=${count}`],
-    ["restart", `Restart all tasks of ${one.name}, a few at a time?`, () => `swarmctl service restart ${one.name}`],
-    ["roll back", `Go back to what ${one.name} was before its last update?`, () => `swarmctl service rollback ${one.name}`],
+    target.scales && [
+      "scale",
+      `How many replicas should ${target.name} have?`,
+      (count) => `swarmctl service scale ${target.name}=${count}`,
+    ],
+    [
+      "restart",
+      `Start a rolling restart of ${target.name}?`,
+      () => `swarmctl service restart ${target.name}`,
+    ],
+    [
+      "roll back",
+      `Roll back ${target.name} to its previous version?`,
+      () => `swarmctl service rollback ${target.name}`,
+    ],
   ].filter(Boolean);
 }
 
-const titled = (what) => what[0].toUpperCase() + what.slice(1);
+const capitalize = (action) => action[0].toUpperCase() + action.slice(1);
 
-// The buttons stay while the details are drawn again: one of them may have the focus.
-export function drawActions(part, kind, one) {
-  const found = actions(kind, one);
-  const names = `${kind}/${one.id}/${found.map(([what]) => what).join()}`;
-  if (part.names === names) return;
-  part.names = names;
-  part.replaceChildren(...found.map(([what, question, command]) => {
-    const made = make("button", titled(what));
-    made.onclick = () => ask(what, question, command, one);
-    return made;
-  }));
+// Keep the existing buttons if possible, because one of them may have the focus.
+export function drawActions(container, kind, target) {
+  const actions = availableActions(kind, target);
+  const key = `${kind}/${target.id}/${actions.map(([action]) => action).join()}`;
+  if (container.renderedKey === key) return;
+  container.renderedKey = key;
+  container.replaceChildren(
+    ...actions.map(([action, question, command]) => {
+      const element = createElement("button", capitalize(action));
+      element.onclick = () => confirmAction(action, question, command, target);
+      return element;
+    }),
+  );
 }
 
-function ask(what, question, command, one) {
-  const [count, yes] = [$("count"), $("yes")];
-  const write = () => { $("command").textContent = command(count.value); };
-  $("question").textContent = question;
-  $("count-part").hidden = what !== "scale";
-  $("refused").textContent = "";
-  count.value = one.wanted ?? 0;
-  count.oninput = write;
-  write();
-  yes.textContent = titled(what);
-  yes.disabled = false;
-  $("ask-form").onsubmit = async (event) => {
-    if (event.submitter !== yes) return;
-    event.preventDefault();
-    yes.disabled = true;
-    const refusal = await send(what, { id: one.id, count: count.valueAsNumber });
-    yes.disabled = false;
-    $("refused").textContent = refusal;
-    if (!refusal) $("ask").close();
+function confirmAction(action, question, command, target) {
+  const [count, confirm] = [$("count"), $("confirm")];
+  const updateCommand = () => {
+    $("command").textContent = command(count.value);
   };
-  $("ask").showModal();
+  $("question").textContent = question;
+  $("count-field").hidden = action !== "scale";
+  $("action-error").textContent = "";
+  count.value = target.wanted ?? 0;
+  count.oninput = updateCommand;
+  updateCommand();
+  confirm.textContent = capitalize(action);
+  confirm.disabled = false;
+  $("action-form").onsubmit = async (event) => {
+    if (event.submitter !== confirm) return;
+    event.preventDefault();
+    confirm.disabled = true;
+    const error = await send(action, { id: target.id, count: count.valueAsNumber });
+    confirm.disabled = false;
+    $("action-error").textContent = error;
+    if (!error) $("action-dialog").close();
+  };
+  $("action-dialog").showModal();
 }
 
-async function send(what, body) {
+async function send(action, body) {
   try {
-    const answer = await fetch(`/${what.replace(" ", "-")}`, {
+    const response = await fetch(`/${action.replace(" ", "-")}`, {
       method: "POST",
       headers: { "Content-Type": "application/json" },
       body: JSON.stringify(body),
     });
-    if (answer.ok) return "";
-    const text = await answer.text();
-    return answer.headers.get("Content-Type")?.includes("json") ? JSON.parse(text).message : text;
+    if (response.ok) return "";
+    const text = await response.text();
+    return response.headers.get("Content-Type")?.includes("json") ? JSON.parse(text).message : text;
   } catch {
-    return "The node does not answer: nothing was changed, as far as is known here";
+    return "No response from the node. The change may not have been applied.";
   }
 }

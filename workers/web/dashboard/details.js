@@ -1,187 +1,311 @@
-// One service or node, close up.
+// The details panel of a service or node.
 
 import { drawActions } from "./actions.js";
-import { isMoving, resources, tone } from "./tiles.js";
-import { $, counted, day, make, moment } from "./helpers.js";
+import { describeResources, isUpdating, statusClass } from "./tiles.js";
+import { $, createElement, formatDate, formatTime, pluralize } from "./helpers.js";
 
-const PAUSE = 1000; // milliseconds, at least, between two looks at the same thing
-const SHARE = 5; // … and this many times as long as the look took: it is work for the leader
-const LINES = 2000;
-let open = null; // what the details are about: {kind, id}
-let reading = null; // the logs' reader
+const MIN_REFRESH_MS = 1000;
+const BACKOFF_FACTOR = 5; // wait this multiple of the request time, to limit load on the leader
+const MAX_LOG_CHUNKS = 2000;
+let selected = null; // {kind, id} of the object on display
+let logRequest = null; // AbortController of the log stream
 let busy = false;
-let again = false;
+let refreshQueued = false;
 
-export const isOpen = () => open !== null;
-export const isAbout = (kind, id) => open?.kind === kind && open.id === id;
+export const isOpen = () => selected !== null;
+export const isShowing = (kind, id) => selected?.kind === kind && selected.id === id;
 
-export function show(kind, id, known) {
-  if (isAbout(kind, id)) return;
-  reading?.abort();
-  open = { kind, id };
+export function show(kind, id, cluster) {
+  if (isShowing(kind, id)) return;
+  logRequest?.abort();
+  selected = { kind, id };
   $("details").hidden = false;
   $("details").scrollTop = 0;
-  for (const part of ["waiting", "tasks", "own-journal", "logs", "slots"]) $(part).replaceChildren();
-  $("log-part").hidden = kind === "node";
-  if (kind === "service") follow(id);
-  refresh(known);
+  for (const elementId of ["waiting", "tasks", "details-journal", "logs", "slots"])
+    $(elementId).replaceChildren();
+  $("log-section").hidden = kind === "node";
+  if (kind === "service") followLogs(id);
+  refresh(cluster);
   $("close").focus();
 }
 
 export function hide() {
-  reading?.abort();
+  logRequest?.abort();
   $("details").hidden = true;
-  open = null;
+  selected = null;
 }
 
-export async function refresh(known) {
-  const one = open && known[open.kind].get(open.id);
-  if (!open) return;
-  if (!one) {
-    $("facts").replaceChildren(make("dd", "It is gone.", "bad"));
+export async function refresh(cluster) {
+  const item = selected && cluster[selected.kind].get(selected.id);
+  if (!selected) return;
+  if (!item) {
+    $("summary").replaceChildren(createElement("dd", "This object has been removed.", "bad"));
     return;
   }
-  const about = open;
-  $("details-title").textContent = one.name;
-  $("facts").replaceChildren(...facts(about.kind, one, known).flatMap(([name, text, look]) => [make("dt", name), make("dd", text, look)]));
-  $("actions").hidden = known.readOnly;
-  if (!known.readOnly) drawActions($("actions"), about.kind, one);
+  const subject = selected;
+  $("details-title").textContent = item.name;
+  $("summary").replaceChildren(
+    ...summaryRows(subject.kind, item, cluster).flatMap(([name, text, className]) => [
+      createElement("dt", name),
+      createElement("dd", text, className),
+    ]),
+  );
+  $("actions").hidden = cluster.readOnly;
+  if (!cluster.readOnly) drawActions($("actions"), subject.kind, item);
   if (busy) {
-    again = true;
+    refreshQueued = true;
     return;
   }
   busy = true;
-  const begun = performance.now();
+  const start = performance.now();
   try {
-    const found = await ask(`/${about.kind}/${about.id}`);
-    if (open === about) draw(about.kind, one, found, known);
+    const details = await fetchJson(`/${subject.kind}/${subject.id}`);
+    if (selected === subject) draw(subject.kind, item, details, cluster);
   } catch (error) {
-    if (open === about) $("waiting").replaceChildren(make("p", error.message, "bad"));
+    if (selected === subject)
+      $("waiting").replaceChildren(createElement("p", error.message, "bad"));
   }
-  setTimeout(() => {
-    busy = false;
-    if (again) refresh(known);
-    again = false;
-  }, Math.max(PAUSE, SHARE * (performance.now() - begun)));
+  setTimeout(
+    () => {
+      busy = false;
+      if (refreshQueued) refresh(cluster);
+      refreshQueued = false;
+    },
+    Math.max(MIN_REFRESH_MS, BACKOFF_FACTOR * (performance.now() - start)),
+  );
 }
 
-async function ask(path) {
-  const answer = await fetch(path);
-  const text = await answer.text();
-  if (answer.ok) return JSON.parse(text);
-  throw new Error(answer.headers.get("Content-Type")?.includes("json") ? JSON.parse(text).message : text.trim());
+async function fetchJson(path) {
+  const response = await fetch(path);
+  const text = await response.text();
+  if (response.ok) return JSON.parse(text);
+  throw new Error(
+    response.headers.get("Content-Type")?.includes("json") ? JSON.parse(text).message : text.trim(),
+  );
 }
 
-function facts(kind, one, known) {
+function summaryRows(kind, item, cluster) {
   if (kind === "service") {
-    const update = isMoving(one) ? `, ${one.new} of them new` : "";
+    const update = isUpdating(item) ? `, ${item.new} updated` : "";
     return [
-      ["State", one.state === "ok" ? "as it should be" : one.state, tone(one)],
-      ["Why", one.why],
-      ["Running", `${one.running} of ${one.wanted}${update}`],
-      ["Image", one.image],
-      ["Mode", one.mode],
+      ["State", item.state, statusClass(item)],
+      ["Reason", item.why],
+      ["Running", `${item.running} of ${item.wanted}${update}`],
+      ["Image", item.image],
+      ["Mode", item.mode],
     ].filter(([, text]) => text);
   }
-  const vitals = known.vitals.get(one.id);
-  const role = one.leader ? "manager, leader" : one.manager ? "manager" : "worker";
+  const vitals = cluster.vitals.get(item.id);
+  const role = item.leader ? "manager, leader" : item.manager ? "manager" : "worker";
   return [
-    ["State", `${one.state}, ${one.availability}`, one.state === "ready" ? "good" : "bad"],
+    ["State", `${item.state}, ${item.availability}`, item.state === "ready" ? "good" : "bad"],
     ["Role", vitals?.lag ? `${role}, ${vitals.lag} s behind the leader` : role],
-    ["Rack", one.rack],
-    ...resources(one, vitals).map((text) => text.split(": ")),
-    ["Certificate", vitals?.ends ? `valid until ${day(vitals.ends)}` : ""],
+    ["Rack", item.rack],
+    ...describeResources(item, vitals).map((text) => text.split(": ")),
+    ["Certificate", vitals?.ends ? `valid until ${formatDate(vitals.ends)}` : ""],
   ].filter(([, text]) => text);
 }
 
-function draw(kind, one, found, known) {
-  const nodeName = (id) => known.node.get(id)?.name ?? id.slice(0, 12);
-  $("waiting").replaceChildren(...(kind === "service" ? found.waiting.map(placement) : refusals(found)));
-  $("slots").replaceChildren(...(kind === "service" ? squares(one, found.tasks, nodeName) : []));
-  $("tasks").replaceChildren(...found.tasks.map((task) => {
-    const look = task.state === "running" || task.state === "complete" ? "good" : task.error ? "bad" : "";
-    const name = `${task.service}.${task.slot || nodeName(task.node)}`;
-    const cells = [make("td", name), make("td", task.node && nodeName(task.node)), make("td", task.state, look), make("td", moment(task.since)), make("td", task.error)];
-    return make("tr", "", task.over ? "over" : "", ...cells);
-  }));
-  const more = found.count - found.tasks.length;
-  $("more-tasks").textContent = more > 0 ? `and ${counted(more, "more task")}: swarmctl ${kind} ps ${one.name}` : "";
-  $("own-journal").replaceChildren(...found.journal.map((entry) => told(entry, known)));
+function draw(kind, item, details, cluster) {
+  const nodeName = (id) => cluster.node.get(id)?.name ?? id.slice(0, 12);
+  $("waiting").replaceChildren(
+    ...(kind === "service" ? details.waiting.map(drawPlacement) : drawNodeLimits(details)),
+  );
+  $("slots").replaceChildren(
+    ...(kind === "service" ? drawTaskSquares(item, details.tasks, nodeName) : []),
+  );
+  $("tasks").replaceChildren(
+    ...details.tasks.map((task) => {
+      const className =
+        task.state === "running" || task.state === "complete" ? "good" : task.error ? "bad" : "";
+      const name = `${task.service}.${task.slot || nodeName(task.node)}`;
+      const cells = [
+        createElement("td", name),
+        createElement("td", task.node && nodeName(task.node)),
+        createElement("td", task.state, className),
+        createElement("td", formatTime(task.since)),
+        createElement("td", task.error),
+      ];
+      return createElement("tr", "", task.over ? "finished" : "", ...cells);
+    }),
+  );
+  const more = details.count - details.tasks.length;
+  $("more-tasks").textContent =
+    more > 0 ? `and ${pluralize(more, "more task")}: swarmctl ${kind} ps ${item.name}` : "";
+  $("details-journal").replaceChildren(
+    ...details.journal.map((entry) => journalItem(entry, cluster)),
+  );
 }
 
-// A square for each living task: so an update is seen to go from the first to the last.
-function squares(one, tasks, nodeName) {
-  const living = tasks.filter((task) => !task.over);
-  return living.map((task) => {
-    const state = task.state !== "running" ? "starting" : task.version === one.version ? "fresh" : "there";
-    const made = make("i", "", state);
-    made.title = `${task.slot || nodeName(task.node)}: ${task.state}${state === "there" ? ", of the version before" : ""}`;
-    return made;
+// Draw a square for each active task, to show the progress of a rolling update.
+function drawTaskSquares(service, tasks, nodeName) {
+  const active = tasks.filter((task) => !task.over);
+  return active.map((task) => {
+    const state =
+      task.state !== "running"
+        ? "starting"
+        : task.version === service.version
+          ? "current"
+          : "outdated";
+    const element = createElement("i", "", state);
+    element.title = `${task.slot || nodeName(task.node)}: ${task.state}${state === "outdated" ? ", previous version" : ""}`;
+    return element;
   });
 }
 
-// All nodes as squares, under the first filter that refuses them; what fits comes last.
-function placement(one) {
-  const part = make("div", "", "placement", make("h3", `${counted(one.alike, "task")} waiting`), make("p", one.reason, "bad"));
-  const list = make("ul", "", "filters");
-  const rows = one.filters.filter(([, groups]) => groups.length);
+// Draw each node under the first filter that rejects it, followed by the eligible nodes.
+function drawPlacement(placement) {
+  const container = createElement(
+    "div",
+    "",
+    "placement",
+    createElement("h3", `${pluralize(placement.alike, "task")} waiting`),
+    createElement("p", placement.reason, "bad"),
+  );
+  const list = createElement("ul", "", "filters");
+  const rows = placement.filters.filter(([, groups]) => groups.length);
   for (const [filter, groups] of rows) {
-    const cost = groups.reduce((sum, [, names]) => sum + names.length, 0);
-    const words = groups.slice(0, 4).map(([detail, names]) => make("span", `${some(names)}${detail ? `: ${detail}` : ""}`, "dim"));
-    if (groups.length > 4) words.push(make("span", `and ${counted(groups.length - 4, "other reason")}`, "dim"));
-    list.append(make("li", "", "", make("b", filter), make("span", `−${cost}`, "bad"), dots(groups.flatMap(([, names]) => names), "no"), ...words));
+    const rejected = groups.reduce((sum, [, names]) => sum + names.length, 0);
+    const reasons = groups
+      .slice(0, 4)
+      .map(([detail, names]) =>
+        createElement("span", `${abbreviate(names)}${detail ? `: ${detail}` : ""}`, "dim"),
+      );
+    if (groups.length > 4)
+      reasons.push(
+        createElement("span", `and ${pluralize(groups.length - 4, "other reason")}`, "dim"),
+      );
+    list.append(
+      createElement(
+        "li",
+        "",
+        "",
+        createElement("b", filter),
+        createElement("span", `−${rejected}`, "bad"),
+        drawDots(
+          groups.flatMap(([, names]) => names),
+          "no",
+        ),
+        ...reasons,
+      ),
+    );
   }
-  list.append(make("li", "", "", make("b", "fit"), make("span", String(one.fitting), one.fitting ? "good" : "bad"), dots(Array(Math.min(one.fitting, 1000)).fill(""), "yes")));
-  part.append(make("p", `Of ${counted(one.nodes, "node")}, this is what each filter of the scheduler took away:`, "dim"), list);
-  return part;
+  list.append(
+    createElement(
+      "li",
+      "",
+      "",
+      createElement("b", "eligible"),
+      createElement("span", String(placement.fitting), placement.fitting ? "good" : "bad"),
+      drawDots(Array(Math.min(placement.fitting, 1000)).fill(""), "yes"),
+    ),
+  );
+  container.append(
+    createElement(
+      "p",
+      `Rejections by scheduler filter, out of ${pluralize(placement.nodes, "node")}:`,
+      "dim",
+    ),
+    list,
+  );
+  return container;
 }
 
-function dots(names, look) {
-  return make("span", "", "dots", ...names.map((name) => {
-    const made = make("i", "", look);
-    made.title = name;
-    return made;
-  }));
+function drawDots(names, className) {
+  return createElement(
+    "span",
+    "",
+    "dots",
+    ...names.map((name) => {
+      const element = createElement("i", "", className);
+      element.title = name;
+      return element;
+    }),
+  );
 }
 
-const some = (names) => (names.length > 5 ? `${names.slice(0, 4).join(", ")} and ${names.length - 4} more` : names.join(", "));
+const abbreviate = (names) =>
+  names.length > 5
+    ? `${names.slice(0, 4).join(", ")} and ${names.length - 4} more`
+    : names.join(", ");
 
-function refusals(found) {
-  const parts = found.closed ? [make("p", `No task comes here: ${found.closed}`, "busy")] : [];
-  if (found.refused.length) {
-    parts.push(make("h3", "Waiting tasks that it cannot take"), make("ul", "", "", ...found.refused.map(([alike, reason]) => make("li", `${counted(alike, "task")}: ${reason}`))));
+function drawNodeLimits(details) {
+  const parts = details.closed
+    ? [createElement("p", `Not accepting tasks: ${details.closed}`, "busy")]
+    : [];
+  if (details.refused.length) {
+    parts.push(
+      createElement("h3", "Pending tasks that cannot run on this node"),
+      createElement(
+        "ul",
+        "",
+        "",
+        ...details.refused.map(([count, reason]) =>
+          createElement("li", `${pluralize(count, "task")}: ${reason}`),
+        ),
+      ),
+    );
   }
-  if (found.ports.length) parts.push(make("p", `Ports in use on the host: ${found.ports.join(", ")}`, "dim"));
+  if (details.ports.length)
+    parts.push(createElement("p", `Ports in use on the host: ${details.ports.join(", ")}`, "dim"));
   return parts;
 }
 
-const BAD = new Set(["failed", "rejected", "down", "held", "given up", "orphaned", "lost track"]);
-const GOOD = new Set(["ready", "completed", "released", "joined", "created", "backed up", "activated"]);
+const BAD_EVENTS = new Set([
+  "failed",
+  "rejected",
+  "down",
+  "held",
+  "given up",
+  "orphaned",
+  "lost track",
+]);
+const GOOD_EVENTS = new Set([
+  "ready",
+  "completed",
+  "released",
+  "joined",
+  "created",
+  "backed up",
+  "activated",
+]);
 
-export function told(entry, known) {
-  const subject = entry.service || known.node.get(entry.node)?.name || entry.node.slice(0, 12);
-  const tasks = entry.count ? ` (${counted(entry.count, "task")})` : "";
-  const text = make("span", "", "", make("b", subject), ` ${entry.what}${tasks}${entry.why ? `: ${entry.why}` : ""}`);
-  const made = make("li", "", BAD.has(entry.what) ? "bad" : GOOD.has(entry.what) ? "good" : "", make("time", moment(entry.at)), text);
-  return made;
+export function journalItem(entry, cluster) {
+  const subject = entry.service || cluster.node.get(entry.node)?.name || entry.node.slice(0, 12);
+  const tasks = entry.count ? ` (${pluralize(entry.count, "task")})` : "";
+  const text = createElement(
+    "span",
+    "",
+    "",
+    createElement("b", subject),
+    ` ${entry.what}${tasks}${entry.why ? `: ${entry.why}` : ""}`,
+  );
+  const element = createElement(
+    "li",
+    "",
+    BAD_EVENTS.has(entry.what) ? "bad" : GOOD_EVENTS.has(entry.what) ? "good" : "",
+    createElement("time", formatTime(entry.at)),
+    text,
+  );
+  return element;
 }
 
-async function follow(id) {
-  reading = new AbortController();
-  const { signal } = reading;
+async function followLogs(id) {
+  logRequest = new AbortController();
+  const { signal } = logRequest;
   const lines = $("logs");
   try {
-    const answer = await fetch(`/logs/${id}`, { signal });
-    const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+    const response = await fetch(`/logs/${id}`, { signal });
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     for (;;) {
       const { done, value } = await reader.read();
       if (done || signal.aborted) return;
       const atEnd = lines.scrollTop + lines.clientHeight > lines.scrollHeight - 30;
       lines.append(value);
-      while (lines.childNodes.length > LINES) lines.firstChild.remove();
+      while (lines.childNodes.length > MAX_LOG_CHUNKS) lines.firstChild.remove();
       if (atEnd) lines.scrollTop = lines.scrollHeight;
     }
   } catch {
-    // Closed, or no manager answers: the sentence at the top says it.
+    // The panel was closed, or no manager is reachable, which the banner already reports.
   }
 }

@@ -1,56 +1,61 @@
-// Elements, and numbers and times in words. Users' text is set as text, never as HTML.
+// DOM and formatting helpers. User-supplied strings are always set as text, never as HTML.
 
 export const $ = (id) => document.getElementById(id);
 
-export function make(tag, text = "", name = "", ...children) {
-  const made = document.createElement(tag);
-  if (text !== "") made.textContent = text;
-  if (name) made.className = name;
-  made.append(...children);
-  return made;
+export function createElement(tag, text = "", className = "", ...children) {
+  const element = document.createElement(tag);
+  if (text !== "") element.textContent = text;
+  if (className) element.className = className;
+  element.append(...children);
+  return element;
 }
 
-// What stays the same is not touched: so a thousand tiles are looked through in no time.
-export function put(element, text, name) {
+// Skip unchanged values, which keeps updates fast with thousands of tiles.
+export function setText(element, text, className) {
   if (element.textContent !== text) element.textContent = text;
-  if (name !== undefined && element.className !== name) element.className = name;
+  if (className !== undefined && element.className !== className) element.className = className;
 }
 
-export function widen(element, share) {
-  const width = `${Math.max(0, Math.min(100, Math.round(share * 1000) / 10))}%`;
+export function setWidth(element, fraction) {
+  const width = `${Math.max(0, Math.min(100, Math.round(fraction * 1000) / 10))}%`;
   if (element.style.width !== width) element.style.width = width;
 }
 
-export const order = new Intl.Collator("en", { numeric: true });
-export const counted = (count, what) => `${count} ${what}${count === 1 ? "" : "s"}`;
-export const gibibytes = (bytes) => `${Number((bytes / 2 ** 30).toFixed(1))} GiB`;
-export const day = (seconds) => new Date(seconds * 1000).toLocaleDateString("en-CA");
+export const collator = new Intl.Collator("en", { numeric: true });
+export const pluralize = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
+export const formatGiB = (bytes) => `${Number((bytes / 2 ** 30).toFixed(1))} GiB`;
+export const formatDate = (seconds) => new Date(seconds * 1000).toLocaleDateString("en-CA");
 
-export function moment(seconds) {
-  const at = new Date(seconds * 1000);
-  const time = at.toTimeString().slice(0, 8);
-  if (at.toDateString() === new Date().toDateString()) return time;
-  return `${at.toLocaleDateString("en-GB", { day: "numeric", month: "short" })} ${time.slice(0, 5)}`;
+export function formatTime(seconds) {
+  const date = new Date(seconds * 1000);
+  const time = date.toTimeString().slice(0, 8);
+  if (date.toDateString() === new Date().toDateString()) return time;
+  return `${date.toLocaleDateString("en-GB", { day: "numeric", month: "short" })} ${time.slice(0, 5)}`;
 }
 
-export function span(seconds) {
-  for (const [size, name] of [[86400, "day"], [3600, "hour"], [60, "minute"]]) {
-    if (seconds >= 2 * size) return counted(Math.floor(seconds / size), name);
+export function formatDuration(seconds) {
+  for (const [size, unit] of [
+    [86400, "day"],
+    [3600, "hour"],
+    [60, "minute"],
+  ]) {
+    if (seconds >= 2 * size) return pluralize(Math.floor(seconds / size), unit);
   }
   return seconds >= 60 ? "a minute" : "less than a minute";
 }
 
-// Each service has a colour of its own, as long as there are enough. Red is left to what is wrong.
-const COLOURS = 29;
+// Each service gets a distinct colour until they run out. Red is reserved for errors.
+const COLOUR_COUNT = 29;
 const slots = new Map();
-const taken = new Set();
+const usedSlots = new Set();
 
-export function colour(id) {
+export function serviceColour(id) {
   if (!slots.has(id)) {
     let slot = 0;
-    for (const letter of id) slot = (slot * 31 + letter.charCodeAt(0)) % COLOURS;
-    for (let tries = 0; taken.has(slot) && tries < COLOURS; tries += 1) slot = (slot + 11) % COLOURS;
-    taken.add(slot);
+    for (const letter of id) slot = (slot * 31 + letter.charCodeAt(0)) % COLOUR_COUNT;
+    for (let tries = 0; usedSlots.has(slot) && tries < COLOUR_COUNT; tries += 1)
+      slot = (slot + 11) % COLOUR_COUNT;
+    usedSlots.add(slot);
     slots.set(id, slot);
   }
   const slot = slots.get(id);

@@ -1,153 +1,239 @@
-// The page: what the feed tells is kept, and what changed is drawn.
+// Dashboard entry point: apply updates from the feed and redraw the parts that changed.
 
-import { hide, isAbout, isOpen, refresh, show, told } from "./details.js";
-import { byRank, described, nodeTile, place, placeNodes, roam, serviceTile } from "./tiles.js";
-import { $, colour, counted, day, make, order, put, span } from "./helpers.js";
+import { hide, isOpen, isShowing, journalItem, refresh, show } from "./details.js";
+import {
+  bySeverity,
+  describeNode,
+  enableArrowKeys,
+  layoutNodes,
+  nodeTile,
+  serviceTile,
+  syncChildren,
+} from "./tiles.js";
+import {
+  $,
+  collator,
+  createElement,
+  formatDate,
+  formatDuration,
+  pluralize,
+  serviceColour,
+  setText,
+} from "./helpers.js";
 
-const ENTRIES = 60;
-const MANAGER_LAG = 5; // seconds, from which on one counts as behind
-const known = { node: new Map(), service: new Map(), vitals: new Map(), readOnly: true };
-const drawn = { node: new Map(), service: new Map() };
-const settle = [roam($("services")), roam($("nodes"))];
+const MAX_JOURNAL_ENTRIES = 60;
+const MAX_MANAGER_LAG = 5; // seconds of lag at which a manager is shown as behind
+const cluster = { node: new Map(), service: new Map(), vitals: new Map(), readOnly: true };
+const tiles = { node: new Map(), service: new Map() };
+const tabStopUpdaters = [enableArrowKeys($("services")), enableArrowKeys($("nodes"))];
 
-function hear(news) {
-  if (news.lost) {
-    say([["No manager answers this node: trying again", "swarmd status"]]);
+function handleUpdate(update) {
+  if (update.lost) {
+    drawProblems([["This node cannot reach a manager; retrying", "swarmd status"]]);
     return;
   }
-  known.readOnly = news.readOnly;
-  if (news.all) forget();
-  take(news);
-  const managers = [...known.node.values()].filter((one) => one.manager);
-  const running = [...known.service.values()].reduce((sum, one) => sum + one.running, 0);
-  put($("totals"), [counted(known.node.size, "node"), counted(known.service.size, "service"), `${counted(running, "task")} running`].join(" · "));
-  say(news.wrong, news.more);
+  cluster.readOnly = update.readOnly;
+  if (update.all) reset();
+  applyUpdate(update);
+  const managers = [...cluster.node.values()].filter((node) => node.manager);
+  const running = [...cluster.service.values()].reduce((sum, service) => sum + service.running, 0);
+  setText(
+    $("totals"),
+    [
+      pluralize(cluster.node.size, "node"),
+      pluralize(cluster.service.size, "service"),
+      `${pluralize(running, "task")} running`,
+    ].join(" · "),
+  );
+  drawProblems(update.wrong, update.more);
   drawLists();
-  drawManagers(managers, news);
-  drawJournal(news);
-  if (news.all) look();
-  else if (isOpen() && ["node", "service", "vitals"].some((kind) => Object.keys(news[kind]).some((id) => isAbout(kind === "vitals" ? "node" : kind, id)))) refresh(known);
+  drawManagers(managers, update);
+  drawJournal(update);
+  if (update.all) syncDetails();
+  else if (
+    isOpen() &&
+    ["node", "service", "vitals"].some((kind) =>
+      Object.keys(update[kind]).some((id) => isShowing(kind === "vitals" ? "node" : kind, id)),
+    )
+  )
+    refresh(cluster);
 }
 
-function forget() {
-  for (const kept of [known.node, known.service, known.vitals]) kept.clear();
-  $("nodes").places = null;
+function reset() {
+  for (const cache of [cluster.node, cluster.service, cluster.vitals]) cache.clear();
+  $("nodes").layoutKey = null;
   $("journal").replaceChildren();
 }
 
-function take(news) {
+function applyUpdate(update) {
   for (const kind of ["service", "node", "vitals"]) {
-    for (const [id, one] of Object.entries(news[kind])) {
-      if (one === null) known[kind].delete(id);
-      else known[kind].set(id, one);
+    for (const [id, item] of Object.entries(update[kind])) {
+      if (item === null) cluster[kind].delete(id);
+      else cluster[kind].set(id, item);
     }
   }
-  // By name: neighbours get their colours one after the other, and so different ones.
-  for (const one of Object.values(news.service).filter(Boolean).sort((a, b) => order.compare(a.name, b.name))) colour(one.id);
-  for (const id of Object.keys(news.service)) redraw("service", id, serviceTile);
-  for (const id of new Set([...Object.keys(news.node), ...Object.keys(news.vitals)])) {
-    redraw("node", id, (one, before) => nodeTile(one, known.vitals.get(id), before));
+  // Assign colours in name order, so that adjacent services get different ones.
+  for (const service of Object.values(update.service)
+    .filter(Boolean)
+    .sort((a, b) => collator.compare(a.name, b.name)))
+    serviceColour(service.id);
+  for (const id of Object.keys(update.service)) redraw("service", id, serviceTile);
+  for (const id of new Set([...Object.keys(update.node), ...Object.keys(update.vitals)])) {
+    redraw("node", id, (node, existing) => nodeTile(node, cluster.vitals.get(id), existing));
   }
   for (const kind of ["node", "service"]) {
-    for (const id of drawn[kind].keys()) if (!known[kind].has(id)) drawn[kind].delete(id);
+    for (const id of tiles[kind].keys()) if (!cluster[kind].has(id)) tiles[kind].delete(id);
   }
 }
 
 function redraw(kind, id, draw) {
-  const one = known[kind].get(id);
-  if (one) drawn[kind].set(id, draw(one, drawn[kind].get(id)));
+  const item = cluster[kind].get(id);
+  if (item) tiles[kind].set(id, draw(item, tiles[kind].get(id)));
 }
 
-function matches(one) {
-  const wanted = $("search").value.trim().toLowerCase();
-  return !wanted || [one.name, one.image, one.rack, one.state].some((text) => text?.toLowerCase().includes(wanted));
+function matches(item) {
+  const query = $("search").value.trim().toLowerCase();
+  return (
+    !query ||
+    [item.name, item.image, item.rack, item.state].some((text) =>
+      text?.toLowerCase().includes(query),
+    )
+  );
 }
 
 function drawLists() {
-  const services = [...known.service.values()].filter(matches).sort(byRank);
-  place($("services"), services.map((one) => drawn.service.get(one.id)));
-  const nodes = [...known.node.values()].filter(matches);
-  nodes.sort((a, b) => order.compare(a.name, b.name) || order.compare(a.id, b.id));
-  placeNodes($("nodes"), nodes, drawn.node);
-  $("no-services").hidden = known.service.size > 0;
-  $("nothing").hidden = !known.node.size || services.length + nodes.length > 0;
-  for (const one of settle) one();
+  const services = [...cluster.service.values()].filter(matches).sort(bySeverity);
+  syncChildren(
+    $("services"),
+    services.map((service) => tiles.service.get(service.id)),
+  );
+  const nodes = [...cluster.node.values()].filter(matches);
+  nodes.sort((a, b) => collator.compare(a.name, b.name) || collator.compare(a.id, b.id));
+  layoutNodes($("nodes"), nodes, tiles.node);
+  $("no-services").hidden = cluster.service.size > 0;
+  $("no-matches").hidden = !cluster.node.size || services.length + nodes.length > 0;
+  for (const updateTabStop of tabStopUpdaters) updateTabStop();
 }
 
-// The worst in one sentence, with the command that helps; the others a click away.
-function say(wrong, more = 0) {
-  const [first, ...others] = wrong;
-  $("wrong").className = first ? "bad" : "good";
-  put($("sentence"), first ? first[0] : "All is well");
-  put($("help"), first ? first[1] : "");
-  $("others").hidden = !others.length;
-  put($("others").firstElementChild, `and ${counted(others.length + more, "other thing")}`);
-  const lines = others.map(([sentence, command]) => make("li", `${sentence} `, "", make("code", command)));
-  if (more) lines.push(make("li", `… and ${more} more`));
-  if ($("others").said !== JSON.stringify(others)) $("others").lastElementChild.replaceChildren(...lines);
-  $("others").said = JSON.stringify(others);
+// Show the most severe problem with a suggested command, and collapse the rest.
+function drawProblems(problems, more = 0) {
+  const [first, ...others] = problems;
+  $("problems").className = first ? "bad" : "good";
+  setText($("top-problem"), first ? first[0] : "No problems detected");
+  setText($("help"), first ? first[1] : "");
+  $("other-problems").hidden = !others.length;
+  setText(
+    $("other-problems").firstElementChild,
+    `and ${pluralize(others.length + more, "other problem")}`,
+  );
+  const lines = others.map(([message, command]) =>
+    createElement("li", `${message} `, "", createElement("code", command)),
+  );
+  if (more) lines.push(createElement("li", `… and ${more} more`));
+  if ($("other-problems").renderedKey !== JSON.stringify(others))
+    $("other-problems").lastElementChild.replaceChildren(...lines);
+  $("other-problems").renderedKey = JSON.stringify(others);
 }
 
 function drawManagers(managers, { backup, root }) {
-  const rows = managers.sort((a, b) => order.compare(a.name, b.name)).map((one) => {
-    const lag = known.vitals.get(one.id)?.lag;
-    const late = lag >= MANAGER_LAG;
-    const words = one.state !== "ready" ? one.state : one.leader ? "leads" : late ? `${lag} s behind` : lag == null ? "follows" : "up to date";
-    return [one.name, words, one.state !== "ready" || late ? "bad" : "good"];
-  });
+  const rows = managers
+    .sort((a, b) => collator.compare(a.name, b.name))
+    .map((node) => {
+      const lag = cluster.vitals.get(node.id)?.lag;
+      const isBehind = lag >= MAX_MANAGER_LAG;
+      const value =
+        node.state !== "ready"
+          ? node.state
+          : node.leader
+            ? "leader"
+            : isBehind
+              ? `${lag} s behind`
+              : lag == null
+                ? "follower"
+                : "up to date";
+      return [node.name, value, node.state !== "ready" || isBehind ? "bad" : "good"];
+    });
   const now = Date.now() / 1000;
-  const ends = [...known.vitals].filter(([, one]) => one.ends).map(([id, one]) => [one.ends, known.node.get(id)?.name ?? ""]);
-  const [first, name] = ends.reduce((least, one) => (one[0] < least[0] ? one : least), [Infinity, ""]);
+  const expiries = [...cluster.vitals]
+    .filter(([, vitals]) => vitals.ends)
+    .map(([id, vitals]) => [vitals.ends, cluster.node.get(id)?.name ?? ""]);
+  const [first, name] = expiries.reduce(
+    (earliest, expiry) => (expiry[0] < earliest[0] ? expiry : earliest),
+    [Infinity, ""],
+  );
   if (root) {
-    rows.push(["Last backup", backup ? `${span(now - backup)} ago` : "none yet", backup ? "" : "dim"]);
-    rows.push(["Next certificate to end", first < Infinity ? `${day(first)} (${name})` : "–", ""]);
-    rows.push(["Root CA", `until ${day(root)}`, ""]);
+    rows.push([
+      "Last backup",
+      backup ? `${formatDuration(now - backup)} ago` : "none yet",
+      backup ? "" : "dim",
+    ]);
+    rows.push([
+      "Next certificate expiry",
+      first < Infinity ? `${formatDate(first)} (${name})` : "–",
+      "",
+    ]);
+    rows.push(["Root CA", `until ${formatDate(root)}`, ""]);
   }
   const text = JSON.stringify(rows);
-  if ($("managers").said === text) return;
-  $("managers").said = text;
-  $("managers").replaceChildren(...rows.map(([what, words, look]) => make("div", "", "", make("dt", what), make("dd", words, look))));
+  if ($("managers").renderedKey === text) return;
+  $("managers").renderedKey = text;
+  $("managers").replaceChildren(
+    ...rows.map(([label, value, className]) =>
+      createElement(
+        "div",
+        "",
+        "",
+        createElement("dt", label),
+        createElement("dd", value, className),
+      ),
+    ),
+  );
 }
 
-function drawJournal(news) {
+function drawJournal(update) {
   const list = $("journal");
-  for (const entry of news.journal) list.prepend(told(entry, known));
-  while (list.children.length > ENTRIES) list.lastChild.remove();
+  for (const entry of update.journal) list.prepend(journalItem(entry, cluster));
+  while (list.children.length > MAX_JOURNAL_ENTRIES) list.lastChild.remove();
   $("no-journal").hidden = list.children.length > 0;
 }
 
-// The address says what is open: so the browser's own way back closes it.
-function look() {
+// The URL fragment selects the details panel, so the browser's Back button closes it.
+function syncDetails() {
   const [kind, id] = location.hash.slice(1).split("/");
-  if (id && known[kind]?.has(id)) show(kind, id, known);
+  if (id && cluster[kind]?.has(id)) show(kind, id, cluster);
   else if (isOpen()) close();
 }
 
 function close() {
-  const about = location.hash.slice(1);
+  const subject = location.hash.slice(1);
   hide();
-  document.querySelector(`.tile[data-about="${CSS.escape(about)}"]`)?.focus();
+  document.querySelector(`.tile[data-subject="${CSS.escape(subject)}"]`)?.focus();
 }
 
 document.addEventListener("click", ({ target }) => {
-  const about = target.closest(".tile")?.dataset.about;
-  if (about && `#${about}` !== location.hash) location.hash = about;
+  const subject = target.closest(".tile")?.dataset.subject;
+  if (subject && `#${subject}` !== location.hash) location.hash = subject;
 });
-function describe({ target }) {
+function showTooltip({ target }) {
   const tile = target.closest(".tile");
-  const one = known.node.get(tile?.dataset.about.slice("node/".length));
-  if (one) tile.title = described(one, known.vitals.get(one.id), (id) => known.service.get(id)?.name ?? id);
+  const node = cluster.node.get(tile?.dataset.subject.slice("node/".length));
+  if (node)
+    tile.title = describeNode(
+      node,
+      cluster.vitals.get(node.id),
+      (id) => cluster.service.get(id)?.name ?? id,
+    );
 }
-$("nodes").addEventListener("pointerover", describe);
-$("nodes").addEventListener("focusin", describe);
+$("nodes").addEventListener("pointerover", showTooltip);
+$("nodes").addEventListener("focusin", showTooltip);
 $("close").onclick = () => {
   close();
   history.pushState(null, "", location.pathname);
 };
 $("search").oninput = drawLists;
-addEventListener("popstate", look);
+addEventListener("popstate", syncDetails);
 addEventListener("keydown", (event) => {
-  if ($("ask").open) return;
+  if ($("action-dialog").open) return;
   if (event.key === "Escape" && isOpen()) $("close").click();
   if (event.key === "/" && event.target !== $("search")) {
     event.preventDefault();
@@ -156,5 +242,5 @@ addEventListener("keydown", (event) => {
 });
 
 const feed = new EventSource("/live");
-feed.onmessage = (event) => hear(JSON.parse(event.data));
-feed.onerror = () => say([["This node does not answer: trying again", "swarmd status"]]);
+feed.onmessage = (event) => handleUpdate(JSON.parse(event.data));
+feed.onerror = () => drawProblems([["Connection to the node lost; retrying", "swarmd status"]]);

@@ -1,152 +1,221 @@
-// The tiles of services and nodes: made once, then only what changed in them is drawn.
+// Service and node tiles. Each is created once and then updated in place.
 
-import { colour, counted, gibibytes, make, order, put, widen } from "./helpers.js";
+import {
+  collator,
+  createElement,
+  formatGiB,
+  pluralize,
+  serviceColour,
+  setText,
+  setWidth,
+} from "./helpers.js";
 
-export const RANKS = ["held", "failing", "paused", "waiting", "updating", "rolling back", "ok"];
-const TONES = { ok: "good", updating: "busy", "rolling back": "busy", waiting: "busy" };
-const MANY = 80; // nodes, from which on each is drawn small, so that all can be seen at once
+export const SEVERITY = ["held", "failing", "paused", "waiting", "updating", "rolling back", "ok"];
+const STATUS_CLASSES = { ok: "good", updating: "busy", "rolling back": "busy", waiting: "busy" };
+const COMPACT_THRESHOLD = 80; // with more nodes than this, use small tiles so that all are visible
 
-export const tone = (service) => TONES[service.state] ?? "bad";
-export const isMoving = (service) => service.state === "updating" || service.state === "rolling back";
+export const statusClass = (service) => STATUS_CLASSES[service.state] ?? "bad";
+export const isUpdating = (service) =>
+  service.state === "updating" || service.state === "rolling back";
 
-function tile(kind, id, ...children) {
-  const button = make("button", "", "tile", ...children);
-  button.tabIndex = -1; // the arrow keys lead from one to the next
-  button.dataset.about = `${kind}/${id}`;
-  return make("li", "", "holder", button);
+function createTile(kind, id, ...children) {
+  const button = createElement("button", "", "tile", ...children);
+  button.tabIndex = -1; // tiles are reached with the arrow keys
+  button.dataset.subject = `${kind}/${id}`;
+  return createElement("li", "", "tile-item", button);
 }
 
-export function serviceTile(one, before) {
-  const made = before ?? tile(
-    "service", one.id,
-    make("span", "", "row", make("b"), make("span")),
-    make("span", "", "bar", make("i", "", "fresh"), make("i", "", "there")),
-    make("span"),
+export function serviceTile(service, existing) {
+  const element =
+    existing ??
+    createTile(
+      "service",
+      service.id,
+      createElement("span", "", "row", createElement("b"), createElement("span")),
+      createElement(
+        "span",
+        "",
+        "bar",
+        createElement("i", "", "current"),
+        createElement("i", "", "outdated"),
+      ),
+      createElement("span"),
+    );
+  const button = element.firstChild;
+  const [heading, bar, caption] = button.children;
+  const status = statusClass(service);
+  button.style.setProperty("--tone", serviceColour(service.id));
+  setText(heading.firstChild, service.name);
+  setText(
+    heading.lastChild,
+    service.mode.endsWith("job")
+      ? `${service.running} running`
+      : `${service.running}/${service.wanted}`,
+    status,
   );
-  const button = made.firstChild;
-  const [first, bar, words] = button.children;
-  const colours = tone(one);
-  button.style.setProperty("--tone", colour(one.id));
-  put(first.firstChild, one.name);
-  put(first.lastChild, one.mode.endsWith("job") ? `${one.running} at work` : `${one.running}/${one.wanted}`, colours);
-  const fresh = isMoving(one) ? one.new : one.running;
-  bar.className = `bar ${colours}`;
-  widen(bar.firstChild, one.wanted ? fresh / one.wanted : 0);
-  widen(bar.lastChild, one.wanted ? (one.running - fresh) / one.wanted : 0);
-  const said = isMoving(one) ? `${one.state}: ${one.new} of ${one.wanted} are new` : `${one.state}: ${one.why}`;
-  put(words, one.state === "ok" ? one.image : said, one.state === "ok" ? "dim" : `dim ${colours}`);
-  button.title = one.why || one.image;
-  return made;
+  const upToDate = isUpdating(service) ? service.new : service.running;
+  bar.className = `bar ${status}`;
+  setWidth(bar.firstChild, service.wanted ? upToDate / service.wanted : 0);
+  setWidth(bar.lastChild, service.wanted ? (service.running - upToDate) / service.wanted : 0);
+  const summary = isUpdating(service)
+    ? `${service.state}: ${service.new} of ${service.wanted} updated`
+    : `${service.state}: ${service.why}`;
+  setText(
+    caption,
+    service.state === "ok" ? service.image : summary,
+    service.state === "ok" ? "dim" : `dim ${status}`,
+  );
+  button.title = service.why || service.image;
+  return element;
 }
 
-function meter(name, look = "") {
-  const track = make("span", "", "track", make("i", "", "reserved"), make("i", "", "used"));
-  return make("span", "", `meter ${look}`, make("span", name), track, make("span", "", "value"));
+function createMeter(name, className = "") {
+  const track = createElement(
+    "span",
+    "",
+    "track",
+    createElement("i", "", "reserved"),
+    createElement("i", "", "used"),
+  );
+  return createElement(
+    "span",
+    "",
+    `meter ${className}`,
+    createElement("span", name),
+    track,
+    createElement("span", "", "value"),
+  );
 }
 
-function drawMeter(made, reserved, total, used) {
-  const [, track, value] = made.children;
-  widen(track.firstChild, total ? reserved / total : 0);
-  widen(track.lastChild, (used ?? 0) / 100);
+function drawMeter(element, reserved, total, used) {
+  const [, track, value] = element.children;
+  setWidth(track.firstChild, total ? reserved / total : 0);
+  setWidth(track.lastChild, (used ?? 0) / 100);
   track.lastChild.classList.toggle("hot", used >= 90);
-  put(value, used == null ? "–" : `${used} %`);
+  setText(value, used == null ? "–" : `${used} %`);
 }
 
-export function nodeTile(one, vitals, before) {
-  const made = before ?? tile(
-    "node", one.id,
-    make("span", "", "row", make("b"), make("span")),
-    make("span", "", "bar"), make("span", "", "dim"), meter("CPU", "cpu"), meter("Mem"),
+export function nodeTile(node, vitals, existing) {
+  const element =
+    existing ??
+    createTile(
+      "node",
+      node.id,
+      createElement("span", "", "row", createElement("b"), createElement("span")),
+      createElement("span", "", "bar"),
+      createElement("span", "", "dim"),
+      createMeter("CPU", "cpu"),
+      createMeter("Mem"),
+    );
+  const button = element.firstChild;
+  const [heading, bar, caption, cpu, memory] = button.children;
+  const isReady = node.state === "ready";
+  const isActive = node.availability === "active";
+  button.style.setProperty("--tone", `var(--${isReady ? (isActive ? "good" : "busy") : "bad"})`);
+  button.classList.toggle("down", !isReady);
+  setText(heading.firstChild, node.name);
+  const role = node.leader ? "leader" : node.manager ? "manager" : "";
+  setText(
+    heading.lastChild,
+    isReady ? (isActive ? role : node.availability) : node.state,
+    isReady ? "dim" : "bad",
   );
-  const button = made.firstChild;
-  const [first, bar, words, cpu, memory] = button.children;
-  const fine = one.state === "ready";
-  const open = one.availability === "active";
-  button.style.setProperty("--tone", `var(--${fine ? (open ? "good" : "busy") : "bad"})`);
-  button.classList.toggle("away", !fine);
-  put(first.firstChild, one.name);
-  const role = one.leader ? "leader" : one.manager ? "manager" : "";
-  put(first.lastChild, fine ? (open ? role : one.availability) : one.state, fine ? "dim" : "bad");
-  const count = one.tasks.reduce((sum, [, number]) => sum + number, 0);
-  const shares = JSON.stringify(one.tasks);
+  const count = node.tasks.reduce((sum, [, number]) => sum + number, 0);
+  const shares = JSON.stringify(node.tasks);
   if (bar.dataset.shares !== shares) {
     bar.dataset.shares = shares;
-    bar.replaceChildren(...one.tasks.map(([id, number]) => {
-      const part = make("i");
-      part.style.background = colour(id);
-      widen(part, number / count);
-      return part;
-    }));
+    bar.replaceChildren(
+      ...node.tasks.map(([id, number]) => {
+        const segment = createElement("i");
+        segment.style.background = serviceColour(id);
+        setWidth(segment, number / count);
+        return segment;
+      }),
+    );
   }
-  put(words, counted(count, "task"), "dim");
-  drawMeter(cpu, one.cpus[0], one.cpus[1], vitals?.cpu);
-  drawMeter(memory, one.memory[0], one.memory[1], vitals?.memory);
-  return made;
+  setText(caption, pluralize(count, "task"), "dim");
+  drawMeter(cpu, node.cpus[0], node.cpus[1], vitals?.cpu);
+  drawMeter(memory, node.memory[0], node.memory[1], vitals?.memory);
+  return element;
 }
 
-// What a small tile has no room for; it is put together for the one that is looked at.
-export function described(one, vitals, nameOf) {
-  const some = one.tasks.slice(0, 8).map(([id, number]) => `${nameOf(id)}: ${number}`);
-  return [one.name, `${one.state}, ${one.availability}`, ...resources(one, vitals), ...some].join("\n");
+// Build the tooltip of a node, with the details that do not fit on a small tile.
+export function describeNode(node, vitals, nameOf) {
+  const services = node.tasks.slice(0, 8).map(([id, number]) => `${nameOf(id)}: ${number}`);
+  return [
+    node.name,
+    `${node.state}, ${node.availability}`,
+    ...describeResources(node, vitals),
+    ...services,
+  ].join("\n");
 }
 
-// In words, for people and their screen readers.
-export function resources(one, vitals) {
-  const said = (name, [reserved, total], used, shown) => {
+// Describe resource usage as text, for tooltips and screen readers.
+export function describeResources(node, vitals) {
+  const describe = (name, [reserved, total], used, format) => {
     const use = used == null ? "" : `${used} % in use, `;
-    return `${name}: ${use}${shown(reserved)} of ${shown(total)} reserved, ${shown(Math.max(0, total - reserved))} free`;
+    return `${name}: ${use}${format(reserved)} of ${format(total)} reserved, ${format(Math.max(0, total - reserved))} free`;
   };
   const cores = (count) => `${Number(count.toFixed(2))}`;
-  return [said("CPUs", one.cpus, vitals?.cpu, cores), said("Memory", one.memory, vitals?.memory, gibibytes)];
+  return [
+    describe("CPUs", node.cpus, vitals?.cpu, cores),
+    describe("Memory", node.memory, vitals?.memory, formatGiB),
+  ];
 }
 
-export const byRank = (a, b) => RANKS.indexOf(a.state) - RANKS.indexOf(b.state) || order.compare(a.name, b.name);
+export const bySeverity = (a, b) =>
+  SEVERITY.indexOf(a.state) - SEVERITY.indexOf(b.state) || collator.compare(a.name, b.name);
 
-// Moves only what is in another place than before: so the focus stays.
-export function place(list, tiles) {
-  tiles.forEach((one, index) => {
-    if (list.children[index] !== one) list.insertBefore(one, list.children[index] ?? null);
+// Move only the tiles whose position changed, to preserve the focus.
+export function syncChildren(list, tiles) {
+  tiles.forEach((tile, index) => {
+    if (list.children[index] !== tile) list.insertBefore(tile, list.children[index] ?? null);
   });
   while (list.children.length > tiles.length) list.lastChild.remove();
 }
 
-// Racks are drawn anew where nodes come, go or move; a change of a node is in its tile already.
-export function placeNodes(part, found, drawn) {
-  const places = found.map((one) => `${one.rack}/${one.id}`).join();
-  if (places === part.places) return;
-  part.places = places;
-  part.classList.toggle("many", found.length > MANY);
+// Rebuild the racks only if nodes were added, removed or moved.
+export function layoutNodes(container, nodes, tilesById) {
+  const layoutKey = nodes.map((node) => `${node.rack}/${node.id}`).join();
+  if (layoutKey === container.layoutKey) return;
+  container.layoutKey = layoutKey;
+  container.classList.toggle("compact", nodes.length > COMPACT_THRESHOLD);
   const racks = new Map();
-  for (const one of found) {
-    if (!racks.has(one.rack)) racks.set(one.rack, []);
-    racks.get(one.rack).push(drawn.get(one.id));
+  for (const node of nodes) {
+    if (!racks.has(node.rack)) racks.set(node.rack, []);
+    racks.get(node.rack).push(tilesById.get(node.id));
   }
-  part.replaceChildren(...[...racks].sort(([a], [b]) => order.compare(a, b)).map(([rack, tiles]) => {
-    const made = make("div", "", "rack");
-    if (racks.size > 1 || rack) made.append(make("h3", rack ? `rack ${rack}` : "elsewhere"));
-    made.append(make("ul", "", "", ...tiles));
-    return made;
-  }));
+  container.replaceChildren(
+    ...[...racks]
+      .sort(([a], [b]) => collator.compare(a, b))
+      .map(([rack, tiles]) => {
+        const element = createElement("div", "", "rack");
+        if (racks.size > 1 || rack)
+          element.append(createElement("h3", rack ? `rack ${rack}` : "no rack"));
+        element.append(createElement("ul", "", "", ...tiles));
+        return element;
+      }),
+  );
 }
 
-// One stop for the Tab key, and the arrows from there.
-export function roam(part) {
-  const tiles = () => [...part.querySelectorAll(".tile")];
-  part.addEventListener("focusin", ({ target }) => {
-    for (const one of part.querySelectorAll('.tile[tabindex="0"]')) one.tabIndex = -1;
+// Make a tile list a single tab stop. Returns a function that restores the stop after a redraw.
+export function enableArrowKeys(container) {
+  const tiles = () => [...container.querySelectorAll(".tile")];
+  container.addEventListener("focusin", ({ target }) => {
+    for (const tile of container.querySelectorAll('.tile[tabindex="0"]')) tile.tabIndex = -1;
     target.tabIndex = 0;
   });
-  part.addEventListener("keydown", (event) => {
+  container.addEventListener("keydown", (event) => {
     const all = tiles();
-    const at = all.indexOf(document.activeElement);
-    if (at < 0) return;
-    const column = all[at].getBoundingClientRect().left;
-    const below = (one) => Math.abs(one.getBoundingClientRect().left - column) < 4;
+    const index = all.indexOf(document.activeElement);
+    if (index < 0) return;
+    const column = all[index].getBoundingClientRect().left;
+    const inColumn = (tile) => Math.abs(tile.getBoundingClientRect().left - column) < 4;
     const next = {
-      ArrowRight: () => all[at + 1],
-      ArrowLeft: () => all[at - 1],
-      ArrowDown: () => all.slice(at + 1).find(below),
-      ArrowUp: () => all.slice(0, at).reverse().find(below),
+      ArrowRight: () => all[index + 1],
+      ArrowLeft: () => all[index - 1],
+      ArrowDown: () => all.slice(index + 1).find(inColumn),
+      ArrowUp: () => all.slice(0, index).reverse().find(inColumn),
       Home: () => all[0],
       End: () => all.at(-1),
     }[event.key]?.();
@@ -156,7 +225,7 @@ export function roam(part) {
     }
   });
   return () => {
-    const first = part.querySelector(".tile");
-    if (first && !part.querySelector('.tile[tabindex="0"]')) first.tabIndex = 0;
+    const first = container.querySelector(".tile");
+    if (first && !container.querySelector('.tile[tabindex="0"]')) first.tabIndex = 0;
   };
 }

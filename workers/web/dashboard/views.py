@@ -98,7 +98,7 @@ def _service_state(
     now: float,
 ) -> tuple[str, str]:
     if breaker is not None:
-        return "held", f"its tasks fail with the same error on multiple nodes ({breaker.reason})"
+        return "held", f"its tasks keep failing with the same error ({breaker.reason})"
     failures = [
         task
         for task in all_tasks
