@@ -1,4 +1,4 @@
-"""Our table in a real kernel: which changes count as somebody else's."""
+"""Detection of external nftables changes, tested against the real kernel."""
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
@@ -14,39 +14,39 @@ from workers.agent.networks.ingress.rules import ManagedTable
 from workers.agent.networks.ingress.tables import Elements, Table
 
 
-def table(ports):
-    return Table("ours", {"ports": Elements("inet_service", set(map(str, range(ports))))})
+def make_table(ports):
+    return Table("managed", {"ports": Elements("inet_service", set(map(str, range(ports))))})
 
 
-def lost_after(*tables):
-    """Whom the rules blame after each table was set, on a host of their own."""
+def modifiers_after(*tables):
+    """Apply the tables in a new network namespace, and return `modified_by` after each one."""
 
-    async def set_each():
-        blamed = []
-        with closing(ManagedTable("ours")) as rules:
-            watching = asyncio.create_task(rules.wait_modified())
-            for one in tables:
-                await rules.apply(one)
-                blamed.append(rules.modified_by)
-            watching.cancel()
-            await asyncio.wait([watching])
-        return blamed
+    async def apply_all():
+        modifiers = []
+        with closing(ManagedTable("managed")) as rules:
+            watcher = asyncio.create_task(rules.wait_modified())
+            for table in tables:
+                await rules.apply(table)
+                modifiers.append(rules.modified_by)
+            watcher.cancel()
+            await asyncio.wait([watcher])
+        return modifiers
 
     with lan() as net, ThreadPoolExecutor(1) as thread:
         thread.submit(enter_network_namespace, f"/run/netns/{net.host().name}").result()
-        return thread.submit(asyncio.run, set_each()).result()
+        return thread.submit(asyncio.run, apply_all()).result()
 
 
-def test_our_own_changes_are_no_loss_even_if_the_kernel_cannot_tell_them_all():
-    assert ["", "", ""] == lost_after(table(1), table(20_000), table(20_001))
+def test_own_changes_are_ignored_even_if_event_buffer_overflows():
+    assert ["", "", ""] == modifiers_after(make_table(1), make_table(20_000), make_table(20_001))
 
 
-@pytest.mark.skipif(not module._SEES_ALL_PROCESSES, reason="in a container, each nft may be ours")
-def test_a_flush_right_behind_our_change_is_noticed(monkeypatch):
-    async def and_flush(*command, text):
-        pid = await run_async(*command, stdin=text)
-        await run_async("nft", "flush", "ruleset", stdin="")
-        return pid
+@pytest.mark.skipif(not module._IN_HOST_PID_NAMESPACE, reason="requires the host PID namespace")
+def test_flush_immediately_after_own_change_is_detected(monkeypatch):
+    async def run_then_flush(*command, stdin):
+        result = await run_async(*command, stdin=stdin)
+        await run_async("nft", "flush", "ruleset")
+        return result
 
-    monkeypatch.setattr(module, "run_async", and_flush)
-    assert lost_after(table(1))[0].startswith("nft (process")
+    monkeypatch.setattr(module, "run_async", run_then_flush)
+    assert modifiers_after(make_table(1))[0].startswith("nft (process")

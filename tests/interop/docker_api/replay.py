@@ -1,9 +1,10 @@
-"""What clients said to a Docker Engine, said again to a node of ours; and how the answers differ.
+"""Replay recorded Docker Engine API calls against swarmd and compare the responses.
 
-said.jsonl has one call a line, as Docker Engine 20.10 answered it: `wait` (seconds to let pass
-before it), `method`, `path`, `request_headers`, `body`, `status`, `reply`. `<id:web>` stands for
-the same object everywhere, `<version>` for the object's present version, other words in angle
-brackets for whatever is there. Logs are lists of frames, events lists of objects.
+Each line of recorded_calls.jsonl is a call to Docker Engine 20.10, with the fields `wait` (seconds
+before the call), `method`, `path`, `request_headers`, `body`, `status` and `reply`. The placeholder
+`<id:web>` refers to the same object throughout, `<version>` is the object's current version, and
+any other placeholder matches anything. Logs are stored as lists of frames, and events as lists of
+objects.
 """
 
 import json
@@ -19,150 +20,157 @@ from urllib.parse import quote
 from swarmd.rpc.unix_http import UnixConnection
 
 RECORDED_CALLS = [
-    json.loads(line) for line in Path(__file__).with_name("said.jsonl").read_text().splitlines()
+    json.loads(line)
+    for line in Path(__file__).with_name("recorded_calls.jsonl").read_text().splitlines()
 ]
 _PLACEHOLDER = re.compile(r"<([^<>]+)>")
-_REGISTRY = "127.0.0.1:1/"  # nowhere: no test pulls from the world
-_PATIENCE_SECONDS = 20.0
-_CHANGED = "update out of sequence"  # the manager itself changed it since its version was read
+_REGISTRY = "127.0.0.1:1/"  # unreachable, so that tests never pull from the internet
+_TIMEOUT = 20.0
+_VERSION_CONFLICT = "update out of sequence"  # the manager updated the object concurrently
 
 
 class Replay:
-    """One run through calls, on one node; it remembers which object is which."""
+    """A replay session on one node, which binds ID placeholders to actual IDs."""
 
     def __init__(self, socket: Path) -> None:
         self._socket = str(socket)
-        self._known = {"since": str(int(time.time()))}
+        self._bindings = {"since": str(int(time.time()))}
 
-    def differences(self, call: dict[str, Any], known: re.Pattern[str]) -> list[str]:
-        """How the answer differs from the recorded one, a line each, but for those that are known.
+    def differences(self, call: dict[str, Any], ignored: re.Pattern[str]) -> list[str]:
+        """Return the differences from the recorded response, except those matching `ignored`.
 
-        A question is asked again for a while: what is recorded may not have come to be yet.
+        GET requests are polled, because the cluster may not have reached the recorded state yet.
         """
-        until = time.monotonic() + _PATIENCE_SECONDS
+        deadline = time.monotonic() + _TIMEOUT
         while True:
-            found = [one for one in self._say(call) if not known.search(one)]
-            if not found or call["method"] != "GET" or time.monotonic() > until:
-                return found
+            mismatches = [line for line in self._replay_call(call) if not ignored.search(line)]
+            if not mismatches or call["method"] != "GET" or time.monotonic() > deadline:
+                return mismatches
             time.sleep(0.2)
 
-    def _say(self, call: dict[str, Any]) -> list[str]:
-        self._known["until"] = str(int(time.time()))
-        body = self._body(call.get("body"))
+    def _replay_call(self, call: dict[str, Any]) -> list[str]:
+        self._bindings["until"] = str(int(time.time()))
+        body = self._prepare_body(call.get("body"))
         headers = call.get("request_headers") or {}
         while True:
-            path = self._filled(call["path"], self._version(call["path"]))
+            path = self._substitute(call["path"], self._current_version(call["path"]))
             status, reply = self.request(call["method"], path, body, headers)
-            if _CHANGED not in str(reply) or _CHANGED in str(call["reply"]):
+            if _VERSION_CONFLICT not in str(reply) or _VERSION_CONFLICT in str(call["reply"]):
                 break
         if status != call["status"]:
             return [f"status {status}, not {call['status']}: {reply}"]
         if isinstance(call["reply"], list):
-            reply = _parts(reply, call["reply"])
+            reply = _as_list(reply, call["reply"])
         return list(self._compare(call["reply"], reply, ""))
 
     def request(
         self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None
     ) -> tuple[int, Any]:
-        """The status, and JSON or text."""
+        """Send a request, and return the status and the decoded body."""
         connection: HTTPConnection = UnixConnection(self._socket)
         data = body if isinstance(body, str) or body is None else json.dumps(body)
-        kind = {"Content-Type": "application/json"} if data is not None else {}
-        connection.request(method, quote(path, safe="/?&=:%,"), data, kind | (headers or {}))
-        answer = connection.getresponse()
-        found = answer.read()
+        content_type = {"Content-Type": "application/json"} if data is not None else {}
+        connection.request(
+            method, quote(path, safe="/?&=:%,"), data, content_type | (headers or {})
+        )
+        response = connection.getresponse()
+        content = response.read()
         connection.close()
-        found = found.replace(_REGISTRY.encode(), b"")
-        if answer.headers.get("Content-Type", "").startswith("application/json"):
-            lines = found.decode().splitlines()
-            return answer.status, json.loads(found) if len(lines) == 1 else list(
+        content = content.replace(_REGISTRY.encode(), b"")
+        if response.headers.get("Content-Type", "").startswith("application/json"):
+            lines = content.decode().splitlines()
+            return response.status, json.loads(content) if len(lines) == 1 else list(
                 map(json.loads, lines)
             )
-        return answer.status, found if b"\0" in found else found.decode()
+        return response.status, content if b"\0" in content else content.decode()
 
-    def _version(self, path: str) -> str:
-        """Of the object that a call changes."""
+    def _current_version(self, path: str) -> str:
+        """Return the current version of the object that a request updates."""
         if "<version>" not in path:
             return ""
-        place = self._filled(path.partition("?")[0].removesuffix("/update"), "")
-        return str(self.request("GET", place)[1]["Version"]["Index"])
+        object_path = self._substitute(path.partition("?")[0].removesuffix("/update"), "")
+        return str(self.request("GET", object_path)[1]["Version"]["Index"])
 
-    def _body(self, body: Any) -> Any:
+    def _prepare_body(self, body: Any) -> Any:
         if body is None or isinstance(body, str):
             return body
         text = re.sub(r'"(app:\d)"', rf'"{_REGISTRY}\1"', json.dumps(body))
-        return json.loads(self._filled(text, ""))
+        return json.loads(self._substitute(text, ""))
 
-    def _filled(self, text: str, version: str) -> str:
+    def _substitute(self, text: str, version: str) -> str:
         return _PLACEHOLDER.sub(
-            lambda found: version if found[1] == "version" else self._known.get(found[1], found[0]),
+            lambda match: (
+                version if match[1] == "version" else self._bindings.get(match[1], match[0])
+            ),
             text,
         )
 
-    def _compare(self, said: Any, found: Any, place: str) -> Iterator[str]:
-        if isinstance(said, dict) and isinstance(found, dict):
-            for name in sorted({*said, *found}):
-                if name not in found:
-                    yield f"{place}.{name} is missing: {said[name]!r}"
-                elif name not in said:
-                    yield f"{place}.{name} is new: {found[name]!r}"
+    def _compare(self, expected: Any, actual: Any, location: str) -> Iterator[str]:
+        if isinstance(expected, dict) and isinstance(actual, dict):
+            for name in sorted({*expected, *actual}):
+                if name not in actual:
+                    yield f"{location}.{name} is missing: {expected[name]!r}"
+                elif name not in expected:
+                    yield f"{location}.{name} is new: {actual[name]!r}"
                 else:
-                    yield from self._compare(said[name], found[name], f"{place}.{name}")
-        elif isinstance(said, list) and isinstance(found, list):
-            if len(said) != len(found):
-                yield f"{place} has {len(found)} entries, not {len(said)}"
-            for number, (one, other) in enumerate(zip(_sorted(said), _sorted(found), strict=False)):
-                yield from self._compare(one, other, f"{place}[{number}]")
-        elif isinstance(said, str) and _PLACEHOLDER.search(said):
-            yield from self._bind(said, found, place)
-        elif said != found:
-            yield f"{place} is {found!r}, not {said!r}"
+                    yield from self._compare(expected[name], actual[name], f"{location}.{name}")
+        elif isinstance(expected, list) and isinstance(actual, list):
+            if len(expected) != len(actual):
+                yield f"{location} has {len(actual)} entries, not {len(expected)}"
+            for index, (expected_item, actual_item) in enumerate(
+                zip(_sort_items(expected), _sort_items(actual), strict=False)
+            ):
+                yield from self._compare(expected_item, actual_item, f"{location}[{index}]")
+        elif isinstance(expected, str) and _PLACEHOLDER.search(expected):
+            yield from self._bind(expected, actual, location)
+        elif expected != actual:
+            yield f"{location} is {actual!r}, not {expected!r}"
 
-    def _bind(self, said: str, found: Any, place: str) -> Iterator[str]:
-        names = _PLACEHOLDER.findall(said)
-        pattern = re.escape(said)
+    def _bind(self, expected: str, actual: Any, location: str) -> Iterator[str]:
+        names = _PLACEHOLDER.findall(expected)
+        pattern = re.escape(expected)
         for name in names:
-            value = self._known.get(name)
+            value = self._bindings.get(name)
             pattern = pattern.replace(
                 re.escape(f"<{name}>"), re.escape(value) if value else "(.+?)", 1
             )
-        match = re.fullmatch(pattern, str(found), re.DOTALL)
+        match = re.fullmatch(pattern, str(actual), re.DOTALL)
         if match is None:
-            yield f"{place} is {found!r}, not {said!r}"
+            yield f"{location} is {actual!r}, not {expected!r}"
             return
-        free = [name for name in names if name not in self._known]
-        for name, value in zip(free, match.groups(), strict=False):
+        unbound = [name for name in names if name not in self._bindings]
+        for name, value in zip(unbound, match.groups(), strict=False):
             if name.startswith("id:"):
-                self._known[name] = value
+                self._bindings[name] = value
 
 
-def _parts(reply: Any, said: list[Any]) -> Any:
-    """Frames of logs, and events, as the recording has them."""
+def _as_list(reply: Any, expected: list[Any]) -> Any:
+    """Convert log frames and events to the list form that the recording uses."""
     if isinstance(reply, bytes):
-        return _frames(reply)
+        return _parse_frames(reply)
     if isinstance(reply, dict) or reply == "":
         return [reply] if reply else []
     return reply
 
 
-def _frames(data: bytes) -> list[dict[str, Any]]:
-    found = []
+def _parse_frames(data: bytes) -> list[dict[str, Any]]:
+    frames = []
     while data:
         stream, length = struct.unpack(">BxxxI", data[:8])
-        found.append({"stream": stream, "text": data[8 : 8 + length].decode()})
+        frames.append({"stream": stream, "text": data[8 : 8 + length].decode()})
         data = data[8 + length :]
-    return found
+    return frames
 
 
-def _sorted(several: list[Any]) -> list[Any]:
-    """No order is promised."""
-    if all(isinstance(one, dict) for one in several):
-        return sorted(several, key=_rank)
-    return several
+def _sort_items(items: list[Any]) -> list[Any]:
+    """Sort a list of objects, because the API does not guarantee an order."""
+    if all(isinstance(item, dict) for item in items):
+        return sorted(items, key=_sort_key)
+    return items
 
 
-def _rank(one: dict[str, Any]) -> tuple[Any, ...]:
-    """By what an object is called; nothing that differs between two clusters."""
-    words = one["text"].split()[-1] if "text" in one else ""
-    name = one.get("Name") or (one.get("Spec") or {}).get("Name") or ""
-    return one.get("Slot", 0), name, one.get("Type") or "", words, one.get("stream", 0)
+def _sort_key(item: dict[str, Any]) -> tuple[Any, ...]:
+    """Return a sort key made only of fields that are the same in every cluster."""
+    last_word = item["text"].split()[-1] if "text" in item else ""
+    name = item.get("Name") or (item.get("Spec") or {}).get("Name") or ""
+    return item.get("Slot", 0), name, item.get("Type") or "", last_word, item.get("stream", 0)

@@ -1,4 +1,4 @@
-"""Docker's own clients manage a node of ours: its commands, of two ages, and its SDK for Python."""
+"""Manage swarmd with real Docker clients: two CLI versions, the Python SDK and Prometheus."""
 
 import json
 import os
@@ -39,32 +39,32 @@ def node(tls: Path) -> Iterator[RealNode]:
 
 @pytest.fixture(params=CLIENTS)
 def client(request: pytest.FixtureRequest, node: RealNode) -> Docker:
-    """A docker command that speaks to the node; it has to do what it is told."""
+    """Return a function that runs the Docker CLI against the node and checks its exit status."""
 
-    def run(*words: str, status: int = 0, given: str = "") -> "subprocess.CompletedProcess[str]":
-        done = subprocess.run(
-            [request.param, *words],
+    def run(*args: str, status: int = 0, stdin: str = "") -> "subprocess.CompletedProcess[str]":
+        result = subprocess.run(
+            [request.param, *args],
             env={"DOCKER_HOST": f"unix://{node.root}/swarmd-docker.sock", "HOME": str(node.root)},
-            input=given,
+            input=stdin,
             capture_output=True,
             text=True,
             timeout=60,
             check=False,
         )
-        assert status == done.returncode, done.stderr
-        return done
+        assert status == result.returncode, result.stderr
+        return result
 
     return run
 
 
 @pytest.fixture
 def sdk(node: RealNode) -> Iterator[docker.DockerClient]:
-    made = docker.DockerClient(f"unix://{node.root}/swarmd-docker.sock", version="auto")
-    yield made
-    made.close()
+    client = docker.DockerClient(f"unix://{node.root}/swarmd-docker.sock", version="auto")
+    yield client
+    client.close()
 
 
-def test_a_service_lives_through_dockers_tutorial(client: Docker, node: RealNode) -> None:
+def test_docker_swarm_tutorial(client: Docker, node: RealNode) -> None:
     options = ("--no-resolve-image", "--name=helloworld", "--replicas=1", "--update-monitor=100ms")
     create = ("service", "create", *options)
     assert "converged" in client(*create, *SLEEP).stdout
@@ -74,23 +74,23 @@ def test_a_service_lives_through_dockers_tutorial(client: Docker, node: RealNode
     assert "Replicas:\t2" in client(*("service", "scale", "--detach", "helloworld=2")).stdout or (
         "helloworld scaled to 2" in client("service", "scale", "--detach", "helloworld=2").stdout
     )
-    shown = json.loads(client("service", "inspect", "helloworld").stdout)[0]
-    assert {"Replicated": {"Replicas": 2}} == shown["Spec"]["Mode"]
-    node.wait_running(shown["ID"], 2)
+    service = json.loads(client("service", "inspect", "helloworld").stdout)[0]
+    assert {"Replicated": {"Replicas": 2}} == service["Spec"]["Mode"]
+    node.wait_running(service["ID"], 2)
     assert 2 == client("service", "ps", "-q", "helloworld").stdout.count("\n")
-    assert 2 == client("ps", "-q").stdout.count("\n"), "host tasks are among the containers"
-    # To its end: until then the manager writes the service too, which a rollback would meet.
+    assert 2 == client("ps", "-q").stdout.count("\n"), "docker ps must list host tasks"
+    # Wait for the update to finish, or the rollback could conflict with the manager's writes.
     client("service", "update", "--env-add=LEVEL=debug", "helloworld")
     client("service", "rollback", "--detach", "helloworld")
     node_id = client("node", "ls", "-q").stdout.strip()
     client("node", "update", "--availability=drain", node_id)
-    wait(lambda: not client("ps", "-q").stdout, "that it is drained")
+    wait(lambda: not client("ps", "-q").stdout, "the node to drain")
     client("node", "update", "--availability=active", node_id)
     client("service", "rm", "helloworld")
     assert "helloworld" not in client("service", "ls").stdout
 
 
-def test_a_stack_is_deployed_twice_and_removed(
+def test_stack_deploy_is_idempotent_and_stack_can_be_removed(
     client: Docker, node: RealNode, tmp_path: Path
 ) -> None:
     (tmp_path / "key").write_text("hush")
@@ -107,8 +107,8 @@ secrets: {key: {file: ./key}}
     client(*deploy)
     wait(lambda: len(node.running()) == 3, "three tasks")
     before = node.running()
-    assert "no task is attached to shop_back" in client(*deploy).stderr
-    assert before == node.running(), "the same file changes nothing"
+    assert "tasks will not be attached to shop_back" in client(*deploy).stderr
+    assert before == node.running(), "redeploying must not restart tasks"
     assert {"shop_db 1/1", "shop_web 2/2"} == set(
         client("stack", "services", "--format={{.Name}} {{.Replicas}}", "shop").stdout.splitlines()
     )
@@ -117,8 +117,8 @@ secrets: {key: {file: ./key}}
 
 
 def test_secrets_configs_tokens_and_events(client: Docker) -> None:
-    client("secret", "create", "pass", "-", given="hush")
-    client("config", "create", "conf", "-", given="a=1")
+    client("secret", "create", "pass", "-", stdin="hush")
+    client("config", "create", "conf", "-", stdin="a=1")
     assert "a=1" in client("config", "inspect", "--pretty", "conf").stdout
     assert "SWMTKN-1-" in client("swarm", "join-token", "worker").stdout
     assert "Is Manager: true" in client("info").stdout
@@ -128,59 +128,59 @@ def test_secrets_configs_tokens_and_events(client: Docker) -> None:
     client("config", "rm", "conf")
 
     def last_two() -> list[str]:
-        """Docker's client leaves out what the present second brought."""
-        said = client("events", "--since=1m", "--until=0s", "--filter=type=secret").stdout
-        return [line.split()[2] for line in said.splitlines()][-2:]
+        """Return the last two actions. The CLI omits events from the current second."""
+        output = client("events", "--since=1m", "--until=0s", "--filter=type=secret").stdout
+        return [line.split()[2] for line in output.splitlines()][-2:]
 
     wait(lambda: ["create", "remove"] == last_two(), "both events", 10)
 
 
-def test_the_sdk_has_its_services_nodes_and_secrets(
-    sdk: docker.DockerClient, node: RealNode
-) -> None:
-    made = sdk.services.create(
+def test_sdk_manages_services_nodes_and_secrets(sdk: docker.DockerClient, node: RealNode) -> None:
+    service = sdk.services.create(
         "host", command=["sh", "-c", "echo hello; sleep 1000"], name="py", labels={"a": "b"}
     )
-    assert [made.id] == [one.id for one in sdk.services.list(filters={"name": "py"}, status=True)]
-    assert made.scale(2)
-    assert len(node.wait_running(made.id, 2)) == len(
-        made.tasks(filters={"desired-state": "running"})
+    assert [service.id] == [
+        listed.id for listed in sdk.services.list(filters={"name": "py"}, status=True)
+    ]
+    assert service.scale(2)
+    assert len(node.wait_running(service.id, 2)) == len(
+        service.tasks(filters={"desired-state": "running"})
     )
-    wait(lambda: b"".join(made.logs(stdout=True)).count(b"hello") >= 2, "what both say")
-    made.reload()
-    assert made.update(mode=ServiceMode("replicated", replicas=1)) == {"Warnings": None}
-    (own,) = sdk.nodes.list(filters={"role": "manager"})
-    assert own.update({**own.attrs["Spec"], "Labels": {"rack": "a"}})
+    wait(lambda: b"".join(service.logs(stdout=True)).count(b"hello") >= 2, "both tasks' logs")
+    service.reload()
+    assert service.update(mode=ServiceMode("replicated", replicas=1)) == {"Warnings": None}
+    (manager,) = sdk.nodes.list(filters={"role": "manager"})
+    assert manager.update({**manager.attrs["Spec"], "Labels": {"rack": "a"}})
     assert "SWMTKN-1-" in sdk.swarm.attrs["JoinTokens"]["Worker"]
     secret = sdk.secrets.create(name="py", data=b"x")
     with pytest.raises(APIError, match="secret py already exists"):
         sdk.secrets.create(name="py", data=b"x")
     assert secret.remove()
-    assert made.remove()
+    assert service.remove()
     with pytest.raises(NotFound):
         sdk.services.get("py")
 
 
-def test_over_tls_a_certificate_of_its_ca_is_needed(node: RealNode, tls: Path) -> None:
-    def ask(*flags: str) -> "subprocess.CompletedProcess[str]":
+def test_tls_listener_requires_trusted_client_certificate(node: RealNode, tls: Path) -> None:
+    def list_nodes(*flags: str) -> "subprocess.CompletedProcess[str]":
         host = f"--host=tcp://localhost:{node.port}"
         command = [CLIENTS[0], host, *flags, "node", "ls", "--format={{.Status}}"]
         return subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
 
     files = (f"--tlscacert={tls}/ca.pem", f"--tlscert={tls}/cert.pem", f"--tlskey={tls}/key.pem")
-    assert "Ready\n" == ask("--tlsverify", *files).stdout
-    assert ask().returncode
-    assert ask("--tls").returncode
+    assert "Ready\n" == list_nodes("--tlsverify", *files).stdout
+    assert list_nodes().returncode
+    assert list_nodes("--tls").returncode
 
 
-def test_a_client_that_leaves_or_sends_nonsense_is_in_nobodys_way(
+def test_idle_and_misbehaving_clients_do_not_block_others(
     node: RealNode, sdk: docker.DockerClient
 ) -> None:
-    made = sdk.services.create("host", command=["sleep", "1000"], name="quiet")
+    service = sdk.services.create("host", command=["sleep", "1000"], name="quiet")
     idle = [socket.socket(socket.AF_UNIX) for _ in range(200)]
-    for one in idle:
-        one.connect(f"{node.root}/swarmd-docker.sock")
-    follow = f"GET /services/{made.id}/logs?follow=1&stdout=1 HTTP/1.1\r\nHost: x\r\n\r\n"
+    for connection in idle:
+        connection.connect(f"{node.root}/swarmd-docker.sock")
+    follow = f"GET /services/{service.id}/logs?follow=1&stdout=1 HTTP/1.1\r\nHost: x\r\n\r\n"
     idle[0].sendall(follow.encode())
     assert b" 200 " in idle[0].recv(100)
     idle[1].sendall(
@@ -189,13 +189,13 @@ def test_a_client_that_leaves_or_sends_nonsense_is_in_nobodys_way(
     idle[1].settimeout(20)
     idle[1].sendall(b"x" * 104857600)
     assert b" 413 " in idle[1].recv(100)
-    for one in idle:
-        one.close()
-    assert [made.id] == [one.id for one in sdk.services.list()]
-    assert made.remove()
+    for connection in idle:
+        connection.close()
+    assert [service.id] == [listed.id for listed in sdk.services.list()]
+    assert service.remove()
 
 
-def test_a_killed_manager_is_found_again_and_a_worker_says_what_it_is(
+def test_reconnects_to_restarted_manager_and_worker_returns_503(
     node: RealNode, sdk: docker.DockerClient
 ) -> None:
     assert sdk.nodes.list()
@@ -206,15 +206,15 @@ def test_a_killed_manager_is_found_again_and_a_worker_says_what_it_is(
         worker.environment |= {"SWARMD_JOIN_ADDR": node.remote, "SWARMD_JOIN_TOKEN": token}
         worker.run()
         client = docker.DockerClient(f"unix://{worker.root}/swarmd-docker.sock", version="auto")
-        with pytest.raises(APIError, match="This node is not a swarm manager") as refused:
+        with pytest.raises(APIError, match="This node is not a swarm manager") as error:
             client.services.list()
-        assert 503 == refused.value.status_code
+        assert 503 == error.value.status_code
         assert "active" == client.info()["Swarm"]["LocalNodeState"]
         client.close()
 
 
 @pytest.mark.skipif(shutil.which("prometheus") is None, reason="not installed: prometheus")
-def test_prometheus_finds_the_nodes(node: RealNode, tmp_path: Path) -> None:
+def test_prometheus_discovers_nodes(node: RealNode, tmp_path: Path) -> None:
     host, port = f"unix://{node.root}/swarmd-docker.sock", free_port()
     (tmp_path / "prometheus.yml").write_text(
         json.dumps(
@@ -230,20 +230,20 @@ def test_prometheus_finds_the_nodes(node: RealNode, tmp_path: Path) -> None:
         *(f"--storage.tsdb.path={tmp_path}/data", f"--web.listen-address=127.0.0.1:{port}"),
     ]
     with (tmp_path / "log").open("wb") as log:
-        running = subprocess.Popen(command, stdout=log, stderr=log)
+        process = subprocess.Popen(command, stdout=log, stderr=log)
     try:
-        wait(lambda: "__meta_dockerswarm" in _asked(port), "a node that is found")
+        wait(lambda: "__meta_dockerswarm" in _fetch_targets(port), "a discovered node")
     finally:
-        running.terminate()
-        running.wait(20)
+        process.terminate()
+        process.wait(20)
 
 
-def _asked(port: int) -> str:
+def _fetch_targets(port: int) -> str:
     try:
-        with urlopen(f"http://127.0.0.1:{port}/api/v1/targets") as answer:
-            return str(answer.read().decode())
-    except HTTPError as not_yet:
-        not_yet.close()
+        with urlopen(f"http://127.0.0.1:{port}/api/v1/targets") as response:
+            return str(response.read().decode())
+    except HTTPError as error:
+        error.close()
     except OSError:
         pass
     return ""

@@ -43,11 +43,11 @@ def cli(node):
             f"-H=unix://{node.root}/swarmd-docker.sock",
             *line.split(),
         ]
-        done = subprocess.run(
+        result = subprocess.run(
             command, env={"HOME": str(node.root)}, capture_output=True, text=True, check=False
         )
-        assert (0, "") == (done.returncode, done.stderr)
-        return done.stdout
+        assert (0, "") == (result.returncode, result.stderr)
+        return result.stdout
 
     return run
 

@@ -1,4 +1,4 @@
-"""What is the node's own engine's goes to it as it is: runs, pipes, copies, builds."""
+"""Non-swarm requests, such as run, exec, cp and build, are proxied to the local Docker Engine."""
 
 import subprocess
 import time
@@ -31,30 +31,30 @@ def node() -> Iterator[RealNode]:
             yield node
 
 
-def docker(node: RealNode, *words: str, given: str = "") -> str:
-    command = ["docker", f"--host=unix://{node.root}/d.sock", *words]
+def docker(node: RealNode, *args: str, stdin: str = "") -> str:
+    command = ["docker", f"--host=unix://{node.root}/d.sock", *args]
     environment = {"DOCKER_BUILDKIT": "0", "HOME": str(node.root), "PATH": "/usr/bin:/bin"}
-    done = subprocess.run(
+    result = subprocess.run(
         command,
-        input=given,
+        input=stdin,
         env=environment,
         capture_output=True,
         text=True,
         timeout=60,
         check=False,
     )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
-def test_a_container_is_run_entered_copied_from_and_removed(node: RealNode, tmp_path: Path) -> None:
+def test_container_run_exec_copy_and_remove(node: RealNode, tmp_path: Path) -> None:
     assert "HELLO\n" == docker(
-        node, "run", "--rm", "-i", "--net=none", f"{IMAGE}:1", "tr", "a-z", "A-Z", given="hello\n"
+        node, "run", "--rm", "-i", "--net=none", f"{IMAGE}:1", "tr", "a-z", "A-Z", stdin="hello\n"
     )
     run = ("run", "-d", "--name=box", "--net=none", f"{IMAGE}:1", "sh", "-c", "echo up; sleep 1000")
     docker(node, *run)
     assert "up\n" == docker(node, "logs", "box")
-    assert "42\n" == docker(node, "exec", "-i", "box", "cat", given="42\n"), "its input ends"
+    assert "42\n" == docker(node, "exec", "-i", "box", "cat", stdin="42\n"), "EOF is forwarded"
     (tmp_path / "file").write_text("x" * 3_000_000)
     docker(node, "cp", str(tmp_path / "file"), "box:/file")
     docker(node, "cp", "box:/file", str(tmp_path / "back"))
@@ -63,7 +63,7 @@ def test_a_container_is_run_entered_copied_from_and_removed(node: RealNode, tmp_
     docker(node, "rm", "-f", "box")
 
 
-def test_an_image_is_built_and_run_by_a_service(node: RealNode, tmp_path: Path) -> None:
+def test_built_image_runs_as_service(node: RealNode, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text(f'FROM {IMAGE}:1\nENV WHO=me\nCMD ["sleep", "1000"]\n')
     assert "Successfully built" in docker(node, "build", "-t", f"{IMAGE}:2", str(tmp_path))
     create = ("service", "create", "--no-resolve-image", "--name=built", "--detach")
@@ -74,19 +74,19 @@ def test_an_image_is_built_and_run_by_a_service(node: RealNode, tmp_path: Path) 
     docker(node, "service", "rm", "built")
 
 
-def test_volumes_and_networks_of_the_engine_stand_beside_the_clusters(node: RealNode) -> None:
+def test_local_and_swarm_volumes_and_networks_coexist(node: RealNode) -> None:
     docker(node, "volume", "create", "data")
     docker(node, "network", "create", "own")
     docker(node, "network", "create", "--driver=overlay", "wide")
-    listed = docker(node, "network", "ls", "--format={{.Name}} {{.Scope}}").splitlines()
-    assert {"own local", "wide swarm", "bridge local", "ingress swarm"} <= set(listed)
+    networks = docker(node, "network", "ls", "--format={{.Name}} {{.Scope}}").splitlines()
+    assert {"own local", "wide swarm", "bridge local", "ingress swarm"} <= set(networks)
     assert "data" in docker(node, "volume", "ls", "-q")
     for kind, name in (("network", "own"), ("network", "wide"), ("volume", "data")):
         docker(node, kind, "inspect", name)
         docker(node, kind, "rm", name)
 
 
-def test_a_container_named_like_the_start_of_a_host_tasks_id_is_itself(node: RealNode) -> None:
+def test_container_name_takes_precedence_over_host_task_id_prefix(node: RealNode) -> None:
     create = ("service", "create", "--no-resolve-image", "--name=plain", "--detach")
     service = docker(node, *create, "host", "sleep", "1000").strip()
     (task,) = node.wait_running(service, 1)
@@ -130,7 +130,7 @@ def test_engine_is_reached_over_tls(tls: Path) -> None:
             wait(node.is_ready)
             assert "busybox" in docker(node, "images")
             reverse = ("run", "--rm", "-i", "--net=none", "busybox", "tac")
-            assert 3_000_000 == len(docker(node, *reverse, given=("x" * 99 + "\n") * 30_000))
+            assert 3_000_000 == len(docker(node, *reverse, stdin=("x" * 99 + "\n") * 30_000))
             assert "Traceback" not in node.log
         finally:
             process.terminate()

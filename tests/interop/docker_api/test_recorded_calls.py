@@ -1,4 +1,4 @@
-"""What Docker's clients said to a Docker Engine is answered alike by a node of ours."""
+"""swarmd responds to recorded client requests in the same way as Docker Engine did."""
 
 import re
 from collections.abc import Iterator
@@ -15,28 +15,28 @@ pytestmark = [
     pytest.mark.timeout(300),
 ]
 
-ELSEWHERE = ("outside a swarm", "swarm init", "on a worker", "two nodes", "leave, forced")
-"""Said to a host of no swarm, or in another cluster."""
-NO_NETWORK = r"Networks|VirtualIPs|Gateway|\.Options|IPAM|Warnings|\.Mode is missing: 'vip'"
-NODE = r"Labels|Plugins|ManagerStatus\.Addr"
-ANOTHER = {
+SKIPPED_CALLS = ("outside a swarm", "swarm init", "on a worker", "two nodes", "leave, forced")
+"""Calls that were recorded outside a swarm or in a different cluster."""
+NETWORK_FIELDS = r"Networks|VirtualIPs|Gateway|\.Options|IPAM|Warnings|\.Mode is missing: 'vip'"
+NODE_FIELDS = r"Labels|Plugins|ManagerStatus\.Addr"
+KNOWN_DIFFERENCES = {
     "version": r"ersion|Components|BuildTime|GitCommit|Platform",
     "version too new": "1.51",
     "version too old": "1.24",
     "info of a manager": r"\.(Driver|Images|Labels|LiveRestore|NEvents|Registry|Swarm)",
-    "network by name": rf"{NO_NETWORK}|\.Containers",
+    "network by name": rf"{NETWORK_FIELDS}|\.Containers",
     "network remove, in use": "status 204",
-    "nodes": NODE,
-    "node": NODE,
-    "docker-py: GET /nodes": NODE,
-    "events so far": "",  # another cluster has others: test_clients.py looks at them
-    "tasks, up to date, as the progress bar asks": "Ports",  # Docker names each twice, for IPv6
-    "tasks that failed": r"\.ID is",  # any of them may be the first
-    "docker service create: GET /tasks": "Status|NodeID",  # as far as it was at that moment
+    "nodes": NODE_FIELDS,
+    "node": NODE_FIELDS,
+    "docker-py: GET /nodes": NODE_FIELDS,
+    "events so far": "",  # specific to each cluster; covered by test_clients.py
+    "tasks, up to date, as the progress bar asks": "Ports",  # Docker repeats them for IPv6
+    "tasks that failed": r"\.ID is",  # the order is undefined
+    "docker service create: GET /tasks": "Status|NodeID",  # depends on timing
     "service create, body not JSON": "message",
     "logs without a stream": "status 400",
 }
-"""What differs for a reason, by the name of the call: docs/reference/compatibility.md has them."""
+"""Intended differences by call name. See docs/reference/compatibility.md."""
 
 
 @pytest.fixture(scope="module")
@@ -57,11 +57,13 @@ def replay() -> Iterator[Replay]:
             yield Replay(socket)
 
 
-def test_each_call_has_the_answer_that_docker_gave(replay: Replay) -> None:
-    wrong = []
+def test_responses_match_docker_engine(replay: Replay) -> None:
+    failures = []
     for call in RECORDED_CALLS:
-        if any(words in call["name"] for words in ELSEWHERE):
+        if any(fragment in call["name"] for fragment in SKIPPED_CALLS):
             continue
-        known = re.compile(ANOTHER.get(call["name"], NO_NETWORK) + "|[Ii]nvalid filter")
-        wrong += [f"{call['name']}: {one}" for one in replay.differences(call, known)]
-    assert not wrong, "\n".join(wrong)
+        ignored = re.compile(
+            KNOWN_DIFFERENCES.get(call["name"], NETWORK_FIELDS) + "|[Ii]nvalid filter"
+        )
+        failures += [f"{call['name']}: {line}" for line in replay.differences(call, ignored)]
+    assert not failures, "\n".join(failures)

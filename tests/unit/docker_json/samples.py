@@ -1,39 +1,39 @@
-"""Messages that have a value in each of their fields, made of the protos themselves."""
+"""Generate fully populated sample messages from protobuf descriptors."""
 
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
 
-_DEEPEST = 10
+_MAX_DEPTH = 10
 
 
-def populate(kind: Any, depth: int = 0) -> Any:
-    """A message with all fields set; of those that exclude each other, the first."""
-    made = kind()
-    for number, field in enumerate(made.DESCRIPTOR.fields, 1):
-        chosen = field.containing_oneof and made.WhichOneof(field.containing_oneof.name)
-        if not chosen and depth < _DEEPEST:
-            _set(made, field, number, depth)
-    return made
+def populate(message_type: Any, depth: int = 0) -> Any:
+    """Return a message with every field set, using the first field of each oneof."""
+    message = message_type()
+    for number, field in enumerate(message.DESCRIPTOR.fields, 1):
+        oneof_is_set = field.containing_oneof and message.WhichOneof(field.containing_oneof.name)
+        if not oneof_is_set and depth < _MAX_DEPTH:
+            _set_field(message, field, number, depth)
+    return message
 
 
-def _set(made: Any, field: FieldDescriptor, number: int, depth: int) -> None:
-    held = getattr(made, field.name)
-    about = field.message_type
-    if about and about.GetOptions().map_entry:
-        if about.fields_by_name["value"].type == field.TYPE_STRING:
-            held["key"] = f"value {number}"
-    elif about and field.is_repeated:
-        held.add().CopyFrom(populate(about._concrete_class, depth + 1))
-    elif about:
-        held.CopyFrom(populate(about._concrete_class, depth + 1))
+def _set_field(message: Any, field: FieldDescriptor, number: int, depth: int) -> None:
+    value = getattr(message, field.name)
+    descriptor = field.message_type
+    if descriptor and descriptor.GetOptions().map_entry:
+        if descriptor.fields_by_name["value"].type == field.TYPE_STRING:
+            value["key"] = f"value {number}"
+    elif descriptor and field.is_repeated:
+        value.add().CopyFrom(populate(descriptor._concrete_class, depth + 1))
+    elif descriptor:
+        value.CopyFrom(populate(descriptor._concrete_class, depth + 1))
     elif field.is_repeated:
-        held.append(_value(field, number))
+        value.append(_sample_value(field, number))
     else:
-        setattr(made, field.name, _value(field, number))
+        setattr(message, field.name, _sample_value(field, number))
 
 
-def _value(field: FieldDescriptor, number: int) -> Any:
+def _sample_value(field: FieldDescriptor, number: int) -> Any:
     if field.type == field.TYPE_STRING:
         return f"{field.name} <é>"
     if field.type == field.TYPE_BYTES:

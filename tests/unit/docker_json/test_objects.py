@@ -1,4 +1,4 @@
-"""The whole shapes, on which scripts around `swarmctl … --format` stand."""
+"""The full JSON form of each object must stay stable for scripts that use `swarmctl --format`."""
 
 import json
 from pathlib import Path
@@ -9,15 +9,15 @@ from swarmd import api
 from swarmd.docker_json.objects import to_full_json
 from tests.unit.docker_json.samples import populate
 
-KNOWN = json.loads(Path(__file__).with_name("whole_objects.json").read_text())
+EXPECTED = json.loads(Path(__file__).with_name("full_objects.json").read_text())
 
 
-@pytest.mark.parametrize("kind", KNOWN)
-def test_every_field_stands_where_scripts_have_always_found_it(kind: str):
-    shown = to_full_json(populate(getattr(api, kind)))
-    assert json.dumps(KNOWN[kind]) == json.dumps(shown)
+@pytest.mark.parametrize("kind", EXPECTED)
+def test_full_json_matches_golden_file(kind: str):
+    actual = to_full_json(populate(getattr(api, kind)))
+    assert json.dumps(EXPECTED[kind]) == json.dumps(actual)
 
 
-@pytest.mark.parametrize("kind", KNOWN)
-def test_an_empty_object_has_the_same_fields_for_templates(kind: str):
-    assert list(KNOWN[kind]) == list(to_full_json(getattr(api, kind)()))
+@pytest.mark.parametrize("kind", EXPECTED)
+def test_empty_object_has_same_top_level_fields(kind: str):
+    assert list(EXPECTED[kind]) == list(to_full_json(getattr(api, kind)()))

@@ -1,4 +1,4 @@
-"""Which names lead where, for whom."""
+"""DNS answers for each form of name and each kind of client."""
 
 import socket
 from random import Random
@@ -14,8 +14,8 @@ from workers.names.messages import Code, Query, Type, read_name
 from workers.names.snapshots import Snapshot
 
 HTTP = api.PortConfig(name="web", target_port=80, published_port=8080)
-WEB = DnsClient("shop", ["front"])
-STRANGER = DnsClient("", ["other"])
+SHOP_CLIENT = DnsClient("shop", ["front"])
+OTHER_CLIENT = DnsClient("", ["other"])
 
 
 def task(service_id, number, slot=None, *, ports=None, **addresses):
@@ -30,7 +30,7 @@ def task(service_id, number, slot=None, *, ports=None, **addresses):
     )
 
 
-PICTURE = Snapshot(
+SNAPSHOT = Snapshot(
     FollowResponse(
         networks=[
             network("front", "shop_front"),
@@ -64,16 +64,16 @@ PICTURE = Snapshot(
 )
 
 
-def asked(name, asker=WEB, kind=Type.A):
+def look_up(name, client=SHOP_CLIENT, kind=Type.A):
     return answer_query(
-        Query(1, 0, name, kind, is_class_in=True, question=b""), asker, PICTURE, Random(0).shuffle
+        Query(1, 0, name, kind, is_class_in=True, question=b""), client, SNAPSHOT, Random(0).shuffle
     )
 
 
-def found(name, asker=WEB):
-    """The last numbers of the addresses."""
-    known = asked(name, asker)
-    return None if known is None else sorted(one.data[-1] for one in known.records)
+def resolve(name, client=SHOP_CLIENT):
+    """Return the last octet of each address, or None if the query would be forwarded."""
+    answer = look_up(name, client)
+    return None if answer is None else sorted(record.data[-1] for record in answer.records)
 
 
 @pytest.mark.parametrize(
@@ -85,74 +85,78 @@ def found(name, asker=WEB):
         ("tasks.web", [11, 12]),
         ("2.web", [12]),
         ("web.shop_front", [11, 12]),
-        ("db", [21]),  # its own stack's, and not the blog's beside it
+        ("db", [21]),  # the client's own stack takes precedence
         ("db.shop.swarm", [21]),
         ("db.blog.swarm", [31]),
         ("tasks.db.blog.swarm", [31]),
         ("1.db.shop.swarm", [21]),
-        ("idle", []),  # no task: an answer at once, and not one from elsewhere
+        ("idle", []),  # a service without tasks gets an empty answer and is not forwarded
         ("shop.swarm", []),
         ("swarm", []),
-        ("example.com", None),  # for the host's own servers
+        ("example.com", None),  # forwarded upstream
         ("nobody", None),
     ],
 )
-def test_a_name_leads_to_the_tasks_of_a_service(name, expected):
-    assert expected == found(name)
+def test_name_resolves_to_service_tasks(name, expected):
+    assert expected == resolve(name)
 
 
-def test_a_name_of_the_zone_that_nothing_has_is_no_name():
-    assert Code.NXDOMAIN == asked("nobody.shop.swarm").code
-    assert Code.NXDOMAIN == asked("nobody.swarm").code
+def test_unknown_name_in_zone_is_nxdomain():
+    assert Code.NXDOMAIN == look_up("nobody.shop.swarm").code
+    assert Code.NXDOMAIN == look_up("nobody.swarm").code
 
 
-def test_each_network_has_its_own_names():
-    assert [41] == found("db", STRANGER)
-    assert None is found("web", STRANGER)
-    assert [21] == found("db", DnsClient("", ["back"]))
+def test_names_are_scoped_to_network():
+    assert [41] == resolve("db", OTHER_CLIENT)
+    assert None is resolve("web", OTHER_CLIENT)
+    assert [21] == resolve("db", DnsClient("", ["back"]))
 
 
-def test_who_shares_no_network_finds_the_published_ports_at_this_node():
-    assert [1] == found("web.shop.swarm", STRANGER)
-    assert [] == found("db.shop.swarm", STRANGER)  # it publishes none
-    (port,) = asked("_web._tcp.web.shop.swarm", STRANGER, Type.SRV).records
+def test_client_without_shared_network_gets_local_node():
+    assert [1] == resolve("web.shop.swarm", OTHER_CLIENT)
+    assert [] == resolve("db.shop.swarm", OTHER_CLIENT)  # no published ports
+    (port,) = look_up("_web._tcp.web.shop.swarm", OTHER_CLIENT, Type.SRV).records
     assert 8080 == int.from_bytes(port.data[4:6])
 
 
-def test_a_program_of_the_host_reaches_what_its_node_is_on():
+def test_host_program_resolves_services_on_node_networks():
     program = DnsClient()
-    assert [21] == found("db.shop.swarm", program)
-    assert [1] == found("web.shop.swarm", program)  # by its published port, as everybody
-    assert None is found("db", program)
+    assert [21] == resolve("db.shop.swarm", program)
+    assert [1] == resolve("web.shop.swarm", program)  # published ports take precedence
+    assert None is resolve("db", program)
 
 
-def test_there_are_no_addresses_of_ipv6_and_no_error_for_those_who_ask():
-    known = asked("web", kind=Type.AAAA)
-    assert (Code.NOERROR, []) == (known.code, list(known.records))
+def test_aaaa_query_returns_no_records_and_no_error():
+    answer = look_up("web", kind=Type.AAAA)
+    assert (Code.NOERROR, []) == (answer.code, list(answer.records))
 
 
 @pytest.mark.parametrize("name", ["_web._tcp.web", "_http._tcp.web.shop.swarm", "_80._tcp.web"])
-def test_ports_are_found_by_name_usual_service_and_number(name):
-    known = asked(name, kind=Type.SRV)
-    ports = {read_name(one.data, 6)[0]: int.from_bytes(one.data[4:6]) for one in known.records}
+def test_srv_matches_port_name_service_name_or_number(name):
+    answer = look_up(name, kind=Type.SRV)
+    ports = {
+        read_name(record.data, 6)[0]: int.from_bytes(record.data[4:6]) for record in answer.records
+    }
     assert {"1.web.shop.swarm": 80, "2.web.shop.swarm": 20001} == ports
-    addresses = {one.name: socket.inet_ntoa(one.data) for one in known.extra}
+    addresses = {record.name: socket.inet_ntoa(record.data) for record in answer.additional}
     assert {"1.web.shop.swarm": "10.1.0.11", "2.web.shop.swarm": "10.1.0.12"} == addresses
 
 
-def test_a_port_of_another_protocol_is_not_there():
-    assert [] == list(asked("_web._udp.web", kind=Type.SRV).records)
+def test_srv_ignores_other_protocols():
+    assert [] == list(look_up("_web._udp.web", kind=Type.SRV).records)
 
 
-def test_an_address_leads_back_to_a_name_that_leads_there():
+def test_ptr_name_resolves_to_same_address():
     for last, address in ((12, "12.0.1.10"), (51, "51.0.1.10")):
-        (record,) = asked(f"{address}.in-addr.arpa", kind=Type.PTR).records
-        assert [last] == found(read_name(record.data, 0)[0])
-    assert asked("9.9.9.9.in-addr.arpa", kind=Type.PTR) is None
+        (record,) = look_up(f"{address}.in-addr.arpa", kind=Type.PTR).records
+        assert [last] == resolve(read_name(record.data, 0)[0])
+    assert look_up("9.9.9.9.in-addr.arpa", kind=Type.PTR) is None
 
 
-def test_the_order_changes():
-    chance = Random(1)
+def test_records_are_shuffled():
+    rng = Random(1)
     query = Query(1, 0, "web", Type.A, is_class_in=True, question=b"")
-    orders = {answer_query(query, WEB, PICTURE, chance.shuffle).records[0].data for _ in range(20)}
+    orders = {
+        answer_query(query, SHOP_CLIENT, SNAPSHOT, rng.shuffle).records[0].data for _ in range(20)
+    }
     assert 2 == len(orders)

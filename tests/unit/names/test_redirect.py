@@ -1,9 +1,10 @@
-"""How failures of nft are reported."""
+"""Error reporting when nft fails."""
 
 import asyncio
 
 import pytest
 
+from swarmd.system import commands
 from tests.fakes.clock import FakeClock
 from workers.names import redirect
 
@@ -42,6 +43,6 @@ async def test_absent_table_is_not_reported_as_modified(
 
 async def test_hanging_nft_times_out(install_nft, monkeypatch):
     install_nft("exec /bin/sleep 600")
-    monkeypatch.setattr(redirect, "_NFT_SECONDS", 0.05)
-    with pytest.raises(redirect.CommandError, match="timed out"):
+    monkeypatch.setattr(commands, "_TIMEOUT", 0.05)
+    with pytest.raises(commands.CommandError, match="timed out"):
         await redirect.remove()

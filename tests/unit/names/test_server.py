@@ -57,10 +57,10 @@ class Node:
         upstreams = forwarder.Forwarder(
             SystemClock(), Random(0), tuple, file=conf, port=self.first.port
         )
-        askers = DnsClients(directory / "clients")
-        self.task_address = askers.register_process(directory / "task", DnsClient("", ["front"]))
-        self.desk = Resolver(dns_messages.CLUSTER, askers, upstreams)
-        self.port = (await stack.enter_async_context(server.Server(self.desk, 0))).port
+        clients = DnsClients(directory / "clients")
+        self.task_address = clients.register_process(directory / "task", DnsClient("", ["front"]))
+        self.resolver = Resolver(dns_messages.CLUSTER, clients, upstreams)
+        self.port = (await stack.enter_async_context(server.Server(self.resolver, 0))).port
 
     async def _upstream(self, *address):
         loop = asyncio.get_running_loop()
@@ -189,8 +189,8 @@ async def test_slow_tcp_query_does_not_delay_the_next(node):
     def hold(_, writer):
         node.stack.callback(writer.close)
 
-    silent = await asyncio.start_server(hold, node.first.address, node.first.port)
-    node.stack.callback(silent.close)
+    unresponsive = await asyncio.start_server(hold, node.first.address, node.first.port)
+    node.stack.callback(unresponsive.close)
     slow, local = make_query("a.test", "A"), make_query("web.swarm", "A")
     assert local.is_response(await exchange(await node.connect(), slow, local))
 
@@ -215,15 +215,15 @@ async def test_client_over_budget_is_refused_while_others_are_served(node):
     packet = make_query("slow.test", "A").to_wire()
     pending = asyncio.gather(
         *(
-            node.desk.answer(packet, "127.0.0.1", "127.0.0.1", False)
+            node.resolver.answer(packet, "127.0.0.1", "127.0.0.1", False)
             for _ in range(forwarder.FORWARDED_QUERIES.per_client)
         )
     )
-    held = await node.first.queries.get()
+    delayed = await node.first.queries.get()
     assert REFUSED == (await node.query("a.test")).rcode()
     assert "10.1.0.1" == await node.resolve("web.swarm")
     node.first.rcode = NOERROR
     assert node.first.address == await node.resolve("a.test", at=node.task_address)
-    node.first.respond(*held)
+    node.first.respond(*delayed)
     await pending
     assert node.first.address == await node.resolve("a.test")

@@ -1,4 +1,4 @@
-"""A client and the worker's side of its connection, without any network."""
+"""An HTTP test client that connects to the server through a socket pair."""
 
 import asyncio
 import contextlib
@@ -12,7 +12,7 @@ from workers.web.http.limits import Account, ListenerBudgets
 
 
 class Client:
-    """Says bytes, and reads what comes back."""
+    """A raw HTTP client, together with the server side of its connection."""
 
     def __init__(self, app, budgets=None):
         self._budgets = budgets or ListenerBudgets()
@@ -20,9 +20,9 @@ class Client:
         self.idle = []
 
     async def __aenter__(self):
-        near, far = socket.socketpair()
-        self.reader, self.writer = await asyncio.open_connection(sock=near)
-        reader, writer = await asyncio.open_connection(sock=far)
+        client_end, server_end = socket.socketpair()
+        self.reader, self.writer = await asyncio.open_connection(sock=client_end)
+        reader, writer = await asyncio.open_connection(sock=server_end)
         caller, account = Caller("user anna", "anna"), Account(self._budgets, "", writer.close)
         connection = Connection(
             reader, writer, self._app, caller, self.idle.append, account=account
@@ -42,25 +42,25 @@ class Client:
         finally:
             writer.close()
 
-    async def say(self, text):
+    async def send(self, text):
         self.writer.write(text.encode())
         await self.writer.drain()
 
-    async def ask(self, method, path, body="", **headers):
-        """The status, the headers and the body of the answer; the connection stays open."""
+    async def request(self, method, path, body="", **headers):
+        """Send a request and return the status, headers and body. The connection stays open."""
         lines = [f"{method} {path} HTTP/1.1", "Host: docker", f"Content-Length: {len(body)}"]
         lines += [f"{name.replace('_', '-')}: {text}" for name, text in headers.items()]
-        await self.say("\r\n".join([*lines, "", body]))
-        return await self.answer(headless=method == "HEAD")
+        await self.send("\r\n".join([*lines, "", body]))
+        return await self.read_response(skip_body=method == "HEAD")
 
-    async def answer(self, *, headless=False):
+    async def read_response(self, *, skip_body=False):
         head = (await self.reader.readuntil(b"\r\n\r\n")).decode().splitlines()
         headers = dict(line.lower().split(": ", 1) for line in head[1:] if line)
-        length = 0 if headless else int(headers.get("content-length", 0))
+        length = 0 if skip_body else int(headers.get("content-length", 0))
         return int(head[0].split()[1]), headers, await self.reader.readexactly(length)
 
 
 @pytest.fixture
 def client():
-    """`async with client(app) as docker`."""
+    """Return the client class, for use as `async with client(app) as docker`."""
     return Client

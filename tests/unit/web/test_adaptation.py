@@ -1,4 +1,4 @@
-"""What was written for Docker runs where no node carries networks."""
+"""Adaptation of service specs to clusters without overlay networking."""
 
 from swarmd import api
 from tests.support import builders
@@ -7,33 +7,33 @@ from workers.web.engine_api.adaptation import adapt
 HOST = api.PortConfig.PublishMode.HOST
 
 
-def spec(image: str, network: api.Network) -> api.ServiceSpec:
-    made = api.ServiceSpec()
-    made.task.container.image = image
-    made.task.networks.add(target=network.id)
-    made.endpoint.ports.add(target_port=80, published_port=8080)
-    return made
+def make_spec(image: str, network: api.Network) -> api.ServiceSpec:
+    spec = api.ServiceSpec()
+    spec.task.container.image = image
+    spec.task.networks.add(target=network.id)
+    spec.endpoint.ports.add(target_port=80, published_port=8080)
+    return spec
 
 
-def test_a_container_keeps_all_that_engines_carry():
+def test_spec_is_unchanged_with_overlay_support():
     back = builders.network("back")
-    asked = spec("nginx", back)
-    assert [] == adapt(asked, {back.id: back}, has_overlay=True)
-    assert [back.id] == [one.target for one in asked.task.networks]
+    spec = make_spec("nginx", back)
+    assert [] == adapt(spec, {back.id: back}, has_overlay=True)
+    assert [back.id] == [attachment.target for attachment in spec.task.networks]
 
 
-def test_without_them_it_is_on_no_network_and_its_ports_are_the_nodes():
+def test_networks_are_dropped_and_ports_use_host_mode_without_overlay():
     back = builders.network("back")
     for image in ("nginx", "host"):
-        asked = spec(image, back)
-        lost, published = adapt(asked, {back.id: back}, has_overlay=False)
-        assert "no task is attached to back" in lost
-        assert "port 8080 is published on the nodes that run a task" in published
-        assert ([], HOST) == (list(asked.task.networks), asked.endpoint.ports[0].publish_mode)
+        spec = make_spec(image, back)
+        network_warning, port_warning = adapt(spec, {back.id: back}, has_overlay=False)
+        assert "tasks will not be attached to back" in network_warning
+        assert "port 8080 is published on the nodes that run a task" in port_warning
+        assert ([], HOST) == (list(spec.task.networks), spec.endpoint.ports[0].publish_mode)
 
 
-def test_a_network_of_the_nodes_own_stays():
-    own = builders.network("host", labels={"com.docker.swarm.predefined": "true"})
-    asked = spec("nginx", own)
-    adapt(asked, {own.id: own}, has_overlay=False)
-    assert [own.id] == [one.target for one in asked.task.networks]
+def test_predefined_network_is_kept():
+    predefined = builders.network("host", labels={"com.docker.swarm.predefined": "true"})
+    spec = make_spec("nginx", predefined)
+    adapt(spec, {predefined.id: predefined}, has_overlay=False)
+    assert [predefined.id] == [attachment.target for attachment in spec.task.networks]

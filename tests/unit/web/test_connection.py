@@ -1,4 +1,4 @@
-"""What an application sees of a request, and a client of its answer."""
+"""HTTP/1.1 connection handling: keep-alive, streaming, hijacking, timeouts and invalid requests."""
 
 import asyncio
 import json
@@ -23,66 +23,66 @@ async def echo(request):
     )
 
 
-async def test_requests_follow_each_other_on_one_connection(client):
+async def test_keep_alive(client):
     async with client(echo) as docker:
-        for word in ("one", "two"):
-            status, headers, body = await docker.ask("POST", f"/x%2Fy?a={word}&a=&b", word)
+        for text in ("one", "two"):
+            status, headers, body = await docker.request("POST", f"/x%2Fy?a={text}&a=&b", text)
             assert (200, "application/json") == (status, headers["content-type"])
-            seen = {"path": "/x%2Fy", "query": {"a": word, "b": ""}, "body": word}
-            assert seen | {"caller": "user anna"} == json.loads(body)
+            expected = {"path": "/x%2Fy", "query": {"a": text, "b": ""}, "body": text}
+            assert expected | {"caller": "user anna"} == json.loads(body)
         assert [True, False, True, False, True] == docker.idle
 
 
-async def test_a_client_that_waits_for_leave_to_send_its_body_gets_it(client):
+async def test_expect_100_continue(client):
     async with client(echo) as docker:
-        await docker.say("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n")
-        await docker.say("Expect: 100-continue\r\n\r\n")
-        assert 100 == (await docker.answer())[0]
-        await docker.say("hi")
-        assert b'"body":"hi"' in (await docker.answer())[2]
+        await docker.send("POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n")
+        await docker.send("Expect: 100-continue\r\n\r\n")
+        assert 100 == (await docker.read_response())[0]
+        await docker.send("hi")
+        assert b'"body":"hi"' in (await docker.read_response())[2]
 
 
-async def test_a_head_has_the_headers_of_a_get_and_no_body(client):
+async def test_head_response_has_headers_but_no_body(client):
     async with client(echo) as docker:
-        _, headers, _ = await docker.ask("HEAD", "/")
+        _, headers, _ = await docker.request("HEAD", "/")
         assert int(headers["content-length"]) > 0
-        assert 200 == (await docker.ask("GET", "/"))[0]
+        assert 200 == (await docker.request("GET", "/"))[0]
 
 
-async def test_a_stream_is_sent_part_by_part_and_ends_with_its_client(client):
-    gone = asyncio.Event()
+async def test_stream_is_chunked_and_closed_on_disconnect(client):
+    closed = asyncio.Event()
 
-    async def parts():
+    async def chunks():
         try:
             yield b"first"
             await asyncio.Event().wait()
         finally:
-            gone.set()
+            closed.set()
 
     async def follow(_):
-        return Response(body=parts())
+        return Response(body=chunks())
 
     async with client(follow) as docker:
-        await docker.say("GET / HTTP/1.1\r\nHost: x\r\n\r\n")
-        assert "chunked" == (await docker.answer())[1]["transfer-encoding"]
+        await docker.send("GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+        assert "chunked" == (await docker.read_response())[1]["transfer-encoding"]
         assert b"5\r\nfirst\r\n" == await docker.reader.readexactly(10)
         docker.writer.close()
-        await gone.wait()
+        await closed.wait()
 
 
-async def test_a_connection_that_is_taken_over_begins_with_what_came_behind_the_head(client):
-    async def talk(wire):
-        while data := await wire.read():
-            await wire.write(data.upper())
-        await wire.write(b"the end")
-        wire.end()
+async def test_hijacked_connection_receives_buffered_bytes(client):
+    async def echo_upper(stream):
+        while data := await stream.read():
+            await stream.write(data.upper())
+        await stream.write(b"the end")
+        stream.write_eof()
 
     async def attach(_):
-        return Hijack(talk)
+        return Hijack(echo_upper)
 
     async with client(attach) as docker:
-        await docker.say("POST /attach HTTP/1.1\r\nHost: x\r\nUpgrade: tcp\r\n\r\nearly ")
-        await docker.say("late ")
+        await docker.send("POST /attach HTTP/1.1\r\nHost: x\r\nUpgrade: tcp\r\n\r\nearly ")
+        await docker.send("late ")
         docker.writer.write_eof()
         assert b"EARLY LATE the end" == await docker.reader.read(-1)
 
@@ -96,25 +96,25 @@ async def test_a_connection_that_is_taken_over_begins_with_what_came_behind_the_
         (f"GET /{'x' * MAX_HEAD_BYTES}", 431),
     ],
 )
-async def test_what_is_no_request_is_refused_with_a_sentence(client, sent, status):
+async def test_malformed_request_gets_error_message(client, sent, status):
     async with client(echo) as docker:
-        answering = asyncio.create_task(docker.answer())
-        await docker.say(sent)
-        found, _, body = await answering
-        assert status == found
+        response = asyncio.create_task(docker.read_response())
+        await docker.send(sent)
+        actual, _, body = await response
+        assert status == actual
         assert body.startswith(b'{"message":"not an HTTP request: ')
 
 
-async def test_a_body_that_is_never_read_does_not_keep_its_client_from_the_answer(client):
+async def test_unread_request_body_does_not_block_response(client):
     async def refuse(_):
         return json_response({}, 404)
 
     async with client(refuse) as docker:
-        assert 404 == (await docker.ask("POST", "/", "x" * 300_000))[0]
-        assert 404 == (await docker.ask("POST", "/"))[0]
+        assert 404 == (await docker.request("POST", "/", "x" * 300_000))[0]
+        assert 404 == (await docker.request("POST", "/"))[0]
 
 
-async def test_broken_chunks_are_the_clients_fault(client):
+async def test_malformed_chunk_returns_400(client):
     async def read(request):
         try:
             return Response(body=await request.read())
@@ -122,11 +122,11 @@ async def test_broken_chunks_are_the_clients_fault(client):
             return error_response(error.status, str(error))
 
     async with client(read) as docker:
-        await docker.say(
+        await docker.send(
             "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nno\r\n\r\n"
         )
-        status, _, body = await docker.answer()
-        assert (400, True) == (status, b"the request's body is not sound HTTP" in body)
+        status, _, body = await docker.read_response()
+        assert (400, True) == (status, b"malformed request body" in body)
 
 
 @pytest.mark.parametrize(
@@ -134,7 +134,7 @@ async def test_broken_chunks_are_the_clients_fault(client):
 )
 async def test_absolute_request_target(client, target, path):
     async with client(echo) as docker:
-        request = json.loads((await docker.ask("GET", target))[2])
+        request = json.loads((await docker.request("GET", target))[2])
     assert (path, {"x": "1"}) == (request["path"], request["query"])
 
 
@@ -144,7 +144,7 @@ async def test_absolute_request_target(client, target, path):
 )
 async def test_request_target_without_a_path(client, method, target, status):
     async with client(echo) as docker:
-        assert status == (await docker.ask(method, target))[0]
+        assert status == (await docker.request(method, target))[0]
 
 
 @pytest.mark.parametrize(
@@ -154,10 +154,10 @@ async def test_request_target_without_a_path(client, method, target, status):
 async def test_trickled_request_times_out(client, monkeypatch, deadline, rest):
     monkeypatch.setattr(f"workers.web.http.connection.{deadline}", 0.2)
     async with client(echo) as docker:
-        await docker.say(f"POST / HTTP/1.1\r\nHost: x\r\n{rest}")
-        response = asyncio.create_task(docker.answer())
+        await docker.send(f"POST / HTTP/1.1\r\nHost: x\r\n{rest}")
+        response = asyncio.create_task(docker.read_response())
         while not (await asyncio.wait([response], timeout=0.01))[0]:
-            await docker.say("x")
+            await docker.send("x")
         assert 408 == response.result()[0]
 
 
@@ -168,9 +168,9 @@ async def test_unread_responses_count_against_the_budget(client):
         return Response(body=large if request.path == "/large" else b"OK")
 
     async with client(app, budgets) as stalled, client(app, budgets) as docker:
-        await stalled.say("GET /large HTTP/1.1\r\nHost: x\r\n\r\n")
-        await stalled.answer(headless=True)
-        assert 200 == (await docker.ask("GET", "/small"))[0]
-        assert 429 == (await docker.ask("GET", "/large"))[0]
+        await stalled.send("GET /large HTTP/1.1\r\nHost: x\r\n\r\n")
+        await stalled.read_response(skip_body=True)
+        assert 200 == (await docker.request("GET", "/small"))[0]
+        assert 429 == (await docker.request("GET", "/large"))[0]
         await stalled.reader.readexactly(len(large))
-        assert 200 == (await stalled.ask("HEAD", "/large"))[0]
+        assert 200 == (await stalled.request("HEAD", "/large"))[0]

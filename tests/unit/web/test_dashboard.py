@@ -1,4 +1,4 @@
-"""What the live page shows, and whom it knows."""
+"""Dashboard views, login links and the update feed."""
 
 import asyncio
 
@@ -38,39 +38,39 @@ def failed(service, ago):
     return task
 
 
-def state(service, *found, breaker=None):
-    shape = service_view(service, found, breaker, NOW)
-    return shape["state"], shape["why"]
+def state(service, *tasks, breaker=None):
+    view = service_view(service, tasks, breaker, NOW)
+    return view["state"], view["why"]
 
 
-def test_a_service_is_as_bad_as_the_worst_of_it():
+def test_service_shows_most_severe_state():
     web = builders.service("web", replicas=1)
     assert ("ok", "") == state(web, running(web))
-    assert ("ok", "") == state(web, running(web), *[failed(web, 400)] * 3), "that is long ago"
-    late = [failed(web, 10) for _ in range(3)]
-    assert ("failing", "3 tasks failed of late, the last one: exit 3") == state(web, *late)
-    held = Breaker(reason="exit code 3")
-    assert "held" == state(web, *late, breaker=held)[0]
+    assert ("ok", "") == state(web, running(web), *[failed(web, 400)] * 3), "old failures expire"
+    recent = [failed(web, 10) for _ in range(3)]
+    assert ("failing", "3 tasks failed recently; last error: exit 3") == state(web, *recent)
+    breaker = Breaker(reason="exit code 3")
+    assert "held" == state(web, *recent, breaker=breaker)[0]
 
 
-def test_a_waiting_service_says_for_what():
+def test_waiting_service_shows_reason():
     web = builders.service("web", replicas=1)
     waiting = builders.task(web, state=State.PENDING)
     waiting.status.err = "no suitable node"
     assert ("waiting", "no suitable node") == state(web, waiting)
 
 
-def test_a_node_shows_what_is_reserved_there_and_by_whom():
+def test_node_view_counts_active_tasks_and_reservations():
     web = builders.service("web")
     node = builders.node(id="a")
     tasks = [running(web), running(web), failed(web, 1)]
-    for one in tasks:
-        one.spec.resources.reservations.nano_cpus = 500_000_000
-    shape = node_view(node, tasks)
-    assert ([(web.id, 2)], 1.0) == (shape["tasks"], shape["cpus"][0])
+    for task in tasks:
+        task.spec.resources.reservations.nano_cpus = 500_000_000
+    view = node_view(node, tasks)
+    assert ([(web.id, 2)], 1.0) == (view["tasks"], view["cpus"][0])
 
 
-def test_the_worst_is_said_with_the_command_that_helps():
+def test_problems_are_sorted_by_severity_and_suggest_command():
     ok = {"name": "web", "state": "ok", "why": ""}
     bad = {"name": "db", "state": "held", "why": "exit code 3"}
     up = {"name": "one", "state": "ready", "manager": False}
@@ -78,47 +78,47 @@ def test_the_worst_is_said_with_the_command_that_helps():
     assert [] == [*find_problems({"a": up}, {"w": ok})]
     held = ("db is held: exit code 3", "swarmctl explain db")
     assert [held] == [*find_problems({}, {"w": ok, "d": bad})]
-    lost, second = find_problems({"a": up, "b": down}, {"d": bad})
-    assert lost[0].startswith("manager two is not there")
+    first, second = find_problems({"a": up, "b": down}, {"d": bad})
+    assert first[0].startswith("manager two is down")
     assert held == second
 
 
-def test_what_the_leader_warns_of_comes_last():
+def test_cluster_warnings_are_listed_last():
     condition = GetConditionResponse(warnings=[{"sentence": "no backup", "command": "backup"}])
     bad = {"name": "db", "state": "held", "why": "exit code 3"}
-    shape = cluster_view(condition, {}, {"d": bad})
-    assert ["db is held: exit code 3", "no backup"] == [sentence for sentence, _ in shape["wrong"]]
+    view = cluster_view(condition, {}, {"d": bad})
+    assert ["db is held: exit code 3", "no backup"] == [message for message, _ in view["wrong"]]
 
 
-def test_the_load_of_a_host_is_rounded_so_that_small_changes_draw_nothing():
-    def shape(percent):
+def test_resource_usage_is_rounded():
+    def view(percent):
         use = NodeCondition.Use(cpu_percent=percent, memory_bytes=1 << 30)
         return vitals_view(NodeCondition(use=use), 4 << 30)
 
-    assert shape(33) == shape(36)
-    assert (35, 25) == (shape(33)["cpu"], shape(33)["memory"])
-    assert None is vitals_view(NodeCondition(), 4 << 30)["cpu"], "Docker's agents do not say"
+    assert view(33) == view(36)
+    assert (35, 25) == (view(33)["cpu"], view(33)["memory"])
+    assert None is vitals_view(NodeCondition(), 4 << 30)["cpu"], "Docker agents report no usage"
 
 
-def test_each_node_counts_for_the_first_filter_that_refuses_it():
-    def verdict(name, *refused):
-        asked = [
-            FilterVerdict(filter=one, passes=True)
-            if one not in refused
-            else FilterVerdict(filter=one, detail=f"no {one}")
-            for one in ("resources", "constraint")
+def test_node_is_listed_under_first_failing_filter():
+    def verdict(name, *failing):
+        results = [
+            FilterVerdict(filter=filter_name, passes=True)
+            if filter_name not in failing
+            else FilterVerdict(filter=filter_name, detail=f"no {filter_name}")
+            for filter_name in ("resources", "constraint")
         ]
-        return NodeVerdict(hostname=name, fits=not refused, filters=asked)
+        return NodeVerdict(hostname=name, fits=not failing, filters=results)
 
-    found = [verdict("a", "resources", "constraint"), verdict("b", "constraint"), verdict("c")]
-    shape = placement_view(Placement(nodes=found, node_count=3, fitting_count=1))
+    verdicts = [verdict("a", "resources", "constraint"), verdict("b", "constraint"), verdict("c")]
+    view = placement_view(Placement(nodes=verdicts, node_count=3, fitting_count=1))
     assert [
         ["resources", [("no resources", ["a"])]],
         ["constraint", [("no constraint", ["b"])]],
-    ] == shape["filters"]
+    ] == view["filters"]
 
 
-def test_a_link_works_once_for_a_while_and_until_all_end():
+def test_link_is_single_use_expires_and_can_be_revoked():
     clock = FakeClock()
     links = Links(clock)
     key = links.create(Permissions(read_only=True))
@@ -132,27 +132,27 @@ def test_a_link_works_once_for_a_while_and_until_all_end():
     assert None is links.permissions(session)
 
 
-class SilentHost:
-    """Its manager fails as soon as `goes_on` is set."""
+class FailingHost:
+    """A host whose connection attempt blocks until `release` is set, and then fails."""
 
     def __init__(self, error):
-        self.asked, self.goes_on = asyncio.Event(), asyncio.Event()
+        self.connecting, self.release = asyncio.Event(), asyncio.Event()
         self._error = error
 
     async def channel(self):
-        self.asked.set()
-        await self.goes_on.wait()
+        self.connecting.set()
+        await self.release.wait()
         raise self._error
 
 
-@pytest.mark.parametrize("error", [UnavailableError("gone"), KeyError("a fault of ours")])
-async def test_a_page_hears_that_no_manager_answers_once_it_was_asked(error):
-    host = SilentHost(error)
+@pytest.mark.parametrize("error", [UnavailableError("gone"), KeyError("internal bug")])
+async def test_feed_reports_lost_manager_only_after_connecting_fails(error):
+    host = FailingHost(error)
     changes = Feed(host).changes()
     first = asyncio.ensure_future(anext(changes))
-    await host.asked.wait()
+    await host.connecting.wait()
     assert not first.done()
-    host.goes_on.set()
+    host.release.set()
     assert {"lost": True} == await asyncio.wait_for(first, 5)
     await changes.aclose()
 
@@ -162,11 +162,11 @@ def test_feed_evicts_removed_services_and_resynchronizes_slow_readers():
     for index in range(1100):
         service = builders.service(f"web{index}")
         task = running(service)
-        for gone in (False, True):
-            feed._take("service", service, gone=gone)
-            feed._take("task", task, gone=gone)
-            feed._show({service.id})
-    assert {} == feed._of
+        for removed in (False, True):
+            feed._update_object("service", service, removed=removed)
+            feed._update_object("task", task, removed=removed)
+            feed._rebuild_views({service.id})
+    assert {} == feed._task_ids
     assert len(feed._serials) < 1000
-    assert feed._since(1)["all"]
-    assert not feed._since(feed._serial - 2)["all"]
+    assert feed._changes_since(1)["all"]
+    assert not feed._changes_since(feed._serial - 2)["all"]

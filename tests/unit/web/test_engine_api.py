@@ -1,4 +1,4 @@
-"""Versions, paths and errors, as Docker's clients know them."""
+"""Engine API versioning, routing and error responses."""
 
 import json
 
@@ -14,26 +14,26 @@ from workers.web.http.messages import HttpError, Request, Response, json_respons
 from workers.web.http.routes import MAX_VERSION, Route, Router
 
 
-async def _bytes(*parts):
+async def _stream(*parts):
     for part in parts:
         yield part
 
 
 @pytest.fixture
-def ask(tmp_path, monkeypatch):
-    """Asks an API with this one handler."""
+def send(tmp_path, monkeypatch):
+    """Return a function that sends a request to an API with a single handler."""
 
-    async def ask(handler, path="/things/x", body=(), method="GET", **headers):
+    async def send(handler, path="/things/x", body=(), method="GET", **headers):
         routes = (Route(method, "/things/{name}", handler),)
         monkeypatch.setattr(app.system, "ROUTES", routes)
         api = EngineApi(Host(NodeConfig(state_dir=tmp_path, listen_control_api=tmp_path / "s")))
         headers = {name.replace("_", "-"): text for name, text in headers.items()}
-        return await api(Request(method=method, path=path, body=_bytes(*body), headers=headers))
+        return await api(Request(method=method, path=path, body=_stream(*body), headers=headers))
 
-    return ask
+    return send
 
 
-def refusal(error):
+def failing_handler(error):
     async def handler(_):
         raise error
 
@@ -41,7 +41,7 @@ def refusal(error):
 
 
 @pytest.mark.parametrize(
-    ("path", "found"),
+    ("path", "expected"),
     [
         ("/v1.41/services", ((1, 41), "/services")),
         ("/v1.24/_ping", ((1, 24), "/_ping")),
@@ -49,12 +49,12 @@ def refusal(error):
         ("/version", (MAX_VERSION, "/version")),
     ],
 )
-def test_a_path_may_begin_with_a_version(path, found):
-    assert found == split_version(path)
+def test_version_prefix_is_optional(path, expected):
+    assert expected == split_version(path)
 
 
 @pytest.mark.parametrize(
-    ("path", "sentence"),
+    ("path", "message"),
     [
         (
             "/v1.9/info",
@@ -67,26 +67,26 @@ def test_a_path_may_begin_with_a_version(path, found):
         ("/v2/info", "client version 2.0 is too new. Maximum supported API version is 1.51"),
     ],
 )
-def test_a_version_that_is_not_served_is_refused_in_dockers_words(path, sentence):
-    with pytest.raises(HttpError) as refused:
+def test_unsupported_version_gets_docker_error(path, message):
+    with pytest.raises(HttpError) as error:
         split_version(path)
-    assert (400, sentence) == (refused.value.status, str(refused.value))
+    assert (400, message) == (error.value.status, str(error.value))
 
 
-async def test_a_handler_gets_what_its_path_names_and_every_answer_has_dockers_headers(ask):
+async def test_handler_gets_path_parameters_and_response_has_docker_headers(send):
     async def handler(call):
-        return json_response([call.names["name"], call.version])
+        return json_response([call.params["name"], call.version])
 
-    answer = await ask(handler, "/v1.30/things/a%2Fb")
-    assert ["a/b", [1, 30]] == json.loads(answer.body)
-    assert ("1.51", "linux") == (answer.headers["Api-Version"], answer.headers["Ostype"])
+    response = await send(handler, "/v1.30/things/a%2Fb")
+    assert ["a/b", [1, 30]] == json.loads(response.body)
+    assert ("1.51", "linux") == (response.headers["Api-Version"], response.headers["Ostype"])
 
 
 @pytest.mark.parametrize(
-    ("error", "status", "sentence"),
+    ("error", "status", "message"),
     [
         (HttpError(418, "a teapot"), 418, "a teapot"),
-        (AlreadyExistsError("it is there"), 409, "it is there"),
+        (AlreadyExistsError("already exists"), 409, "already exists"),
         (UnavailableError("not now"), 503, "not now"),
         (
             aio.AioRpcError(StatusCode.INVALID_ARGUMENT, aio.Metadata(), aio.Metadata(), "no name"),
@@ -96,53 +96,53 @@ async def test_a_handler_gets_what_its_path_names_and_every_answer_has_dockers_h
         (KeyError("x"), 500, "internal error: KeyError: 'x'"),
     ],
 )
-async def test_what_a_handler_raises_is_said_in_dockers_shape(ask, error, status, sentence):
-    answer = await ask(refusal(error))
-    assert (status, "application/json") == (answer.status, answer.headers["Content-Type"])
-    assert {"message": sentence} == json.loads(answer.body)
+async def test_exception_becomes_docker_error_response(send, error, status, message):
+    response = await send(failing_handler(error))
+    assert (status, "application/json") == (response.status, response.headers["Content-Type"])
+    assert {"message": message} == json.loads(response.body)
 
 
-async def test_an_unknown_path_or_method_is_not_found(ask):
+async def test_unknown_path_or_method_returns_404(send):
     for method, path in (("GET", "/nothing"), ("GET", "/v1.41/things/x/y"), ("PUT", "/")):
-        answer = await ask(refusal(AssertionError()), path, method=method)
-        assert (404, b'{"message":"page not found"}\n') == (answer.status, answer.body)
+        response = await send(failing_handler(AssertionError()), path, method=method)
+        assert (404, b'{"message":"page not found"}\n') == (response.status, response.body)
 
 
 @pytest.mark.parametrize(
-    ("body", "kind", "status", "sentence"),
+    ("body", "kind", "status", "message"),
     [
         ([b"{]"], "application/json", 400, "invalid JSON: "),
         ([b"[" * 200_000], "application/json", 400, "invalid JSON: "),
         ([b"\xff"], "application/json", 400, "invalid JSON: "),
         ([b"{}"], "text/plain", 400, "unsupported Content-Type header (text/plain): must be"),
-        ([b"x" * (1 << 20)] * 5, "application/json", 413, "the request's body is longer than"),
+        ([b"x" * (1 << 20)] * 5, "application/json", 413, "request body exceeds"),
     ],
 )
-async def test_a_body_that_is_no_json_is_refused(ask, body, kind, status, sentence):
+async def test_invalid_json_body_is_rejected(send, body, kind, status, message):
     async def handler(call):
         return json_response(await call.request.json())
 
-    answer = await ask(handler, body=body, content_type=kind)
-    assert status == answer.status
-    assert json.loads(answer.body)["message"].startswith(sentence)
+    response = await send(handler, body=body, content_type=kind)
+    assert status == response.status
+    assert json.loads(response.body)["message"].startswith(message)
 
 
 @pytest.mark.parametrize("body", [[], [b" \n"], [b"{", b"}"]])
-async def test_an_empty_body_is_an_empty_object(ask, body):
+async def test_empty_body_is_parsed_as_empty_object(send, body):
     async def handler(call):
         return json_response(await call.request.json())
 
-    assert b"{}\n" == (await ask(handler, body=body)).body
+    assert b"{}\n" == (await send(handler, body=body)).body
 
 
-def test_the_route_with_more_fixed_words_answers():
-    async def one(_):
+def test_literal_segment_takes_precedence_over_parameter():
+    async def by_id(_):
         return Response()
 
-    async def other(_):
+    async def create(_):
         return Response()
 
-    routes = Router([Route("GET", "/x/{id}", one), Route("GET", "/x/create", other)])
-    assert (other, {}) == routes.find("GET", "/x/create")
-    assert (one, {"id": "created"}) == routes.find("HEAD", "/x/created/")
+    routes = Router([Route("GET", "/x/{id}", by_id), Route("GET", "/x/create", create)])
+    assert (create, {}) == routes.find("GET", "/x/create")
+    assert (by_id, {"id": "created"}) == routes.find("HEAD", "/x/created/")
     assert None is routes.find("POST", "/x/create")

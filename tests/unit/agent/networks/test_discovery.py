@@ -1,4 +1,4 @@
-"""Over real gRPC: what an agent knows of services, and what the next one finds."""
+"""The service discovery client and its cache file, tested over real gRPC."""
 
 import asyncio
 from pathlib import Path
@@ -16,7 +16,7 @@ from swarmd.clock import SystemClock
 from workers.agent.networks.discovery import Discovery
 
 
-class Manager(DiscoveryServicer):
+class FakeManager(DiscoveryServicer):
     def __init__(self) -> None:
         self.to_send: asyncio.Queue[FollowResponse | None] = asyncio.Queue()
 
@@ -26,87 +26,86 @@ class Manager(DiscoveryServicer):
 
 
 @pytest.fixture
-async def channel(tmp_path: Path, manager: Manager):
+async def channel(tmp_path: Path, manager: FakeManager):
     server = aio.server()
     add_DiscoveryServicer_to_server(manager, server)
     address = f"unix:{tmp_path}/manager.sock"
     server.add_insecure_port(address)
     await server.start()
-    async with aio.insecure_channel(address) as made:
-        yield made
+    async with aio.insecure_channel(address) as channel:
+        yield channel
     await server.stop(None)
 
 
 @pytest.fixture
-def manager() -> Manager:
-    return Manager()
+def manager() -> FakeManager:
+    return FakeManager()
 
 
-def new(directory: Path) -> Discovery:
+def make_discovery(directory: Path) -> Discovery:
     return Discovery(directory / "discovery", SystemClock(), Random(1))
 
 
-async def test_it_knows_what_the_manager_says_and_the_next_agent_reads_it(
-    tmp_path, channel, manager
-):
-    discovery = new(tmp_path)
+async def test_updates_are_applied_and_cached(tmp_path, channel, manager):
+    discovery = make_discovery(tmp_path)
     changes = aiter(discovery.changes())
     await anext(changes)
-    following = asyncio.create_task(discovery.follow(channel))
-    web, tasks = FoundService(id="web"), [FoundTask(id=one, service_id="web") for one in "ab"]
+    follower = asyncio.create_task(discovery.follow(channel))
+    web, tasks = (
+        FoundService(id="web"),
+        [FoundTask(id=task_id, service_id="web") for task_id in "ab"],
+    )
     manager.to_send.put_nowait(FollowResponse(complete=True, services=[web], more=True))
     manager.to_send.put_nowait(FollowResponse(tasks=tasks))
     async with asyncio.timeout(60):
         await anext(changes)
-    assert tasks == discovery.service_tasks("web"), (
-        "messages that belong together are taken together"
-    )
+    assert tasks == discovery.service_tasks("web"), "a batch must be applied atomically"
 
     manager.to_send.put_nowait(FollowResponse(removed=["a"]))
     async with asyncio.timeout(60):
         await anext(changes)
     assert tasks[1:] == discovery.service_tasks("web")
-    assert tasks[1:] == new(tmp_path).service_tasks("web")
+    assert tasks[1:] == make_discovery(tmp_path).service_tasks("web")
 
-    manager.to_send.put_nowait(None)  # another manager leads, and says everything anew
+    manager.to_send.put_nowait(None)  # a new leader then sends a complete snapshot
     manager.to_send.put_nowait(FollowResponse(complete=True, services=[web]))
     async with asyncio.timeout(60):
         await anext(changes)
     assert [] == discovery.service_tasks("web")
-    following.cancel()
+    follower.cancel()
 
 
-def test_a_damaged_file_is_as_good_as_none(tmp_path):
+def test_corrupt_cache_is_treated_as_empty(tmp_path):
     (tmp_path / "discovery").write_bytes(b"\xff\xff")
-    assert {} == new(tmp_path).services
+    assert {} == make_discovery(tmp_path).services
 
 
-async def test_an_older_manager_tells_nothing_and_is_not_asked_again(tmp_path):
+async def test_stops_following_manager_without_discovery_support(tmp_path):
     server = aio.server()
     address = f"unix:{tmp_path}/manager.sock"
     server.add_insecure_port(address)
     await server.start()
     async with aio.insecure_channel(address) as channel, asyncio.timeout(60):
-        await new(tmp_path).follow(channel)
+        await make_discovery(tmp_path).follow(channel)
     await server.stop(None)
 
 
 async def test_broken_stream_is_reported_once(tmp_path, channel, manager, caplog):
     caplog.set_level("INFO", "workers.agent.networks.discovery")
-    discovery = new(tmp_path)
+    discovery = make_discovery(tmp_path)
     changes = aiter(discovery.changes())
     await anext(changes)
     for message in (None, None, None, FollowResponse(complete=True)):
         manager.to_send.put_nowait(message)
-    following = asyncio.create_task(discovery.follow(channel))
+    follower = asyncio.create_task(discovery.follow(channel))
     await anext(changes)
-    following.cancel()
+    follower.cancel()
     assert ["WARNING", "INFO"] == [record.levelname for record in caplog.records]
     assert "may be stale" in caplog.messages[0]
 
 
 async def test_deleted_service_leaves_no_index_entry(tmp_path):
-    discovery = new(tmp_path)
+    discovery = make_discovery(tmp_path)
     await discovery.apply([FollowResponse(tasks=[FoundTask(id="a", service_id="web")])])
     await discovery.apply([FollowResponse(removed=["a", "web"])])
-    assert {} == discovery._of_services
+    assert {} == discovery._tasks_by_service

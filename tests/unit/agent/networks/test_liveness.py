@@ -10,12 +10,12 @@ from tests.fakes.clock import FakeClock
 from workers.agent.networks.ingress import liveness
 
 
-@pytest.mark.parametrize(("replies", "silent"), [(["10.0.0.3"], set()), ([], {"10.0.0.3"})])
-async def test_first_full_result_is_always_reported(monkeypatch, replies, silent):
+@pytest.mark.parametrize(("replies", "down"), [(["10.0.0.3"], set()), ([], {"10.0.0.3"})])
+async def test_first_full_result_is_always_reported(monkeypatch, replies, down):
     local, peer = (SimpleNamespace(address=f"10.0.0.{host}") for host in (2, 3))
     link, far_end = socket.socketpair()
-    monkeypatch.setattr(liveness, "_listening", lambda _: link)
-    monkeypatch.setattr(liveness, "_heard", lambda _: replies)
+    monkeypatch.setattr(liveness, "_open_socket", lambda _: link)
+    monkeypatch.setattr(liveness, "_read_replies", lambda _: replies)
     monkeypatch.setattr(liveness, "mac", lambda _: "02:00:00:00:00:01")
     clock, reports = FakeClock(), []
     with far_end:
@@ -27,4 +27,4 @@ async def test_first_full_result_is_always_reported(monkeypatch, replies, silent
             clock.advance(seconds=liveness.PROBE_INTERVAL)
         task.cancel()
         await asyncio.wait([task])
-    assert [silent] == reports
+    assert [down] == reports

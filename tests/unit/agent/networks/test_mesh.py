@@ -1,4 +1,4 @@
-"""From what managers tell to where each port leads, and to rules; without a kernel."""
+"""Backend selection and rule generation for the routing mesh, without a kernel."""
 
 import asyncio
 from pathlib import Path
@@ -27,8 +27,8 @@ from workers.agent.networks.ingress.readiness import ReadinessTracker
 ADDRESSES = {"n1": "10.1.0.1", "n2": "10.1.0.2", "n3": "10.1.0.3"}
 
 
-def told(*tasks: tuple[str, str], listen: str = "") -> Discovery:
-    """A service that publishes 8080, with these tasks: id and node."""
+def make_discovery(*tasks: tuple[str, str], listen: str = "") -> Discovery:
+    """Return discovery data for a service on port 8080 with these (task ID, node ID) pairs."""
     discovery = Discovery(Path("/nonexistent"), FakeClock(), Random(1))
     port = api.PortConfig(target_port=80, published_port=8080)
     web = FoundService(
@@ -51,65 +51,72 @@ def told(*tasks: tuple[str, str], listen: str = "") -> Discovery:
             for number, (task, node) in enumerate(tasks, 1)
         ],
     )
-    discovery._take([message])
+    discovery._merge([message])
     return discovery
 
 
-def test_own_tasks_come_first_and_other_nodes_by_how_many_they_have():
-    (found,) = plan.list_published_ports(told(("a", "n1"), ("b", "n2")), LocalState("n1"))
-    assert (("10.1.1.1", 80),) == found.local_tasks
-    (found,) = plan.list_published_ports(
-        told(("a", "n2"), ("b", "n3"), ("c", "n3")), LocalState("n1")
+def test_local_tasks_are_preferred_and_nodes_are_weighted_by_task_count():
+    (published,) = plan.list_published_ports(
+        make_discovery(("a", "n1"), ("b", "n2")), LocalState("n1")
     )
-    assert ((), (("10.1.0.2", 1), ("10.1.0.3", 2))) == (found.local_tasks, found.remote_nodes)
+    assert (("10.1.1.1", 80),) == published.local_tasks
+    (published,) = plan.list_published_ports(
+        make_discovery(("a", "n2"), ("b", "n3"), ("c", "n3")), LocalState("n1")
+    )
+    assert ((), (("10.1.0.2", 1), ("10.1.0.3", 2))) == (
+        published.local_tasks,
+        published.remote_nodes,
+    )
 
 
-def test_a_closed_task_gets_nothing_and_a_port_without_tasks_is_none():
+def test_draining_tasks_and_ports_without_backends_are_excluded():
     closed = LocalState("n1", closed=frozenset({"a"}))
-    (found,) = plan.list_published_ports(told(("a", "n1"), ("b", "n2")), closed)
-    assert (("10.1.0.2", 1),) == found.remote_nodes
-    assert () == plan.list_published_ports(told(("a", "n1")), closed)
+    (published,) = plan.list_published_ports(make_discovery(("a", "n1"), ("b", "n2")), closed)
+    assert (("10.1.0.2", 1),) == published.remote_nodes
+    assert () == plan.list_published_ports(make_discovery(("a", "n1")), closed)
 
 
-def test_a_port_on_which_a_task_does_not_listen_yet_is_led_elsewhere():
-    discovery, deaf = (
-        told(("a", "n1"), ("b", "n2")),
+def test_unready_port_is_forwarded_to_other_nodes():
+    discovery, local = (
+        make_discovery(("a", "n1"), ("b", "n2")),
         LocalState("n1", unready=frozenset({("a", 80)})),
     )
-    (found,) = plan.list_published_ports(discovery, deaf)
-    assert ((), (("10.1.0.2", 1),)) == (found.local_tasks, found.remote_nodes)
+    (published,) = plan.list_published_ports(discovery, local)
+    assert ((), (("10.1.0.2", 1),)) == (published.local_tasks, published.remote_nodes)
     (port,) = discovery.services["web"].ports
     discovery.services["web"].ports.append(api.PortConfig(target_port=81, published_port=81))
     assert [True, False] == [
-        bool(one.local_tasks) for one in plan.list_published_ports(discovery, deaf)
+        bool(entry.local_tasks) for entry in plan.list_published_ports(discovery, local)
     ]
     port.protocol = api.PortConfig.UDP
-    assert all(one.local_tasks for one in plan.list_published_ports(discovery, deaf)), (
-        "nobody can hear that"
+    assert all(entry.local_tasks for entry in plan.list_published_ports(discovery, local)), (
+        "readiness does not apply to UDP"
     )
 
 
-def test_a_port_that_is_never_heard_of_is_waited_for_half_a_minute(monkeypatch):
+def test_readiness_check_times_out_after_30_seconds(monkeypatch):
     monkeypatch.setattr(
         readiness, "list_listeners", lambda *_: [Listener("tcp", "0.0.0.0", 80, "1")]
     )
     clock = FakeClock()
-    ears, ports = ReadinessTracker(clock), {"a": {80, 443}}
-    assert {("a", 443)} == ears.unready_ports([("a", 7)], ports)
-    assert set() == ears.unready_ports([("b", 0)], {"b": {80}}), (
-        "without a process there is nothing to hear"
+    tracker, ports = ReadinessTracker(clock), {"a": {80, 443}}
+    assert {("a", 443)} == tracker.unready_ports([("a", 7)], ports)
+    assert set() == tracker.unready_ports([("b", 0)], {"b": {80}}), (
+        "a task without a PID is skipped"
     )
-    assert {("a", 443)} == ears.unready_ports([("a", 7)], ports)
+    assert {("a", 443)} == tracker.unready_ports([("a", 7)], ports)
     clock.advance(seconds=30)
-    assert set() == ears.unready_ports([("a", 7)], ports)
+    assert set() == tracker.unready_ports([("a", 7)], ports)
 
 
-def test_silent_nodes_are_left_out_unless_all_are():
-    found = plan.list_published_ports(told(("a", "n2"), ("b", "n3")), LocalState("n1"))
-    (kept,) = plan.exclude_unreachable(found, {"10.1.0.2"})
-    assert (("10.1.0.3", 1),) == kept.remote_nodes
-    assert found == plan.exclude_unreachable(found, {"10.1.0.2", "10.1.0.3"}), (
-        "the fault is perhaps our own"
+def test_unreachable_nodes_are_excluded_unless_all_are_unreachable():
+    published = plan.list_published_ports(
+        make_discovery(("a", "n2"), ("b", "n3")), LocalState("n1")
+    )
+    (filtered,) = plan.exclude_unreachable(published, {"10.1.0.2"})
+    assert (("10.1.0.3", 1),) == filtered.remote_nodes
+    assert published == plan.exclude_unreachable(published, {"10.1.0.2", "10.1.0.3"}), (
+        "the fault may be on this node"
     )
 
 
@@ -117,55 +124,58 @@ def test_silent_nodes_are_left_out_unless_all_are():
     ("label", "expected"),
     [("", None), ("8080/tcp=127.0.0.1", ("127.0.0.1",)), ("8080/tcp=eth1", ("10.9.9.9",))],
 )
-def test_a_port_is_open_where_its_service_says(label: str, expected: tuple[str, ...] | None):
-    here = LocalState("n1", addresses={"eth1": ["10.9.9.9"]})
-    (found,) = plan.list_published_ports(told(("a", "n1"), listen=label), here)
-    assert expected == found.listen
+def test_port_is_bound_to_configured_address(label: str, expected: tuple[str, ...] | None):
+    local = LocalState("n1", addresses={"eth1": ["10.9.9.9"]})
+    (published,) = plan.list_published_ports(make_discovery(("a", "n1"), listen=label), local)
+    assert expected == published.listen
 
 
-def test_a_node_that_others_reach_at_an_address_of_a_router_sends_from_its_own():
-    me = Peer("203.0.113.5", "10.1.0.1")
-    own = {"lo": ["127.0.0.1"], "eth0": ["10.0.0.7"], "sw4096": ["10.1.0.1"]}
-    assert Attachment("sw4096", Peer("10.0.0.7", "10.1.0.1")) == plan.find_attachment(me, own)
-    assert plan.find_attachment(me, {"eth0": ["10.0.0.7"]}) is None, "its device is not there yet"
+def test_node_behind_nat_uses_local_source_address():
+    node = Peer("203.0.113.5", "10.1.0.1")
+    addresses = {"lo": ["127.0.0.1"], "eth0": ["10.0.0.7"], "sw4096": ["10.1.0.1"]}
+    assert Attachment("sw4096", Peer("10.0.0.7", "10.1.0.1")) == plan.find_attachment(
+        node, addresses
+    )
+    assert plan.find_attachment(node, {"eth0": ["10.0.0.7"]}) is None, (
+        "the bridge does not exist yet"
+    )
 
 
-async def test_a_task_with_a_name_stops_once_no_answer_leads_to_it_any_more():
-    """Unless nobody could take over."""
-    leaving = api.Task(id="a", service_id="web")
-    leaving.networks.add(addresses=["10.2.0.5/24"]).network.driver_state.name = networks.NODES
+async def test_drain_waits_for_dns_ttl_only_if_another_task_can_take_over():
+    stopping = api.Task(id="a", service_id="web")
+    stopping.networks.add(addresses=["10.2.0.5/24"]).network.driver_state.name = networks.NODES
     clock = FakeClock()
-    await wait_dns_expired(leaving, told(), clock)
-    await wait_dns_expired(api.Task(id="a", service_id="web"), told(("b", "n2")), clock)
-    waiting = asyncio.create_task(wait_dns_expired(leaving, told(("b", "n2")), clock))
+    await wait_dns_expired(stopping, make_discovery(), clock)
+    await wait_dns_expired(api.Task(id="a", service_id="web"), make_discovery(("b", "n2")), clock)
+    waiting = asyncio.create_task(wait_dns_expired(stopping, make_discovery(("b", "n2")), clock))
     await clock.wait_sleepers()
     clock.advance(seconds=networks.DNS_TTL_SECONDS)
     await waiting
 
 
-def table_of(*tasks: tuple[str, str]) -> tables.Table:
-    found = plan.list_published_ports(told(*tasks), LocalState("n1"))
-    me, *others = (Peer("192.168.0.1", address) for address in ADDRESSES.values())
-    return ruleset.build_table(Plan(Attachment("sw1", me), tuple(others), found))
+def make_table(*tasks: tuple[str, str]) -> tables.Table:
+    published = plan.list_published_ports(make_discovery(*tasks), LocalState("n1"))
+    node, *peers = (Peer("192.168.0.1", address) for address in ADDRESSES.values())
+    return ruleset.build_table(Plan(Attachment("sw1", node), tuple(peers), published))
 
 
-def test_a_change_says_only_what_changed():
-    before, after = table_of(("a", "n2")), table_of(("a", "n2"), ("b", "n3"))
+def test_table_update_contains_only_differences():
+    before, after = make_table(("a", "n2")), make_table(("a", "n2"), ("b", "n3"))
     assert "" == tables.render_diff(before, before)
     flush, rule = tables.render_diff(before, after).splitlines()
     assert "flush chain ip swarmd tcp-8080" == flush
     assert rule.startswith("add rule ip swarmd tcp-8080 ct mark set numgen inc mod 2")
-    gone = tables.render_diff(after, table_of()).splitlines()
-    assert gone[-1] == "delete chain ip swarmd tcp-8080"
-    assert any(line.startswith("delete element ip swarmd ports") for line in gone[:-2])
+    removal = tables.render_diff(after, make_table()).splitlines()
+    assert removal[-1] == "delete chain ip swarmd tcp-8080"
+    assert any(line.startswith("delete element ip swarmd ports") for line in removal[:-2])
 
 
-def test_a_node_is_silent_after_three_questions_without_an_answer():
-    pulse = LivenessTracker()
-    pulse.record_round(replied=[], probed=["a", "b"])
+def test_node_is_unreachable_after_three_missed_probes():
+    tracker = LivenessTracker()
+    tracker.record_round(replied=[], probed=["a", "b"])
     for _ in range(3):
-        assert not pulse.unreachable
-        pulse.record_round(replied=["b"], probed=["a", "b"])
-    assert {"a"} == pulse.unreachable
-    pulse.record_round(replied=["a"], probed=["a"])
-    assert not pulse.unreachable
+        assert not tracker.unreachable
+        tracker.record_round(replied=["b"], probed=["a", "b"])
+    assert {"a"} == tracker.unreachable
+    tracker.record_round(replied=["a"], probed=["a"])
+    assert not tracker.unreachable
