@@ -1,7 +1,7 @@
-"""`depends_on`: which services each service waits for, and the order to deploy them in (pure).
+"""Resolve `depends_on` into start conditions and a deployment order.
 
-It had no effect in stack files for years. So a service that is not there, and a circle in the short
-form, are told and read over; a circle in the long form is an error.
+Docker stacks ignore this key, so existing files may contain mistakes. A missing service or a cycle
+in the short syntax is therefore only a warning. A cycle in the long syntax is an error.
 """
 
 from collections.abc import Iterator, Mapping
@@ -23,46 +23,60 @@ Services = Mapping[str, Mapping[str, Any]]
 
 @dataclass(slots=True)
 class Dependencies:
-    """The dependencies of each service; and all services, each after its dependencies."""
+    """The dependencies of each service, and an order in which dependencies come first."""
 
     conditions: dict[str, dict[str, Condition]]
     restarted_with: dict[str, list[str]]
-    """The dependencies whose update restarts it."""
+    """For each service, the dependencies that restart it when they are updated."""
     order: list[str] = field(default_factory=list)
     notices: list[str] = field(default_factory=list)
 
 
 def resolve_dependencies(services: Services) -> Dependencies:
-    """Raises ComposeError."""
-    given = {
-        name: {one: how for one, how in service.get("depends_on", {}).items() if one in services}
+    """Build the dependency graph. Raise ComposeError for a cycle in the long syntax."""
+    graph = {
+        name: {
+            other: options
+            for other, options in service.get("depends_on", {}).items()
+            if other in services
+        }
         for name, service in services.items()
     }
-    strict = {name: [one for one, how in on.items() if how] for name, on in given.items()}
+    strict = {
+        name: [other for other, options in edges.items() if options]
+        for name, edges in graph.items()
+    }
     if path := dependencies.cycle(strict):
-        place = ("services", path[0], "depends_on")
-        raise ComposeError(f"services wait for each other: {' -> '.join(path)}", place)
-    notices = list(_absent(services))
-    while path := dependencies.cycle(given):
-        notices.append(f"depends_on keeps no order here, as it leads back: {' -> '.join(path)}")
+        key_path = ("services", path[0], "depends_on")
+        raise ComposeError(f"dependency cycle: {' -> '.join(path)}", key_path)
+    notices = list(_missing_dependency_warnings(services))
+    while path := dependencies.cycle(graph):
+        notices.append(f"ignoring circular depends_on: {' -> '.join(path)}")
         for name in path:
-            given[name] = {one: how for one, how in given[name].items() if how or one not in path}
+            graph[name] = {
+                other: options
+                for other, options in graph[name].items()
+                if options or other not in path
+            }
     return Dependencies(
         {
-            name: {one: _CONDITIONS[how.get("condition", CONDITIONS[0])] for one, how in on.items()}
-            for name, on in given.items()
+            name: {
+                other: _CONDITIONS[options.get("condition", CONDITIONS[0])]
+                for other, options in edges.items()
+            }
+            for name, edges in graph.items()
         },
         {
-            name: [one for one, how in on.items() if how.get("restart")]
-            for name, on in given.items()
+            name: [other for other, options in edges.items() if options.get("restart")]
+            for name, edges in graph.items()
         },
-        dependencies.in_order(given),
+        dependencies.in_order(graph),
         notices,
     )
 
 
-def _absent(services: Services) -> Iterator[str]:
+def _missing_dependency_warnings(services: Services) -> Iterator[str]:
     for name, service in services.items():
-        for other, how in service.get("depends_on", {}).items():
-            if other not in services and how.get("required", True):
-                yield f"depends_on of {name}: there is no service {excerpt(other)}"
+        for other, options in service.get("depends_on", {}).items():
+            if other not in services and options.get("required", True):
+                yield f"depends_on of {name}: undefined service {excerpt(other)}"

@@ -1,6 +1,7 @@
-"""The .env beside a compose file: Compose reads it, Docker's stacks and these do not.
+"""Hints about variables that are defined only in a .env file.
 
-Many a file comes with one. Whoever deploys it is told where the variables are that it misses.
+Docker Compose loads .env automatically, but stack deployments do not. Many projects include such a
+file, so messages about unset variables explain how to load it.
 """
 
 import re
@@ -13,39 +14,39 @@ from typing import Final, Protocol
 from swarmd.ctl.compose import env_file
 from swarmd.ctl.compose.errors import ComposeError
 
-_MISSED: Final = re.compile(r"(\w+) (?:is not|has to be) set", re.ASCII)
+_UNSET_VARIABLE: Final = re.compile(r"(\w+) (?:is not|must be) set", re.ASCII)
 
 
 class Directory(Protocol):
-    """Of the compose files."""
+    """The directory that contains the Compose files."""
 
     def path(self, text: str) -> Path:
-        """Where the file of that name is."""
+        """Resolve a path against the directory."""
 
     def read(self, path: Path, /) -> bytes:
-        """A file's contents; raises OSError."""
+        """Read a file, or raise OSError."""
 
 
-def dotenv_hint(around: Directory, names: Iterable[str]) -> str:
-    """Which of these variables the file has, and how to set them; nothing if there are none."""
-    path = around.path(".env")
+def dotenv_hint(context: Directory, names: Iterable[str]) -> str:
+    """Return a hint if .env defines any of the variables, or an empty string otherwise."""
+    path = context.path(".env")
     try:
-        there = env_file.parse(str(path), around.read(path), {})
+        variables = env_file.parse(str(path), context.read(path), {})
     except (OSError, ComposeError):
         return ""
-    found = ", ".join(name for name in names if name in there)
-    how = f"`set -a; . {shlex.quote(str(path))}; set +a` sets it"
-    return f".env has {found}, and is not read for stacks: {how}" if found else ""
+    defined = ", ".join(name for name in names if name in variables)
+    advice = f"load it with `set -a; . {shlex.quote(str(path))}; set +a`"
+    return f".env defines {defined}, but is not read for stacks: {advice}" if defined else ""
 
 
 @contextmanager
-def add_dotenv_hint(around: Directory) -> Iterator[None]:
-    """Errors about a variable that is missing say so, too."""
+def add_dotenv_hint(context: Directory) -> Iterator[None]:
+    """Append the .env hint to any ComposeError about an unset variable."""
     try:
         yield
     except ComposeError as error:
-        more = dotenv_hint(around, _MISSED.findall(error.reason))
-        if not more:
+        hint = dotenv_hint(context, _UNSET_VARIABLE.findall(error.reason))
+        if not hint:
             raise
-        reason = f"{error.reason}; {more}"
+        reason = f"{error.reason}; {hint}"
         raise ComposeError(reason, error.key_path, file=error.file, line=error.line) from error

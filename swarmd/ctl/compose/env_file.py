@@ -1,7 +1,7 @@
-"""Files of NAME=VALUE lines, as Docker reads them: a stack's env_file, and --env-file.
+"""Parse NAME=VALUE files for `env_file` and --env-file, following Docker's rules.
 
-Quotes are part of a value, nothing is expanded, and a name alone takes its value from the
-environment, if it has one there.
+Quotes are part of the value and nothing is expanded. A name without a value is copied from the
+environment if it is set there.
 """
 
 from collections.abc import Mapping
@@ -11,31 +11,31 @@ from swarmd.ctl.compose.text import decode
 
 
 def parse(name: str, data: bytes, environment: Mapping[str, str]) -> dict[str, str]:
-    """The variables that the file sets; of a repeated name, the last one. Raises ComposeError."""
-    found: dict[str, str] = {}
-    for number, line in enumerate(_lines(decode(name, data)), 1):
+    """Return the file's variables, or raise ComposeError. The last assignment to a name wins."""
+    variables: dict[str, str] = {}
+    for number, line in enumerate(_split_lines(decode(name, data)), 1):
         text = line.lstrip()
         if not text or text.startswith("#"):
             continue
-        key, sign, value = text.partition("=")
-        if fault := _fault(key, text):
-            raise ComposeError(fault, file=name, line=number)
-        if sign:
-            found[key] = value
+        key, separator, value = text.partition("=")
+        if reason := _validate_line(key, text):
+            raise ComposeError(reason, file=name, line=number)
+        if separator:
+            variables[key] = value
         elif key in environment:
-            found[key] = environment[key]
-    return found
+            variables[key] = environment[key]
+    return variables
 
 
-def _lines(text: str) -> list[str]:
-    """Split at line feeds, with or without a carriage return; in old files, at those alone."""
+def _split_lines(text: str) -> list[str]:
+    """Split on LF or CRLF, or on CR if the text contains no LF."""
     return [line.removesuffix("\r") for line in text.split("\n" if "\n" in text else "\r")]
 
 
-def _fault(key: str, text: str) -> str:
-    """Why the line is refused, without its value, which may be a secret."""
+def _validate_line(key: str, text: str) -> str:
+    """Return an error message for an invalid line. It omits the value, which may be a secret."""
     if not key:
-        return "there is no name before the ="
+        return "missing variable name before ="
     if " " in key or "\t" in key:
-        return f"{excerpt(key)!r} is not a variable name: it has a space; write NAME=VALUE"
-    return "holds a zero byte" if "\0" in text else ""
+        return f"{excerpt(key)!r} is not a variable name: it contains whitespace; use NAME=VALUE"
+    return "contains a NUL byte" if "\0" in text else ""

@@ -1,4 +1,4 @@
-"""What is wrong with a compose file, where, and what to do about it: one sentence."""
+"""Errors that identify a position in a Compose file."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -6,29 +6,36 @@ from typing import Final
 from swarmd.errors import InvalidArgumentError
 
 KeyPath = tuple[str | int, ...]
-"""The keys and list positions that lead to a value."""
-_LONGEST: Final = 60
+"""The keys and list indexes from the root of a file to a value."""
+_MAX_EXCERPT_LENGTH: Final = 60
 
 
 class ComposeError(InvalidArgumentError):
-    """`compose.yml:7: services.web.ports[0]: …`; the caller that knows file and line adds them."""
+    """An error of the form `compose.yml:7: services.web.ports[0]: reason`.
 
-    def __init__(self, reason: str, place: KeyPath = (), *, file: str = "", line: int = 0) -> None:
+    The file and line are usually added later, by a caller that has the source document.
+    """
+
+    def __init__(
+        self, reason: str, key_path: KeyPath = (), *, file: str = "", line: int = 0
+    ) -> None:
         source = f"{file}:{line}" if file and line else file
-        super().__init__(": ".join(part for part in (source, format_path(place), reason) if part))
+        super().__init__(
+            ": ".join(part for part in (source, format_path(key_path), reason) if part)
+        )
         self.reason = reason
-        self.key_path = place
+        self.key_path = key_path
         self.file = file
         self.line = line
 
 
-def format_path(place: Sequence[str | int]) -> str:
-    """services.web.ports[0]"""
-    text = "".join(f"[{one}]" if isinstance(one, int) else f".{excerpt(one)}" for one in place)
+def format_path(key_path: Sequence[str | int]) -> str:
+    """Format a key path, as in `services.web.ports[0]`."""
+    text = "".join(f"[{key}]" if isinstance(key, int) else f".{excerpt(key)}" for key in key_path)
     return text.removeprefix(".")
 
 
 def excerpt(text: str) -> str:
-    """Text of the file, made fit for one line of a message: printable, and not too long."""
+    """Escape and truncate text from a file for use in a one-line message."""
     line = text if text.isprintable() else ascii(text)[1:-1]
-    return line if len(line) <= _LONGEST else line[: _LONGEST - 1] + "…"
+    return line if len(line) <= _MAX_EXCERPT_LENGTH else line[: _MAX_EXCERPT_LENGTH - 1] + "…"

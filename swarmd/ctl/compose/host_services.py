@@ -1,4 +1,4 @@
-"""Refuses host processes that no node can run, with their line, before anything is created."""
+"""Validate host processes before deployment, so that errors can point to a line in the file."""
 
 from typing import Final
 
@@ -9,7 +9,7 @@ from swarmd.ctl.compose.project import LoadContext, Project
 from swarmd.ctl.compose.stack import Stack
 from swarmd.errors import InvalidArgumentError
 
-_KEYS: Final = {
+_COMPOSE_KEYS: Final = {
     "args": "command",
     "capability_add": "cap_add",
     "capability_drop": "cap_drop",
@@ -22,11 +22,11 @@ _KEYS: Final = {
     labels.PORT: "labels",
     "privileges.credential_spec": "credential_spec",
 }
-"""Fields of a spec that have another name in a file."""
+"""The Compose key for each spec field that has a different name."""
 
 
-def check(stack: Stack, project: Project, around: LoadContext) -> None:
-    """Raise ComposeError for the first such process (pure)."""
+def check(stack: Stack, project: Project, context: LoadContext) -> None:
+    """Raise ComposeError for the first host process with an unsupported setting."""
     for name in project.section("services"):
         spec = stack.services[f"{stack.name}_{name}"]
         try:
@@ -34,9 +34,9 @@ def check(stack: Stack, project: Project, around: LoadContext) -> None:
                 spec.task,
                 spec.endpoint.ports,
                 spec.annotations.labels,
-                networked=NODES in around.network_drivers,
+                networked=NODES in context.network_drivers,
             )
         except InvalidArgumentError as error:
             field, _, reason = str(error).partition(": ")
-            place = ("services", name, _KEYS.get(field, field))
-            raise project.locate(ComposeError(reason, place)) from error
+            key_path = ("services", name, _COMPOSE_KEYS.get(field, field))
+            raise project.locate(ComposeError(reason, key_path)) from error

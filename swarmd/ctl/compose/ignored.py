@@ -1,6 +1,6 @@
-"""Warnings about supported Compose keys that have no effect where they are used (pure).
+"""Warnings about supported Compose keys that have no effect in a particular configuration.
 
-Keys that never have an effect are listed in format.py. Settings that reach the service spec are
+Keys that never have an effect are listed in schema.py. Settings that reach the service spec are
 checked by `swarmd.api.service_warnings`.
 """
 
@@ -24,24 +24,24 @@ _Reasons = Iterator[tuple[KeyPath, str]]
 _IDENTITY_KEYS: Final = ("name", "external")
 
 
-def find_warnings(stack: str, project: Project, around: LoadContext) -> Iterator[ComposeError]:
+def find_warnings(stack: str, project: Project, context: LoadContext) -> Iterator[ComposeError]:
     """Yield a warning, with its position, for each key that is ignored."""
     reasons = [
-        *_networks(stack, project, around),
+        *_networks(stack, project, context),
         *_volumes(project),
         *_secrets(project),
         *_external(project),
     ]
     for name, service in project.section("services").items():
-        attachments = _attachments(stack, service, project.section("networks"), around)
-        for place, reason in (*_overridden(service), *_unsupported(service), *attachments):
-            reasons.append((("services", name, *place), reason))
+        attachments = _attachments(stack, service, project.section("networks"), context)
+        for key_path, reason in (*_overridden(service), *_unsupported(service), *attachments):
+            reasons.append((("services", name, *key_path), reason))
         for other, dependency in service.get("depends_on", {}).items():
             if other in project.section("services") and not dependency.get("required", True):
-                place = ("services", name, "depends_on", other, "required")
-                reasons.append((place, "tasks wait for every dependency that is in the stack"))
-    for place, reason in reasons:
-        yield ComposeError(f"ignored: {reason}", place)
+                key_path = ("services", name, "depends_on", other, "required")
+                reasons.append((key_path, "tasks wait for every dependency that is in the stack"))
+    for key_path, reason in reasons:
+        yield ComposeError(f"ignored: {reason}", key_path)
 
 
 def _overridden(service: _Value) -> _Reasons:
@@ -67,7 +67,7 @@ def _unsupported(service: _Value) -> _Reasons:
         yield ("ports", "host_ip"), '"::" is an IPv6 address; the port opens on all IPv4 addresses'
 
 
-def _attachments(stack: str, service: _Value, section: _Value, around: LoadContext) -> _Reasons:
+def _attachments(stack: str, service: _Value, section: _Value, context: LoadContext) -> _Reasons:
     is_process = images.is_host(service["image"])
     for name, settings in service.get("networks", {}).items():
         network = full_name(stack, name, section)
@@ -78,14 +78,14 @@ def _attachments(stack: str, service: _Value, section: _Value, around: LoadConte
                 yield ("networks", name, key), f"the {network} network does not support it"
         elif (
             is_process
-            and around.has_overlay
-            and not accepts_host_processes(section.get(name, {}), around)
+            and context.has_overlay
+            and not accepts_host_processes(section.get(name, {}), context)
         ):
             yield ("networks", name), "a host process cannot join a Docker Engine network"
 
 
-def _networks(stack: str, project: Project, around: LoadContext) -> _Reasons:
-    section, used = project.section("networks"), used_networks(project, around)
+def _networks(stack: str, project: Project, context: LoadContext) -> _Reasons:
+    section, used = project.section("networks"), used_networks(project, context)
     for name, network in section.items():
         if network.get("external"):
             continue
@@ -126,5 +126,5 @@ def _external(project: Project) -> _Reasons:
                 yield from _settings((f"{kind}s", name), definition, f"the {kind} is external")
 
 
-def _settings(place: KeyPath, definition: _Value, reason: str) -> _Reasons:
-    return (((*place, key), reason) for key in definition if key not in _IDENTITY_KEYS)
+def _settings(key_path: KeyPath, definition: _Value, reason: str) -> _Reasons:
+    return (((*key_path, key), reason) for key in definition if key not in _IDENTITY_KEYS)

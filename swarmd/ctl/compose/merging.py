@@ -1,14 +1,15 @@
-"""Several compose files as one: the later file adds to the earlier, or overrides it (pure).
+"""Merge Compose files, with later files extending or overriding earlier ones.
 
-Mappings are merged key by key, and lists joined. Otherwise go: what a list's entries are known by
-(a later entry with the same one takes the place of the earlier), and lists that are one value.
+Mappings are merged by key and lists are concatenated, with two exceptions. A list that represents a
+single value, such as `command`, is replaced. In a list whose entries have an identity, such as the
+target of a mount, a later entry replaces the matching earlier one.
 """
 
 from collections.abc import Callable
 from typing import Any, Final
 
-_ONE_VALUE: Final = frozenset({"command", "entrypoint", "test", "aliases"})
-_KNOWN_BY: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
+_REPLACED_LISTS: Final = frozenset({"command", "entrypoint", "test", "aliases"})
+_IDENTITIES: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
     "ports": lambda port: (port.get("published") or (port["target"],), port.get("protocol", "tcp")),
     "volumes": lambda volume: volume["target"],
     "secrets": lambda reference: reference["source"],
@@ -17,15 +18,17 @@ _KNOWN_BY: Final[dict[str, Callable[[dict[str, Any]], Any]]] = {
 
 
 def merge(base: Any, override: Any, key: str = "") -> Any:
-    """Merge two files in their canonical form, or the values of that key in each."""
+    """Merge two canonical values recursively. `key` is the key under which both appear."""
     if isinstance(base, dict) and isinstance(override, dict):
         if key == "logging" and base.get("driver") != override.get("driver", base.get("driver")):
             return override
-        both = {name: merge(base[name], override[name], name) for name in base if name in override}
-        return {**base, **override, **both}
-    if not (isinstance(base, list) and isinstance(override, list)) or key in _ONE_VALUE:
+        merged = {
+            name: merge(base[name], override[name], name) for name in base if name in override
+        }
+        return {**base, **override, **merged}
+    if not (isinstance(base, list) and isinstance(override, list)) or key in _REPLACED_LISTS:
         return override
-    known_by = _KNOWN_BY.get(key)
-    if known_by is None:
-        return base + [one for one in override if one not in base]
-    return list({known_by(one): one for one in (*base, *override)}.values())
+    identity = _IDENTITIES.get(key)
+    if identity is None:
+        return base + [entry for entry in override if entry not in base]
+    return list({identity(entry): entry for entry in (*base, *override)}.values())

@@ -1,4 +1,4 @@
-"""A service's volumes and tmpfs to mounts (pure)."""
+"""Convert a service's `volumes` and `tmpfs` entries to mounts."""
 
 import os
 from collections.abc import Mapping
@@ -15,46 +15,50 @@ from swarmd.ctl.compose.project import LoadContext
 _Type: Final = api.Mount.Type
 _Propagation: Final = api.Mount.BindOptions.Propagation
 _OPTIONS: Final = ("bind", "volume", "tmpfs")
-_GROUP: Final = "group:"
+_GROUP_PREFIX: Final = "group:"
 
 
 def build_mounts(
-    stack: str, service: Mapping[str, Any], volumes: Section, around: LoadContext, place: KeyPath
+    stack: str,
+    service: Mapping[str, Any],
+    volumes: Section,
+    context: LoadContext,
+    key_path: KeyPath,
 ) -> list[api.Mount]:
-    """The mounts of a service in its canonical form; raises ComposeError."""
-    found = []
-    for index, one in enumerate(service.get("volumes", ())):
-        at = (*place, "volumes", index)
-        _check(one, at)
-        mount = _mount(one)
-        if one["type"] == "bind":
-            mount.source = absolute_path(one["source"], around)
-        elif one["type"] in ("volume", "cluster") and mount.source:
-            _name_volume(stack, mount, volumes, at)
-        found.append(mount)
-    return found + [_tmpfs(text, (*place, "tmpfs")) for text in service.get("tmpfs", ())]
+    """Build the mounts of a canonical service definition, or raise ComposeError."""
+    mounts = []
+    for index, entry in enumerate(service.get("volumes", ())):
+        entry_path = (*key_path, "volumes", index)
+        _validate(entry, entry_path)
+        mount = _build_mount(entry)
+        if entry["type"] == "bind":
+            mount.source = absolute_path(entry["source"], context)
+        elif entry["type"] in ("volume", "cluster") and mount.source:
+            _resolve_volume(stack, mount, volumes, entry_path)
+        mounts.append(mount)
+    return mounts + [_build_tmpfs(text, (*key_path, "tmpfs")) for text in service.get("tmpfs", ())]
 
 
-def _check(one: Mapping[str, Any], place: KeyPath) -> None:
-    kind = one["type"]
+def _validate(entry: Mapping[str, Any], key_path: KeyPath) -> None:
+    kind = entry["type"]
     for name in _OPTIONS:
-        if one.get(name) and name != kind and (name, kind) != ("bind", "npipe"):
-            raise ComposeError(f"{name} options do not go with type {kind}", place)
-    if kind in ("bind", "npipe", "cluster") and not one.get("source"):
-        raise ComposeError(f"a {kind} needs a source", place)
-    if kind == "tmpfs" and one.get("source"):
-        raise ComposeError("a tmpfs has no source", place)
+        if entry.get(name) and name != kind and (name, kind) != ("bind", "npipe"):
+            raise ComposeError(f"{name} options cannot be used with type {kind}", key_path)
+    if kind in ("bind", "npipe", "cluster") and not entry.get("source"):
+        raise ComposeError(f"a {kind} mount needs a source", key_path)
+    if kind == "tmpfs" and entry.get("source"):
+        raise ComposeError("a tmpfs mount cannot have a source", key_path)
 
 
-def _mount(one: Mapping[str, Any]) -> api.Mount:
+def _build_mount(entry: Mapping[str, Any]) -> api.Mount:
     mount = api.Mount(
-        type=_Type.Value(one["type"].upper()),
-        source=one.get("source", ""),
-        target=one["target"],
-        readonly=one.get("read_only", False),
-        consistency=api.Mount.Consistency.Value(one.get("consistency", "default").upper()),
+        type=_Type.Value(entry["type"].upper()),
+        source=entry.get("source", ""),
+        target=entry["target"],
+        readonly=entry.get("read_only", False),
+        consistency=api.Mount.Consistency.Value(entry.get("consistency", "default").upper()),
     )
-    bind, volume, tmpfs = (one.get(name, {}) for name in _OPTIONS)
+    bind, volume, tmpfs = (entry.get(name, {}) for name in _OPTIONS)
     if bind:
         mount.bind_options.propagation = _Propagation.Value(
             bind.get("propagation", "rprivate").upper()
@@ -69,34 +73,34 @@ def _mount(one: Mapping[str, Any]) -> api.Mount:
     return mount
 
 
-def absolute_path(source: str, around: LoadContext) -> str:
-    """A path relative to the files' directory, made absolute; a Windows path stays as it is."""
+def absolute_path(source: str, context: LoadContext) -> str:
+    """Resolve a path against the project directory. Windows paths are returned unchanged."""
     if source.startswith("~"):
-        source = around.environment.get("HOME", "~") + source[1:]
+        source = context.environment.get("HOME", "~") + source[1:]
     if source.startswith(("\\\\", "~")) or source[1:2] == ":":
         return source
-    return os.path.normpath(around.path(source))
+    return os.path.normpath(context.path(source))
 
 
-def _name_volume(stack: str, mount: api.Mount, volumes: Section, place: KeyPath) -> None:
+def _resolve_volume(stack: str, mount: api.Mount, volumes: Section, key_path: KeyPath) -> None:
     name = mount.source
     is_cluster = mount.type == _Type.CLUSTER
-    if is_cluster and name.startswith(_GROUP):
+    if is_cluster and name.startswith(_GROUP_PREFIX):
         return
     if name not in volumes:
-        raise ComposeError(f"there is no volume {name} under the top-level volumes", place)
-    one = volumes[name]
+        raise ComposeError(f"volume {name} is not defined in the top-level volumes", key_path)
+    volume = volumes[name]
     mount.source = full_name(stack, name, volumes)
-    if is_cluster or one.get("external"):
+    if is_cluster or volume.get("external"):
         return
-    mount.volume_options.labels.update(stack_labels(stack, one.get("labels")))
-    if "driver" in one or "driver_opts" in one:
-        mount.volume_options.driver_config.name = one.get("driver", "")
-        mount.volume_options.driver_config.options.update(one.get("driver_opts", {}))
+    mount.volume_options.labels.update(stack_labels(stack, volume.get("labels")))
+    if "driver" in volume or "driver_opts" in volume:
+        mount.volume_options.driver_config.name = volume.get("driver", "")
+        mount.volume_options.driver_config.options.update(volume.get("driver_opts", {}))
 
 
-def _tmpfs(text: str, place: KeyPath) -> api.Mount:
+def _build_tmpfs(text: str, key_path: KeyPath) -> api.Mount:
     try:
         return parse_tmpfs(text)
     except click.BadParameter as error:
-        raise ComposeError(error.message, place) from error
+        raise ComposeError(error.message, key_path) from error

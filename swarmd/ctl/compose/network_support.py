@@ -1,4 +1,4 @@
-"""Who carries networks in a cluster, as its nodes say it: what a stack can have there (pure)."""
+"""Determine which overlay networks a stack can use, from the drivers that nodes advertise."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -12,44 +12,47 @@ from swarmd.ctl.compose.objects import LOCAL_NETWORKS
 from swarmd.ctl.compose.project import LoadContext
 from swarmd.ctl.compose.stack import Stack
 
-_WHY: Final = {
-    OVERLAY: "only Docker Engines that joined by themselves carry networks",
-    NODES: "`swarmd status` there says why it carries no networks",
+_REASONS: Final = {
+    OVERLAY: "only Docker Engines that joined the cluster directly support these networks",
+    NODES: "overlay networking is unavailable; run `swarmd status` on the node for details",
 }
 
 
-def with_cluster_networks(around: LoadContext, nodes: Sequence[api.Node]) -> LoadContext:
-    """The same, for files that are read for this cluster."""
-    found = routing_mesh.drivers(nodes)
-    processes = (one for one in nodes if EngineKind.SUPERVISOR in _engines(one))
-    everywhere = all(NODES in overlay_drivers(one) for one in processes)
-    return replace(around, network_drivers=found, process_nodes_have_overlay=everywhere)
+def with_cluster_networks(context: LoadContext, nodes: Sequence[api.Node]) -> LoadContext:
+    """Return a copy of the context with the cluster's network capabilities."""
+    drivers = routing_mesh.drivers(nodes)
+    process_nodes = (node for node in nodes if EngineKind.SUPERVISOR in _node_engines(node))
+    all_have_overlay = all(NODES in overlay_drivers(node) for node in process_nodes)
+    return replace(context, network_drivers=drivers, process_nodes_have_overlay=all_have_overlay)
 
 
 def excluded_node_warnings(stack: Stack, nodes: Sequence[api.Node]) -> Iterator[str]:
-    """That its tasks are on networks, which not every node with an engine for them carries."""
+    """Yield a warning if some nodes could run the stack's tasks but cannot join its networks."""
     driver = NODES if routing_mesh.drivers(nodes) == {NODES} else OVERLAY
-    joined = [spec.task for spec in stack.services.values() if _between_nodes(spec.task)]
-    kinds_ = {_engine(task) for task in joined}
-    without = [
-        one.description.hostname or one.id
-        for one in nodes
-        if driver not in overlay_drivers(one) and kinds_ & _engines(one)
+    attached = [spec.task for spec in stack.services.values() if _overlay_networks(spec.task)]
+    engines = {_required_engine(task) for task in attached}
+    excluded = [
+        node.description.hostname or node.id
+        for node in nodes
+        if driver not in overlay_drivers(node) and engines & _node_engines(node)
     ]
-    if without:
-        on = sorted({name for task in joined for name in _between_nodes(task)})
-        what = "container" if kinds_ == {EngineKind.DOCKER} else "task"
-        yield f"no {what} on {', '.join(on)} runs on {', '.join(sorted(without))}: {_WHY[driver]}"
+    if excluded:
+        networks = sorted({name for task in attached for name in _overlay_networks(task)})
+        noun = "container" if engines == {EngineKind.DOCKER} else "task"
+        yield (
+            f"{noun}s attached to {', '.join(networks)} cannot run on "
+            f"{', '.join(sorted(excluded))}: {_REASONS[driver]}"
+        )
 
 
-def _between_nodes(task: api.TaskSpec) -> set[str]:
-    return {one.target for one in task.networks} - LOCAL_NETWORKS
+def _overlay_networks(task: api.TaskSpec) -> set[str]:
+    return {attachment.target for attachment in task.networks} - LOCAL_NETWORKS
 
 
-def _engine(task: api.TaskSpec) -> str:
+def _required_engine(task: api.TaskSpec) -> str:
     return EngineKind.SUPERVISOR if images.is_host(task.container.image) else EngineKind.DOCKER
 
 
-def _engines(node: api.Node) -> set[str]:
+def _node_engines(node: api.Node) -> set[str]:
     plugins: Iterable[api.PluginDescription] = node.description.engine.plugins
-    return {one.name for one in plugins if one.type == "Engine"}
+    return {plugin.name for plugin in plugins if plugin.type == "Engine"}

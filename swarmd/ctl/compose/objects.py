@@ -1,4 +1,4 @@
-"""Networks, secrets and configs to their specs, and how a stack names things (pure)."""
+"""Build the specs of a stack's networks, secrets and configs."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -12,86 +12,86 @@ from swarmd.ctl.compose.project import LoadContext, Project
 
 IMAGE_LABEL: Final = "com.docker.stack.image"
 LOCAL_NETWORKS: Final = frozenset({"host", "bridge", "none"})
-"""Networks that stand for the node's own network."""
+"""Networks that are local to each node."""
 PREDEFINED: Final = LOCAL_NETWORKS | {"default"}
-"""Networks that every Docker engine has from the start."""
+"""Network names that Docker Engine reserves."""
 Section = Mapping[str, dict[str, Any]]
 
 
 def full_name(stack: str, name: str, section: Section) -> str:
-    """Its name in the cluster: its `name` if it has one, else STACK_name."""
-    one = section.get(name, {})
-    own: str = one.get("name", name if one.get("external") else "")
-    return own or f"{stack}_{name}"
+    """Return an object's name in the cluster: its explicit or external name, or STACK_NAME."""
+    definition = section.get(name, {})
+    explicit_name: str = definition.get("name", name if definition.get("external") else "")
+    return explicit_name or f"{stack}_{name}"
 
 
-def stack_labels(stack: str, given: Mapping[str, str] | None) -> dict[str, str]:
-    """The given labels, and the label that marks the stack's objects."""
-    return {**(given or {}), STACK: stack}
+def stack_labels(stack: str, labels: Mapping[str, str] | None) -> dict[str, str]:
+    """Return the labels with the stack's namespace label added."""
+    return {**(labels or {}), STACK: stack}
 
 
-def payload_specs(kind: str, stack: str, project: Project, around: LoadContext) -> dict[str, Any]:
-    """The secrets or configs to create, by full name; raises ComposeError."""
+def payload_specs(kind: str, stack: str, project: Project, context: LoadContext) -> dict[str, Any]:
+    """Build the non-external secret or config specs by full name, or raise ComposeError."""
     section = project.section(f"{kind}s")
     return {
-        full_name(stack, name, section): _payload(kind, stack, name, section, around)
-        for name, one in section.items()
-        if not one.get("external")
+        full_name(stack, name, section): _build_payload(kind, stack, name, section, context)
+        for name, definition in section.items()
+        if not definition.get("external")
     }
 
 
-def _payload(kind: str, stack: str, name: str, section: Section, around: LoadContext) -> Any:
-    one, place = section[name], (f"{kind}s", name)
+def _build_payload(kind: str, stack: str, name: str, section: Section, context: LoadContext) -> Any:
+    definition, key_path = section[name], (f"{kind}s", name)
     spec: Any = api.SecretSpec() if kind == "secret" else api.ConfigSpec()
     spec.annotations.name = full_name(stack, name, section)
-    spec.annotations.labels.update(stack_labels(stack, one.get("labels")))
-    if "template_driver" in one:
-        spec.templating.name = one["template_driver"]
-    if "driver" in one:
-        if "file" in one:
-            raise ComposeError("has a driver and a file: only one of them knows the data", place)
-        _driver(spec.driver, one)
-    elif "content" in one and "file" in one:
-        raise ComposeError("has a content and a file: only one of them is the data", place)
-    elif "content" in one:
-        spec.data = one["content"].encode()
-    elif "file" not in one:
-        raise ComposeError("needs a file, or external: true", place)
+    spec.annotations.labels.update(stack_labels(stack, definition.get("labels")))
+    if "template_driver" in definition:
+        spec.templating.name = definition["template_driver"]
+    if "driver" in definition:
+        if "file" in definition:
+            raise ComposeError("cannot have both a driver and a file", key_path)
+        _set_driver(spec.driver, definition)
+    elif "content" in definition and "file" in definition:
+        raise ComposeError("cannot have both content and a file", key_path)
+    elif "content" in definition:
+        spec.data = definition["content"].encode()
+    elif "file" not in definition:
+        raise ComposeError("needs a file, or external: true", key_path)
     else:
-        spec.data = around.read_referenced_file(one["file"], (*place, "file"))
+        spec.data = context.read_referenced_file(definition["file"], (*key_path, "file"))
     return spec
 
 
-def _driver(driver: api.Driver, one: Mapping[str, Any]) -> None:
-    driver.name = one.get("driver", "")
-    driver.options.update(one.get("driver_opts", {}))
+def _set_driver(driver: api.Driver, definition: Mapping[str, Any]) -> None:
+    driver.name = definition.get("driver", "")
+    driver.options.update(definition.get("driver_opts", {}))
 
 
-def network_specs(stack: str, project: Project, around: LoadContext) -> dict[str, api.NetworkSpec]:
-    """The networks to create, by full name: those that services use.
+def network_specs(stack: str, project: Project, context: LoadContext) -> dict[str, api.NetworkSpec]:
+    """Build the specs of the networks that services use, by full name.
 
-    Without their drivers where no node carries networks: such a cluster refuses those.
+    Drivers are omitted if no node supports overlay networks, because the manager would reject them.
     """
     section = project.section("networks")
-    found = {}
-    for name in used_networks(project, around):
-        one = section.get(name, {})
-        title = full_name(stack, name, section)
-        if not one.get("external") and title not in PREDEFINED:
-            found[title] = _network(stack, title, one)
-            if around.has_overlay:
-                found[title].driver_config.name = one.get("driver") or "overlay"
-                found[title].driver_config.options.update(one.get("driver_opts", {}))
-    return found
+    specs = {}
+    for name in used_networks(project, context):
+        definition = section.get(name, {})
+        network_name = full_name(stack, name, section)
+        if not definition.get("external") and network_name not in PREDEFINED:
+            specs[network_name] = _build_network(stack, network_name, definition)
+            if context.has_overlay:
+                specs[network_name].driver_config.name = definition.get("driver") or "overlay"
+                specs[network_name].driver_config.options.update(definition.get("driver_opts", {}))
+    return specs
 
 
-def _network(stack: str, title: str, one: Mapping[str, Any]) -> api.NetworkSpec:
+def _build_network(stack: str, network_name: str, definition: Mapping[str, Any]) -> api.NetworkSpec:
     spec = api.NetworkSpec(
-        internal=one.get("internal", False), attachable=one.get("attachable", False)
+        internal=definition.get("internal", False), attachable=definition.get("attachable", False)
     )
-    spec.annotations.name = title
-    spec.annotations.labels.update(stack_labels(stack, one.get("labels")))
-    for config in one.get("ipam", {}).get("config", ()):
+    spec.annotations.name = network_name
+    spec.annotations.labels.update(stack_labels(stack, definition.get("labels")))
+    for config in definition.get("ipam", {}).get("config", ()):
         spec.ipam.configs.add(
             subnet=config.get("subnet", ""),
             gateway=config.get("gateway", ""),
@@ -100,52 +100,54 @@ def _network(stack: str, title: str, one: Mapping[str, Any]) -> api.NetworkSpec:
     return spec
 
 
-def external_names(kind: str, stack: str, project: Project, around: LoadContext) -> list[str]:
-    """Objects that must exist already: the external ones; of networks, only those in use."""
+def external_names(kind: str, stack: str, project: Project, context: LoadContext) -> list[str]:
+    """Return the names of external objects that must exist. Unused networks are not required."""
     section = project.section(f"{kind}s")
-    wanted = used_networks(project, around) if kind == "network" else section
-    external = [name for name in wanted if section.get(name, {}).get("external")]
+    candidates = used_networks(project, context) if kind == "network" else section
+    external = [name for name in candidates if section.get(name, {}).get("external")]
     names = [full_name(stack, name, section) for name in external]
     return [name for name in names if kind != "network" or name not in PREDEFINED]
 
 
-def used_networks(project: Project, around: LoadContext) -> list[str]:
-    """Networks that services use; raises ComposeError for one that the file does not define."""
+def used_networks(project: Project, context: LoadContext) -> list[str]:
+    """Return the networks that services use. Raise ComposeError if one is undefined."""
     section = project.section("networks")
-    found: dict[str, None] = {}
+    names: dict[str, None] = {}
     for service_name, service in project.section("services").items():
-        for name in service_networks(service, section, around):
+        for name in service_networks(service, section, context):
             if name not in section and name != "default":
-                place = ("services", service_name, "networks")
+                key_path = ("services", service_name, "networks")
                 raise ComposeError(
-                    f"there is no network {name} under the top-level networks", place
+                    f"network {name} is not defined in the top-level networks", key_path
                 )
-            found[name] = None
-    return list(found)
+            names[name] = None
+    return list(names)
 
 
 def service_networks(
-    service: Mapping[str, Any], section: Section, around: LoadContext
+    service: Mapping[str, Any], section: Section, context: LoadContext
 ) -> Mapping[str, Mapping[str, Any]]:
-    """The networks of a service, else `default`, each with its settings.
+    """Return a service's networks with their attachment settings.
 
-    A service without any is on none where no node carries networks for it, unless the file
-    describes `default`.
+    A service that lists none uses `default`, provided that the cluster supports overlay networking
+    for it or the file defines that network.
     """
-    if named := service.get("networks"):
-        return {name: one or {} for name, one in named.items()}
+    if attachments := service.get("networks"):
+        return {name: settings or {} for name, settings in attachments.items()}
     return (
-        {"default": {}} if joins_overlay_by_default(service, around) or "default" in section else {}
+        {"default": {}}
+        if joins_overlay_by_default(service, context) or "default" in section
+        else {}
     )
 
 
-def joins_overlay_by_default(service: Mapping[str, Any], around: LoadContext) -> bool:
-    """Whether it is on networks between nodes without being asked."""
+def joins_overlay_by_default(service: Mapping[str, Any], context: LoadContext) -> bool:
+    """Return whether the service is attached to an overlay network even if it lists none."""
     is_process = images.is_host(service.get("image", ""))
-    return around.attaches_host_processes if is_process else around.has_overlay
+    return context.attaches_host_processes if is_process else context.has_overlay
 
 
-def accepts_host_processes(one: Mapping[str, Any], around: LoadContext) -> bool:
-    """Whether host processes can be on that network of the file: nodes of ours carry it."""
-    wish = one.get("driver_opts", {}).get(CARRIER, "")
-    return wish == "nodes" if wish else around.network_drivers == {NODES}
+def accepts_host_processes(definition: Mapping[str, Any], context: LoadContext) -> bool:
+    """Return whether host processes can join the network, which requires swarmd's own driver."""
+    requested = definition.get("driver_opts", {}).get(CARRIER, "")
+    return requested == "nodes" if requested else context.network_drivers == {NODES}

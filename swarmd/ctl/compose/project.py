@@ -1,4 +1,4 @@
-"""Reads compose files, fills them in, checks and merges them into one project, for stack.py."""
+"""Load Compose files into a project: parse, interpolate, validate and merge them."""
 
 import itertools
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -21,104 +21,111 @@ LATEST_VERSION: Final = VERSIONS[-1]
 
 @dataclass(frozen=True, slots=True)
 class LoadContext:
-    """The directory of the files, and the cluster that they are read for.
+    """The local environment and cluster capabilities that Compose files are loaded with.
 
-    Paths in them count from `directory`; `read` raises OSError.
+    Relative paths are resolved against `directory`. `read` raises OSError on failure.
     """
 
     directory: PurePath
     environment: Mapping[str, str]
     read: Callable[[Path], bytes]
     network_drivers: AbstractSet[str] = frozenset()
-    """The drivers with which nodes of the cluster carry networks between them."""
+    """The overlay network drivers that the cluster's nodes support."""
     process_nodes_have_overlay: bool = True
-    """Whether every node that runs host processes carries networks."""
+    """Whether every node that runs host processes supports overlay networks."""
 
     @property
     def has_overlay(self) -> bool:
-        """Whether containers are attached to networks, and ports open on all nodes."""
+        """Whether overlay networks and the routing mesh are available."""
         return bool(self.network_drivers)
 
     @property
     def attaches_host_processes(self) -> bool:
-        """Whether host processes are attached too, without being asked."""
+        """Whether host processes are attached to overlay networks by default."""
         return self.network_drivers == {NODES} and self.process_nodes_have_overlay
 
     def path(self, text: str) -> Path:
         return Path(self.directory, text)
 
-    def read_referenced_file(self, text: str, place: KeyPath) -> bytes:
-        """Read a file that a compose file names; raises ComposeError."""
+    def read_referenced_file(self, text: str, key_path: KeyPath) -> bytes:
+        """Read a file that a Compose file refers to, or raise ComposeError."""
         try:
             data = self.read(self.path(text))
         except (OSError, ValueError) as error:
-            why = error.strerror if isinstance(error, OSError) and error.strerror else error
-            named = excerpt(str(self.path(text)))
-            raise ComposeError(f"cannot read {named}: {why}", place) from error
+            reason = error.strerror if isinstance(error, OSError) and error.strerror else error
+            path = excerpt(str(self.path(text)))
+            raise ComposeError(f"cannot read {path}: {reason}", key_path) from error
         if len(data) > MAX_FILE_BYTES:
-            raise ComposeError(f"{excerpt(str(self.path(text)))} is too long", place)
+            raise ComposeError(f"{excerpt(str(self.path(text)))} is too long", key_path)
         return data
 
 
 def read_file(path: Path) -> bytes:
-    """A file's contents; of one that is too large, just enough to see that."""
+    """Read a file, stopping one byte past the size limit so that callers can detect an excess."""
     with path.open("rb") as file:
         return file.read(MAX_FILE_BYTES + 1)
 
 
 @dataclass(frozen=True, slots=True)
 class Project:
-    """The merged files in canonical form, and the keys that have no effect."""
+    """The merged Compose files in canonical form, with their sources and warnings."""
 
     value: dict[str, Any]
     sources: tuple[yaml_reader.Document, ...]
     notices: tuple[str, ...] = ()
     unset: variables.Unset = field(default_factory=list)
-    """Unset variables, each with the place that uses it."""
+    """The unset variables, with the key path of each use."""
 
     def section(self, name: str) -> dict[str, dict[str, Any]]:
-        found: dict[str, dict[str, Any]] = self.value.get(name, {})
-        return found
+        section: dict[str, dict[str, Any]] = self.value.get(name, {})
+        return section
 
     def locate(self, error: ComposeError) -> ComposeError:
-        """The error with the file and line of its place; of several files, the last that fits."""
-        place = error.key_path
-        if len(self.sources) > 1:  # which entry of a merged list came from where is not known
-            place = tuple(itertools.takewhile(lambda one: isinstance(one, str), place))
-        source = max(reversed(self.sources), key=lambda one: len(one.nearest(place)))
-        return _located(error, source.name, source.line(place) if place else 0, self.unset)
+        """Add a file and line to the error, using the last file that best matches its key path."""
+        key_path = error.key_path
+        if len(self.sources) > 1:  # indexes in a merged list do not correspond to any one file
+            key_path = tuple(itertools.takewhile(lambda key: isinstance(key, str), key_path))
+        source = max(reversed(self.sources), key=lambda document: len(document.nearest(key_path)))
+        return _with_location(
+            error, source.name, source.line(key_path) if key_path else 0, self.unset
+        )
 
 
-def _located(error: ComposeError, file: str, line: int, unset: variables.Unset) -> ComposeError:
-    """The error with its line, and the unset variables there."""
-    names = dict.fromkeys(name for name, where in unset if where == error.key_path)
+def _with_location(
+    error: ComposeError, file: str, line: int, unset: variables.Unset
+) -> ComposeError:
+    """Copy the error, adding its location and any unset variables used in the value."""
+    names = dict.fromkeys(name for name, location in unset if location == error.key_path)
     reason = "; ".join([error.reason, *(f"{name} is not set" for name in names)])
     return ComposeError(reason, error.key_path, file=file, line=line)
 
 
 def load(
-    files: Sequence[tuple[str, bytes]], around: LoadContext, *, interpolate: bool = True
+    files: Sequence[tuple[str, bytes]], context: LoadContext, *, interpolate: bool = True
 ) -> Project:
-    """The project of these files, each a name and its bytes; raises ComposeError."""
-    notes = Diagnostics()
+    """Load a project from `(name, contents)` pairs, or raise ComposeError."""
+    diagnostics = Diagnostics()
     sources = tuple(yaml_reader.read(name, data) for name, data in files)
     unset: variables.Unset = []
-    with add_dotenv_hint(around):
-        values = [_one(source, around, notes, unset, interpolate=interpolate) for source in sources]
-    versions = [one["version"] for one in values]
+    with add_dotenv_hint(context):
+        values = [
+            _load_document(source, context, diagnostics, unset, interpolate=interpolate)
+            for source in sources
+        ]
+    versions = [value["version"] for value in values]
     if len(set(versions)) > 1:
-        raise ComposeError(f"the files are of different versions: {', '.join(versions)}")
+        raise ComposeError(f"the files have different versions: {', '.join(versions)}")
     merged = values[0]
     for other in values[1:]:
         merged = merge(merged, other)
-    more = filter(None, [dotenv_hint(around, notes.unset)])
-    return Project(merged, sources, (*_notices(notes), *more), unset)
+    hints = filter(None, [dotenv_hint(context, diagnostics.unset)])
+    return Project(merged, sources, (*_format_warnings(diagnostics), *hints), unset)
 
 
-def _one(
+def _load_document(
     source: yaml_reader.Document,
-    around: LoadContext,
-    notes: Diagnostics,
+    context: LoadContext,
+    diagnostics: Diagnostics,
     unset: variables.Unset,
     *,
     interpolate: bool,
@@ -127,55 +134,57 @@ def _one(
     try:
         _check_version(value)
         if interpolate:
-            known = len(unset)
-            value = variables.interpolate(value, around.environment, unset)
-            for name, place in unset[known:]:
-                notes.unset.setdefault(name, f"{source.name}:{source.line(place)}")
-        found = FILE.read(value, (), notes)
-        for name, service in found.get("services", {}).items():
-            _set_environment(service, around, ("services", name))
+            previous_count = len(unset)
+            value = variables.interpolate(value, context.environment, unset)
+            for name, key_path in unset[previous_count:]:
+                diagnostics.unset.setdefault(name, f"{source.name}:{source.line(key_path)}")
+        canonical = FILE.read(value, (), diagnostics)
+        for name, service in canonical.get("services", {}).items():
+            _set_environment(service, context, ("services", name))
     except ComposeError as error:
         if error.file:
             raise
-        raise _located(error, source.name, source.line(error.key_path), unset) from error
-    given = "" if found.get("version") == "3" else found.get("version")
-    return {**found, "version": given or LATEST_VERSION}
+        raise _with_location(error, source.name, source.line(error.key_path), unset) from error
+    version = "" if canonical.get("version") == "3" else canonical.get("version")
+    return {**canonical, "version": version or LATEST_VERSION}
 
 
 def _check_version(value: Any) -> None:
-    """Checked first, as the other errors of an older format's file would only confuse."""
+    """Reject unsupported versions early, since validating them would produce confusing errors."""
     version = value.get("version", LATEST_VERSION) if isinstance(value, dict) else LATEST_VERSION
     if isinstance(version, str) and version not in VERSIONS:
         raise ComposeError(
-            f"the format {excerpt(version)!r} is not supported: use version 3 to {LATEST_VERSION}, or none",
+            f"version {excerpt(version)!r} is not supported: use 3 to {LATEST_VERSION}, or omit it",
             ("version",),
         )
 
 
-def _set_environment(service: dict[str, Any], around: LoadContext, place: KeyPath) -> None:
-    """Merge env files and `environment`; a name without a value takes the caller's."""
-    found: dict[str, str | None] = {}
-    for index, one in enumerate(service.pop("env_file", ())):
+def _set_environment(service: dict[str, Any], context: LoadContext, key_path: KeyPath) -> None:
+    """Merge `env_file` into `environment`. Names without a value inherit the caller's value."""
+    environment: dict[str, str | None] = {}
+    for index, entry in enumerate(service.pop("env_file", ())):
         try:
-            data = around.read_referenced_file(one["path"], (*place, "env_file", index))
+            data = context.read_referenced_file(entry["path"], (*key_path, "env_file", index))
         except ComposeError as error:
-            if one.get("required", True) or not isinstance(error.__cause__, FileNotFoundError):
+            if entry.get("required", True) or not isinstance(error.__cause__, FileNotFoundError):
                 raise
         else:
-            found |= env_file.parse(str(around.path(one["path"])), data, around.environment)
-    found |= service.get("environment", {})
-    if found:
+            environment |= env_file.parse(
+                str(context.path(entry["path"])), data, context.environment
+            )
+    environment |= service.get("environment", {})
+    if environment:
         service["environment"] = {
-            name: around.environment.get(name) if value is None else value
-            for name, value in found.items()
+            name: context.environment.get(name) if value is None else value
+            for name, value in environment.items()
         }
 
 
-def _notices(notes: Diagnostics) -> Iterable[str]:
-    """A warning for each unset variable, and for each key that has no effect."""
-    for name, where in notes.unset.items():
-        yield f"{where}: {name} is not set: filled in with nothing"
-    for key, places in sorted(notes.ignored.items()):
-        owners = dict.fromkeys(str(place[1]) for place in places if len(place) > 1)
-        whose = f" ({', '.join(map(excerpt, owners))})" if owners else ""
-        yield f"ignoring unsupported option {key}{whose}"
+def _format_warnings(diagnostics: Diagnostics) -> Iterable[str]:
+    """Yield a warning for each unset variable and each ignored key."""
+    for name, location in diagnostics.unset.items():
+        yield f"{location}: {name} is not set: using an empty string"
+    for key, key_paths in sorted(diagnostics.ignored.items()):
+        owners = dict.fromkeys(str(key_path[1]) for key_path in key_paths if len(key_path) > 1)
+        suffix = f" ({', '.join(map(excerpt, owners))})" if owners else ""
+        yield f"ignoring unsupported option {key}{suffix}"

@@ -1,7 +1,7 @@
-"""The compose file format, version 3: every key, its type, and the keys that have no effect.
+"""The schema of version 3 Compose files.
 
-The one table: what is known, what is read over with a warning, what is refused and what to do
-instead. `FILE` reads a whole file into its canonical form.
+Every key is listed as supported, ignored with a warning, or rejected with a suggested alternative.
+`FILE` validates a whole file and returns its canonical form.
 """
 
 from collections.abc import Mapping
@@ -27,15 +27,15 @@ from swarmd.ctl.compose.validators import (
 )
 
 VERSIONS: Final = ("3", *(f"3.{minor}" for minor in range(14)))
-_NAMES: Final = r"[a-zA-Z0-9._-]+"
+_NAME_PATTERN: Final = r"[a-zA-Z0-9._-]+"
 _INT32_MAX: Final = (1 << 31) - 1
-_MOST_MODE: Final = 0o7777
-_MOST_PORT: Final = short_syntax.MAX_PORT
+_MAX_MODE: Final = 0o7777
+_MAX_PORT: Final = short_syntax.MAX_PORT
 
 _TEXTS: Final = ListOf(Text())
 _TEXT_OR_TEXTS: Final = ListOf(Text(), single=True)
 _COMMAND: Final = OneOf({str: Converted(Text(), short_syntax.split_command), list: _TEXTS})
-_CORES: Final = Converted(
+_CPUS: Final = Converted(
     OneOf({str: Text(), int: Integer(), float: Number()}), short_syntax.parse_cpus
 )
 
@@ -67,9 +67,9 @@ _DEPLOY: Final = Fields(
         "rollback_config": _UPDATE,
         "resources": Fields(
             {
-                "limits": Fields({"cpus": _CORES, "memory": Size(), "pids": Integer()}),
+                "limits": Fields({"cpus": _CPUS, "memory": Size(), "pids": Integer()}),
                 "reservations": Fields(
-                    {"cpus": _CORES, "memory": Size(), "generic_resources": ListOf(_GENERIC)},
+                    {"cpus": _CPUS, "memory": Size(), "generic_resources": ListOf(_GENERIC)},
                     ignored=frozenset({"devices"}),
                 ),
             }
@@ -95,8 +95,8 @@ _DEPLOY: Final = Fields(
 
 _PORT: Final = Fields(
     {
-        "target": Integer(1, _MOST_PORT),
-        "published": Integer(0, _MOST_PORT),
+        "target": Integer(1, _MAX_PORT),
+        "published": Integer(0, _MAX_PORT),
         "protocol": Text(short_syntax.PROTOCOLS, ignore_case=True),
         "mode": Text(("ingress", "host")),
         "host_ip": Text(),
@@ -104,7 +104,7 @@ _PORT: Final = Fields(
     ignored=frozenset({"app_protocol", "name"}),
     required=("target",),
 )
-_VOLUME: Final = Fields(
+_MOUNT: Final = Fields(
     {
         "type": Text(("volume", "bind", "tmpfs", "npipe", "cluster")),
         "source": Text(),
@@ -116,7 +116,7 @@ _VOLUME: Final = Fields(
             ignored=frozenset({"selinux"}),
         ),
         "volume": Fields({"nocopy": Boolean(), "subpath": Text()}),
-        "tmpfs": Fields({"size": Size(), "mode": Integer(0, _MOST_MODE)}),
+        "tmpfs": Fields({"size": Size(), "mode": Integer(0, _MAX_MODE)}),
     },
     required=("type", "target"),
     parse_short=short_syntax.parse_volume,
@@ -132,7 +132,7 @@ _REFERENCE: Final = Fields(
         "target": Text(),
         "uid": Text(),
         "gid": Text(),
-        "mode": Integer(0, _MOST_MODE),
+        "mode": Integer(0, _MAX_MODE),
     },
     required=("source",),
     parse_short=short_syntax.parse_reference,
@@ -150,14 +150,14 @@ _ULIMIT: Final = Converted(
             dict: Fields({"soft": Integer(-1), "hard": Integer(-1)}, required=("soft", "hard")),
         }
     ),
-    lambda found: found if isinstance(found, dict) else {"soft": found, "hard": found},
+    lambda limit: limit if isinstance(limit, dict) else {"soft": limit, "hard": limit},
 )
 _DEPENDS_ON: Final = OneOf(
     {
         list: Converted(ListOf(Text()), lambda names: {name: {} for name in names}),
         dict: MapOf(
             Fields({"condition": Text(CONDITIONS), "restart": Boolean(), "required": Boolean()}),
-            "(?s).*",  # a list never minded what stood in it
+            "(?s).*",  # accept any name, as the list syntax does
         ),
     }
 )
@@ -173,7 +173,7 @@ _HEALTH: Final = Fields(
     }
 )
 
-_INSTEAD: Final = "set resource limits in deploy.resources"
+_USE_RESOURCES: Final = "set resource limits in deploy.resources"
 _SERVICE: Final = Fields(
     {
         "cap_add": _TEXTS,
@@ -203,9 +203,9 @@ _SERVICE: Final = Fields(
         "networks": OneOf(
             {
                 list: Converted(
-                    ListOf(Text(pattern=_NAMES)), lambda names: {name: {} for name in names}
+                    ListOf(Text(pattern=_NAME_PATTERN)), lambda names: {name: {} for name in names}
                 ),
-                dict: MapOf(_ATTACHMENT, _NAMES),
+                dict: MapOf(_ATTACHMENT, _NAME_PATTERN),
             }
         ),
         "oom_score_adj": Integer(-1000, 1000),
@@ -222,7 +222,7 @@ _SERVICE: Final = Fields(
         "tty": Boolean(),
         "ulimits": MapOf(_ULIMIT, "[a-z]+"),
         "user": Text(),
-        "volumes": ListOf(_VOLUME),
+        "volumes": ListOf(_MOUNT),
         "working_dir": Text(),
         service_options.KEY: service_options.SCHEMA,
     },
@@ -254,18 +254,18 @@ _SERVICE: Final = Fields(
     ),
     unsupported={
         "extends": "use an anchor (&name) and a merge (<<: *name)",
-        "profiles": "keep such services in a file of their own",
+        "profiles": "move optional services to a separate file",
         "scale": "set deploy.replicas",
         "volume_driver": "define a volume under the top-level volumes, with its driver",
         "volumes_from": "define a volume under the top-level volumes, and use it in each service",
-        "cpu_quota": _INSTEAD,
-        "cpu_shares": _INSTEAD,
-        "cpus": _INSTEAD,
-        "cpuset": _INSTEAD,
-        "mem_limit": _INSTEAD,
-        "mem_reservation": _INSTEAD,
-        "memswap_limit": _INSTEAD,
-        "pids_limit": _INSTEAD,
+        "cpu_quota": _USE_RESOURCES,
+        "cpu_shares": _USE_RESOURCES,
+        "cpus": _USE_RESOURCES,
+        "cpuset": _USE_RESOURCES,
+        "mem_limit": _USE_RESOURCES,
+        "mem_reservation": _USE_RESOURCES,
+        "memswap_limit": _USE_RESOURCES,
+        "pids_limit": _USE_RESOURCES,
     },
 )
 
@@ -292,7 +292,7 @@ _NETWORK: Final = Fields(
     },
     nullable=True,
 )
-_KEPT: Final = Fields(
+_NAMED_VOLUME: Final = Fields(
     {"name": Text(), "external": _EXTERNAL, **_DRIVER},
     ignored=frozenset({"x-cluster-spec"}),
     nullable=True,
@@ -307,34 +307,34 @@ _CONFIG: Final = Fields(
     }
 )
 _SECRET: Final = Fields({**_CONFIG.known, **_DRIVER})
-_WITH_TEXT: Final = Fields({**_CONFIG.known, "content": Text()})
+_CONFIG_WITH_CONTENT: Final = Fields({**_CONFIG.known, "content": Text()})
 
 
-def _external(found: dict[str, Any]) -> dict[str, Any]:
-    """`external: {name: x}` as `external: true` and `name: x`."""
-    given = found.get("external")
-    if not isinstance(given, dict):
-        return found
-    if "name" in given and "name" in found:
-        raise ComposeError("external.name and name say the same thing: leave external.name out")
-    return {**found, "external": True, **given}
+def _normalize_external(definition: dict[str, Any]) -> dict[str, Any]:
+    """Convert `external: {name: x}` to `external: true` with `name: x`."""
+    external = definition.get("external")
+    if not isinstance(external, dict):
+        return definition
+    if "name" in external and "name" in definition:
+        raise ComposeError("external.name conflicts with name: remove external.name")
+    return {**definition, "external": True, **external}
 
 
-def _section(shape: Fields) -> MapOf:
-    return MapOf(Converted(shape, _external), _NAMES)
+def _section(validator: Fields) -> MapOf:
+    return MapOf(Converted(validator, _normalize_external), _NAME_PATTERN)
 
 
 FILE: Final = Fields(
     {
         "version": Text(VERSIONS),
-        "services": MapOf(_SERVICE, _NAMES),
+        "services": MapOf(_SERVICE, _NAME_PATTERN),
         "networks": _section(_NETWORK),
-        "volumes": _section(_KEPT),
+        "volumes": _section(_NAMED_VOLUME),
         "secrets": _section(_SECRET),
-        "configs": _section(_WITH_TEXT),
+        "configs": _section(_CONFIG_WITH_CONTENT),
     },
     ignored=frozenset({"name"}),
     unsupported={
-        "include": "give each file with -c",
+        "include": "pass each file with -c",
     },
 )

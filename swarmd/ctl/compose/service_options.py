@@ -1,4 +1,4 @@
-"""Service options in Compose files: the `x-swarmd` key, and `swarmd.*` labels (pure)."""
+"""Service options in Compose files: the `x-swarmd` key and `swarmd.*` labels."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -23,27 +23,29 @@ class OptionValue:
     def expected(self) -> str:
         return self.option.type.metavar
 
-    def read(self, value: Any, place: KeyPath, notes: Diagnostics) -> str:  # noqa: ARG002
+    def read(self, value: Any, key_path: KeyPath, diagnostics: Diagnostics) -> str:  # noqa: ARG002
         kind = self.option.type
         if kind.switch and isinstance(value, bool):
             return kind.switch[value]
         if kind.is_octal and isinstance(value, Octal):
             return f"{value:03o}"
         items = value if kind.is_list and isinstance(value, list) else [value]
-        return ",".join(format_scalar(item, place) or "" for item in items)
+        return ",".join(format_scalar(item, key_path) or "" for item in items)
 
 
 class Labels(Pairs):
     """Labels, with options read by their types: YAML would turn `swarmd.umask: 027` into 23."""
 
-    def read(self, value: Any, place: KeyPath, notes: Diagnostics) -> dict[str, str | None]:
+    def read(
+        self, value: Any, key_path: KeyPath, diagnostics: Diagnostics
+    ) -> dict[str, str | None]:
         if isinstance(value, dict):
             value = value | {
-                label: OptionValue(option).read(value[label], (*place, label), notes)
+                label: OptionValue(option).read(value[label], (*key_path, label), diagnostics)
                 for label, option in options.BY_LABEL.items()
                 if label in value
             }
-        return super().read(value, place, notes)
+        return super().read(value, key_path, diagnostics)
 
 
 SCHEMA: Final = Fields(
@@ -51,20 +53,20 @@ SCHEMA: Final = Fields(
 )
 
 
-def apply(spec: api.ServiceSpec, service: Mapping[str, Any], place: KeyPath) -> None:
+def apply(spec: api.ServiceSpec, service: Mapping[str, Any], key_path: KeyPath) -> None:
     """Set the labels for the service's `x-swarmd` key, and validate all of its options."""
     for name, text in service.get(KEY, {}).items():
         label = options.OPTIONS[name].label
         for source in (spec.annotations.labels, spec.task.container.labels):
             if source.get(label, text) != text:
-                raise ComposeError(f"conflicts with the label {label}", (*place, KEY, name))
+                raise ComposeError(f"conflicts with the label {label}", (*key_path, KEY, name))
         if text or not options.OPTIONS[name].type.switch:
             spec.annotations.labels[label] = text
     try:
         options.check_spec(spec)
         schedules.check(spec, now=0)  # cron fields have no year, so any start time will do
     except options.InvalidOptionError as error:
-        raise ComposeError(str(error), (*place, *_source(service, error.label))) from error
+        raise ComposeError(str(error), (*key_path, *_source(service, error.label))) from error
 
 
 def _source(service: Mapping[str, Any], label: str) -> KeyPath:

@@ -1,6 +1,6 @@
-"""A service of a project to its spec (pure): the canonical mapping in, a ServiceSpec out.
+"""Convert a canonical Compose service definition to a ServiceSpec.
 
-References to secrets and configs carry names only; the deployment fills in the ids.
+References to secrets and configs contain only names. Their IDs are resolved during deployment.
 """
 
 import re
@@ -33,8 +33,8 @@ from swarmd.ctl.compose.objects import (
 from swarmd.ctl.compose.project import LoadContext, Project
 
 _NANO: Final = 10**9
-_READ_BY_ALL: Final = 0o444
-_LONGEST_NAME: Final = 63
+_WORLD_READABLE: Final = 0o444
+_MAX_NAME_LENGTH: Final = 63
 NAME: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_-]*[A-Za-z0-9])?")
 NAME_RULE: Final = "letters and digits, with - and _ only between them"
 _Condition: Final = api.RestartPolicy.RestartCondition
@@ -43,7 +43,7 @@ _CONDITIONS: Final = {
     "on-failure": _Condition.ON_FAILURE,
     "any": _Condition.ANY,
 }
-_RESTART: Final = {  # of `restart`, Compose's own word for it
+_RESTART: Final = {  # values of the service-level `restart` key
     "no": _Condition.NONE,
     "always": _Condition.ANY,
     "unless-stopped": _Condition.ANY,
@@ -53,82 +53,93 @@ Value = Mapping[str, Any]
 
 
 def service_spec(
-    stack: str, name: str, service: Value, project: Project, around: LoadContext
+    stack: str, name: str, service: Value, project: Project, context: LoadContext
 ) -> tuple[api.ServiceSpec, list[str]]:
     """Return the spec and the warnings about its ports; raise ComposeError."""
-    place = ("services", name)
+    key_path = ("services", name)
     image = service.get("image", "")
     if not image:
-        raise ComposeError("image is missing", (*place, "image") if "image" in service else place)
+        raise ComposeError(
+            "image is missing", (*key_path, "image") if "image" in service else key_path
+        )
     if not images.is_image_name(image):
-        raise ComposeError(f"{excerpt(image)!r} is not a valid image name", (*place, "image"))
+        raise ComposeError(f"{excerpt(image)!r} is not a valid image name", (*key_path, "image"))
     deploy: Value = service.get("deploy", {})
     spec = api.ServiceSpec()
-    spec.annotations.name = _checked_name(f"{stack}_{name}", place)
+    spec.annotations.name = _validate_name(f"{stack}_{name}", key_path)
     spec.annotations.labels.update(stack_labels(stack, deploy.get("labels")))
     spec.annotations.labels[IMAGE_LABEL] = image
-    _mode(spec, deploy, (*place, "deploy"))
+    _set_mode(spec, deploy, (*key_path, "deploy"))
     container = spec.task.container
     container.labels.update(stack_labels(stack, service.get("labels")))
-    _container(container, service)
-    container.dir = working_dir(service, around)
-    _process(container, service, place)
-    container.mounts.extend(build_mounts(stack, service, project.section("volumes"), around, place))
+    _set_basic_fields(container, service)
+    container.dir = working_dir(service, context)
+    _set_collection_fields(container, service, key_path)
+    container.mounts.extend(
+        build_mounts(stack, service, project.section("volumes"), context, key_path)
+    )
     for kind in ("secret", "config"):
-        names = _names(kind, stack, project)
-        _references(container, kind, service.get(f"{kind}s", ()), names, (*place, f"{kind}s"))
-    _credentials(container, service, _names("config", stack, project), place)
-    _resources(spec.task, deploy.get("resources", {}))
-    _restart(spec.task, service, deploy, place)
-    _placement(spec.task, deploy.get("placement", {}), (*place, "deploy", "placement"))
-    _updates(spec, deploy)
-    service_options.apply(spec, service, place)
-    warnings = _endpoint(spec, service, place, mesh=joins_overlay_by_default(service, around))
-    spec.task.networks.extend(_networks(stack, name, service, project, around))
+        names = _full_names(kind, stack, project)
+        _add_references(
+            container, kind, service.get(f"{kind}s", ()), names, (*key_path, f"{kind}s")
+        )
+    _set_credential_spec(container, service, _full_names("config", stack, project), key_path)
+    _set_resources(spec.task, deploy.get("resources", {}))
+    _set_restart_policy(spec.task, service, deploy, key_path)
+    _set_placement(spec.task, deploy.get("placement", {}), (*key_path, "deploy", "placement"))
+    _set_update_configs(spec, deploy)
+    service_options.apply(spec, service, key_path)
+    warnings = _set_endpoint(
+        spec, service, key_path, mesh=joins_overlay_by_default(service, context)
+    )
+    spec.task.networks.extend(_build_attachments(stack, name, service, project, context))
     if "logging" in service:
         spec.task.log_driver.name = service["logging"].get("driver", "")
         spec.task.log_driver.options.update(service["logging"].get("options", {}))
     return spec, warnings
 
 
-def _networks(
-    stack: str, name: str, service: Value, project: Project, around: LoadContext
+def _build_attachments(
+    stack: str, name: str, service: Value, project: Project, context: LoadContext
 ) -> Iterator[api.NetworkAttachmentConfig]:
-    """The service's networks by full name, each with its name in the file and its aliases there.
+    """Yield the service's network attachments, adding its Compose name as an alias.
 
-    A host process has its host's network anyway, and cannot be attached to those of Docker Engines.
+    A host process already has the host's network and cannot join Docker Engine networks, so those
+    attachments are skipped.
     """
     section = project.section("networks")
     is_process = images.is_host(service["image"])
-    for own, given in service_networks(service, section, around).items():
-        title = full_name(stack, own, section)
+    for key, settings in service_networks(service, section, context).items():
+        network = full_name(stack, key, section)
         if is_process and (
-            title in LOCAL_NETWORKS or not accepts_host_processes(section.get(own, {}), around)
+            network in LOCAL_NETWORKS or not accepts_host_processes(section.get(key, {}), context)
         ):
             continue
-        if title in LOCAL_NETWORKS:
-            yield api.NetworkAttachmentConfig(target=title)
-        elif around.has_overlay:
+        if network in LOCAL_NETWORKS:
+            yield api.NetworkAttachmentConfig(target=network)
+        elif context.has_overlay:
             yield api.NetworkAttachmentConfig(
-                target=title,
-                aliases=dict.fromkeys([*given.get("aliases", ()), name]),
-                driver_attachment_opts=given.get("driver_opts", {}),
+                target=network,
+                aliases=dict.fromkeys([*settings.get("aliases", ()), name]),
+                driver_attachment_opts=settings.get("driver_opts", {}),
             )
 
 
-def _checked_name(name: str, place: KeyPath) -> str:
-    if len(name) > _LONGEST_NAME:
-        raise ComposeError(f"the name {excerpt(name)} has over {_LONGEST_NAME} characters", place)
+def _validate_name(name: str, key_path: KeyPath) -> str:
+    if len(name) > _MAX_NAME_LENGTH:
+        raise ComposeError(
+            f"the name {excerpt(name)} has over {_MAX_NAME_LENGTH} characters", key_path
+        )
     if not NAME.fullmatch(name):
-        raise ComposeError(f"invalid name {excerpt(name)}: {NAME_RULE}", place)
+        raise ComposeError(f"invalid name {excerpt(name)}: {NAME_RULE}", key_path)
     return name
 
 
-def _mode(spec: api.ServiceSpec, deploy: Value, place: KeyPath) -> None:
+def _set_mode(spec: api.ServiceSpec, deploy: Value, key_path: KeyPath) -> None:
     mode, replicas = deploy.get("mode", "replicated"), deploy.get("replicas")
     if mode.startswith("global"):
         if replicas is not None:
-            raise ComposeError(f"replicas do not go with mode {mode}", place)
+            raise ComposeError(f"replicas cannot be used with mode {mode}", key_path)
         getattr(spec, mode.replace("-", "_")).SetInParent()
     elif mode == "replicated":
         spec.replicated.replicas = 1 if replicas is None else replicas
@@ -137,8 +148,8 @@ def _mode(spec: api.ServiceSpec, deploy: Value, place: KeyPath) -> None:
         spec.replicated_job.total_completions = 1 if replicas is None else replicas
 
 
-def _container(container: api.ContainerSpec, service: Value) -> None:
-    """The fields with a single value."""
+def _set_basic_fields(container: api.ContainerSpec, service: Value) -> None:
+    """Set the container fields that map directly to a Compose key."""
     for key, field in (
         ("image", "image"),
         ("hostname", "hostname"),
@@ -159,19 +170,19 @@ def _container(container: api.ContainerSpec, service: Value) -> None:
     if "isolation" in service:
         value = f"ISOLATION_{service['isolation'].upper()}"
         container.isolation = api.ContainerSpec.Isolation.Value(value)
-    _set(container, "stop_grace_period", service.get("stop_grace_period"))
+    _set_duration(container, "stop_grace_period", service.get("stop_grace_period"))
 
 
-def working_dir(service: Value, around: LoadContext) -> str:
-    """Relative to the files' directory for a host process; a container's is its own."""
-    given: str = service.get("working_dir", "")
-    if not given or given.startswith(("/", "{{")) or not images.is_host(service["image"]):
-        return given
-    return absolute_path(given, around)
+def working_dir(service: Value, context: LoadContext) -> str:
+    """Return the working directory, resolved against the project directory for a host process."""
+    directory: str = service.get("working_dir", "")
+    if not directory or directory.startswith(("/", "{{")) or not images.is_host(service["image"]):
+        return directory
+    return absolute_path(directory, context)
 
 
-def _process(container: api.ContainerSpec, service: Value, place: KeyPath) -> None:
-    """The fields with several values, sorted where the order means nothing."""
+def _set_collection_fields(container: api.ContainerSpec, service: Value, key_path: KeyPath) -> None:
+    """Set the container's lists and nested messages, sorting lists whose order is irrelevant."""
     environment = service.get("environment", {})
     container.env.extend(
         sorted(name if text is None else f"{name}={text}" for name, text in environment.items())
@@ -196,163 +207,171 @@ def _process(container: api.ContainerSpec, service: Value, place: KeyPath) -> No
             continue  # reported by ignored.py
         except ValueError as error:
             raise ComposeError(
-                f"{excerpt(text)}: {error}", (*place, "security_opt", index)
+                f"{excerpt(text)}: {error}", (*key_path, "security_opt", index)
             ) from error
     for name, ulimit in sorted(service.get("ulimits", {}).items()):
         container.ulimits.add(name=name, soft=ulimit["soft"], hard=ulimit["hard"])
     if "healthcheck" in service:
-        _health(container.healthcheck, service["healthcheck"], (*place, "healthcheck"))
+        _set_health_check(container.healthcheck, service["healthcheck"], (*key_path, "healthcheck"))
 
 
-def _health(check: api.HealthConfig, given: Value, place: KeyPath) -> None:
+def _set_health_check(check: api.HealthConfig, settings: Value, key_path: KeyPath) -> None:
     check.SetInParent()
-    if given.get("disable"):
-        if given.get("test"):
-            raise ComposeError("test and disable do not go together", place)
+    if settings.get("disable"):
+        if settings.get("test"):
+            raise ComposeError("test and disable cannot be used together", key_path)
         check.test.append("NONE")
         return
-    check.test.extend(given.get("test", ()))
-    check.retries = given.get("retries", 0)
+    check.test.extend(settings.get("test", ()))
+    check.retries = settings.get("retries", 0)
     for field in ("interval", "timeout", "start_period", "start_interval"):
-        _set(check, field, given.get(field))
+        _set_duration(check, field, settings.get(field))
 
 
-def _names(kind: str, stack: str, project: Project) -> dict[str, str]:
-    """The cluster's name for each secret or config of the file."""
+def _full_names(kind: str, stack: str, project: Project) -> dict[str, str]:
+    """Map the file's secret or config names to their names in the cluster."""
     section = project.section(f"{kind}s")
     return {name: full_name(stack, name, section) for name in section}
 
 
-def _references(
+def _add_references(
     container: api.ContainerSpec,
     kind: str,
-    given: Sequence[Value],
+    entries: Sequence[Value],
     names: Mapping[str, str],
-    place: KeyPath,
+    key_path: KeyPath,
 ) -> None:
-    # A host process's own user owns its files; Docker Engines fail where nobody is named.
-    owner, found = "" if images.is_host(container.image) else "0", []
-    for index, one in enumerate(given):
+    # Files of a host process default to its user. Docker Engine requires an explicit owner.
+    owner, files = "" if images.is_host(container.image) else "0", []
+    for index, entry in enumerate(entries):
         file = api.FileTarget(
-            name=one.get("target") or one["source"],
-            uid=one.get("uid") or owner,
-            gid=one.get("gid") or owner,
-            mode=one.get("mode", _READ_BY_ALL),
+            name=entry.get("target") or entry["source"],
+            uid=entry.get("uid") or owner,
+            gid=entry.get("gid") or owner,
+            mode=entry.get("mode", _WORLD_READABLE),
         )
-        found.append((_named(kind, one["source"], names, (*place, index)), file))
+        files.append((_look_up_name(kind, entry["source"], names, (*key_path, index)), file))
     references = getattr(container, f"{kind}s")
-    for name, file in sorted(found, key=lambda pair: pair[0]):
+    for name, file in sorted(files, key=lambda pair: pair[0]):
         references.add(**{f"{kind}_name": name}, file=file)
 
 
-def _named(kind: str, name: str, names: Mapping[str, str], place: KeyPath) -> str:
+def _look_up_name(kind: str, name: str, names: Mapping[str, str], key_path: KeyPath) -> str:
     if name not in names:
-        raise ComposeError(f"there is no {kind} {excerpt(name)} under the top-level {kind}s", place)
+        raise ComposeError(
+            f"{kind} {excerpt(name)} is not defined in the top-level {kind}s", key_path
+        )
     return names[name]
 
 
-def _credentials(
-    container: api.ContainerSpec, service: Value, names: Mapping[str, str], place: KeyPath
+def _set_credential_spec(
+    container: api.ContainerSpec, service: Value, names: Mapping[str, str], key_path: KeyPath
 ) -> None:
-    place = (*place, "credential_spec")
-    given = {name: text for name, text in service.get("credential_spec", {}).items() if text}
-    if len(given) > 1:
-        raise ComposeError(f"only one of {', '.join(given)} may be given", place)
-    for name, text in given.items():
+    key_path = (*key_path, "credential_spec")
+    settings = {name: text for name, text in service.get("credential_spec", {}).items() if text}
+    if len(settings) > 1:
+        raise ComposeError(f"only one of {', '.join(settings)} may be given", key_path)
+    for name, text in settings.items():
         if name == "config":
-            title = _named("config", text, names, place)
-            container.configs.add(config_name=title, runtime=api.RuntimeTarget())
+            value = _look_up_name("config", text, names, key_path)
+            container.configs.add(config_name=value, runtime=api.RuntimeTarget())
         else:
-            title = text
-        setattr(container.privileges.credential_spec, name, title)
+            value = text
+        setattr(container.privileges.credential_spec, name, value)
 
 
-def _resources(task: api.TaskSpec, given: Value) -> None:
+def _set_resources(task: api.TaskSpec, settings: Value) -> None:
     for key, field in (("limits", "limits"), ("reservations", "reservations")):
-        if key not in given:
+        if key not in settings:
             continue
-        one, amounts = given[key], getattr(task.resources, field)
-        amounts.nano_cpus = int(Decimal(one.get("cpus", "0")) * _NANO)
-        amounts.memory_bytes = one.get("memory", 0)
-        if "pids" in one:
-            task.container.pidsLimit = one["pids"]
-        for generic in one.get("generic_resources", ()):
+        entry, amounts = settings[key], getattr(task.resources, field)
+        amounts.nano_cpus = int(Decimal(entry.get("cpus", "0")) * _NANO)
+        amounts.memory_bytes = entry.get("memory", 0)
+        if "pids" in entry:
+            task.container.pidsLimit = entry["pids"]
+        for generic in entry.get("generic_resources", ()):
             spec = generic["discrete_resource_spec"]
             amounts.generic.append(resources.discrete(spec["kind"], spec["value"]))
 
 
-def _restart(task: api.TaskSpec, service: Value, deploy: Value, place: KeyPath) -> None:
+def _set_restart_policy(
+    task: api.TaskSpec, service: Value, deploy: Value, key_path: KeyPath
+) -> None:
     policy = deploy.get("restart_policy")
     if policy is not None:
         task.restart.condition = _CONDITIONS[policy.get("condition", "any")]
         task.restart.max_attempts = policy.get("max_attempts", 0)
-        _set(task.restart, "delay", policy.get("delay"))
-        _set(task.restart, "window", policy.get("window"))
+        _set_duration(task.restart, "delay", policy.get("delay"))
+        _set_duration(task.restart, "window", policy.get("window"))
     elif "restart" in service:
-        name, _, most = service["restart"].partition(":")
-        if name not in _RESTART or (most and not re.fullmatch("[0-9]{1,9}", most, re.ASCII)):
+        name, _, attempts = service["restart"].partition(":")
+        if name not in _RESTART or (
+            attempts and not re.fullmatch("[0-9]{1,9}", attempts, re.ASCII)
+        ):
             known = ", ".join(_RESTART)
             raise ComposeError(
                 f"{excerpt(service['restart'])!r} is not one of {known}[:attempts]",
-                (*place, "restart"),
+                (*key_path, "restart"),
             )
         task.restart.condition = _RESTART[name]
-        task.restart.max_attempts = int(most or 0)
+        task.restart.max_attempts = int(attempts or 0)
 
 
-def _placement(task: api.TaskSpec, given: Value, place: KeyPath) -> None:
-    for index, expression in enumerate(given.get("constraints", ())):
+def _set_placement(task: api.TaskSpec, settings: Value, key_path: KeyPath) -> None:
+    for index, expression in enumerate(settings.get("constraints", ())):
         try:
             constraints.parse([expression])
         except constraints.InvalidConstraintError as error:
             reason = f"{excerpt(expression)!r} is not a valid constraint: {error}"
-            raise ComposeError(reason, (*place, "constraints", index)) from error
+            raise ComposeError(reason, (*key_path, "constraints", index)) from error
         task.placement.constraints.append(expression)
-    for preference in given.get("preferences", ()):
+    for preference in settings.get("preferences", ()):
         task.placement.preferences.add().spread.spread_descriptor = preference["spread"]
-    task.placement.max_replicas = given.get("max_replicas_per_node", 0)
+    task.placement.max_replicas = settings.get("max_replicas_per_node", 0)
     if not task.placement.ByteSize():
         task.ClearField("placement")
 
 
-def _updates(spec: api.ServiceSpec, deploy: Value) -> None:
+def _set_update_configs(spec: api.ServiceSpec, deploy: Value) -> None:
     for key, config in (("update_config", spec.update), ("rollback_config", spec.rollback)):
         if key not in deploy:
             continue
-        given = deploy[key]
-        config.parallelism = given.get("parallelism", 1)
-        config.max_failure_ratio = given.get("max_failure_ratio", 0)
+        settings = deploy[key]
+        config.parallelism = settings.get("parallelism", 1)
+        config.max_failure_ratio = settings.get("max_failure_ratio", 0)
         config.failure_action = api.UpdateConfig.FailureAction.Value(
-            given.get("failure_action", "pause").upper()
+            settings.get("failure_action", "pause").upper()
         )
-        order = given.get("order", "stop-first").replace("-", "_").upper()
+        order = settings.get("order", "stop-first").replace("-", "_").upper()
         config.order = api.UpdateConfig.UpdateOrder.Value(order)
-        _set(config, "delay", given.get("delay", "0s"))
-        _set(config, "monitor", given.get("monitor"))
+        _set_duration(config, "delay", settings.get("delay", "0s"))
+        _set_duration(config, "monitor", settings.get("monitor"))
 
 
-def _endpoint(spec: api.ServiceSpec, service: Value, place: KeyPath, *, mesh: bool) -> list[str]:
+def _set_endpoint(
+    spec: api.ServiceSpec, service: Value, key_path: KeyPath, *, mesh: bool
+) -> list[str]:
     deploy = service.get("deploy", {})
     if "endpoint_mode" in deploy:
         spec.endpoint.mode = api.EndpointSpec.ResolutionMode.Value(deploy["endpoint_mode"].upper())
-    given = service.get("ports", ())
+    entries = service.get("ports", ())
     ports = [
         api.PortConfig(
-            protocol=api.PortConfig.Protocol.Value(one.get("protocol", "tcp").upper()),
-            target_port=one["target"],
-            published_port=one.get("published", 0),
-            publish_mode=api.PortConfig.PublishMode.Value(one.get("mode", "ingress").upper()),
+            protocol=api.PortConfig.Protocol.Value(entry.get("protocol", "tcp").upper()),
+            target_port=entry["target"],
+            published_port=entry.get("published", 0),
+            publish_mode=api.PortConfig.PublishMode.Value(entry.get("mode", "ingress").upper()),
         )
-        for one in given
+        for entry in entries
     ]
-    pairs = list(zip(ports, given, strict=True))
+    pairs = list(zip(ports, entries, strict=True))
     try:
         addresses = listening.collect_addresses((port, _host_ip(entry)) for port, entry in pairs)
     except ValueError as error:
-        raise ComposeError(str(error), (*place, "ports")) from error
+        raise ComposeError(str(error), (*key_path, "ports")) from error
     implicit = [port for port, entry in pairs if "mode" not in entry]
     warnings = [] if mesh else routing_mesh.fall_back(implicit)
-    ports.sort(key=lambda one: (one.target_port, one.published_port, one.protocol))
+    ports.sort(key=lambda port: (port.target_port, port.published_port, port.protocol))
     if ports:
         spec.endpoint.ports.extend(ports)
         listening.set_on(spec, {port: address for port, address in addresses.items() if address})
@@ -368,7 +387,7 @@ def _host_ip(port: Value) -> str:
     return address
 
 
-def _set(message: Any, field: str, text: str | None) -> None:
-    """The duration in this field, if it is set."""
+def _set_duration(message: Any, field: str, text: str | None) -> None:
+    """Set a duration field unless `text` is None."""
     if text is not None:
         getattr(message, field).CopyFrom(times.read_duration(text))

@@ -1,4 +1,4 @@
-"""A project as a stack: the objects to create, and what this cluster cannot provide (pure)."""
+"""Convert a Compose project to the objects of a stack, with warnings about its settings."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -40,83 +40,90 @@ class Stack:
     notices: tuple[str, ...]
 
 
-def build_stack(name: str, project: Project, around: LoadContext) -> Stack:
-    """Build the stack; raises ComposeError for what could not work on any cluster."""
+def build_stack(name: str, project: Project, context: LoadContext) -> Stack:
+    """Build the stack. Raise ComposeError for settings that are invalid on any cluster."""
     if not name.strip(" \t\r\n\"'") or not name.isprintable():
         raise ComposeError(f"{excerpt(name)!r} is not a valid stack name")
-    if not NAME.fullmatch(f"{name}_a"):  # no service could be called after it
+    if not NAME.fullmatch(f"{name}_a"):  # the stack name must be a valid service name prefix
         raise ComposeError(f"{excerpt(name)!r} is not a valid stack name: {NAME_RULE}")
-    with add_dotenv_hint(around):
+    with add_dotenv_hint(context):
         try:
-            return _stack(name, project, around)
+            return _build(name, project, context)
         except ComposeError as error:
             raise project.locate(error) from error
 
 
-def _stack(name: str, project: Project, around: LoadContext) -> Stack:
+def _build(name: str, project: Project, context: LoadContext) -> Stack:
     services: dict[str, api.ServiceSpec] = {}
     warnings: list[ComposeError] = []
     for key, service in sorted(project.section("services").items()):
-        spec, port_warnings = service_spec(name, key, service, project, around)
+        spec, port_warnings = service_spec(name, key, service, project, context)
         services[spec.annotations.name] = spec
         warnings += (ComposeError(text, ("services", key, "ports")) for text in port_warnings)
         warnings += (
             ComposeError(text, ("services", key)) for text in service_warnings.of_spec(spec)
         )
     if not services:
-        raise ComposeError("there is no service in it")
-    found = resolve_dependencies(project.section("services"))
-    for one, wanted in found.conditions.items():
-        if wanted:
-            spec = services[f"{name}_{one}"]
-            in_stack = {f"{name}_{other}": how for other, how in wanted.items()}
+        raise ComposeError("no services are defined")
+    graph = resolve_dependencies(project.section("services"))
+    for key, conditions in graph.conditions.items():
+        if conditions:
+            spec = services[f"{name}_{key}"]
+            in_stack = {f"{name}_{other}": condition for other, condition in conditions.items()}
             merged = {**in_stack, **options.of_service(spec).depends_on}
             spec.annotations.labels[labels.DEPENDS_ON] = dependencies.to_label(merged)
     return Stack(
         name=name,
-        services={title: services[title] for title in (f"{name}_{one}" for one in found.order)},
-        networks=network_specs(name, project, around),
-        secrets=payload_specs("secret", name, project, around),
-        configs=payload_specs("config", name, project, around),
-        external={kind: external_names(kind, name, project, around) for kind in _KINDS},
+        services={
+            service_name: services[service_name]
+            for service_name in (f"{name}_{key}" for key in graph.order)
+        },
+        networks=network_specs(name, project, context),
+        secrets=payload_specs("secret", name, project, context),
+        configs=payload_specs("config", name, project, context),
+        external={kind: external_names(kind, name, project, context) for kind in _KINDS},
         restarted_with={
-            f"{name}_{one}": {f"{name}_{other}" for other in others}
-            for one, others in found.restarted_with.items()
+            f"{name}_{key}": {f"{name}_{other}" for other in others}
+            for key, others in graph.restarted_with.items()
         },
         notices=(
             *project.notices,
-            *found.notices,
-            *_notices(name, project, around),
-            *_surprises(name, project, services, around),
+            *graph.notices,
+            *_network_warnings(name, project, context),
+            *_service_warnings(name, project, services, context),
             *(
                 str(project.locate(warning))
-                for warning in (*warnings, *ignored.find_warnings(name, project, around))
+                for warning in (*warnings, *ignored.find_warnings(name, project, context))
             ),
         ),
     )
 
 
-def _surprises(
-    stack: str, project: Project, services: dict[str, api.ServiceSpec], around: LoadContext
+def _service_warnings(
+    stack: str, project: Project, services: dict[str, api.ServiceSpec], context: LoadContext
 ) -> Iterator[str]:
-    """Warnings about settings that have another effect than the file suggests."""
+    """Yield warnings about settings whose effect may be unexpected."""
     for name, service in project.section("services").items():
-        given = service.get("working_dir", "")
-        if (found := working_dir(service, around)) != given:
-            place: KeyPath = ("services", name, "working_dir")
-            yield str(project.locate(ComposeError(f'"{excerpt(given)}" is {found} here', place)))
-        for kind, index, doubt in find_mistakes(services[f"{stack}_{name}"].task.placement):
-            place = ("services", name, "deploy", "placement", kind, index)
-            yield str(project.locate(ComposeError(doubt, place)))
+        configured = service.get("working_dir", "")
+        if (resolved := working_dir(service, context)) != configured:
+            key_path: KeyPath = ("services", name, "working_dir")
+            yield str(
+                project.locate(
+                    ComposeError(f'"{excerpt(configured)}" resolves to {resolved}', key_path)
+                )
+            )
+        for kind, index, message in find_mistakes(services[f"{stack}_{name}"].task.placement):
+            key_path = ("services", name, "deploy", "placement", kind, index)
+            yield str(project.locate(ComposeError(message, key_path)))
 
 
-def _notices(stack: str, project: Project, around: LoadContext) -> Iterator[str]:
-    """Warnings about features that this cluster does not have."""
+def _network_warnings(stack: str, project: Project, context: LoadContext) -> Iterator[str]:
+    """Yield a warning if the stack uses networks but the cluster has no overlay driver."""
     section = project.section("networks")
-    titles = [full_name(stack, name, section) for name in used_networks(project, around)]
-    titles = [one for one in titles if one not in PREDEFINED]
-    if titles and not around.has_overlay:
+    networks = [full_name(stack, name, section) for name in used_networks(project, context)]
+    networks = [name for name in networks if name not in PREDEFINED]
+    if networks and not context.has_overlay:
         yield (
-            f"there is no network driver: no task is attached to {', '.join(titles)}; containers "
-            "are on their engine's default network, host processes on the host's"
+            f"there is no network driver: no task is attached to {', '.join(networks)}; containers "
+            "use their engine's default network, and host processes use the host network"
         )

@@ -1,4 +1,4 @@
-"""Decodes a file to text; an error names the file and the line that cannot be decoded."""
+"""Decode Compose files and environment files."""
 
 from typing import Final
 
@@ -9,7 +9,7 @@ MAX_FILE_BYTES: Final = 4 << 20
 
 
 def decode(name: str, data: bytes) -> str:
-    """Decode UTF-8, or the encoding of a byte order mark; ComposeError names the faulty line."""
+    """Decode as UTF-8 or according to a byte order mark. Raise ComposeError for an invalid line."""
     try:
         return text.decode(data)
     except text.NotTextError as error:

@@ -1,14 +1,15 @@
-"""${NAME} in a compose file's values, filled in from the environment (pure).
+"""Substitute environment variables in the values of a Compose file.
 
-$NAME  ${NAME}           its value; nothing where it is not set
-${NAME:-default}         … the default where it is not set, or empty
-${NAME-default}          … the default where it is not set
-${NAME:+other}  ${NAME+other}    the other text where it has a value; nothing in those two cases
-${NAME:?why}  ${NAME?why}    … an error that says why, in the same two cases
-$$                       a dollar sign
+$NAME, ${NAME}      The value, or an empty string if the variable is unset.
+${NAME-default}     `default` if the variable is unset.
+${NAME+other}       `other` if the variable is set, and an empty string otherwise.
+${NAME?message}     An error with `message` if the variable is unset.
+$$                  A literal dollar sign.
 
-A default may hold variables: ${A:-${B:-c}}. Without a `${` it is text as it stands, as for Docker's
-stacks: `${HASH:-$2y$10$abc}` is that hash.
+With a colon (`:-`, `:+`, `:?`), an empty variable is treated as unset.
+
+Defaults can be nested, as in `${A:-${B:-c}}`. As in Docker stacks, a default that contains no `${`
+is literal, so `${HASH:-$2y$10$abc}` preserves the hash.
 """
 
 import re
@@ -20,84 +21,89 @@ from swarmd.ctl.compose.errors import ComposeError, KeyPath, excerpt
 _NAME: Final = "[_a-zA-Z][_a-zA-Z0-9]*"
 _VARIABLE: Final = re.compile(rf"\$(?:(\$)|({_NAME})|\{{({_NAME})(?:\}}|(:?[-?+])))?", re.ASCII)
 _BRACE: Final = re.compile(r"\$\{|\}")
-_MOST_DEPTH: Final = 16
+_MAX_DEPTH: Final = 16
 
 
 Unset = list[tuple[str, KeyPath]]
-"""Unset variables, each with a place that uses it."""
+"""The unset variables, with the key path of each use."""
 
 
 class Interpolated(str):
-    """Text that came from a variable: it may stand for a number, or for true or false."""
+    """A string produced by substitution, which validators may convert to a number or boolean."""
 
     __slots__ = ()
 
 
 def interpolate(
-    value: Any, environment: Mapping[str, str], unset: Unset | None = None, place: KeyPath = ()
+    value: Any, environment: Mapping[str, str], unset: Unset | None = None, key_path: KeyPath = ()
 ) -> Any:
-    """Replace the variables in a value, but not in keys; raises ComposeError.
+    """Substitute variables recursively in values, but not in keys, or raise ComposeError.
 
-    `unset` gets each place where nothing stands for a variable that is not set.
+    Each use of an unset variable without a default is appended to `unset`.
     """
     if isinstance(value, str):
-        filled = substitute(value, environment, unset, place)
-        return value if filled == value else Interpolated(filled)
+        result = substitute(value, environment, unset, key_path)
+        return value if result == value else Interpolated(result)
     if isinstance(value, dict):
         return {
-            key: interpolate(one, environment, unset, (*place, key)) for key, one in value.items()
+            key: interpolate(item, environment, unset, (*key_path, key))
+            for key, item in value.items()
         }
     if isinstance(value, list):
-        return [interpolate(one, environment, unset, (*place, i)) for i, one in enumerate(value)]
+        return [
+            interpolate(item, environment, unset, (*key_path, i)) for i, item in enumerate(value)
+        ]
     return value
 
 
 def substitute(
-    text: str, environment: Mapping[str, str], unset: Unset | None = None, place: KeyPath = ()
+    text: str, environment: Mapping[str, str], unset: Unset | None = None, key_path: KeyPath = ()
 ) -> str:
-    """Fill in one text; raises ComposeError for a stray `$` or a missing required variable."""
-    found, at = [], 0
-    while match := _VARIABLE.search(text, at):
-        found.append(text[at : match.start()])
-        at = match.end()
+    """Expand one string. Raise ComposeError for a stray `$` or an unset required variable."""
+    parts, position = [], 0
+    while match := _VARIABLE.search(text, position):
+        parts.append(text[position : match.start()])
+        position = match.end()
         escaped, plain, braced, operator = match.groups()
-        name, rest = plain or braced, ""
+        name, operand = plain or braced, ""
         if operator:
-            end = _end(text, at, place)
-            rest, at = text[at:end], end + 1
-        if not escaped and (not name or at > len(text)):
-            near = excerpt(text[match.start() : match.start() + 30])
-            raise ComposeError(f"no variable begins at {near!r}; write $$ for a $ itself", place)
+            end = _find_closing_brace(text, position, key_path)
+            operand, position = text[position:end], end + 1
+        if not escaped and (not name or position > len(text)):
+            snippet = excerpt(text[match.start() : match.start() + 30])
+            raise ComposeError(
+                f"invalid variable syntax at {snippet!r}; write $$ for a literal $", key_path
+            )
         if escaped:
-            found.append("$")
-        elif _takes_rest(operator, environment.get(name)):
-            if "${" in rest:
-                rest = substitute(rest, environment, unset, place)
+            parts.append("$")
+        elif _uses_operand(operator, environment.get(name)):
+            if "${" in operand:
+                operand = substitute(operand, environment, unset, key_path)
             if operator.endswith("?"):
-                why = f": {rest}" if rest else ""
-                raise ComposeError(f"the variable {name} has to be set{why}", place)
-            found.append(rest)
+                detail = f": {operand}" if operand else ""
+                raise ComposeError(f"the variable {name} must be set{detail}", key_path)
+            parts.append(operand)
         elif not (operator and operator.endswith("+")):
             if unset is not None and not operator and name not in environment:
-                unset.append((name, place))
-            found.append(environment.get(name, ""))
-    return "".join((*found, text[at:]))
+                unset.append((name, key_path))
+            parts.append(environment.get(name, ""))
+    return "".join((*parts, text[position:]))
 
 
-def _end(text: str, start: int, place: KeyPath) -> int:
-    """Position of the matching closing brace; the end of the text if there is none."""
+def _find_closing_brace(text: str, start: int, key_path: KeyPath) -> int:
+    """Return the index of the matching closing brace, or the text's length if there is none."""
     depth = 1
     for brace in _BRACE.finditer(text, start):
         depth += 1 if brace[0] == "${" else -1
         if not depth:
             return brace.start()
-        if depth > _MOST_DEPTH:
-            raise ComposeError(f"variables are nested more than {_MOST_DEPTH} deep", place)
+        if depth > _MAX_DEPTH:
+            raise ComposeError(f"variables are nested more than {_MAX_DEPTH} deep", key_path)
     return len(text)
 
 
-def _takes_rest(operator: str | None, value: str | None) -> bool:
-    """Whether to use the text after the operator instead of the variable's value."""
+def _uses_operand(operator: str | None, value: str | None) -> bool:
+    """Return whether the text after the operator replaces the variable's value."""
     if not operator:
         return False
     is_missing = not value if operator.startswith(":") else value is None

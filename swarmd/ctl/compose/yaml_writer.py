@@ -1,4 +1,4 @@
-"""Writes a project as a compose file, for `stack config`; reading that gives the same (pure)."""
+"""Serialize a project for `stack config`. Loading the output produces the same project."""
 
 import copy
 from typing import Any
@@ -12,29 +12,29 @@ from swarmd.ctl.compose.yaml_reader import Octal, resolve_scalar
 
 
 class _Dumper(yaml.SafeDumper):
-    """Quotes text that reading.py would take for another type; writes no aliases."""
+    """A dumper that emits no aliases and quotes strings that would be read as another type."""
 
-    def ignore_aliases(self, data: Any) -> bool:  # noqa: ARG002 - PyYAML's own signature
+    def ignore_aliases(self, data: Any) -> bool:  # noqa: ARG002 - required by PyYAML
         return True
 
 
-def _text(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
+def _represent_string(dumper: yaml.SafeDumper, text: str) -> yaml.ScalarNode:
     style = None if isinstance(resolve_scalar(text), str) else "'"
     if "\n" in text:
         style = "|"
-    if not text.replace("\n", "").isprintable():  # line breaks of Unicode's, that YAML would fold
+    if not text.replace("\n", "").isprintable():  # YAML would fold Unicode line breaks
         style = '"'
     return dumper.represent_scalar("tag:yaml.org,2002:str", text, style=style)
 
 
-_Dumper.add_representer(str, _text)
+_Dumper.add_representer(str, _represent_string)
 _Dumper.add_representer(Octal, yaml.SafeDumper.represent_int)
 
 
 def write(value: dict[str, Any], *, escape: bool = True, sort: bool = True) -> str:
-    """The project as YAML. Each $ is doubled, unless variables were not filled in."""
+    """Serialize a project as YAML. With `escape`, double each `$` to prevent interpolation."""
     return yaml.dump(
-        _escaped(value) if escape else value,
+        _escape_dollars(value) if escape else value,
         Dumper=_Dumper,
         allow_unicode=True,
         width=10_000,
@@ -42,25 +42,25 @@ def write(value: dict[str, Any], *, escape: bool = True, sort: bool = True) -> s
     )
 
 
-def with_absolute_paths(value: dict[str, Any], around: LoadContext) -> dict[str, Any]:
-    """The project with absolute paths, so that it can be used from another directory."""
-    found = copy.deepcopy(value)
-    for service in found.get("services", {}).values():
+def with_absolute_paths(value: dict[str, Any], context: LoadContext) -> dict[str, Any]:
+    """Return a copy of the project with absolute paths, for use from another directory."""
+    result = copy.deepcopy(value)
+    for service in result.get("services", {}).values():
         if "image" in service and "working_dir" in service:
-            service["working_dir"] = working_dir(service, around)
+            service["working_dir"] = working_dir(service, context)
         for volume in service.get("volumes", ()):
             if volume.get("type") == "bind" and "source" in volume:
-                volume["source"] = absolute_path(volume["source"], around)
+                volume["source"] = absolute_path(volume["source"], context)
     for section in ("secrets", "configs"):
-        for one in found.get(section, {}).values():
-            if "file" in one:
-                one["file"] = str(around.path(one["file"]))
-    return found
+        for definition in result.get(section, {}).values():
+            if "file" in definition:
+                definition["file"] = str(context.path(definition["file"]))
+    return result
 
 
-def _escaped(value: Any) -> Any:
+def _escape_dollars(value: Any) -> Any:
     if isinstance(value, str):
         return value.replace("$", "$$")
     if isinstance(value, dict):
-        return {key: _escaped(one) for key, one in value.items()}
-    return [_escaped(one) for one in value] if isinstance(value, list) else value
+        return {key: _escape_dollars(item) for key, item in value.items()}
+    return [_escape_dollars(item) for item in value] if isinstance(value, list) else value
