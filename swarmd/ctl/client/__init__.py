@@ -1,1 +1,1 @@
-"""The client package."""
+"""Client code shared by the commands: manager connections, object lookup and registry access." """

@@ -1,15 +1,14 @@
-"""What the leader knows beside its store: nodes' use of their hosts, lags, the last backup."""
+"""Cluster status that the leader tracks outside the store.
+
+This includes node resource usage, manager replication lag and the time of the last backup.
+"""
 
 from collections.abc import Iterable
 from typing import Any
 
 from swarmd import api
 from swarmd.api import times
-from swarmd.api.protos.condition_pb2 import (
-    GetConditionRequest,
-    GetConditionResponse,
-    NodeCondition,
-)
+from swarmd.api.protos.condition_pb2 import GetConditionRequest, GetConditionResponse, NodeCondition
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.output.render import format_age, format_size
 from swarmd.ctl.output.rows import USAGE_TITLES
@@ -17,65 +16,75 @@ from swarmd.rpc.lists import get_status_name
 
 
 async def get_condition(control: Control, node_ids: Iterable[str] = ()) -> GetConditionResponse:
-    """Of these nodes, or all; empty where the managers are older, or SwarmKit's."""
+    """Fetch the condition of the given nodes, or of all nodes by default.
+
+    The response is empty for SwarmKit managers and older swarmd managers, which lack this API.
+    """
     try:
         request = GetConditionRequest(node_ids=node_ids)
-        found: GetConditionResponse = await control.condition.GetCondition(request)
+        response: GetConditionResponse = await control.condition.GetCondition(request)
     except Exception as error:
         if get_status_name(error) == "UNIMPLEMENTED":
             return GetConditionResponse()
         raise
-    return found
+    return response
 
 
 async def get_usage_fields(
-    control: Control, form: str, found: Iterable[api.Node]
+    control: Control, output_format: str, nodes: Iterable[api.Node]
 ) -> dict[str, Any]:
-    """By node, the fields of USE_TITLES, if the format asks for any."""
-    if not any(name in form for name in USAGE_TITLES):
+    """Fetch the usage columns by node ID, if the output format refers to any of them."""
+    if not any(name in output_format for name in USAGE_TITLES):
         return {}
-    known = {one.node_id: one for one in (await get_condition(control)).nodes}
+    conditions = {
+        condition.node_id: condition for condition in (await get_condition(control)).nodes
+    }
     return {
-        one.id: usage_fields(known.get(one.id, NodeCondition()), one.description.resources)
-        for one in found
+        node.id: usage_fields(conditions.get(node.id, NodeCondition()), node.description.resources)
+        for node in nodes
     }
 
 
-def usage_fields(one: NodeCondition, offered: api.Resources) -> dict[str, str]:
-    """As `docker stats` calls and writes them."""
-    if not one.HasField("use"):
+def usage_fields(condition: NodeCondition, capacity: api.Resources) -> dict[str, str]:
+    """Return a node's usage with the field names and formats of `docker stats`."""
+    if not condition.HasField("use"):
         return dict.fromkeys(USAGE_TITLES, "")
-    memory = f"{format_size(one.use.memory_bytes)} / {format_size(offered.memory_bytes)}"
-    return {"CPUPerc": f"{one.use.cpu_percent}%", "MemUsage": memory}
+    memory = f"{format_size(condition.use.memory_bytes)} / {format_size(capacity.memory_bytes)}"
+    return {"CPUPerc": f"{condition.use.cpu_percent}%", "MemUsage": memory}
 
 
-def usage_section(one: NodeCondition) -> dict[str, str] | None:
-    """For a page about the node."""
-    if not one.HasField("use"):
+def usage_section(condition: NodeCondition) -> dict[str, str] | None:
+    """Return the usage section of a node's details, or None if the node reported no usage."""
+    if not condition.HasField("use"):
         return None
-    return {"CPU": f"{one.use.cpu_percent} %", "Memory": format_size(one.use.memory_bytes)}
-
-
-def format_lag(one: NodeCondition) -> str:
-    """A manager's."""
-    if not one.HasField("lag_seconds"):
-        return ""
-    return f"{one.lag_seconds:.0f} s behind the leader" if one.lag_seconds >= 1 else "none"
-
-
-def certificate_expiry(one: NodeCondition) -> str:
-    return format_date(one.certificate_ends_at)
-
-
-def format_date(stamp: Any) -> str:
-    """A date; nothing for no time."""
-    return stamp.ToDatetime().date().isoformat() if times.seconds(stamp) else ""
-
-
-def cluster_details(found: GetConditionResponse) -> dict[str, Any]:
-    """What a page about the cluster says of its condition."""
     return {
-        "Root CA valid until": format_date(found.root_ca_ends_at),
-        "Last Backup": format_age(found.last_backup_at) or ("none" if found.nodes else ""),
-        "Warnings": [f"{one.sentence}: `{one.command}`" for one in found.warnings],
+        "CPU": f"{condition.use.cpu_percent} %",
+        "Memory": format_size(condition.use.memory_bytes),
+    }
+
+
+def format_lag(condition: NodeCondition) -> str:
+    """Format a manager's replication lag."""
+    if not condition.HasField("lag_seconds"):
+        return ""
+    return (
+        f"{condition.lag_seconds:.0f} s behind the leader" if condition.lag_seconds >= 1 else "none"
+    )
+
+
+def certificate_expiry(condition: NodeCondition) -> str:
+    return format_date(condition.certificate_ends_at)
+
+
+def format_date(timestamp: Any) -> str:
+    """Format a timestamp as an ISO date, or as an empty string if it is unset."""
+    return timestamp.ToDatetime().date().isoformat() if times.seconds(timestamp) else ""
+
+
+def cluster_details(response: GetConditionResponse) -> dict[str, Any]:
+    """Return the fields that the condition adds to `cluster inspect`."""
+    return {
+        "Root CA valid until": format_date(response.root_ca_ends_at),
+        "Last Backup": format_age(response.last_backup_at) or ("none" if response.nodes else ""),
+        "Warnings": [f"{warning.sentence}: `{warning.command}`" for warning in response.warnings],
     }

@@ -1,9 +1,7 @@
-"""A command's way to the control socket, and errors as one line.
+"""Connection handling and error reporting for commands that use the control socket.
 
-@click.command()
-@with_control
-async def ls(control: Control, quiet: bool) -> None:
-    reply = await control.ListNodes(api.ListNodesRequest())
+Decorate an async command with `with_control` to receive a connected `Control` as its first
+argument.
 """
 
 import functools
@@ -20,13 +18,13 @@ from swarmd.errors import ExitStatus, SwarmError
 from swarmd.rpc.limits import NO_RECEIVE_LIMIT
 from swarmd.rpc.lists import call_with_retry, get_status_name
 
-TYPE_CHECKING = False  # gRPC is imported by those that call: many commands end before
+TYPE_CHECKING = False  # gRPC is imported on connection, which many commands never need
 if TYPE_CHECKING:
     from grpc import aio
 
 CALL_TIMEOUT_SECONDS: Final = 30.0
-# The others have streams.
-_TIMED: Final = ("api", "pages", "ca", "condition", "explain", "governor", "journal")
+# The other stubs have long-lived streams.
+_STUBS_WITH_TIMEOUT: Final = ("api", "pages", "ca", "condition", "explain", "governor", "journal")
 STUBS: Final = {
     "api": ("control", "ControlStub"),
     "backup": ("backup", "BackupStub"),
@@ -41,28 +39,33 @@ STUBS: Final = {
 }
 
 
-class _Timed:
-    """A stub whose calls end, and take an answer of any size.
+class _TimeoutStub:
+    """A stub wrapper that sets a timeout, accepts large responses and retries unary reads.
 
-    A manager that hangs must not hang its user too.
+    The timeout prevents an unresponsive manager from blocking the command forever.
     """
 
-    def __init__(self, stub: Any, *, streams: bool = False) -> None:
+    def __init__(self, stub: Any, *, streaming: bool = False) -> None:
         self._stub = stub
-        self._streams = streams  # its answers come one after another
+        self._streaming = streaming
 
     def __getattr__(self, method: str) -> Any:
         call = getattr(self._stub, method)
-        timed = functools.partial(call, timeout=CALL_TIMEOUT_SECONDS, metadata=(NO_RECEIVE_LIMIT,))
-        reads = method.startswith(("Get", "List")) and not self._streams
-        return functools.partial(call_with_retry, timed) if reads else timed
+        call_with_timeout = functools.partial(
+            call, timeout=CALL_TIMEOUT_SECONDS, metadata=(NO_RECEIVE_LIMIT,)
+        )
+        is_read = method.startswith(("Get", "List")) and not self._streaming
+        return (
+            functools.partial(call_with_retry, call_with_timeout) if is_read else call_with_timeout
+        )
 
 
 class Control:
-    """The APIs of one manager, over its control socket; streams have no deadline.
+    """The gRPC stubs for a manager's control socket.
 
-    `control.api.ListNodes(…)`, `control.watch.Watch(…)`: each of STUBS is imported when it is used
-    first. grpcio's stubs have no useful static type for an async channel.
+    Each key of `STUBS` is an attribute that is imported on first use, as in
+    `control.api.ListNodes(...)`. Long-lived streams have no deadline. The attributes are untyped
+    because grpcio's stubs have no useful static type for an async channel.
     """
 
     def __init__(self, channel: "aio.Channel", settings: Settings) -> None:
@@ -72,35 +75,36 @@ class Control:
     def __getattr__(self, name: str) -> Any:
         if name not in STUBS:
             raise AttributeError(name)
-        proto, stub = STUBS[name]
+        proto, class_name = STUBS[name]
         module = importlib.import_module(f"swarmd.api.protos.{proto}_pb2_grpc")
-        made = getattr(module, stub)(self._channel)
-        found = _Timed(made, streams=name == "pages") if name in _TIMED else made
-        setattr(self, name, found)
-        return found
+        stub = getattr(module, class_name)(self._channel)
+        if name in _STUBS_WITH_TIMEOUT:
+            stub = _TimeoutStub(stub, streaming=name == "pages")
+        setattr(self, name, stub)
+        return stub
 
 
 def with_control(
     command: Callable[..., Coroutine[Any, Any, int | None]],
 ) -> Callable[..., None]:
-    """Give an async command its `Control`; it may return an exit status."""
+    """Pass a connected `Control` to an async command, which may return an exit status."""
 
     def call(settings: Settings, *arguments: Any, **options: Any) -> int | None:
         import asyncio  # noqa: PLC0415
 
-        return asyncio.run(_call(command, settings, arguments, options))
+        return asyncio.run(_connect_and_run(command, settings, arguments, options))
 
     return with_settings(functools.update_wrapper(call, command))
 
 
 def with_settings(command: Callable[..., int | None]) -> Callable[..., None]:
-    """Give a command its `Settings`, and tell its errors in one line."""
+    """Pass `Settings` to a command, and report expected errors without a traceback."""
 
     @click.pass_context
     @functools.wraps(command)
     def run(ctx: click.Context, *arguments: Any, **options: Any) -> None:
         settings = ctx.find_object(Settings) or Settings()
-        if signal.getsignal(signal.SIGINT) is signal.SIG_DFL:  # as __main__ leaves it
+        if signal.getsignal(signal.SIGINT) is signal.SIG_DFL:  # set by __main__ during imports
             signal.signal(signal.SIGINT, signal.default_int_handler)
         try:
             status = command(settings, *arguments, **options)
@@ -117,8 +121,8 @@ def with_settings(command: Callable[..., int | None]) -> Callable[..., None]:
                 raise
             from swarmd.rpc.errors import from_rpc_error  # noqa: PLC0415
 
-            said = from_rpc_error(cast("aio.AioRpcError", error))
-            raise click.ClickException(printable_text(str(said))) from error
+            swarm_error = from_rpc_error(cast("aio.AioRpcError", error))
+            raise click.ClickException(printable_text(str(swarm_error))) from error
         if status:
             raise SystemExit(status)
 
@@ -126,14 +130,14 @@ def with_settings(command: Callable[..., int | None]) -> Callable[..., None]:
 
 
 def describe_protobuf_error(error: ValueError) -> str:
-    """What was typed that no field of the API can hold, by protobuf's own error; else nothing."""
+    """Describe input that protobuf could not encode. Return an empty string for other errors."""
     if isinstance(error, UnicodeEncodeError) and error.encoding == "utf-8":
         return f"{error.object!r} is not UTF-8 text"
-    _, found, number = str(error).partition("Value out of range: ")
-    return f"{number} is no number that can be meant here: it is too large" if found else ""
+    _, separator, number = str(error).partition("Value out of range: ")
+    return f"number {number} is too large" if separator else ""
 
 
-async def _call(
+async def _connect_and_run(
     command: Callable[..., Coroutine[Any, Any, int | None]],
     settings: Settings,
     arguments: tuple[Any, ...],

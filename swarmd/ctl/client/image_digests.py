@@ -1,7 +1,7 @@
-"""Tags pinned to what they mean now, as Docker's client does: app:latest@sha256:…
+"""Pin image tags to digests (`app:latest@sha256:...`), as the Docker CLI does.
 
-So a service never runs two versions under one name, and a rollback goes back. Where nobody can say
-what a tag means, a warning says so, and it goes on: the image may be on the nodes alone.
+Pinning ensures that all tasks of a service run the same image and that a rollback restores the
+previous one. A failed lookup is only a warning, because the image may exist only on the nodes.
 """
 
 import asyncio
@@ -13,126 +13,132 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from swarmd import api
+from swarmd import api, registry_login
 from swarmd.api import images
 from swarmd.errors import SwarmError
-from swarmd.registry_login import login as login_of
 
 if TYPE_CHECKING:
     from swarmd.ctl.client.registry import ResolvedImage
 
 RESOLVE_IMAGE_ENV: Final = "SWARM_RESOLVE_IMAGE"
-"""always, changed or never: at a site without a registry, `never` saves the question."""
-_FIRST_SECONDS: Final = 3.0  # until a first word; a name that no server knows takes far longer
-_MORE_SECONDS: Final = 6.0  # for the rest; all images are asked for together
+"""Set to always, changed or never. Use `never` to skip lookups if there is no registry."""
+_FIRST_RESPONSE_SECONDS: Final = 3.0  # a failing DNS lookup would take much longer
+_REMAINING_RESPONSES_SECONDS: Final = 6.0  # images are resolved concurrently
 SpecChange = tuple[api.ServiceSpec, api.ServiceSpec | None]
-"""A new spec, and the present one."""
+"""A new spec and the service's current spec, if any."""
 
 
 def is_pinning_disabled() -> bool:
-    """Whether the environment says that no registry is to be asked."""
+    """Return whether the environment disables registry lookups."""
     return os.environ.get(RESOLVE_IMAGE_ENV) == "never"
 
 
-async def pin_images(pairs: Iterable[SpecChange]) -> None:
-    """Pin the images of these specs, and say which could not be."""
-    open_ones = [pair for pair in pairs if _is_open(pair[0].task.container.image)]
-    known = {spec.task.container.image: _digest(spec, there) for spec, there in open_ones}
-    answers = await asyncio.gather(*(_ask(image, digest) for image, digest in known.items()))
-    found = dict(zip(known, answers, strict=True))
-    said = [
-        apply_lookup(spec, there, found[spec.task.container.image]) for spec, there in open_ones
+async def pin_images(changes: Iterable[SpecChange]) -> None:
+    """Pin the image of each new spec, and print a warning for each failed lookup."""
+    unpinned = [change for change in changes if _needs_pinning(change[0].task.container.image)]
+    digests = {
+        spec.task.container.image: _current_digest(spec, current) for spec, current in unpinned
+    }
+    results = await asyncio.gather(
+        *(_resolve_image(image, digest) for image, digest in digests.items())
+    )
+    result_by_image = dict(zip(digests, results, strict=True))
+    warnings = [
+        apply_lookup(spec, current, result_by_image[spec.task.container.image])
+        for spec, current in unpinned
     ]
-    for line in dict.fromkeys(filter(None, said)):
-        click.echo(f"Warning: {line}", err=True)
+    for warning in dict.fromkeys(filter(None, warnings)):
+        click.echo(f"Warning: {warning}", err=True)
 
 
-def _is_open(image: str) -> bool:
-    """Whether a registry could resolve it."""
-    is_named = images.image_name(image) is not None
-    return is_named and not images.is_host(image) and not images.is_pinned(image)
+def _needs_pinning(image: str) -> bool:
+    """Return whether the image is a valid container image reference without a digest."""
+    is_valid = images.image_name(image) is not None
+    return is_valid and not images.is_host(image) and not images.is_pinned(image)
 
 
 def apply_lookup(
-    spec: api.ServiceSpec, there: api.ServiceSpec | None, answer: "ResolvedImage | str"
+    spec: api.ServiceSpec, current: api.ServiceSpec | None, result: "ResolvedImage | str"
 ) -> str:
-    """Write what the registry said; or why it did not, which comes back as a line (pure)."""
+    """Apply a lookup result to the spec. Return a warning if the result is an error message."""
     image = spec.task.container.image
-    if isinstance(answer, str):
-        if keep_digest(spec, there):
-            return f"{answer}: {image} stays the one that it was"
-        return f"{answer}: {image} is not pinned, and each node finds out itself what it means"
-    if answer.digest == _digest(spec, there):
-        keep_digest(spec, there)
+    if isinstance(result, str):
+        if keep_digest(spec, current):
+            return f"{result}: keeping the current digest of {image}"
+        return f"{result}: {image} is not pinned, so each node resolves the tag independently"
+    if result.digest == _current_digest(spec, current):
+        keep_digest(spec, current)
         return ""
-    spec.task.container.image = images.pinned(image, answer.digest)
-    _replace_platforms(spec, [api.Platform(os=a, architecture=b) for a, b in answer.platforms])
+    spec.task.container.image = images.pinned(image, result.digest)
+    _replace_platforms(
+        spec, [api.Platform(os=system, architecture=arch) for system, arch in result.platforms]
+    )
     return ""
 
 
-def keep_digest(spec: api.ServiceSpec, there: api.ServiceSpec | None) -> bool:
-    """Leave the image as it is pinned, if it is and has the same name (pure)."""
-    if there is None or not _digest(spec, there):
+def keep_digest(spec: api.ServiceSpec, current: api.ServiceSpec | None) -> bool:
+    """Reuse the current digest if the image name is unchanged, and return whether it was reused."""
+    if current is None or not _current_digest(spec, current):
         return False
-    spec.task.container.image = there.task.container.image
-    _replace_platforms(spec, there.task.placement.platforms)
+    spec.task.container.image = current.task.container.image
+    _replace_platforms(spec, current.task.placement.platforms)
     return True
 
 
 def _replace_platforms(spec: api.ServiceSpec, platforms: Iterable[api.Platform]) -> None:
-    """Written only where they differ: to write none would set the placement."""
-    wanted, there = list(platforms), spec.task.placement.platforms
-    if wanted != list(there):
-        del there[:]
-        there.extend(wanted)
+    """Replace the platforms if they differ. Even an empty write would create `placement`."""
+    desired, current = list(platforms), spec.task.placement.platforms
+    if desired != list(current):
+        del current[:]
+        current.extend(desired)
 
 
-def _digest(spec: api.ServiceSpec, there: api.ServiceSpec | None) -> str:
-    """Of the image that is there, where it has the same name; empty where it is not pinned."""
-    old = there.task.container.image if there else ""
+def _current_digest(spec: api.ServiceSpec, current: api.ServiceSpec | None) -> str:
+    """Return the pinned digest, or an empty string if there is none or the image name changed."""
+    old = current.task.container.image if current else ""
     is_same = images.image_name(old) == images.image_name(spec.task.container.image)
     return old.partition("@")[2] if is_same else ""
 
 
-async def _ask(image: str, known: str) -> "ResolvedImage | str":
-    """What the registry says, or a line why it does not. `known` needs no second look."""
+async def _resolve_image(image: str, known_digest: str) -> "ResolvedImage | str":
+    """Query the image's registry, and return the result or an error message."""
     name = images.image_name(image)
     assert name is not None
 
-    # Late, as it takes as long to import as all the rest, and few commands ask. But before the
-    # clock starts: on a busy host that alone can take seconds.
+    # This import doubles the startup time, and few commands need it. It can take seconds on a
+    # busy host, so it must finish before the timeout starts.
     from swarmd.ctl.client import registry  # noqa: PLC0415
 
-    def ask() -> "ResolvedImage | str":
+    def look_up() -> "ResolvedImage | str":
         try:
-            login = login_of(image)
-        except SwarmError:  # a helper that is gone; many images need no login
+            login = registry_login.login(image)
+        except SwarmError:  # the credential helper may be missing; public images still work
             login = {}
         try:
-            return registry.resolve_tag(name, login, known, heard.set)
+            return registry.resolve_tag(name, login, known_digest, responded.set)
         except registry.RegistryError as error:
             return f"{name.domain} {error}"
 
-    heard = threading.Event()
-    asking = asyncio.ensure_future(_aside(ask))
-    await asyncio.wait([asking], timeout=_FIRST_SECONDS)
-    if heard.is_set():
-        await asyncio.wait([asking], timeout=_MORE_SECONDS)
-    if asking.done():
-        return asking.result()
-    asking.cancel()
-    return f"{name.domain} does not answer"
+    responded = threading.Event()
+    lookup = asyncio.ensure_future(_run_in_daemon_thread(look_up))
+    await asyncio.wait([lookup], timeout=_FIRST_RESPONSE_SECONDS)
+    if responded.is_set():
+        await asyncio.wait([lookup], timeout=_REMAINING_RESPONSES_SECONDS)
+    if lookup.done():
+        return lookup.result()
+    lookup.cancel()
+    return f"{name.domain} did not respond"
 
 
-async def _aside(call: Callable[[], "ResolvedImage | str"]) -> "ResolvedImage | str":
-    """Run it in a daemon thread: asyncio would wait for its own threads when the command ends."""
+async def _run_in_daemon_thread(call: Callable[[], "ResolvedImage | str"]) -> "ResolvedImage | str":
+    """Run a blocking call in a daemon thread. asyncio would wait for its own threads on exit."""
     future: Future[ResolvedImage | str] = Future()
 
     def run() -> None:
         future.set_running_or_notify_cancel()
         try:
             future.set_result(call())
-        except BaseException as error:  # noqa: BLE001 - it is raised where it is waited for
+        except BaseException as error:  # noqa: BLE001 - re-raised in the awaiting task
             future.set_exception(error)
 
     threading.Thread(target=run, daemon=True).start()

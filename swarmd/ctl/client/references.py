@@ -1,12 +1,11 @@
-"""What a service's spec names that lies elsewhere: secrets, configs, networks, registry logins."""
+"""Resolve the secrets, configs, networks and registry credentials that a service refers to."""
 
 from collections.abc import Iterable
 from typing import Any, Final
 
 import click
 
-from swarmd import api
-from swarmd import registry_login as logins
+from swarmd import api, registry_login
 from swarmd.api import images
 from swarmd.ctl.client import secret_versions
 from swarmd.ctl.client.connection import Control
@@ -14,7 +13,7 @@ from swarmd.ctl.client.resolve import resolve
 from swarmd.ctl.values import flatten, is_long_syntax, parse_long_syntax
 from swarmd.errors import SwarmError
 
-_READ_BY_ALL: Final = 0o444
+_WORLD_READABLE: Final = 0o444
 _FILE_FIELDS: Final = ("source", "src", "target", "uid", "gid", "mode")
 _NETWORK_FIELDS: Final = ("name", "alias", "driver-opt")
 Reference = tuple[str, api.FileTarget]
@@ -23,74 +22,84 @@ Reference = tuple[str, api.FileTarget]
 async def add_references(
     control: Control, spec: api.ServiceSpec, kind: str, lists: Iterable[tuple[str, ...]]
 ) -> None:
-    """Add what each asks for, of that kind (secret or config); raises NotFoundError."""
-    wanted = [one for pieces in lists for one in parse_references(pieces, kind)]
-    for name, file in wanted:
-        found = await secret_versions.find_latest(control, kind, await resolve(control, kind, name))
-        if not images.is_host(spec.task.container.image):  # Docker Engines fail without an owner
+    """Add references to the latest versions of secrets or configs, or raise NotFoundError."""
+    references = [reference for parts in lists for reference in parse_references(parts, kind)]
+    for name, file in references:
+        latest = await secret_versions.find_latest(
+            control, kind, await resolve(control, kind, name)
+        )
+        if not images.is_host(spec.task.container.image):  # Docker Engine requires an owner
             file.uid, file.gid = file.uid or "0", file.gid or "0"
-        ids = {f"{kind}_id": found.id, f"{kind}_name": found.spec.annotations.name}
-        _references(spec, kind).add(file=file, **ids)
+        ids = {f"{kind}_id": latest.id, f"{kind}_name": latest.spec.annotations.name}
+        _reference_field(spec, kind).add(file=file, **ids)
 
 
 def remove_references(spec: api.ServiceSpec, kind: str, lists: Iterable[Iterable[str]]) -> None:
-    """Take out every reference to these, each a name, an id or the beginning of one."""
-    references = _references(spec, kind)
+    """Remove references to secrets or configs by name, ID or ID prefix."""
+    references = _reference_field(spec, kind)
     for text in flatten(lists):
-        gone = _meant(references, kind, text.partition(":")[0].strip())
-        kept = [one for one in references if getattr(one, f"{kind}_id") not in gone]
+        removed = _matching_ids(references, kind, text.partition(":")[0].strip())
+        kept = [
+            reference for reference in references if getattr(reference, f"{kind}_id") not in removed
+        ]
         del references[:]
         references.extend(kept)
 
 
-def _meant(references: Iterable[Any], kind: str, wanted: str) -> set[str]:
-    """The ids that `resolve` would find among these; what is removed already is found as well."""
-    names = {getattr(one, f"{kind}_id"): getattr(one, f"{kind}_name") for one in references}
-    if wanted in names:
-        return {wanted}
-    if named := {found for found, name in names.items() if name.lower() == wanted.lower()}:
-        return named
-    begun = {found for found in names if wanted and found.startswith(wanted)}
-    if len(begun) > 1:
-        some = ", ".join(f"{names[one]} ({one})" for one in sorted(begun))
-        raise click.BadParameter(f"{wanted} is ambiguous: {some}", param_hint=f"--{kind}-rm")
-    return begun
+def _matching_ids(references: Iterable[Any], kind: str, name_or_id: str) -> set[str]:
+    """Match references by the same rules as `resolve`, even if their objects no longer exist."""
+    names = {getattr(ref, f"{kind}_id"): getattr(ref, f"{kind}_name") for ref in references}
+    if name_or_id in names:
+        return {name_or_id}
+    if by_name := {
+        object_id for object_id, name in names.items() if name.lower() == name_or_id.lower()
+    }:
+        return by_name
+    by_prefix = {
+        object_id for object_id in names if name_or_id and object_id.startswith(name_or_id)
+    }
+    if len(by_prefix) > 1:
+        candidates = ", ".join(f"{names[match]} ({match})" for match in sorted(by_prefix))
+        raise click.BadParameter(
+            f"{name_or_id} is ambiguous: {candidates}", param_hint=f"--{kind}-rm"
+        )
+    return by_prefix
 
 
-def _references(spec: api.ServiceSpec, kind: str) -> Any:
+def _reference_field(spec: api.ServiceSpec, kind: str) -> Any:
     return getattr(spec.task.container, f"{kind}s")
 
 
-def parse_references(pieces: tuple[str, ...], kind: str) -> list[Reference]:
-    """One flag's value: name[:target] each, or Docker's source=NAME,target=FILE,… together."""
-    if any(map(is_long_syntax, pieces)):
-        return [_long(",".join(pieces), kind)]
-    return [_short(text, kind) for text in pieces]
+def parse_references(parts: tuple[str, ...], kind: str) -> list[Reference]:
+    """Parse a list of `name[:target]` entries, or one `source=NAME,target=FILE,...` entry."""
+    if any(map(is_long_syntax, parts)):
+        return [_parse_long_syntax(",".join(parts), kind)]
+    return [_parse_short_syntax(text, kind) for text in parts]
 
 
-def _short(text: str, kind: str) -> Reference:
+def _parse_short_syntax(text: str, kind: str) -> Reference:
     name, separator, target = (part.strip() for part in text.partition(":"))
     if not name or (separator and not target):
         raise click.BadParameter(f"{text!r} is not name[:target]", param_hint=f"--{kind}")
-    # Without a user's number, Docker Engine cannot read it.
-    return name, api.FileTarget(name=target or name, uid="0", gid="0", mode=_READ_BY_ALL)
+    # Docker Engine requires a numeric owner.
+    return name, api.FileTarget(name=target or name, uid="0", gid="0", mode=_WORLD_READABLE)
 
 
-def _long(text: str, kind: str) -> Reference:
-    found = dict(parse_long_syntax(text, f"--{kind}", _FILE_FIELDS))
-    name = found.get("source") or found.get("src")
+def _parse_long_syntax(text: str, kind: str) -> Reference:
+    fields = dict(parse_long_syntax(text, f"--{kind}", _FILE_FIELDS))
+    name = fields.get("source") or fields.get("src")
     if not name:
         raise click.BadParameter(f"{text!r} has no source=NAME", param_hint=f"--{kind}")
     file = api.FileTarget(
-        name=found.get("target", name),
-        uid=found.get("uid", "0"),
-        gid=found.get("gid", "0"),
-        mode=_mode(found["mode"], kind) if "mode" in found else _READ_BY_ALL,
+        name=fields.get("target", name),
+        uid=fields.get("uid", "0"),
+        gid=fields.get("gid", "0"),
+        mode=_parse_mode(fields["mode"], kind) if "mode" in fields else _WORLD_READABLE,
     )
     return name, file
 
 
-def _mode(text: str, kind: str) -> int:
+def _parse_mode(text: str, kind: str) -> int:
     try:
         return int(text, 8)
     except ValueError as error:
@@ -107,47 +116,50 @@ async def set_network(control: Control, spec: api.ServiceSpec, name: str) -> Non
 
 
 async def change_networks(
-    control: Control, spec: api.ServiceSpec, added: Iterable[str], gone: Iterable[str]
+    control: Control, spec: api.ServiceSpec, added: Iterable[str], removed: Iterable[str]
 ) -> None:
-    """Take out and add networks, each NAME or name=NAME,alias=NAME,driver-opt=KEY=VALUE."""
-    for name in gone:
-        found = await resolve(control, "network", name)
-        kept = [one for one in spec.task.networks if one.target != found.id]
+    """Detach and attach networks, given as NAME or `name=NAME,alias=NAME,driver-opt=KEY=VALUE`."""
+    for name in removed:
+        detached = await resolve(control, "network", name)
+        kept = [attachment for attachment in spec.task.networks if attachment.target != detached.id]
         del spec.task.networks[:]
         spec.task.networks.extend(kept)
     for text in added:
-        network = _attachment(text)
+        network = _parse_attachment(text)
         network.target = (await resolve(control, "network", network.target)).id
-        if network.target in {one.target for one in spec.task.networks}:
-            raise click.ClickException(f"the service is attached to network {text} already")
+        if network.target in {attachment.target for attachment in spec.task.networks}:
+            raise click.ClickException(f"the service is already attached to network {text}")
         spec.task.networks.append(network)
 
 
-def _attachment(text: str) -> api.NetworkAttachmentConfig:
-    made = api.NetworkAttachmentConfig(target=text)
+def _parse_attachment(text: str) -> api.NetworkAttachmentConfig:
+    attachment = api.NetworkAttachmentConfig(target=text)
     if not is_long_syntax(text):
-        return made
+        return attachment
     fields = parse_long_syntax(text, "--network", _NETWORK_FIELDS)
-    made.target = dict(fields).get("name", "")
-    made.aliases.extend(value for key, value in fields if key == "alias")
+    attachment.target = dict(fields).get("name", "")
+    attachment.aliases.extend(value for key, value in fields if key == "alias")
     for key, _, value in (value.partition("=") for key, value in fields if key == "driver-opt"):
-        made.driver_attachment_opts[key] = value
-    if not made.target:
+        attachment.driver_attachment_opts[key] = value
+    if not attachment.target:
         raise click.BadParameter(f"{text!r} has no name=NAME", param_hint="--network")
-    return made
+    return attachment
 
 
 def require_registry_auth(image: str) -> str:
-    """The login of the image's registry, as engines want it; raises ClickException without one."""
-    found = find_registry_auth(image)
-    if not found:
+    """Return the encoded credentials for the image's registry, or raise ClickException."""
+    header = find_registry_auth(image)
+    if not header:
         raise click.ClickException(f"--with-registry-auth: no login for {image}: log in first")
-    return found
+    return header
 
 
 def find_registry_auth(image: str) -> str:
-    """The login as engines want it; "" for none. Blocks; raises ClickException."""
+    """Return the encoded registry credentials, or an empty string if there are none.
+
+    This may block on a credential helper, and raises ClickException if the lookup fails.
+    """
     try:
-        return logins.header(image)
+        return registry_login.header(image)
     except SwarmError as error:
         raise click.ClickException(f"--with-registry-auth: {image}: {error}") from error

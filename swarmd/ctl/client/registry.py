@@ -1,7 +1,7 @@
-"""Asks a registry which image a tag means, with the user's own logins. It blocks.
+"""A blocking registry client that resolves image tags with the user's credentials.
 
-The digest is asked for by HEAD, which Docker Hub counts as no pull. What the host's engine knows of
-registries holds here too: daemon.json's insecure ones, and the certificates in certs.d.
+Digests are fetched with HEAD requests, which do not count toward Docker Hub's pull limit. The local
+Docker Engine's settings apply: insecure registries in daemon.json and certificates in certs.d.
 """
 
 import hashlib
@@ -27,21 +27,21 @@ _ACCEPT: Final = (
     "application/vnd.docker.distribution.manifest.v2+json"
 )
 _DIGEST: Final = re.compile(r"sha(?:256|384|512):[a-f0-9]{64,128}")
-_SETTINGS: Final = Path("/etc/docker/daemon.json")
+_DAEMON_CONFIG: Final = Path("/etc/docker/daemon.json")
 _CERTIFICATES: Final = Path("/etc/docker/certs.d")
-_SECONDS: Final = (2.0, 3.0)  # to connect, and for each answer
-_MOST_BYTES: Final = 4 << 20
-_SILENT: Final = "does not answer"
-_WORDS: Final = {401: "wants a login", 403: "does not let you", 404: "has no such image"}
+_TIMEOUTS: Final = (2.0, 3.0)  # connect and read timeouts, in seconds
+_MAX_BODY_BYTES: Final = 4 << 20
+_TIMEOUT_MESSAGE: Final = "did not respond"
+_STATUS_MESSAGES: Final = {401: "requires a login", 403: "denied access", 404: "has no such image"}
 
 
 class RegistryError(Exception):
-    """What the registry said, or did not."""
+    """A failed lookup. The message is written to follow the registry's domain name."""
 
 
 @dataclass(frozen=True, slots=True)
 class ResolvedImage:
-    """What a tag means now; no platforms where they were not asked for, or are any."""
+    """The digest of a tag. `platforms` is empty if they are unrestricted or were not fetched."""
 
     digest: str
     platforms: tuple[Platform, ...] = ()
@@ -50,47 +50,51 @@ class ResolvedImage:
 def resolve_tag(
     name: ImageName,
     login: Mapping[str, str],
-    known: str = "",
-    heard: Callable[[], object] = lambda: None,
+    known_digest: str = "",
+    on_response: Callable[[], object] = lambda: None,
 ) -> ResolvedImage:
-    """Raises RegistryError. Whose digest is `known` is not looked at again.
+    """Resolve a tag to its digest and platforms, or raise RegistryError.
 
-    `heard` is called with each answer, to show the caller that the registry responds.
+    The platforms are not fetched if the digest equals `known_digest`. `on_response` is called after
+    each response, so the caller can distinguish a slow registry from an unreachable one.
     """
     failure = ""
-    for base, verify in _addresses(name.domain):
+    for base, verify in _endpoints(name.domain):
         try:
             with requests.Session() as session, warnings.catch_warnings():
-                warnings.simplefilter(
-                    "ignore", InsecureRequestWarning
-                )  # insecure registries are the operator's choice
-                session.trust_env = not _is_local(name.domain)  # no proxy knows this host's own
-                registry = _Registry(session, f"{base}/v2/{name.path}", login, verify, heard)
-                return registry.find(name.tag, known)
+                # Verification is disabled only for local and explicitly insecure registries.
+                warnings.simplefilter("ignore", InsecureRequestWarning)
+                session.trust_env = not _is_local(name.domain)  # bypass proxies for loopback
+                registry = _RegistryClient(
+                    session, f"{base}/v2/{name.path}", login, verify, on_response
+                )
+                return registry.resolve(name.tag, known_digest)
         except (requests.Timeout, requests.ConnectionError) as error:
-            failure = _why(error)
-            if failure == _SILENT:
+            failure = _describe_error(error)
+            if failure == _TIMEOUT_MESSAGE:
                 break
         except (requests.RequestException, ValueError) as error:
-            raise RegistryError(f"gives an invalid answer: {error}") from error
+            raise RegistryError(f"sent an invalid response: {error}") from error
     raise RegistryError(failure)
 
 
-def _why(error: requests.RequestException) -> str:
-    said = str(error).lower()
-    if isinstance(error, requests.Timeout) or "timed out" in said:
-        return _SILENT
-    return "has no certificate to trust" if "certificate_verify" in said else "cannot be reached"
+def _describe_error(error: requests.RequestException) -> str:
+    message = str(error).lower()
+    if isinstance(error, requests.Timeout) or "timed out" in message:
+        return _TIMEOUT_MESSAGE
+    return (
+        "has an untrusted certificate" if "certificate_verify" in message else "cannot be reached"
+    )
 
 
-def _addresses(domain: str) -> Iterator[tuple[str, bool | str]]:
-    """Where it is, each with the certificates that count; without TLS where that is allowed."""
+def _endpoints(domain: str) -> Iterator[tuple[str, bool | str]]:
+    """Yield the base URLs to try with their `verify` settings, ending with HTTP if allowed."""
     if domain == HUB:
         yield "https://registry-1.docker.io", True
         return
-    own = _CERTIFICATES / domain / "ca.crt"
-    is_insecure = _is_local(domain) or domain in _insecure()
-    yield f"https://{domain}", str(own) if own.is_file() else not is_insecure
+    ca_file = _CERTIFICATES / domain / "ca.crt"
+    is_insecure = _is_local(domain) or domain in _insecure_registries()
+    yield f"https://{domain}", str(ca_file) if ca_file.is_file() else not is_insecure
     if is_insecure:
         yield f"http://{domain}", True
 
@@ -100,130 +104,141 @@ def _is_local(domain: str) -> bool:
     return host in ("localhost", "[::1]") or re.fullmatch(r"127(\.\d+){3}", host) is not None
 
 
-def _insecure() -> frozenset[str]:
+def _insecure_registries() -> frozenset[str]:
     try:
-        found = json.loads(_SETTINGS.read_bytes()).get("insecure-registries", ())
-        return frozenset(map(str, found))
+        domains = json.loads(_DAEMON_CONFIG.read_bytes()).get("insecure-registries", ())
+        return frozenset(map(str, domains))
     except (OSError, ValueError, AttributeError, TypeError):
         return frozenset()
 
 
-class _Registry:
+class _RegistryClient:
     def __init__(
         self,
         session: requests.Session,
         base: str,
         login: Mapping[str, str],
         verify: bool | str,
-        heard: Callable[[], object],
+        on_response: Callable[[], object],
     ) -> None:
         self._session = session
         self._base = base
         self._verify = verify
-        self._heard = heard
+        self._on_response = on_response
         self._login = {key.lower(): value for key, value in login.items()}
         self._authorization = ""
-        session.auth = self._signed  # which also keeps requests from reading a .netrc
+        session.auth = self._add_authorization  # also stops requests from reading .netrc
 
-    def find(self, tag: str, known: str) -> ResolvedImage:
-        answer = self._send("HEAD", f"manifests/{tag}")
-        digest = answer.headers.get("Docker-Content-Digest", "")
+    def resolve(self, tag: str, known_digest: str) -> ResolvedImage:
+        response = self._send("HEAD", f"manifests/{tag}")
+        digest = response.headers.get("Docker-Content-Digest", "")
         if not _DIGEST.fullmatch(digest):
-            digest = f"sha256:{hashlib.sha256(self._body(f'manifests/{tag}')).hexdigest()}"
+            digest = f"sha256:{hashlib.sha256(self._read_body(f'manifests/{tag}')).hexdigest()}"
         return (
             ResolvedImage(digest)
-            if digest == known
-            else ResolvedImage(digest, self._platforms(digest))
+            if digest == known_digest
+            else ResolvedImage(digest, self._try_read_platforms(digest))
         )
 
-    def _platforms(self, digest: str) -> tuple[Platform, ...]:
-        """None where they cannot be read: an image runs without."""
+    def _try_read_platforms(self, digest: str) -> tuple[Platform, ...]:
+        """Return the platforms, or an empty tuple on failure, since they are optional."""
         try:
             return self._read_platforms(digest)
         except (RegistryError, requests.RequestException, ValueError, LookupError, TypeError):
             return ()
 
     def _read_platforms(self, digest: str) -> tuple[Platform, ...]:
-        """Of an index, all that it has; else the image's own, which its config tells."""
-        manifest = json.loads(self._body(f"manifests/{digest}"))
+        """Read the platforms from an image index, or from the config of a single image."""
+        manifest = json.loads(self._read_body(f"manifests/{digest}"))
         if "manifests" in manifest:
-            found = [one.get("platform", {}) for one in manifest["manifests"]]
+            platforms = [entry.get("platform", {}) for entry in manifest["manifests"]]
         elif "config" in manifest:
-            found = [json.loads(self._body(f"blobs/{manifest['config']['digest']}"))]
+            platforms = [json.loads(self._read_body(f"blobs/{manifest['config']['digest']}"))]
         else:
-            found = []
-        return tuple(dict.fromkeys(filter(None, map(_platform, found))))
+            platforms = []
+        return tuple(dict.fromkeys(filter(None, map(_parse_platform, platforms))))
 
-    def _body(self, path: str) -> bytes:
-        with self._send("GET", path) as answer:
-            data: bytes = answer.raw.read(_MOST_BYTES, decode_content=True)
+    def _read_body(self, path: str) -> bytes:
+        with self._send("GET", path) as response:
+            data: bytes = response.raw.read(_MAX_BODY_BYTES, decode_content=True)
             return data
 
     def _send(self, method: str, path: str) -> requests.Response:
         url = f"{self._base}/{path}"
-        answer = self._request(method, url)
-        if answer.status_code == requests.codes.unauthorized and not self._authorization:
-            self._authorization = self._authorize(answer.headers.get("WWW-Authenticate", ""))
-            answer = self._request(method, url)
-        if answer.status_code == requests.codes.unauthorized and self._login:
-            raise RegistryError("refuses your login")
-        if answer.status_code != requests.codes.ok:
-            raise RegistryError(_WORDS.get(answer.status_code, f"says {answer.status_code}"))
-        return answer
+        response = self._request(method, url)
+        if response.status_code == requests.codes.unauthorized and not self._authorization:
+            self._authorization = self._authorize(response.headers.get("WWW-Authenticate", ""))
+            response = self._request(method, url)
+        if response.status_code == requests.codes.unauthorized and self._login:
+            raise RegistryError("rejected your credentials")
+        if response.status_code != requests.codes.ok:
+            raise RegistryError(
+                _STATUS_MESSAGES.get(response.status_code, f"returned HTTP {response.status_code}")
+            )
+        return response
 
     def _request(self, method: str, url: str) -> requests.Response:
-        answer = self._session.request(
+        response = self._session.request(
             method,
             url,
             headers={"Accept": _ACCEPT},
-            timeout=_SECONDS,
-            verify=self._verify,  # here: from the session, a variable of the environment's wins
+            timeout=_TIMEOUTS,
+            verify=self._verify,  # environment variables would override a session setting
             stream=True,
             allow_redirects=True,
         )
-        self._heard()
-        return answer
+        self._on_response()
+        return response
 
-    def _signed(self, request: requests.PreparedRequest) -> requests.PreparedRequest:
+    def _add_authorization(self, request: requests.PreparedRequest) -> requests.PreparedRequest:
         if self._authorization:
             request.headers["Authorization"] = self._authorization
         return request
 
     def _authorize(self, challenge: str) -> str:
-        """The header that answers it: the login itself, or a token that the login is good for."""
+        """Return the Basic or Bearer Authorization header for a WWW-Authenticate challenge."""
         scheme, _, rest = challenge.partition(" ")
         if scheme.lower() != "bearer":
             if not self._login.get("username"):
-                raise RegistryError(_WORDS[401])
-            return _basic(self._login)
-        asked = parse_dict_header(rest)
-        about = {key: str(asked[key]) for key in ("service", "scope") if asked.get(key)}
-        answer = self._ask_for_token(str(asked.get("realm", "")), about)
-        if answer.status_code != requests.codes.ok:
-            raise RegistryError("refuses your login" if self._login else _WORDS[401])
-        found: dict[str, Any] = answer.json()
-        return f"Bearer {found.get('token') or found.get('access_token')}"
+                raise RegistryError(_STATUS_MESSAGES[401])
+            return _basic_auth(self._login)
+        challenge_params = parse_dict_header(rest)
+        params = {
+            key: str(challenge_params[key])
+            for key in ("service", "scope")
+            if challenge_params.get(key)
+        }
+        response = self._request_token(str(challenge_params.get("realm", "")), params)
+        if response.status_code != requests.codes.ok:
+            raise RegistryError(
+                "rejected your credentials" if self._login else _STATUS_MESSAGES[401]
+            )
+        body: dict[str, Any] = response.json()
+        return f"Bearer {body.get('token') or body.get('access_token')}"
 
-    def _ask_for_token(self, realm: str, about: dict[str, str]) -> requests.Response:
+    def _request_token(self, realm: str, params: dict[str, str]) -> requests.Response:
         if identity := self._login.get("identitytoken"):
             form = {"grant_type": "refresh_token", "refresh_token": identity, "client_id": "swarmd"}
-            form |= about
-            return self._session.post(realm, data=form, timeout=_SECONDS, verify=self._verify)
+            form |= params
+            return self._session.post(realm, data=form, timeout=_TIMEOUTS, verify=self._verify)
         if self._login.get("username"):
-            self._authorization = _basic(self._login)
-        return self._session.get(realm, params=about, timeout=_SECONDS, verify=self._verify)
+            self._authorization = _basic_auth(self._login)
+        return self._session.get(realm, params=params, timeout=_TIMEOUTS, verify=self._verify)
 
 
-def _basic(login: Mapping[str, str]) -> str:
+def _basic_auth(login: Mapping[str, str]) -> str:
     request = requests.Request(
         "GET", "http://localhost", auth=(login["username"], login["password"])
     )
     return str(request.prepare().headers["Authorization"])
 
 
-def _platform(found: Mapping[str, str]) -> Platform | None:
-    """Attestations have none. Nodes call the kinds of arm otherwise than images do: any will do."""
-    os, architecture = found.get("os", ""), found.get("architecture", "")
+def _parse_platform(fields: Mapping[str, str]) -> Platform | None:
+    """Return the platform of a manifest, or None for an attestation.
+
+    Nodes and images use different names for ARM variants, so `arm` matches any architecture.
+    """
+    os, architecture = fields.get("os", ""), fields.get("architecture", "")
     if "unknown" in (os, architecture) or not (os or architecture):
         return None
     return os, "" if architecture == "arm" else architecture

@@ -1,4 +1,4 @@
-"""A name or an id prefix to one object, and ids back to names."""
+"""List objects, look them up by name or ID, and map IDs to names."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
@@ -12,34 +12,34 @@ from swarmd.rpc.lists import KINDS, get_status_name, read_list
 SELF: Final = "self"
 
 
-async def resolve(control: Control, kind: str, wanted: str) -> Any:
-    """The one object of that kind with this id, name or id prefix, in this order.
+async def resolve(control: Control, kind: str, name_or_id: str) -> Any:
+    """Find an object by full ID, name or ID prefix, in that order.
 
-    Raises NotFoundError, and InvalidArgumentError that lists the candidates of an ambiguous one.
+    Raise NotFoundError if nothing matches, and InvalidArgumentError if several objects do.
     """
-    if not wanted:
-        raise InvalidArgumentError(f"{kind} must be given by name or id")
-    if kind == "node" and wanted == SELF:
-        wanted = await local_node_id(control)
-    by_prefix = await _list(control, kind, id_prefixes=[wanted])
-    exact = [one for one in by_prefix if one.id == wanted]
-    named = [] if exact else await _by_name(control, kind, wanted)
-    for found in (exact, named, by_prefix):
-        if len(found) == 1:
-            return found[0]
-        if found:
-            raise InvalidArgumentError(describe_ambiguity(kind, wanted, found))
-    raise NotFoundError(kind, wanted)
+    if not name_or_id:
+        raise InvalidArgumentError(f"a {kind} name or ID is required")
+    if kind == "node" and name_or_id == SELF:
+        name_or_id = await local_node_id(control)
+    by_prefix = await _list(control, kind, id_prefixes=[name_or_id])
+    exact = [obj for obj in by_prefix if obj.id == name_or_id]
+    named = [] if exact else await _find_by_name(control, kind, name_or_id)
+    for matches in (exact, named, by_prefix):
+        if len(matches) == 1:
+            return matches[0]
+        if matches:
+            raise InvalidArgumentError(describe_ambiguity(kind, name_or_id, matches))
+    raise NotFoundError(kind, name_or_id)
 
 
 async def list_all(control: Control, kind: str) -> list[Any]:
-    """Every object of that kind."""
+    """List all objects of a kind."""
     return await _list(control, kind)
 
 
 async def local_node_id(control: Control) -> str:
-    """The node whose manager is asked."""
-    from swarmd.rpc.control_socket import fetch_node_id  # noqa: PLC0415  few need it
+    """Return the ID of the node that serves the control socket."""
+    from swarmd.rpc.control_socket import fetch_node_id  # noqa: PLC0415 - deferred for startup time
 
     return fetch_node_id(control.settings.socket)
 
@@ -47,84 +47,86 @@ async def local_node_id(control: Control) -> str:
 async def list_tasks(
     control: Control, *, service_ids: Sequence[str] = (), node_ids: Sequence[str] = ()
 ) -> list[api.Task]:
-    """The tasks of any of these services or nodes."""
+    """List tasks, filtered by service or node."""
     filters = {"service_ids": service_ids, "node_ids": node_ids}
     return await _list(control, "task", **{name: ids for name, ids in filters.items() if ids})
 
 
 async def list_labelled(control: Control, kind: str, labels: Mapping[str, str]) -> list[Any]:
-    """Those with all of these labels; an empty value stands for any."""
+    """List the objects that have all of the labels. An empty value matches any value."""
     return await _list(control, kind, labels=labels)
 
 
 async def list_named(control: Control, kind: str, names: Iterable[str]) -> dict[str, Any]:
-    """The existing objects among these names, by name."""
-    wanted = set(names)
-    found = await _list(control, kind, names=sorted(wanted)) if wanted else []
-    return {display_name(one): one for one in found if display_name(one) in wanted}
+    """Fetch objects by name, omitting those that do not exist."""
+    requested = set(names)
+    matches = await _list(control, kind, names=sorted(requested)) if requested else []
+    return {display_name(obj): obj for obj in matches if display_name(obj) in requested}
 
 
-async def _by_name(control: Control, kind: str, name: str) -> list[Any]:
-    found = [one for one in await _list(control, kind, names=[name]) if display_name(one)]
-    if kind == "task":  # a task is called web.1, which the API has no filter for
-        found = [one for one in await _list(control, kind) if display_name(one) == name]
-        live = [one for one in found if one.desired_state <= api.TaskState.RUNNING]
-        return live or found
-    return [one for one in found if display_name(one).lower() == name.lower()]
+async def _find_by_name(control: Control, kind: str, name: str) -> list[Any]:
+    matches = [obj for obj in await _list(control, kind, names=[name]) if display_name(obj)]
+    if kind == "task":  # the API cannot filter by task names such as web.1
+        matches = [task for task in await _list(control, kind) if display_name(task) == name]
+        live = [task for task in matches if task.desired_state <= api.TaskState.RUNNING]
+        return live or matches
+    return [obj for obj in matches if display_name(obj).lower() == name.lower()]
 
 
 async def _list(control: Control, kind: str, **filters: Any) -> list[Any]:
-    """Read a list in pages; SwarmKit's managers have no pages, and send one answer."""
+    """Fetch a paginated list, falling back to a single request for SwarmKit managers."""
     try:
         return await read_list(control.pages, kind, filters)
     except Exception as error:
         if get_status_name(error) != "UNIMPLEMENTED":
             raise
-    make, field = KINDS[kind]
-    request = make(filters=filters) if filters else make()
+    request_type, field = KINDS[kind]
+    request = request_type(filters=filters) if filters else request_type()
     return list(getattr(await getattr(control.api, f"List{field.capitalize()}")(request), field))
 
 
-def describe_ambiguity(kind: str, wanted: str, found: Sequence[Any]) -> str:
-    """Which objects the name or prefix could mean."""
-    some = ", ".join(f"{display_name(one)} ({one.id}{_state(one)})" for one in found[:4])
-    more = f" and {len(found) - 4} more" if len(found) > 4 else ""  # noqa: PLR2004 - as shown
-    return f"{kind} {wanted} is ambiguous: {some}{more}{_living(found)}"
+def describe_ambiguity(kind: str, name_or_id: str, matches: Sequence[Any]) -> str:
+    """Return an error message that lists the first few matching objects."""
+    candidates = ", ".join(
+        f"{display_name(obj)} ({obj.id}{_down_suffix(obj)})" for obj in matches[:4]
+    )
+    more = f" and {len(matches) - 4} more" if len(matches) > 4 else ""  # noqa: PLR2004 - see above
+    return f"{kind} {name_or_id} is ambiguous: {candidates}{more}{_live_node_hint(matches)}"
 
 
-def _state(one: Any) -> str:
-    return ", down" if isinstance(one, api.Node) and nodes.is_down(one) else ""
+def _down_suffix(obj: Any) -> str:
+    return ", down" if isinstance(obj, api.Node) and nodes.is_down(obj) else ""
 
 
-def _living(found: Sequence[Any]) -> str:
-    """The node to use where only one of that name is up, as after a host joined again."""
-    up = [one for one in found if isinstance(one, api.Node) and not nodes.is_down(one)]
+def _live_node_hint(matches: Sequence[Any]) -> str:
+    """Suggest the only matching node that is up. Duplicate names occur when a host rejoins."""
+    up = [obj for obj in matches if isinstance(obj, api.Node) and not nodes.is_down(obj)]
     if len(up) != 1:
         return ""
-    return f". The one that is up is {up[0].id[:12]}; swarmctl node rm ID forgets one that is down"
+    return f". Only {up[0].id[:12]} is up; remove the others with swarmctl node rm ID"
 
 
-def display_name(one: Any) -> str:
-    """What people call an object: its name, a node's host name, a task's service and slot."""
-    if isinstance(one, api.Task):
-        service = one.service_annotations.name or one.service_id
-        return f"{service}.{one.slot or one.node_id}"
-    name: str = one.spec.annotations.name
-    if not name and isinstance(one, api.Node):
-        return str(one.description.hostname)
+def display_name(obj: Any) -> str:
+    """Return an object's name, a node's hostname, or SERVICE.SLOT for a task."""
+    if isinstance(obj, api.Task):
+        service = obj.service_annotations.name or obj.service_id
+        return f"{service}.{obj.slot or obj.node_id}"
+    name: str = obj.spec.annotations.name
+    if not name and isinstance(obj, api.Node):
+        return str(obj.description.hostname)
     return name
 
 
 class NameCache:
-    """Ids to names, each kind asked for once; the ids themselves with --no-resolve."""
+    """A cache of object names that lists each kind at most once."""
 
     def __init__(self, control: Control) -> None:
         self._control = control
-        self._known: dict[str, dict[str, str]] = {}
+        self._cache: dict[str, dict[str, str]] = {}
 
     async def by_id(self, kind: str) -> dict[str, str]:
-        """The names of every object of that kind, by id."""
-        if kind not in self._known:
+        """Return the names by ID. With --no-resolve the result is empty, so callers show IDs."""
+        if kind not in self._cache:
             listed = [] if self._control.settings.no_resolve else await _list(self._control, kind)
-            self._known[kind] = {one.id: display_name(one) for one in listed}
-        return self._known[kind]
+            self._cache[kind] = {obj.id: display_name(obj) for obj in listed}
+        return self._cache[kind]

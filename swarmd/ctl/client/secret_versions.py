@@ -1,4 +1,4 @@
-"""Newer versions of secrets and configs, and the services that are to read them."""
+"""Create versions of secrets and configs, and update the services that use them."""
 
 from typing import Any
 
@@ -10,28 +10,30 @@ from swarmd.ctl.client.resolve import list_all, list_labelled
 from swarmd.ctl.client.updating import update_service
 
 
-async def find_latest(control: Control, kind: str, one: Any) -> Any:
-    """The latest version of that object."""
-    later = await list_labelled(control, kind, {VERSION_OF: family(one)})
-    return max([one, *later], key=number)
+async def find_latest(control: Control, kind: str, obj: Any) -> Any:
+    """Return the latest version of a secret or config."""
+    versions = await list_labelled(control, kind, {VERSION_OF: family(obj)})
+    return max([obj, *versions], key=number)
 
 
-async def create_next(control: Control, kind: str, spec: Any, last: Any) -> Any:
-    """Make the next version, of what is in that spec."""
-    taken = [one.spec.annotations.name for one in await list_all(control, kind)]
-    title = kind.capitalize()
-    request = getattr(api, f"Create{title}Request")(spec=following(spec, last, taken))
-    return getattr(await getattr(control.api, f"Create{title}")(request), kind)
+async def create_next(control: Control, kind: str, spec: Any, latest: Any) -> Any:
+    """Create the version that follows `latest` from `spec`."""
+    existing_names = [obj.spec.annotations.name for obj in await list_all(control, kind)]
+    type_name = kind.capitalize()
+    request = getattr(api, f"Create{type_name}Request")(
+        spec=following(spec, latest, existing_names)
+    )
+    return getattr(await getattr(control.api, f"Create{type_name}")(request), kind)
 
 
-async def update_services(control: Control, kind: str, to: Any) -> list[str]:
-    """Update each service that reads an older version, by its own update settings; their names."""
-    older = [one.id for one in await list_all(control, kind) if family(one) == family(to)]
-    moved = []
+async def update_services(control: Control, kind: str, latest: Any) -> list[str]:
+    """Start a rolling update of each service that uses an older version, and return their names."""
+    version_ids = [obj.id for obj in await list_all(control, kind) if family(obj) == family(latest)]
+    updated = []
     for service in await list_all(control, "service"):
         spec = api.ServiceSpec()
         spec.CopyFrom(service.spec)
-        if move(spec, kind, older, to):
+        if move(spec, kind, version_ids, latest):
             await update_service(control, service, api.UpdateServiceRequest(spec=spec))
-            moved.append(spec.annotations.name)
-    return moved
+            updated.append(spec.annotations.name)
+    return updated

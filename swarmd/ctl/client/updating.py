@@ -1,7 +1,7 @@
-"""Change an object whose status the manager may write meanwhile.
+"""Update objects while the manager is writing their status.
 
-The version that an update names moves with every such write. Only where somebody else has changed
-the spec since it was read is that a conflict; else the same is sent again.
+Every status write increments the object's version, which makes a pending update out of sequence.
+This is a real conflict only if the spec has also changed; otherwise the update is retried.
 """
 
 from collections.abc import Awaitable, Callable
@@ -11,25 +11,27 @@ from swarmd import api
 from swarmd.ctl.client.connection import Control
 from swarmd.errors import OutOfSequenceError
 
-_TRIES: Final = 10
+_MAX_RETRIES: Final = 10
 
 
 async def update_service(
-    control: Control, found: api.Service, request: api.UpdateServiceRequest
+    control: Control, service: api.Service, request: api.UpdateServiceRequest
 ) -> api.UpdateServiceResponse:
-    """Send it for the service as it was found."""
+    """Send an update for `service`, which is the version that the caller last read."""
 
     async def send(version: api.Version) -> Any:
-        request.service_id = found.id
+        request.service_id = service.id
         request.service_version.CopyFrom(version)
         return await control.api.UpdateService(request)
 
     async def read() -> Any:
-        reply = await control.api.GetService(api.GetServiceRequest(service_id=found.id))
-        return reply.service
+        response = await control.api.GetService(api.GetServiceRequest(service_id=service.id))
+        return response.service
 
-    reply: api.UpdateServiceResponse = await send_update(send, read, found.meta.version, found.spec)
-    return reply
+    response: api.UpdateServiceResponse = await send_update(
+        send, read, service.meta.version, service.spec
+    )
+    return response
 
 
 async def send_update(
@@ -38,12 +40,12 @@ async def send_update(
     version: api.Version,
     spec: Any,
 ) -> Any:
-    """The answer to an update of what had this version and spec when it was read."""
-    from grpc import aio  # noqa: PLC0415  lists do without it
+    """Call `send`, retrying with the latest version as long as the stored spec equals `spec`."""
+    from grpc import aio  # noqa: PLC0415 - deferred for startup time
 
-    from swarmd.rpc.errors import from_rpc_error  # noqa: PLC0415  lists do without it
+    from swarmd.rpc.errors import from_rpc_error  # noqa: PLC0415 - deferred for startup time
 
-    for _ in range(_TRIES):
+    for _ in range(_MAX_RETRIES):
         try:
             return await send(version)
         except aio.AioRpcError as error:
