@@ -1,1 +1,1 @@
-"""The output package."""
+"""Filtering and formatting of command output: tables, details, JSON and Go templates."""

@@ -1,4 +1,4 @@
-"""What `swarmctl explain` shows, out of what the manager answered (pure)."""
+"""Format the manager's responses for `swarmctl explain`."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
@@ -24,12 +24,12 @@ from swarmd.ctl.output.table import Colored
 
 _State = api.TaskState
 _NANO: Final = 10**9
-_SHORT_ID: Final = 12
-NodeNames = Mapping[str, str]  # of nodes, by id
+_SHORT_ID_LENGTH: Final = 12
+NodeNames = Mapping[str, str]  # by node ID
 
 
-def task_details(task: api.Task, name: str, node: str, now_: str) -> dict[str, Any]:
-    """`now_` is why it is as it is."""
+def task_details(task: api.Task, name: str, node: str, reason: str) -> dict[str, Any]:
+    """Return the summary of a task, including the reason for its current state."""
     return {
         "Task": name,
         "ID": task.id,
@@ -38,147 +38,162 @@ def task_details(task: api.Task, name: str, node: str, now_: str) -> dict[str, A
         ),
         "Desired State": tasks.state_name(task.desired_state),
         "Node": node,
-        "Why": now_,
+        "Why": reason,
         "Message": task.status.message,
         "Error": task.status.err,
     }
 
 
-def explain_state(task: api.Task, placement: Placement, held: str, now: float) -> str:
-    """One sentence on why the task is in its state."""
+def explain_state(task: api.Task, placement: Placement, blocked_reason: str, now: float) -> str:
+    """Return the reason why a task has not started, or an empty string if it has."""
     current = task.status.state
     if tasks.is_terminal(task) or current == _State.RUNNING:
         return ""
     if not tasks.is_wanted_job(task):
-        return "it is to run no more"
+        return "the task is being shut down"
     if current == _State.NEW:
-        return "its ports and networks are not allocated yet"
+        return "ports and networks are not allocated yet"
     if current == _State.PENDING:
-        return placement.reason or "a node fits: the scheduler places it next"
+        return placement.reason or "a suitable node is available; waiting for the scheduler"
     if task.desired_state == _State.READY:
-        return held or _delay(task, now)
-    return "its node is starting it"
+        return blocked_reason or _explain_delay(task, now)
+    return "the node is starting the task"
 
 
-def _delay(task: api.Task, now: float) -> str:
+def _explain_delay(task: api.Task, now: float) -> str:
     delay = float(task.annotations.labels.get(labels.RESTART_DELAY, 0))
-    left = tasks.created(task) + delay - now
-    if left > 0:
-        return f"it starts in {left:.0f} s, by its service's restart policy"
-    return "it starts when the task before it in its slot has stopped"
+    remaining = tasks.created(task) + delay - now
+    if remaining > 0:
+        return f"starts in {remaining:.0f} s, according to the restart policy"
+    return "waiting for the previous task in the slot to stop"
 
 
 def service_details(
-    service: api.Service, found: ExplainServiceResponse, held: str
+    service: api.Service, explanation: ExplainServiceResponse, blocked_reason: str
 ) -> dict[str, Any]:
     update = service.update_status
     return {
         "Service": service.spec.annotations.name,
         "ID": service.id,
         "Mode": services.mode(service).replace("_", " "),
-        "Tasks": ", ".join(_counts(found)) or "none",
-        "Held": held.removeprefix("held: "),
+        "Tasks": ", ".join(_format_counts(explanation)) or "none",
+        "Held": blocked_reason.removeprefix("held: "),
         "Update": update.message if service.HasField("update_status") else "",
     }
 
 
-def _counts(found: ExplainServiceResponse) -> Iterable[str]:
-    for one in found.counts:
-        wanted = one.desired_state <= _State.COMPLETE
-        shown = tasks.state_name(one.state)
-        if wanted and one.desired_state != one.state:
-            shown += f" (to be {tasks.state_name(one.desired_state)})"
-        yield f"{one.count} {shown}" if wanted else f"{one.count} {shown} (past)"
+def _format_counts(explanation: ExplainServiceResponse) -> Iterable[str]:
+    for group in explanation.counts:
+        is_active = group.desired_state <= _State.COMPLETE
+        label = tasks.state_name(group.state)
+        if is_active and group.desired_state != group.state:
+            label += f" (desired: {tasks.state_name(group.desired_state)})"
+        yield f"{group.count} {label}" if is_active else f"{group.count} {label} (past)"
 
 
 def node_details(
-    node: api.Node, found: ExplainNodeResponse, used: Mapping[str, str] | None = None
+    node: api.Node, explanation: ExplainNodeResponse, usage: Mapping[str, str] | None = None
 ) -> dict[str, Any]:
-    """`used` is what its whole host uses now."""
+    """Return the summary of a node. `usage` covers the whole host, not only its tasks."""
     status = enum_name(api.NodeStatus.State, node.status.state)
     return {
         "Node": node.description.hostname,
         "ID": node.id,
         "State": color_state(status, node.status.message),
         "Availability": enum_name(api.NodeSpec.Availability, node.spec.availability),
-        "New Tasks": f"none: {found.closed}" if found.closed else "as far as they fit",
+        "New Tasks": f"none: {explanation.closed}" if explanation.closed else "accepted",
         "Reserved": {
-            "CPU": _reserved(found.nano_cpus, found.free_nano_cpus, _cpus),
-            "Memory": _reserved(found.memory_bytes, found.free_memory_bytes, format_size),
+            "CPU": _format_reservation(
+                explanation.nano_cpus, explanation.free_nano_cpus, _format_cpus
+            ),
+            "Memory": _format_reservation(
+                explanation.memory_bytes, explanation.free_memory_bytes, format_size
+            ),
         },
-        "In Use": used,
-        "Host Ports": list(found.host_ports),
+        "In Use": usage,
+        "Host Ports": list(explanation.host_ports),
     }
 
 
-def _reserved(all_: int, free: int, show: Any) -> str:
-    full = ", full" if free <= 0 < all_ else ""
-    return f"{show(all_ - free)} of {show(all_)}{full}"
+def _format_reservation(total: int, free: int, format_amount: Any) -> str:
+    full = ", full" if free <= 0 < total else ""
+    return f"{format_amount(total - free)} of {format_amount(total)}{full}"
 
 
-def _cpus(nano: int) -> str:
+def _format_cpus(nano: int) -> str:
     return f"{nano / _NANO:g}"
 
 
-def reservation_rows(found: ExplainNodeResponse) -> list[tuple[Any, ...]]:
-    """Service, tasks, and what these reserve."""
+def reservation_rows(explanation: ExplainNodeResponse) -> list[tuple[Any, ...]]:
+    """Return a row for each service, with its task count and reserved CPU and memory."""
     return [
-        (one.service_name, one.tasks, _cpus(one.nano_cpus), format_size(one.memory_bytes))
-        for one in found.shares
+        (
+            share.service_name,
+            share.tasks,
+            _format_cpus(share.nano_cpus),
+            format_size(share.memory_bytes),
+        )
+        for share in explanation.shares
     ]
 
 
 def verdict_table(placement: Placement) -> tuple[list[str], list[list[Any]]]:
-    """Columns and rows: a node, what each filter says, and by what it decided."""
-    first = placement.nodes[0].filters if placement.nodes else ()
-    names = [each.filter for each in first]
+    """Return the titles and rows of a table with each filter's result for each node."""
+    filters = placement.nodes[0].filters if placement.nodes else ()
+    names = [result.filter for result in filters]
     rows = [
-        [one.hostname, *(_verdict(each.passes) for each in one.filters), rejection_reason(one)]
-        for one in placement.nodes
+        [
+            node.hostname,
+            *(_format_verdict(result.passes) for result in node.filters),
+            rejection_reason(node),
+        ]
+        for node in placement.nodes
     ]
-    return ["node", *names, "why not"], rows
+    return ["node", *names, "reason"], rows
 
 
-def _verdict(passes: bool) -> Colored:
+def _format_verdict(passes: bool) -> Colored:
     return Colored("ok", "green") if passes else Colored("no", "red")
 
 
-def rejection_reason(one: NodeVerdict) -> str:
-    """What refuses the node, in the filters' own numbers and names."""
-    return "; ".join(each.detail or each.filter for each in one.filters if not each.passes)
+def rejection_reason(node: NodeVerdict) -> str:
+    """Join the details of all filters that rejected the node."""
+    return "; ".join(result.detail or result.filter for result in node.filters if not result.passes)
 
 
 def describe_omitted_nodes(placement: Placement) -> str:
-    """A line for the nodes that the table has no room for."""
-    more = placement.node_count - len(placement.nodes)
-    return f"… and {more} more nodes" if more > 0 else ""
+    """Return a line that counts the nodes omitted from the table, if there are any."""
+    omitted = placement.node_count - len(placement.nodes)
+    return f"… and {omitted} more nodes" if omitted > 0 else ""
 
 
-def rejected_task_rows(found: ExplainNodeResponse) -> list[tuple[Any, ...]]:
-    """Waiting tasks that the node cannot take: their number, an example, and the filter."""
+def rejected_task_rows(explanation: ExplainNodeResponse) -> list[tuple[Any, ...]]:
+    """Return the size, an example task and the reason for each group that the node rejects."""
     return [
         (
-            one.alike,
-            one.task_id[:_SHORT_ID],
-            rejection_reason(one.nodes[0]) if one.nodes else one.reason,
+            placement.alike,
+            placement.task_id[:_SHORT_ID_LENGTH],
+            rejection_reason(placement.nodes[0]) if placement.nodes else placement.reason,
         )
-        for one in found.waiting
+        for placement in explanation.waiting
     ]
 
 
 def journal_rows(entries: Sequence[JournalEntry], nodes: NodeNames) -> list[tuple[Any, ...]]:
-    """When, what, about whom, and why; the oldest first."""
+    """Return the time, event, object and reason of each entry, oldest first."""
     age = format_short_age if is_terminal() else format_age
-    return [(age(one.at), one.what, _about(one, nodes), one.why) for one in entries]
+    return [
+        (age(entry.at), entry.what, _format_subject(entry, nodes), entry.why) for entry in entries
+    ]
 
 
-def _about(entry: JournalEntry, nodes: NodeNames) -> str:
+def _format_subject(entry: JournalEntry, nodes: NodeNames) -> str:
     if not entry.task_count:
         return entry.service_name or nodes.get(entry.node_id, entry.node_id)
     if entry.task_count > 1:
         return f"{entry.task_count} tasks of {entry.service_name or 'no service'}"
-    (one,) = entry.tasks
-    name = f"{entry.service_name}.{one.slot}" if one.slot else entry.service_name
-    place = f" on {nodes.get(one.node_id, one.node_id)}" if one.node_id else ""
-    after = f", then {one.successor_id[:_SHORT_ID]}" if one.successor_id else ""
-    return f"{name} {one.id[:_SHORT_ID]}{place}{after}"
+    (task,) = entry.tasks
+    name = f"{entry.service_name}.{task.slot}" if task.slot else entry.service_name
+    location = f" on {nodes.get(task.node_id, task.node_id)}" if task.node_id else ""
+    successor = f", replaced by {task.successor_id[:_SHORT_ID_LENGTH]}" if task.successor_id else ""
+    return f"{name} {task.id[:_SHORT_ID_LENGTH]}{location}{successor}"

@@ -1,6 +1,7 @@
-"""`--filter key=value`, as Docker's lists take it (pure).
+"""Docker-compatible `--filter key=value` handling for list commands.
 
-A key given twice asks for either value, different keys must all hold; labels must all hold.
+An item must match every key. If a key is repeated, any of its values may match, except for label
+filters, which must all match.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -10,83 +11,85 @@ import click
 
 T = TypeVar("T")
 Predicate = Callable[[Any, str], bool]
-_ALL_MUST_HOLD: Final = frozenset({"label", "node.label"})
+_MATCH_ALL_KEYS: Final = frozenset({"label", "node.label"})
 
 
 def filter_option(
-    tests: Mapping[str, Predicate],
+    predicates: Mapping[str, Predicate],
 ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """--filter with these keys."""
+    """Return a --filter option that accepts the keys of `predicates`."""
     return click.option(
         "-f",
         "--filter",
         "filters",
         multiple=True,
         metavar="KEY=VALUE",
-        help=f"Show only what is so; KEY is {_any_of(tests)}",
+        help=f"Filter by {_format_keys(predicates)} (key=value)",
     )
 
 
 def apply_filters(
-    found: Sequence[T], texts: Sequence[str], tests: Mapping[str, Predicate]
+    items: Sequence[T], texts: Sequence[str], predicates: Mapping[str, Predicate]
 ) -> list[T]:
-    """The items that pass every filter, in their order; raises BadParameter for an unknown key."""
-    wanted: dict[str, list[str]] = {}
+    """Return the matching items in order. Raise BadParameter for an unknown key."""
+    values_by_key: dict[str, list[str]] = {}
     for text in texts:
         key, separator, value = text.partition("=")
-        if not separator or key.strip() not in tests:
+        if not separator or key.strip() not in predicates:
             raise click.BadParameter(
-                f"{text!r} is not KEY=VALUE, with KEY one of {_any_of(tests)}",
+                f"{text!r} is not KEY=VALUE, with KEY one of {_format_keys(predicates)}",
                 param_hint="--filter",
             )
-        wanted.setdefault(key.strip(), []).append(value.strip())
+        values_by_key.setdefault(key.strip(), []).append(value.strip())
     return [
-        one
-        for one in found
-        if all(_holds(tests[key], one, key, values) for key, values in wanted.items())
+        item
+        for item in items
+        if all(
+            _matches(predicates[key], item, key, values) for key, values in values_by_key.items()
+        )
     ]
 
 
-def _holds(test: Predicate, one: Any, key: str, values: Sequence[str]) -> bool:
-    quantifier = all if key in _ALL_MUST_HOLD else any
-    return quantifier(test(one, value) for value in values)
+def _matches(predicate: Predicate, item: Any, key: str, values: Sequence[str]) -> bool:
+    quantifier = all if key in _MATCH_ALL_KEYS else any
+    return quantifier(predicate(item, value) for value in values)
 
 
 def one_of(*names: str) -> Callable[[Callable[[Any], str]], Predicate]:
-    """A test of a field that has one of these values, whatever the case."""
+    """Return a factory for case-insensitive predicates on a field with fixed values."""
 
-    def of(field: Callable[[Any], str]) -> Predicate:
-        def test(one: Any, value: str) -> bool:
+    def for_field(field: Callable[[Any], str]) -> Predicate:
+        def predicate(item: Any, value: str) -> bool:
             if value.lower() not in names:
                 raise click.BadParameter(
                     f"{value!r} is not {', '.join(names)}", param_hint="--filter"
                 )
-            return field(one).lower() == value.lower()
+            return field(item).lower() == value.lower()
 
-        return test
+        return predicate
 
-    return of
+    return for_field
 
 
-def has_label(labels: Mapping[str, str], wanted: str) -> bool:
-    """KEY, or KEY=VALUE."""
-    key, separator, value = wanted.partition("=")
+def has_label(labels: Mapping[str, str], selector: str) -> bool:
+    """Return whether the labels match a KEY or KEY=VALUE selector."""
+    key, separator, value = selector.partition("=")
     return key in labels and (not separator or labels[key] == value)
 
 
-def matches_id(one: Any, prefix: str) -> bool:
-    return str(one.id).startswith(prefix)
+def matches_id(item: Any, prefix: str) -> bool:
+    return str(item.id).startswith(prefix)
 
 
-def matches_name(one: Any, prefix: str) -> bool:
-    return str(one.spec.annotations.name).startswith(prefix)
+def matches_name(item: Any, prefix: str) -> bool:
+    return str(item.spec.annotations.name).startswith(prefix)
 
 
-def matches_label(one: Any, wanted: str) -> bool:
-    return has_label(one.spec.annotations.labels, wanted)
+def matches_label(item: Any, selector: str) -> bool:
+    return has_label(item.spec.annotations.labels, selector)
 
 
-# What secrets, configs and networks have alike.
+# Filters for any object that has an ID and annotations.
 COMMON_FILTERS: Final[Mapping[str, Predicate]] = {
     "id": matches_id,
     "label": matches_label,
@@ -94,6 +97,6 @@ COMMON_FILTERS: Final[Mapping[str, Predicate]] = {
 }
 
 
-def _any_of(tests: Mapping[str, Predicate]) -> str:
-    *others, last = sorted(tests)
+def _format_keys(predicates: Mapping[str, Predicate]) -> str:
+    *others, last = sorted(predicates)
     return f"{', '.join(others)} or {last}" if others else last

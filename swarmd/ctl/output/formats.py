@@ -1,10 +1,10 @@
-"""`--format`, as Docker's commands take it, and the fields that its templates see.
+"""Docker-compatible `--format` handling.
 
-table                the command's own columns
-table TEMPLATE       those of the template, parted by tabs, under their titles
-json                 an object a line (`inspect`: a list), with Docker's names
-proto                a list of the whole objects, with the names of the wire
-TEMPLATE             Go's text/template, filled in for each: '{{.ID}}: {{.Name}}'
+table             The command's default columns.
+table TEMPLATE    The template's tab-separated columns, with a header.
+json              One object per line (an array for `inspect`), with Docker's field names.
+proto             A JSON array of complete objects, with protobuf field names.
+TEMPLATE          A Go template that is rendered for each object: '{{.ID}}: {{.Name}}'.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -18,38 +18,40 @@ from swarmd.ctl.output.render import echo_untrusted, is_terminal, show_json, sho
 Row = Mapping[str, Any]
 Function = Callable[..., object]
 _TABLE: Final = "table"
-_SHORT_ID: Final = 12
-_COMPACT: Final = (",", ":")  # as Go writes JSON
+_SHORT_ID_LENGTH: Final = 12
+_COMPACT: Final = (",", ":")  # JSON separators that match Go's output
 
 
 def list_format_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    """--format of a command that lists."""
+    """Add --format to a list command."""
     return click.option(
         "--format",
-        "form",
+        "output_format",
         metavar="FORMAT",
         default=_TABLE,
         callback=lambda _ctx, _param, text: text or _TABLE,
-        help="table, json, proto, a Go template such as '{{.ID}} {{.Name}}', or table TEMPLATE",
+        help="Output format: table, json, proto, a Go template (e.g. '{{.ID}}') or table TEMPLATE",
     )(command)
 
 
 def inspect_format_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    """--format and --pretty of a command that shows objects."""
-    command = click.option("--pretty", is_flag=True, help="For people; the default")(command)
+    """Add --format and --pretty to an inspect command."""
+    command = click.option(
+        "--pretty", is_flag=True, help="Use the human-readable format (the default)"
+    )(command)
     return click.option(
         "-f",
         "--format",
-        "form",
+        "output_format",
         metavar="FORMAT",
         default="pretty",
         callback=lambda _ctx, _param, text: text or "pretty",
-        help="pretty, json, proto, or a Go template such as '{{.ID}}'",
+        help="Output format: pretty, json, proto or a Go template (e.g. '{{.ID}}')",
     )(command)
 
 
 def show_list(
-    form: str,
+    output_format: str,
     columns: Mapping[str, str],
     rows: Sequence[Row],
     *,
@@ -59,87 +61,92 @@ def show_list(
     quiet: bool = False,
     no_trunc: bool = False,
 ) -> None:
-    """Rows of fields, in that form; `columns` gives each field's title, `shown` the usual ones.
+    """Print rows in the requested format. Raise BadParameter for an invalid template.
 
-    People get short ids unless these are to be `whole`, and on a narrow terminal no `spare` fields.
-    `found` are the whole objects, for `proto`. Raises BadParameter for an invalid template.
+    `columns` maps field names to titles, and `objects` supplies the messages for the `proto`
+    format. On a terminal, IDs are shortened unless `no_trunc` is set, and `optional_columns` are
+    hidden if the table is too wide.
     """
-    if quiet and form == _TABLE:
-        _say(str(row["ID"]) for row in rows)
-    elif form == _TABLE:
+    if quiet and output_format == _TABLE:
+        _print_lines(str(row["ID"]) for row in rows)
+    elif output_format == _TABLE:
         names = default_columns or tuple(columns)
         if is_terminal() and not no_trunc:
-            rows = [{**row, "ID": row["ID"][:_SHORT_ID]} if "ID" in row else row for row in rows]
+            rows = [
+                {**row, "ID": row["ID"][:_SHORT_ID_LENGTH]} if "ID" in row else row for row in rows
+            ]
         show_table(
             [columns[name] for name in names],
             [[row[name] for name in names] for row in rows],
             optional_columns=[columns[name] for name in optional_columns],
         )
-    elif form == "json":
-        _say(to_json(_data(row), sort_keys=True, separators=_COMPACT) for row in rows)
-    elif form == "proto":
+    elif output_format == "json":
+        _print_lines(
+            to_json(_serializable_fields(row), sort_keys=True, separators=_COMPACT) for row in rows
+        )
+    elif output_format == "proto":
         show_json(objects)
-    elif form.startswith(_TABLE + " "):
-        template = form.removeprefix(_TABLE).strip()
-        titles = render_template(template, columns, _OF_TITLES).split("\t")
+    elif output_format.startswith(_TABLE + " "):
+        template = output_format.removeprefix(_TABLE).strip()
+        titles = render_template(template, columns, _HEADER_FUNCTIONS).split("\t")
         show_table(titles, [render_template(template, row).split("\t") for row in rows])
     else:
-        render_template(form, columns, _OF_TITLES)  # what is wrong is wrong without rows too
-        _say(render_template(form, row) for row in rows)
+        render_template(output_format, columns, _HEADER_FUNCTIONS)  # validate even without rows
+        _print_lines(render_template(output_format, row) for row in rows)
 
 
-def show_objects(form: str, found: Sequence[Message]) -> None:
-    """What `inspect` has to say of these objects, in a form that is not pretty."""
-    if form == "proto":
-        show_json(found)
+def show_objects(output_format: str, messages: Sequence[Message]) -> None:
+    """Print objects for `inspect` in any format other than `pretty`."""
+    if output_format == "proto":
+        show_json(messages)
         return
-    from swarmd.docker_json.objects import to_full_json  # noqa: PLC0415  few ask for it
+    from swarmd.docker_json.objects import to_full_json  # noqa: PLC0415 - deferred for startup time
 
-    objects = list(map(to_full_json, found))
-    if form == "json":
-        shown = [_without_nothing(one) for one in objects]
-        echo_untrusted(to_json(shown, indent=4))
+    objects = list(map(to_full_json, messages))
+    if output_format == "json":
+        documents = [_omit_none(item) for item in objects]
+        echo_untrusted(to_json(documents, indent=4))
     else:
-        _say(render_template(form, one) for one in objects)
+        _print_lines(render_template(output_format, item) for item in objects)
 
 
 def render_template(
     template: str, values: Row, functions: Mapping[str, Function] | None = None
 ) -> str:
-    """The template filled in; `\\t` and `\\n` may be written out. Raises BadParameter."""
-    from swarmd.api.templates import Struct, TemplateError, expand  # noqa: PLC0415  few ask for it
+    """Render a Go template, expanding tab and newline escapes. Raise BadParameter if invalid."""
+    from swarmd.api.templates import Struct, TemplateError, expand  # noqa: PLC0415 - deferred for startup time
 
     text = template.replace(r"\t", "\t").replace(r"\n", "\n")
     try:
         return expand(text, Struct("object", values), {**_FUNCTIONS, **(functions or {})})
     except TemplateError as error:
-        fault = str(error).removeprefix("template: expansion:")
-        known = ", ".join(values)
-        raise click.BadParameter(f"{fault} (fields: {known})", param_hint="--format") from error
+        reason = str(error).removeprefix("template: expansion:")
+        fields = ", ".join(values)
+        raise click.BadParameter(f"{reason} (fields: {fields})", param_hint="--format") from error
 
 
-def _say(lines: Any) -> None:
+def _print_lines(lines: Any) -> None:
     for line in lines:
         echo_untrusted(line)
 
 
-def _data(row: Row) -> dict[str, Any]:
-    """For JSON: methods are for templates alone."""
+def _serializable_fields(row: Row) -> dict[str, Any]:
+    """Omit callable fields, which only templates can use."""
     return {name: value for name, value in row.items() if not callable(value)}
 
 
-def _without_nothing(value: Any) -> Any:
-    """What is not set is not shown."""
+def _omit_none(value: Any) -> Any:
+    """Remove mapping entries whose value is None, recursively."""
     if isinstance(value, Mapping):
-        return {k: _without_nothing(v) for k, v in value.items() if v is not None}
+        return {k: _omit_none(v) for k, v in value.items() if v is not None}
     if isinstance(value, list):
-        return [_without_nothing(one) for one in value]
+        return [_omit_none(item) for item in value]
     return value
 
 
 def _json(value: object) -> str:
-    value = dict(value.fields) if hasattr(value, "fields") else value  # a Struct of the template
-    return to_json(_without_nothing(value), default=str, separators=_COMPACT)
+    value = dict(value.fields) if hasattr(value, "fields") else value  # unwrap a template Struct
+    return to_json(_omit_none(value), default=str, separators=_COMPACT)
 
 
 def _join(parts: object, separator: str) -> str:
@@ -160,8 +167,8 @@ _FUNCTIONS: Final[Mapping[str, Function]] = {
     "pad": _pad,
     "truncate": lambda text, length: text[:length],
 }
-# A title stays as it is, whatever is done with what stands below it.
-_OF_TITLES: Final[Mapping[str, Function]] = {
+# These functions transform cell values, but must leave column titles unchanged.
+_HEADER_FUNCTIONS: Final[Mapping[str, Function]] = {
     name: lambda text, *_: text
     for name in ("json", "split", "join", "title", "lower", "upper", "truncate")
 }

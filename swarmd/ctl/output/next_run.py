@@ -1,4 +1,4 @@
-"""When a service runs next by its schedule, in words (pure)."""
+"""Format the next run time of a scheduled service."""
 
 from swarmd import api
 from swarmd.api import labels
@@ -6,32 +6,33 @@ from swarmd.errors import InvalidArgumentError
 
 
 def format_next_run(service: api.Service, now: float) -> str:
-    """`2026-12-24 03:00`, by this host's clock; nothing where it has no schedule."""
-    told = service.spec.annotations.labels
-    return _by_schedule(service, now) if labels.CRON in told or labels.CRONJOB in told else ""
+    """Return the next run in local time, or an empty string if the service has no schedule."""
+    keys = service.spec.annotations.labels
+    is_scheduled = labels.CRON in keys or labels.CRONJOB in keys
+    return _format_scheduled_run(service, now) if is_scheduled else ""
 
 
-def _by_schedule(service: api.Service, now: float) -> str:
-    # A tenth of what a list would import, and few services have a schedule.
+def _format_scheduled_run(service: api.Service, now: float) -> str:
+    # These modules add about 10% to the import time, and few services have a schedule.
     from datetime import datetime  # noqa: PLC0415
 
     from swarmd.api import runs, schedules  # noqa: PLC0415
 
     try:
         schedule = schedules.read(service.spec)
-    except InvalidArgumentError:  # a manager of before let it pass
+    except InvalidArgumentError:  # an older manager accepted an invalid schedule
         return "never"
     if schedule is None:
         return ""
     if schedule.paused:
         return "paused"
     if runs.has_schedule(service):
-        at = runs.next_at(service, schedule, now)
+        due = runs.next_at(service, schedule, now)
     else:
-        at = schedule.next_after(now)
-    if at is None:
+        due = schedule.next_after(now)
+    if due is None:
         return "never"
-    if at <= now:
+    if due <= now:
         return "now"
-    moment = datetime.fromtimestamp(at).astimezone()
+    moment = datetime.fromtimestamp(due).astimezone()
     return moment.strftime("%Y-%m-%d %H:%M:%S").removesuffix(":00")

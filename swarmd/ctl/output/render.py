@@ -1,4 +1,4 @@
-"""How swarmctl shows things: tables, pages, JSON, ages, colour. The one place that prints."""
+"""Print tables, details and JSON, and format states, ages and sizes."""
 
 import os
 import re
@@ -20,7 +20,7 @@ from swarmd.ctl.output.table import (
     style_cell,
 )
 
-_COLOURS: Final = {
+_COLORS: Final = {
     "RUNNING": "green",
     "READY": "green",
     "COMPLETE": "green",
@@ -40,7 +40,7 @@ _COLOURS: Final = {
 _MINUTE: Final = 60
 _HOUR: Final = 60 * _MINUTE
 _DAY: Final = 24 * _HOUR
-_BRIEF: Final = {
+_ABBREVIATIONS: Final = {
     "less than a second": "0 s",
     "about a minute": "1 min",
     "about an hour": "1 h",
@@ -49,8 +49,8 @@ _BRIEF: Final = {
     "minutes": "min",
     "hours": "h",
 }
-_LONG_UNITS: Final = re.compile("|".join(_BRIEF))
-_IN_WORDS: Final = {
+_LONG_UNITS: Final = re.compile("|".join(_ABBREVIATIONS))
+_SPECIAL_DURATIONS: Final = {
     (0, "second"): "less than a second",
     (1, "second"): "1 second",
     (1, "minute"): "about a minute",
@@ -63,12 +63,12 @@ def quiet_option(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def is_terminal() -> bool:
-    """Whether a person reads what is printed."""
+    """Return whether stdout is a terminal."""
     return sys.stdout.isatty()
 
 
 def use_color() -> bool:
-    """Only on a terminal that has any, and not with NO_COLOR."""
+    """Return whether to color the output, honoring NO_COLOR, FORCE_COLOR and TERM."""
     if os.environ.get("NO_COLOR"):
         return False
     return bool(os.environ.get("FORCE_COLOR")) or (
@@ -77,17 +77,17 @@ def use_color() -> bool:
 
 
 def echo_untrusted(text: str) -> None:
-    """Print text that others may have written: as it is into a pipe, harmless on a terminal."""
+    """Print untrusted text, escaping control characters if stdout is a terminal."""
     click.echo(printable_text(text) if is_terminal() else text)
 
 
 def show_table(
     columns: Sequence[str], rows: Iterable[Sequence[Any]], *, optional_columns: Sequence[str] = ()
 ) -> None:
-    """An aligned table; on a narrow terminal without the columns that can be spared."""
+    """Print an aligned table, hiding `optional_columns` if the terminal is too narrow."""
     titles = [name.upper() for name in columns]
     if is_terminal():
-        import shutil  # noqa: PLC0415  the compressors that it brings cost a pipe's reader time
+        import shutil  # noqa: PLC0415 - deferred for startup time
 
         width = shutil.get_terminal_size().columns
         lines = format_for_terminal(
@@ -99,92 +99,98 @@ def show_table(
 
 
 def show_json(value: Message | Iterable[Message]) -> None:
-    """One object, or a list; fields under their names in the protos, enums by name."""
+    """Print a message or a list of messages as JSON, with protobuf field and enum names."""
     if isinstance(value, Message):
-        facts: Any = to_dict(value)
+        data: Any = to_dict(value)
     else:
-        facts = [to_dict(one) for one in value]
-    echo_untrusted(to_json(facts, indent=2))
+        data = [to_dict(message) for message in value]
+    echo_untrusted(to_json(data, indent=2))
 
 
-def to_json(value: Any, **how: Any) -> str:
-    """JSON as json.dumps writes it, with every letter as it is."""
-    import json  # noqa: PLC0415  tables come sooner without
+def to_json(value: Any, **options: Any) -> str:
+    """Serialize a value as JSON without escaping non-ASCII characters."""
+    import json  # noqa: PLC0415 - deferred for startup time
 
-    return json.dumps(value, ensure_ascii=False, **how)
+    return json.dumps(value, ensure_ascii=False, **options)
 
 
 def to_dict(message: Message) -> dict[str, Any]:
-    """Fields under their names in the protos, enums by name."""
-    from google.protobuf.json_format import MessageToDict  # noqa: PLC0415  few ask for it
+    """Convert a message to a dict with protobuf field and enum names."""
+    from google.protobuf.json_format import MessageToDict  # noqa: PLC0415 - deferred for startup time
 
-    facts: dict[str, Any] = MessageToDict(message, preserving_proto_field_name=True)
-    return facts
+    data: dict[str, Any] = MessageToDict(message, preserving_proto_field_name=True)
+    return data
 
 
-def show_details(pairs: Mapping[str, Any], indent: int = 0) -> None:
-    """Names and values, aligned; a mapping as value is a section; what is empty is left out."""
-    shown = {name: value for name, value in pairs.items() if _says_something(value)}
+def show_details(fields: Mapping[str, Any], indent: int = 0) -> None:
+    """Print aligned names and values, omitting empty ones. Nested mappings become sections."""
+    visible = {name: value for name, value in fields.items() if _has_content(value)}
     width = max(
-        (len(name) for name, value in shown.items() if not isinstance(value, Mapping)), default=0
+        (len(name) for name, value in visible.items() if not isinstance(value, Mapping)), default=0
     )
-    start = " " * indent
-    for name, value in shown.items():
+    margin = " " * indent
+    for name, value in visible.items():
         if isinstance(value, Mapping):
-            click.echo(f"{start}{printable(name)}:")
+            click.echo(f"{margin}{printable(name)}:")
             show_details(value, indent + 2)
             continue
-        text = style_cell(value) if use_color() and isinstance(value, Colored) else _line(value)
-        click.echo(f"{start}{printable(name):<{width}} : {text}", color=True)
+        text = (
+            style_cell(value)
+            if use_color() and isinstance(value, Colored)
+            else _format_value(value)
+        )
+        click.echo(f"{margin}{printable(name):<{width}} : {text}", color=True)
 
 
-def _says_something(value: Any) -> bool:
+def _has_content(value: Any) -> bool:
     if isinstance(value, Mapping):
-        return any(map(_says_something, value.values()))
+        return any(map(_has_content, value.values()))
     return value is not None and bool(str(value)) and value != []
 
 
-def _line(value: Any) -> str:
-    """Whatever the value has, it forges no line of its own."""
+def _format_value(value: Any) -> str:
+    """Format a value on one line, escaped so that it cannot imitate another field."""
     text = ", ".join(map(str, value)) if isinstance(value, list | tuple) else str(value)
     return printable(text)
 
 
-def color_state(name: str, behind: str = "") -> Colored:
-    """A state in its colour, and what stands behind it plainly."""
-    return Colored(name, _COLOURS.get(name.upper(), ""), f" {behind}" if behind else "")
+def color_state(name: str, suffix: str = "") -> Colored:
+    """Return a colored state name followed by an uncolored suffix."""
+    return Colored(name, _COLORS.get(name.upper(), ""), f" {suffix}" if suffix else "")
 
 
-def format_age(stamp: Timestamp) -> str:
-    """How long that is past: "12 seconds ago"; nothing for no time."""
-    if not stamp.seconds:
+def format_age(timestamp: Timestamp) -> str:
+    """Format a timestamp as in "12 seconds ago", or as an empty string if it is unset."""
+    if not timestamp.seconds:
         return ""
-    return f"{format_duration(max(0.0, time.time() - stamp.seconds - stamp.nanos / 1e9))} ago"
+    return (
+        f"{format_duration(max(0.0, time.time() - timestamp.seconds - timestamp.nanos / 1e9))} ago"
+    )
 
 
-def format_short_age(stamp: Timestamp) -> str:
-    """As `ago`, for a narrow place: "12 s ago", "3 min ago"."""
-    return _LONG_UNITS.sub(lambda one: _BRIEF[one[0]], format_age(stamp))
+def format_short_age(timestamp: Timestamp) -> str:
+    """Format a timestamp with abbreviated units, as in "12 s ago" or "3 min ago"."""
+    return _LONG_UNITS.sub(lambda match: _ABBREVIATIONS[match[0]], format_age(timestamp))
 
 
 def format_duration(seconds: float) -> str:
-    """A time in one unit, as Docker words it: less than a second, 12 seconds, about an hour."""
-    whole, hours = int(seconds), round(seconds / _HOUR)
+    """Format a duration in Docker's style, as in "12 seconds" or "about an hour"."""
+    whole_seconds, hours = int(seconds), round(seconds / _HOUR)
     for limit, count, unit in (
-        (_MINUTE, whole, "second"),
-        (_HOUR, whole // _MINUTE, "minute"),
+        (_MINUTE, whole_seconds, "second"),
+        (_HOUR, whole_seconds // _MINUTE, "minute"),
         (2 * _DAY, hours, "hour"),
         (14 * _DAY, hours // 24, "day"),
         (60 * _DAY, hours // (7 * 24), "week"),
         (730 * _DAY, hours // (30 * 24), "month"),
     ):
         if seconds < limit:
-            return _IN_WORDS.get((count, unit), f"{count} {unit}s")
+            return _SPECIAL_DURATIONS.get((count, unit), f"{count} {unit}s")
     return f"{hours // (365 * 24)} years"
 
 
 def format_size(number: int) -> str:
-    """In the unit that fits: 512 Bytes, 1.5 MiB."""
-    import humanize  # noqa: PLC0415  lists without sizes start sooner
+    """Format a byte count with a binary unit, as in "512 Bytes" or "1.5 MiB"."""
+    import humanize  # noqa: PLC0415 - deferred for startup time
 
     return str(humanize.naturalsize(number, binary=True))

@@ -1,4 +1,4 @@
-"""Objects as Docker's lists show them: the fields of a line, and what templates see (pure)."""
+"""Convert objects to Docker-compatible fields for tables and --format templates."""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -19,10 +19,10 @@ SERVICE_TITLES: Final = {
     "Replicas": "REPLICAS",
     "Image": "IMAGE",
     "Ports": "PORTS",
-    "NextRun": "NEXT RUN",  # shown where a service has a schedule
+    "NextRun": "NEXT RUN",  # shown only if a service has a schedule
 }
 USAGE_TITLES: Final = {"CPUPerc": "CPU %", "MemUsage": "MEM USAGE"}
-"""As `docker stats` has them."""
+"""Resource usage columns, named as in `docker stats`."""
 NODE_TITLES: Final = {
     "ID": "ID",
     "Hostname": "HOSTNAME",
@@ -32,7 +32,7 @@ NODE_TITLES: Final = {
     "EngineVersion": "ENGINE VERSION",
     "TLSStatus": "TLS STATUS",
     "Self": "SELF",
-    **USAGE_TITLES,  # of a format that asks for them
+    **USAGE_TITLES,  # fetched only if a template uses them
 }
 NODE_DEFAULT_COLUMNS: Final = (
     "ID",
@@ -42,11 +42,11 @@ NODE_DEFAULT_COLUMNS: Final = (
     "ManagerStatus",
     "EngineVersion",
 )
-NODE_OPTIONAL_COLUMNS: Final = ("EngineVersion",)  # on a narrow terminal
+NODE_OPTIONAL_COLUMNS: Final = ("EngineVersion",)  # hidden on narrow terminals
 
 
 class _LabelTitle(str):
-    """The column of {{.Label "a"}} is headed a."""
+    """A callable title that heads the column `{{.Label "a"}}` with the label key."""
 
     __slots__ = ()
 
@@ -67,78 +67,82 @@ SECRET_DEFAULT_COLUMNS: Final = ("ID", "Name", "CreatedAt", "UpdatedAt")
 NETWORK_TITLES: Final = {"ID": "NETWORK ID", "Name": "NAME", "Driver": "DRIVER", "Scope": "SCOPE"}
 
 
-def service_fields(one: api.Service, status: Any | None) -> Fields:
-    """With the counts of ListServiceStatuses, where there are any."""
+def service_fields(service: api.Service, status: Any | None) -> Fields:
+    """Return a service's fields, with task counts from ListServiceStatuses if available."""
     return {
-        "ID": one.id,
-        "Name": one.spec.annotations.name,
-        "Mode": services.mode(one).replace("_", " "),
-        "Replicas": format_replicas(one, status),
-        "Image": short_image(one.spec.task.container.image),
-        "Ports": ", ".join(map(_port, sorted(_ingress(one.endpoint.ports), key=_by_port))),
+        "ID": service.id,
+        "Name": service.spec.annotations.name,
+        "Mode": services.mode(service).replace("_", " "),
+        "Replicas": format_replicas(service, status),
+        "Image": short_image(service.spec.task.container.image),
+        "Ports": ", ".join(
+            map(_format_port, sorted(_ingress_ports(service.endpoint.ports), key=_port_sort_key))
+        ),
     }
 
 
 def format_replicas(service: api.Service, status: Any | None) -> str:
-    """running/desired; of a job also how many tasks are completed, of all."""
+    """Format the running and desired task counts, plus the completions of a job."""
     if status is None:
         return ""
     counts = f"{status.running_tasks}/{status.desired_tasks}"
     if services.is_job(service):
         total = service.spec.replicated_job.total_completions
-        if services.is_global_job(service):  # what is completed is not desired any more
+        if services.is_global_job(service):  # the desired count excludes completed tasks
             total = status.desired_tasks + status.completed_tasks
         return f"{counts} ({status.completed_tasks}/{total} completed)"
-    most = service.spec.task.placement.max_replicas
-    return f"{counts} (max {most} per node)" if most and services.is_replicated(service) else counts
+    limit = service.spec.task.placement.max_replicas
+    return (
+        f"{counts} (max {limit} per node)" if limit and services.is_replicated(service) else counts
+    )
 
 
-def node_fields(one: api.Node, self_id: str, root: bytes) -> Fields:
-    """`self_id` is the node that was asked, `root` the cluster's root CA."""
+def node_fields(node: api.Node, self_id: str, root_ca: bytes) -> Fields:
+    """Return a node's fields. `self_id` is the node that the client is connected to."""
     return {
-        "ID": one.id,
-        "Hostname": one.description.hostname,
-        "Status": color_state(enum_name(api.NodeStatus.State, one.status.state).title()),
+        "ID": node.id,
+        "Hostname": node.description.hostname,
+        "Status": color_state(enum_name(api.NodeStatus.State, node.status.state).title()),
         "Availability": color_state(
-            enum_name(api.NodeSpec.Availability, one.spec.availability).title()
+            enum_name(api.NodeSpec.Availability, node.spec.availability).title()
         ),
-        "ManagerStatus": manager_status(one),
-        "EngineVersion": one.description.engine.engine_version,
-        "TLSStatus": _tls_status(one.description.tls_info.trust_root, root),
-        "Self": one.id == self_id,
+        "ManagerStatus": manager_status(node),
+        "EngineVersion": node.description.engine.engine_version,
+        "TLSStatus": _tls_status(node.description.tls_info.trust_root, root_ca),
+        "Self": node.id == self_id,
     }
 
 
-def manager_status(one: api.Node) -> str:
-    if not one.HasField("manager_status"):
-        return "Unknown" if one.spec.desired_role == api.NodeRole.MANAGER else ""
-    if one.manager_status.leader:
+def manager_status(node: api.Node) -> str:
+    if not node.HasField("manager_status"):
+        return "Unknown" if node.spec.desired_role == api.NodeRole.MANAGER else ""
+    if node.manager_status.leader:
         return "Leader"
-    return enum_name(api.RaftMemberStatus.Reachability, one.manager_status.reachability).title()
+    return enum_name(api.RaftMemberStatus.Reachability, node.manager_status.reachability).title()
 
 
-def _tls_status(theirs: bytes, root: bytes) -> str:
-    if not theirs or not root:
+def _tls_status(trust_root: bytes, root_ca: bytes) -> str:
+    if not trust_root or not root_ca:
         return "Unknown"
-    return "Ready" if theirs.strip() == root.strip() else "Needs Rotation"
+    return "Ready" if trust_root.strip() == root_ca.strip() else "Needs Rotation"
 
 
-def secret_fields(one: Any) -> Fields:
-    """Of a secret or a config."""
-    labels = dict(one.spec.annotations.labels)
+def secret_fields(obj: Any) -> Fields:
+    """Return the fields of a secret or config."""
+    labels = dict(obj.spec.annotations.labels)
     return {
-        "ID": one.id,
-        "Name": one.spec.annotations.name,
-        "CreatedAt": format_age(one.meta.created_at),
-        "UpdatedAt": format_age(one.meta.updated_at),
-        "Driver": one.spec.driver.name if isinstance(one, api.Secret) else "",
+        "ID": obj.id,
+        "Name": obj.spec.annotations.name,
+        "CreatedAt": format_age(obj.meta.created_at),
+        "UpdatedAt": format_age(obj.meta.updated_at),
+        "Driver": obj.spec.driver.name if isinstance(obj, api.Secret) else "",
         "Labels": ",".join(f"{key}={value}" for key, value in sorted(labels.items())),
-        "Label": _Labels(labels),
+        "Label": _LabelLookup(labels),
     }
 
 
-class _Labels:
-    """{{.Label "a"}}: the value of one."""
+class _LabelLookup:
+    """The template function behind `{{.Label "a"}}`, which returns a label's value."""
 
     def __init__(self, labels: Mapping[str, str]) -> None:
         self._labels = labels
@@ -147,48 +151,48 @@ class _Labels:
         return self._labels.get(name, "")
 
 
-def network_fields(one: api.Network) -> Fields:
-    driver = networks.shown_driver(one)
-    return {"ID": one.id, "Name": display_name(one), "Driver": driver, "Scope": "swarm"}
+def network_fields(network: api.Network) -> Fields:
+    driver = networks.shown_driver(network)
+    return {"ID": network.id, "Name": display_name(network), "Driver": driver, "Scope": "swarm"}
 
 
 def brief_error(error: str) -> str:
-    """Without the words that each failure has: exit 3."""
+    """Collapse an error to one line, shortening "task: non-zero exit (3)" to "exit 3"."""
     return re.sub(r"^task: non-zero exit \((\d+)\)", r"exit \1", " ".join(error.split()))
 
 
 def short_image(image: str) -> str:
-    """Without its digest."""
+    """Remove the digest from an image reference that also has a tag."""
     return image.partition("@")[0] if ":" in image.partition("@")[0] else image
 
 
-def _ingress(ports: Iterable[api.PortConfig]) -> list[api.PortConfig]:
+def _ingress_ports(ports: Iterable[api.PortConfig]) -> list[api.PortConfig]:
     return [port for port in ports if port.publish_mode == api.PortConfig.PublishMode.INGRESS]
 
 
-def _by_port(port: api.PortConfig) -> tuple[int, int]:
+def _port_sort_key(port: api.PortConfig) -> tuple[int, int]:
     return port.protocol, port.published_port
 
 
-def _port(port: api.PortConfig) -> str:
+def _format_port(port: api.PortConfig) -> str:
     return f"*:{port.published_port}->{port.target_port}/{protocol_name(port)}"
 
 
 def protocol_name(port: api.PortConfig) -> str:
-    """tcp, for example; the number of a protocol that only a newer peer knows."""
+    """Return the protocol's lowercase name, or its number if this version does not know it."""
     return enum_name(api.PortConfig.Protocol, port.protocol).lower()
 
 
 def format_task_ports(task: api.Task) -> str:
-    """What a task publishes on its node."""
-    return ",".join(map(_port, task.status.port_status.ports))
+    """Format the ports that a task publishes on its node."""
+    return ",".join(map(_format_port, task.status.port_status.ports))
 
 
 def natural_sort_key(text: str) -> list[tuple[int, int | str]]:
-    """Sorts web.2 before web.10."""
+    """Return a key that compares digits numerically, so that web.2 sorts before web.10."""
     parts = re.split(r"(\d+)", text)
     return [(0, int(part)) if part.isdigit() else (1, part) for part in parts if part]
 
 
-def name_sort_key(one: Any) -> list[tuple[int, int | str]]:
-    return natural_sort_key(display_name(one))
+def name_sort_key(obj: Any) -> list[tuple[int, int | str]]:
+    return natural_sort_key(display_name(obj))

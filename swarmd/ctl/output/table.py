@@ -1,8 +1,8 @@
-"""Rows under titles, laid out for a terminal or for a pipe (pure).
+"""Table layout for terminals and pipes.
 
-A pipe gets every column, each cell whole: scripts read it. On a terminal, columns without a word in
-them are left out; where the rest is too wide, those that can be spared go, in their order, and then
-the last column is wrapped, between words alone: a name that is cut cannot be copied.
+Piped output is read by scripts, so it contains every column in full. On a terminal, empty columns
+are hidden. If the table is still too wide, optional columns are dropped in order and the last
+column is wrapped. Wrapping never splits a word, so names and IDs can be copied.
 """
 
 from collections.abc import Iterable, Sequence
@@ -11,51 +11,53 @@ from typing import Final, Self
 import click
 
 _GAP: Final = 2
-_LEAST_WIDTH: Final = 20  # a last column is not wrapped into less
-_BELOW: Final = " " * 4
-_CONTROLS: Final = {
+_MIN_WRAP_WIDTH: Final = 20
+_CONTINUATION_INDENT: Final = " " * 4
+_ESCAPES: Final = {
     code: chr(code).encode("unicode_escape").decode()
     for codes in ((0, 0x20), (0x7F, 0xA0), (0x2028, 0x202F), (0x2066, 0x206A))
     for code in range(*codes)
 }
-"""What moves a cursor, sets a title, ends a line, or turns text around."""
-_KEPT_IN_TEXT: Final = {code: seen for code, seen in _CONTROLS.items() if chr(code) not in "\n\t"}
+"""Escapes for control characters, line separators and bidirectional overrides."""
+_MULTILINE_ESCAPES: Final = {
+    code: escape for code, escape in _ESCAPES.items() if chr(code) not in "\n\t"
+}
 
 
 def printable(text: str) -> str:
-    """One line, its control characters written out: what others wrote may not steer a terminal."""
-    return text.translate(_CONTROLS)
+    """Escape control characters and newlines, so that untrusted text cannot control a terminal."""
+    return text.translate(_ESCAPES)
 
 
 def printable_text(text: str) -> str:
-    """As `printable`, for text of several lines."""
-    return text.translate(_KEPT_IN_TEXT)
+    """Escape control characters, but keep newlines and tabs."""
+    return text.translate(_MULTILINE_ESCAPES)
 
 
 def cell_len(text: str) -> int:
-    """How many places it takes on a terminal."""
+    """Return the width of the text in terminal cells."""
     if text.isascii():
         return len(text)
-    from rich.cells import cell_len as measured  # noqa: PLC0415  few tables have any other letter
+    from rich import cells  # noqa: PLC0415 - deferred for startup time
 
-    return measured(text)
+    return cells.cell_len(text)
 
 
 class Colored(str):
-    """Text whose first letters have a colour on a terminal; elsewhere it is a plain str."""
+    """A string whose first `length` characters are colored on a terminal."""
 
     __slots__ = ("color", "length")
     color: str
     length: int
 
-    def __new__(cls, text: str, colour: str, rest: str = "") -> Self:
-        made = super().__new__(cls, text + rest)
-        made.color, made.length = colour, len(text)
-        return made
+    def __new__(cls, text: str, color: str, suffix: str = "") -> Self:
+        instance = super().__new__(cls, text + suffix)
+        instance.color, instance.length = color, len(text)
+        return instance
 
 
 def style_cell(cell: object) -> str:
-    """As a terminal shows it, in its colour."""
+    """Escape a cell and apply its color, if it has one."""
     text = printable(str(cell))
     if not isinstance(cell, Colored) or not cell.color:
         return text
@@ -63,9 +65,9 @@ def style_cell(cell: object) -> str:
 
 
 def format_for_pipe(titles: Sequence[str], rows: Iterable[Sequence[object]]) -> list[str]:
-    """Every column, as wide as it has to be."""
+    """Return the lines of a table with every column at full width."""
     cells = [list(titles), *([printable(str(cell)) for cell in row] for row in rows)]
-    return [_line(row, row, _widths(cells)) for row in cells]
+    return [_join_cells(row, row, _column_widths(cells)) for row in cells]
 
 
 def format_for_terminal(
@@ -76,46 +78,48 @@ def format_for_terminal(
     optional_columns: Sequence[str] = (),
     colored: bool = True,
 ) -> list[str]:
-    """What fits into this width; `spare` are titles that can be left out, in this order."""
-    every = range(len(titles))
-    kept = [i for i in every if any(str(row[i]) for row in rows)] or list(every)
+    """Return the lines of a table fitted to `width`, dropping `optional_columns` as needed."""
+    indexes = range(len(titles))
+    visible = [i for i in indexes if any(str(row[i]) for row in rows)] or list(indexes)
     plain = [list(titles), *([printable(str(cell)) for cell in row] for row in rows)]
-    widths = _widths(plain)
-    for title in (one for one in optional_columns if one in titles):
-        if sum(widths[i] + _GAP for i in kept) - _GAP > width and len(kept) > 1:
-            kept = [i for i in kept if i != titles.index(title)]
-    begin = sum(widths[i] + _GAP for i in kept[:-1])
+    widths = _column_widths(plain)
+    for title in (name for name in optional_columns if name in titles):
+        if sum(widths[i] + _GAP for i in visible) - _GAP > width and len(visible) > 1:
+            visible = [i for i in visible if i != titles.index(title)]
+    offset = sum(widths[i] + _GAP for i in visible[:-1])
     lines = []
     for number, row in enumerate(plain):
-        shown = [row[i] for i in kept]
-        looks = list(shown)
+        cells = [row[i] for i in visible]
+        styled = list(cells)
         if colored:
-            looks = [_title(one) for one in shown]
-            looks = [style_cell(rows[number - 1][i]) for i in kept] if number else looks
-        here, below = _parted(shown[-1], width, begin)
-        if here != shown[-1]:
-            shown[-1] = looks[-1] = here
-        lines += [_line(shown, looks, [widths[i] for i in kept]), *below]
+            styled = [_style_title(name) for name in cells]
+            styled = [style_cell(rows[number - 1][i]) for i in visible] if number else styled
+        first_line, continuation = _wrap_last_cell(cells[-1], width, offset)
+        if first_line != cells[-1]:
+            cells[-1] = styled[-1] = first_line
+        lines += [_join_cells(cells, styled, [widths[i] for i in visible]), *continuation]
     return lines
 
 
-def _title(text: str) -> str:
+def _style_title(text: str) -> str:
     return click.style(text, bold=True)
 
 
-def _parted(text: str, width: int, begin: int) -> tuple[str, list[str]]:
-    """What stands in the last column, which begins there, and the lines below it."""
-    if begin + cell_len(text) <= width:
+def _wrap_last_cell(text: str, width: int, offset: int) -> tuple[str, list[str]]:
+    """Wrap a cell that starts at `offset`, and return its first line and continuation lines."""
+    if offset + cell_len(text) <= width:
         return text, []
-    least = max([_LEAST_WIDTH, *map(cell_len, text.split())])
-    if begin and width - begin < least:  # no room beside the others: all of it goes below them
-        return "", [_BELOW + one for one in _wrapped(text, width - len(_BELOW))]
-    first, *more = _wrapped(text, width - begin)
-    return first, [" " * begin + one for one in more]
+    min_width = max([_MIN_WRAP_WIDTH, *map(cell_len, text.split())])
+    if offset and width - offset < min_width:  # too narrow: move the whole cell below the row
+        return "", [
+            _CONTINUATION_INDENT + line for line in _wrap(text, width - len(_CONTINUATION_INDENT))
+        ]
+    first, *more = _wrap(text, width - offset)
+    return first, [" " * offset + line for line in more]
 
 
-def _wrapped(text: str, width: int) -> list[str]:
-    """Lines of whole words; one that is wider than a line has its own."""
+def _wrap(text: str, width: int) -> list[str]:
+    """Wrap text at spaces. A word that exceeds the width gets its own line."""
     line, *words = text.split() or [""]
     lines = [line]
     for word in words:
@@ -126,12 +130,14 @@ def _wrapped(text: str, width: int) -> list[str]:
     return lines
 
 
-def _widths(cells: Sequence[Sequence[str]]) -> list[int]:
+def _column_widths(cells: Sequence[Sequence[str]]) -> list[int]:
     return [max(map(cell_len, column)) for column in zip(*cells, strict=True)]
 
 
-def _line(plain: Sequence[str], looks: Sequence[str], widths: Sequence[int]) -> str:
-    """Cells as they look, filled up by what they measure; nothing behind the last."""
-    cells = zip(plain, looks, widths, strict=True)
-    parts = [look + " " * (width - cell_len(text) + _GAP) for text, look, width in cells]
+def _join_cells(plain: Sequence[str], styled: Sequence[str], widths: Sequence[int]) -> str:
+    """Join the styled cells, padding each one according to the width of its plain text."""
+    cells = zip(plain, styled, widths, strict=True)
+    parts = [
+        styled_text + " " * (width - cell_len(text) + _GAP) for text, styled_text, width in cells
+    ]
     return "".join(parts).rstrip()

@@ -1,4 +1,4 @@
-"""Tasks as `docker service ps` shows them: the newest of each slot, those before it below."""
+"""The task table of the `ps` commands, with each slot's history below its current task."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
@@ -7,7 +7,7 @@ import click
 
 from swarmd import api
 from swarmd.api import restarts
-from swarmd.api import tasks as questions
+from swarmd.api import tasks as api_tasks
 from swarmd.api.words import counted
 from swarmd.ctl.client.connection import Control
 from swarmd.ctl.client.resolve import NameCache
@@ -38,14 +38,14 @@ _TITLES: Final = {
     "Error": "ERROR",
     "Ports": "PORTS",
 }
-_SPARE: Final = ("Image", "DesiredState", "Ports")  # on a narrow terminal
-_SHORT_ID: Final = 12
-_SHORT_ERROR: Final = 30
-_BEFORE: Final = r" \_ "
+_OPTIONAL_COLUMNS: Final = ("Image", "DesiredState", "Ports")  # hidden on narrow terminals
+_SHORT_ID_LENGTH: Final = 12
+_MAX_ERROR_LENGTH: Final = 30
+_HISTORY_PREFIX: Final = r" \_ "
 
 
 class NamedTask:
-    """A task, and what it and its node are called; filters look at it."""
+    """A task with its resolved name and node name, for filtering and sorting."""
 
     def __init__(
         self, task: api.Task, services: Mapping[str, str], nodes: Mapping[str, str]
@@ -57,44 +57,46 @@ class NamedTask:
         self.node = nodes.get(task.node_id, task.node_id)
 
     def sort_key(self) -> Any:
-        """By name; in a slot first those that are wanted, then the newest."""
-        created, wanted = self.task.meta.created_at, questions.is_wanted(self.task)
-        return natural_sort_key(self.name), not wanted, -created.seconds, -created.nanos
+        """Sort by name. Within a slot, put active tasks first, then the newest."""
+        created, is_active = self.task.meta.created_at, api_tasks.is_wanted(self.task)
+        return natural_sort_key(self.name), not is_active, -created.seconds, -created.nanos
 
 
-def _is_named(one: NamedTask, wanted: str) -> bool:
-    """web.1 is that slot, web every task with that in its name."""
-    if "." in wanted:
-        return wanted in (one.name, f"{one.name}.{one.id}")
-    return wanted in one.name
+def _matches_name(entry: NamedTask, value: str) -> bool:
+    """Match a slot name such as `web.1` exactly, and a value without a dot as a substring."""
+    if "." in value:
+        return value in (entry.name, f"{entry.name}.{entry.id}")
+    return value in entry.name
 
 
-def _desires(one: NamedTask, wanted: str) -> bool:
-    if wanted.upper() not in api.TaskState.keys():  # noqa: SIM118 - an enum, no dict
+def _matches_desired_state(entry: NamedTask, value: str) -> bool:
+    if value.upper() not in api.TaskState.keys():  # noqa: SIM118 - a protobuf enum, not a dict
         raise click.BadParameter(
-            f"{wanted!r} is not a task state such as running, shutdown or accepted",
+            f"{value!r} is not a task state such as running, shutdown or accepted",
             param_hint="--filter",
         )
-    return questions.state_name(one.task.desired_state) == wanted.upper()
+    return api_tasks.state_name(entry.task.desired_state) == value.upper()
 
 
 FILTERS: Final[Mapping[str, Predicate]] = {
-    "desired-state": _desires,
+    "desired-state": _matches_desired_state,
     "id": matches_id,
-    "label": lambda one, wanted: has_label(one.task.service_annotations.labels, wanted),
-    "name": _is_named,
-    "node": lambda one, wanted: bool(one.task.node_id) and wanted in (one.node, one.task.node_id),
+    "label": lambda entry, value: has_label(entry.task.service_annotations.labels, value),
+    "name": _matches_name,
+    "node": lambda entry, value: (
+        bool(entry.task.node_id) and value in (entry.node, entry.task.node_id)
+    ),
 }
 
 
 def ps_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """The flags of every `ps`."""
+    """Add the flags shared by all `ps` commands."""
     for option in (
         filter_option(FILTERS),
         list_format_option,
         quiet_option,
-        click.option("--no-trunc", is_flag=True, help="Show ids, errors and digests whole"),
-        click.option("--no-resolve", is_flag=True, help="Do not map ids to names"),
+        click.option("--no-trunc", is_flag=True, help="Show full IDs, errors and image digests"),
+        click.option("--no-resolve", is_flag=True, help="Show IDs instead of names"),
     ):
         command = option(command)
     return command
@@ -104,39 +106,47 @@ async def show_ps(
     control: Control,
     tasks: Iterable[api.Task],
     *,
-    form: str,
+    output_format: str,
     quiet: bool = False,
     no_trunc: bool = False,
     no_resolve: bool = False,
     filters: Sequence[str] = (),
 ) -> None:
-    """Show these tasks as the flags of `ps_options` say."""
+    """Print tasks according to the flags from `ps_options`."""
     names = NameCache(control)
     services, nodes = await names.by_id("service"), await names.by_id("node")
-    named = [NamedTask(one, services, nodes) for one in tasks]
-    wanted = sorted(apply_filters(named, filters, FILTERS), key=NamedTask.sort_key)
+    named = [NamedTask(task, services, nodes) for task in tasks]
+    selected = sorted(apply_filters(named, filters, FILTERS), key=NamedTask.sort_key)
     if no_resolve:
-        wanted = [NamedTask(entry.task, {}, {}) for entry in wanted]
-    indent = _BEFORE if form.startswith("table") else ""
-    brief = is_terminal() and form == "table" and not no_trunc
-    rows, last = [], ""
-    for one in wanted:
-        row = _row(one, whole=no_trunc, brief=brief)
-        row["Name"] = f"{indent}{one.name}" if one.name == last else one.name
+        selected = [NamedTask(entry.task, {}, {}) for entry in selected]
+    indent = _HISTORY_PREFIX if output_format.startswith("table") else ""
+    brief = is_terminal() and output_format == "table" and not no_trunc
+    rows, previous_name = [], ""
+    for entry in selected:
+        row = _row(entry, no_trunc=no_trunc, brief=brief)
+        row["Name"] = f"{indent}{entry.name}" if entry.name == previous_name else entry.name
         rows.append(row)
-        last = one.name
-    tasks = [one.task for one in wanted]
+        previous_name = entry.name
+    tasks = [entry.task for entry in selected]
     show_list(
-        form, _TITLES, rows, objects=tasks, optional_columns=_SPARE, quiet=quiet, no_trunc=no_trunc
+        output_format,
+        _TITLES,
+        rows,
+        objects=tasks,
+        optional_columns=_OPTIONAL_COLUMNS,
+        quiet=quiet,
+        no_trunc=no_trunc,
     )
 
 
-def _row(one: NamedTask, *, whole: bool, brief: bool) -> dict[str, Any]:
-    """`brief` is for terminals, which show an error in full."""
-    task, status = one.task, one.task.status
+def _row(entry: NamedTask, *, no_trunc: bool, brief: bool) -> dict[str, Any]:
+    """Build a table row. `brief` selects the terminal format: short ages and untruncated errors."""
+    task, status = entry.task, entry.task.status
     # The message of a pinned task ends with the command that releases it.
     error = (
-        status.err if whole or status.err.startswith(questions.PINNED_TO) else _short(status.err)
+        status.err
+        if no_trunc or status.err.startswith(api_tasks.PINNED_TO)
+        else _truncate_error(status.err)
     )
     age = format_short_age if brief else format_age
     detail = age(status.timestamp)
@@ -144,16 +154,16 @@ def _row(one: NamedTask, *, whole: bool, brief: bool) -> dict[str, Any]:
         detail += f" ({counted(count, 'local restart')})"
     image = task.spec.container.image
     return {
-        "ID": one.id if whole else one.id[:_SHORT_ID],
-        "Image": image if whole else short_image(image),
-        "Node": one.node,
-        "DesiredState": questions.state_name(task.desired_state).title(),
-        "CurrentState": color_state(questions.state_name(status.state).title(), detail),
+        "ID": entry.id if no_trunc else entry.id[:_SHORT_ID_LENGTH],
+        "Image": image if no_trunc else short_image(image),
+        "Node": entry.node,
+        "DesiredState": api_tasks.state_name(task.desired_state).title(),
+        "CurrentState": color_state(api_tasks.state_name(status.state).title(), detail),
         "Error": brief_error(status.err) if brief else f'"{error}"' if error else "",
         "Ports": format_task_ports(task),
     }
 
 
-def _short(text: str) -> str:
+def _truncate_error(text: str) -> str:
     line = " ".join(text.split())
-    return line if len(line) <= _SHORT_ERROR else line[: _SHORT_ERROR - 1] + "…"
+    return line if len(line) <= _MAX_ERROR_LENGTH else line[: _MAX_ERROR_LENGTH - 1] + "…"
