@@ -1,1 +1,1 @@
-"""The rollout package."""
+"""Wait for services to converge, display their progress and explain delays and failures."""

@@ -1,9 +1,9 @@
-"""Wait until services are as they were asked for, and show how far they are.
+"""Wait for services to reach their desired state.
 
-`judge` decides from what is in the store; `converge` asks again after each change that Watch tells.
-A service counts as converged when it stayed so for the monitor period of its update settings, as
-Docker's own client has it: a task that crashes right after its start is no success. What runs to
-its end, a job or not, is done when its last task is.
+Each service is evaluated again whenever the Watch API reports a change. As in the Docker CLI, it
+must remain stable for its update monitor period, so a task that crashes just after starting does
+not count as a success. A service whose tasks run to completion has converged when the last one
+completes.
 """
 
 import asyncio
@@ -16,8 +16,7 @@ from typing import Final
 import click
 
 from swarmd import api
-from swarmd.api import breakers, defaults, nodes, runs
-from swarmd.api import services as questions
+from swarmd.api import breakers, defaults, nodes, runs, services
 from swarmd.api.enums import ANY_ACTION
 from swarmd.clock import time_limit
 from swarmd.ctl.client.connection import Control
@@ -30,39 +29,41 @@ from swarmd.ctl.rollout.progress import ProgressDisplay
 from swarmd.ctl.rollout.verdicts import Progress, Verdict, evaluate
 from swarmd.errors import ExitStatus
 
-_PATIENCE_SECONDS: Final = 5.0
-"""Without a word for so long where something is amiss; then it is said why."""
-_LONG_SECONDS: Final = 30.0
-"""… and for so long where all goes its way."""
+_BLOCKED_ADVICE_SECONDS: Final = 5.0
+"""Time to wait before explaining a delay, if tasks report errors."""
+_SLOW_ADVICE_SECONDS: Final = 30.0
+"""Time to wait before explaining a delay, if there are no errors."""
 _TRANSIENT_SECONDS: Final = 3.0
-_SETTLE_SECONDS: Final = 0.05
+_DEBOUNCE_SECONDS: Final = 0.05
 
 
 async def converge(
     control: Control,
     service_ids: Collection[str],
-    most_seconds: float | None,
+    timeout_seconds: float | None,
     *,
     quiet: bool = False,
     is_rollback: bool = False,
 ) -> int:
-    """Wait for all of these, and show it unless quiet; returns the command's exit status.
+    """Wait for the services to converge, and return the command's exit status.
 
-    `goes_back` where the command was to roll back.
+    If `is_rollback` is set, the user requested a rollback, so a completed rollback is a success.
     """
     display = ProgressDisplay(quiet=quiet)
-    waits = [_Wait(control, one, display, is_rollback) for one in service_ids]
+    waiters = [
+        _ServiceWaiter(control, service_id, display, is_rollback) for service_id in service_ids
+    ]
     try:
-        async with time_limit(most_seconds):
-            await asyncio.gather(*(one.run() for one in waits))
+        async with time_limit(timeout_seconds):
+            await asyncio.gather(*(waiter.run() for waiter in waiters))
     except TimeoutError:
         display.close()
-        assert most_seconds is not None
-        return await _too_late(control, display, most_seconds, len(waits))
-    except asyncio.CancelledError:  # Ctrl+C: only the waiting ends
+        assert timeout_seconds is not None
+        return await _report_timeout(control, display, timeout_seconds, len(waiters))
+    except asyncio.CancelledError:  # Ctrl+C stops the client only
         display.close()
-        names = " ".join(one.spec.annotations.name for one, _ in display.last.values())
-        click.echo(f"No longer waiting; it goes on: swarmctl service ps {names}", err=True)
+        names = " ".join(service.spec.annotations.name for service, _ in display.last.values())
+        click.echo(f"Continuing in the background; see swarmctl service ps {names}", err=True)
         return ExitStatus.INTERRUPTED
     finally:
         display.close()
@@ -70,102 +71,110 @@ async def converge(
         name = service.spec.annotations.name
         if runs.has_schedule(service):
             click.echo(f"{name} runs next: {format_next_run(service, time.time())}", err=True)
-        elif questions.is_per_node(service) and not progress.desired:
-            click.echo(f"{name} runs nowhere yet: no node that is up is fit for it", err=True)
-    failed = [both for both in display.last.values() if both[1].verdict is Verdict.FAILED]
+        elif services.is_per_node(service) and not progress.desired:
+            click.echo(f"{name} has no tasks yet: no available node is suitable", err=True)
+    failed = [entry for entry in display.last.values() if entry[1].verdict is Verdict.FAILED]
     for service, progress in failed:
         for line in await explain_failure(control, service, progress):
             click.echo(printable(line), err=True)
     return 1 if failed else 0
 
 
-async def _too_late(control: Control, display: ProgressDisplay, seconds: float, wanted: int) -> int:
-    if len(display.last) < wanted:
-        click.echo(f"not converged after {seconds:g} s: the manager has not answered yet", err=True)
+async def _report_timeout(
+    control: Control, display: ProgressDisplay, seconds: float, service_count: int
+) -> int:
+    if len(display.last) < service_count:
+        click.echo(f"not converged after {seconds:g} s: the manager has not responded", err=True)
     for service, progress in display.last.values():
         if progress.verdict is not Verdict.CONVERGED:
-            why = await explain_wait(control, service, progress)
+            reason = await explain_wait(control, service, progress)
             name = service.spec.annotations.name
-            click.echo(printable(f"{name}: not converged after {seconds:g} s: {why}"), err=True)
+            click.echo(printable(f"{name}: not converged after {seconds:g} s: {reason}"), err=True)
     return 1
 
 
 @dataclass(slots=True)
-class _Wait:
-    """For one service: look again after each change, until the verdict stays."""
+class _ServiceWaiter:
+    """A loop that evaluates one service after each change until the verdict is stable."""
 
     control: Control
     service_id: str
     display: ProgressDisplay
-    goes_back: bool
-    _steady: frozenset[str] | None = None  # what ran when the wait began
-    _settled: frozenset[str] = frozenset()  # the tasks that the last verdict rests on
-    _since: float = field(default_factory=time.monotonic)
-    _begun: float = field(default_factory=time.monotonic)
-    _advised: float = 0.0  # when it was last said why it waits
-    _reasons: dict[str, float] = field(default_factory=dict)  # and when each first appeared
+    is_rollback: bool
+    _already_running: frozenset[str] | None = None  # task IDs at the first poll
+    _verdict_task_ids: frozenset[str] = frozenset()
+    _stable_since: float = field(default_factory=time.monotonic)
+    _started_at: float = field(default_factory=time.monotonic)
+    _advised_at: float = 0.0
+    _reasons: dict[str, float] = field(default_factory=dict)  # when each reason first appeared
 
     async def run(self) -> None:
         async with watch_changes(self.control, [self.service_id]) as changed:
             while True:
                 changed.clear()
-                service, progress = await self._look()
+                service, progress = await self._poll()
                 self.display.show(service, progress)
-                left = self._left(service, progress)
-                if left <= 0:
+                remaining = self._seconds_until_stable(service, progress)
+                if remaining <= 0:
                     return
                 if progress.verdict is Verdict.WAITING:
-                    left = await self._advise(service, progress)
+                    remaining = await self._advise(service, progress)
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(changed.wait(), left)
-                    await asyncio.sleep(_SETTLE_SECONDS)  # changes come in bursts: look once
+                    await asyncio.wait_for(changed.wait(), remaining)
+                    await asyncio.sleep(_DEBOUNCE_SECONDS)  # poll once per burst of changes
 
-    def _left(self, service: api.Service, progress: Progress) -> float:
-        """Seconds until the verdict counts; they start over when it rests on other tasks."""
+    def _seconds_until_stable(self, service: api.Service, progress: Progress) -> float:
+        """Return the rest of the monitor period, which restarts if the set of tasks changes."""
         now = time.monotonic()
         if progress.verdict is Verdict.WAITING:
-            self._settled, self._since = frozenset(), now
-            return _PATIENCE_SECONDS
+            self._verdict_task_ids, self._stable_since = frozenset(), now
+            return _BLOCKED_ADVICE_SECONDS
         if progress.is_final:
             return 0.0
-        if progress.task_ids != self._settled:
-            self._settled, self._since = progress.task_ids, now
-        return self._since + defaults.monitor(service.spec.update) - now
+        if progress.task_ids != self._verdict_task_ids:
+            self._verdict_task_ids, self._stable_since = progress.task_ids, now
+        return self._stable_since + defaults.monitor(service.spec.update) - now
 
     async def _advise(self, service: api.Service, progress: Progress) -> float:
-        """Say why it waits, if that was long enough; the seconds until it is looked at again."""
-        patience = _PATIENCE_SECONDS if progress.reasons else _LONG_SECONDS
+        """Explain the delay if it has lasted long enough. Return the time until the next check."""
+        interval = _BLOCKED_ADVICE_SECONDS if progress.reasons else _SLOW_ADVICE_SECONDS
         now = time.monotonic()
         self._reasons = {reason: self._reasons.get(reason, now) for reason in progress.reasons}
-        left = max(self._begun, self._advised) + patience - now
+        remaining = max(self._started_at, self._advised_at) + interval - now
         if self._reasons:  # a healthy start also waits briefly, for its network for example
-            left = max(left, min(self._reasons.values()) + _TRANSIENT_SECONDS - now)
-        if left > 0:
-            return left
+            remaining = max(remaining, min(self._reasons.values()) + _TRANSIENT_SECONDS - now)
+        if remaining > 0:
+            return remaining
         self.display.advise(service, await explain_wait(self.control, service, progress))
-        self._advised = time.monotonic()
-        return patience
+        self._advised_at = time.monotonic()
+        return interval
 
-    async def _look(self) -> tuple[api.Service, Progress]:
-        reply, tasks, found = await asyncio.gather(
+    async def _poll(self) -> tuple[api.Service, Progress]:
+        response, tasks, open_breakers = await asyncio.gather(
             self.control.api.GetService(api.GetServiceRequest(service_id=self.service_id)),
             list_tasks(self.control, service_ids=[self.service_id]),
             list_breakers(self.control, [self.service_id]),
         )
-        service = reply.service
-        if self._steady is None:
-            self._steady = frozenset(t.id for t in tasks if t.status.state == api.TaskState.RUNNING)
-        held = [breakers.cause(one) for one in found if breakers.suspends(one, service)]
-        per_node = questions.is_per_node(service)
-        there = (await list_all(self.control, "node")) if per_node else []
-        able = {one.id for one in there if nodes.can_keep_tasks(one)}
+        service = response.service
+        if self._already_running is None:
+            self._already_running = frozenset(
+                task.id for task in tasks if task.status.state == api.TaskState.RUNNING
+            )
+        breaker_reasons = [
+            breakers.cause(breaker)
+            for breaker in open_breakers
+            if breakers.suspends(breaker, service)
+        ]
+        per_node = services.is_per_node(service)
+        members = (await list_all(self.control, "node")) if per_node else []
+        available = {node.id for node in members if nodes.can_keep_tasks(node)}
         progress = evaluate(
             service,
             tasks,
-            able,
-            is_rollback=self.goes_back,
-            breaker_reasons=held,
-            already_running=self._steady,
+            available,
+            is_rollback=self.is_rollback,
+            breaker_reasons=breaker_reasons,
+            already_running=self._already_running,
         )
         return service, progress
 
@@ -174,25 +183,25 @@ class _Wait:
 async def watch_changes(
     control: Control, service_ids: Iterable[str]
 ) -> AsyncIterator[asyncio.Event]:
-    """An event that is set by each change of the services and of their tasks."""
+    """Yield an event that is set whenever one of the services or their tasks changes."""
     request = api.WatchRequest()
     for service_id in service_ids:
         request.entries.add(kind="service", action=ANY_ACTION).filters.add(id=service_id)
         request.entries.add(kind="task", action=ANY_ACTION).filters.add(service_id=service_id)
-    feed = aiter(control.watch.Watch(request))
-    await anext(feed)  # an empty message first: the watch stands
+    stream = aiter(control.watch.Watch(request))
+    await anext(stream)  # an initial empty message confirms that the watch is established
     changed = asyncio.Event()
 
     async def follow() -> None:
-        async for _ in feed:
+        async for _ in stream:
             changed.set()
 
     try:
         async with asyncio.TaskGroup() as group:
-            following = group.create_task(follow())
+            follower = group.create_task(follow())
             try:
                 yield changed
             finally:
-                following.cancel()
-    except ExceptionGroup as several:  # one task failed, and the group cancelled the other
-        raise several.exceptions[0] from several
+                follower.cancel()
+    except ExceptionGroup as errors:  # one task failed, and the group cancelled the other
+        raise errors.exceptions[0] from errors

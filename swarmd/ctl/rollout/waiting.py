@@ -1,4 +1,4 @@
-"""Services whose tasks wait for others that they depend on, and how that is said."""
+"""Find services whose tasks are waiting for a dependency."""
 
 from collections import defaultdict
 from collections.abc import Iterable
@@ -10,27 +10,33 @@ from swarmd.ctl.client.resolve import list_named, list_tasks
 
 
 async def get_dependency_waits(control: Control, services: Iterable[api.Service]) -> dict[str, str]:
-    """By service, for whom its tasks wait; those of which none does are left out."""
-    mine = [one for one in services if labels.DEPENDS_ON in one.spec.annotations.labels]
-    if not mine:
+    """Describe the unmet dependencies of each waiting service, by service ID."""
+    dependents = [
+        service for service in services if labels.DEPENDS_ON in service.spec.annotations.labels
+    ]
+    if not dependents:
         return {}
-    # Few services have any, and each list would pay for the import.
+    # Few services have dependencies, so avoid this import in ordinary list commands.
     from swarmd.api import dependencies  # noqa: PLC0415
 
-    wanted = {one.id: dependencies.read(one.spec) for one in mine}
-    others = await list_named(control, "service", {name for on in wanted.values() for name in on})
-    there = defaultdict(list)
-    ids = {*wanted, *(one.id for one in others.values())}
+    required = {service.id: dependencies.read(service.spec) for service in dependents}
+    by_name = await list_named(
+        control, "service", {name for conditions in required.values() for name in conditions}
+    )
+    tasks_by_service = defaultdict(list)
+    ids = {*required, *(service.id for service in by_name.values())}
     for task in await list_tasks(control, service_ids=sorted(ids)):
-        there[task.service_id].append(task)
-    found = {}
-    for service_id, on in wanted.items():
+        tasks_by_service[task.service_id].append(task)
+    messages = {}
+    for service_id, conditions in required.items():
         unmet = {
             name: condition
-            for name, condition in on.items()
-            if (one := others.get(name)) is not None
-            and not dependencies.is_met(condition, one, there[one.id])
+            for name, condition in conditions.items()
+            if (service := by_name.get(name)) is not None
+            and not dependencies.is_met(condition, service, tasks_by_service[service.id])
         }
-        if unmet and any(one.desired_state == api.TaskState.READY for one in there[service_id]):
-            found[service_id] = dependencies.describe_unmet(unmet)
-    return found
+        if unmet and any(
+            task.desired_state == api.TaskState.READY for task in tasks_by_service[service_id]
+        ):
+            messages[service_id] = dependencies.describe_unmet(unmet)
+    return messages
