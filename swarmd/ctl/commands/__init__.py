@@ -1,1 +1,1 @@
-"""The commands package."""
+"""The swarmctl commands, with one module or package for each kind of object."""

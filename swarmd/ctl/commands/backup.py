@@ -1,4 +1,4 @@
-"""swarmctl backup: the whole cluster into one sealed file."""
+"""The `swarmctl backup` command."""
 
 import asyncio
 import contextlib
@@ -22,7 +22,7 @@ from swarmd.security.backup_format import PartWriter, SecretKind, encode_passphr
 from swarmd.text import first_line
 
 _STDOUT: Final = Path("-")
-_SILENCE_SECONDS: Final = 30.0
+_IDLE_TIMEOUT_SECONDS: Final = 30.0
 T = TypeVar("T")
 
 
@@ -31,7 +31,7 @@ T = TypeVar("T")
     examples="""
     swarmctl backup cluster.backup
     swarmctl backup --passphrase-file /root/backup.pass --force /mnt/backups/cluster.backup
-    swarmctl backup - | ssh elsewhere 'cat > cluster.backup'
+    swarmctl backup - | ssh backup-host 'cat > cluster.backup'
     """,
 )
 @click.argument("file", type=click.Path(path_type=Path, allow_dash=True))
@@ -39,55 +39,59 @@ T = TypeVar("T")
     "-p",
     "--passphrase",
     is_flag=True,
-    help="Seal it under a passphrase: asked for, or one line on standard input",
+    help="Encrypt with a passphrase, read from a prompt or from standard input",
 )
 @click.option(
     "--passphrase-file",
     type=click.File("rb"),
     metavar="FILE",
-    help="… or the first line of this file (- is standard input)",
+    help="Encrypt with the passphrase on the first line of a file (- for standard input)",
 )
-@click.option("--force", is_flag=True, help="Replace FILE where it is there already")
+@click.option("--force", is_flag=True, help="Overwrite FILE if it exists")
 @with_control
 async def backup(
     control: Control, file: Path, passphrase: bool, passphrase_file: Any, force: bool
 ) -> None:
-    """Write all of the cluster to FILE (- is standard output), to be restored by `swarmd restore`
+    """Back up the cluster to an encrypted file
 
-    It has every object, the root CA's key, the join tokens and the secrets: it is sealed under a
-    passphrase or, where none is given, under a new recovery key, which is shown once.
+    The backup contains all objects, including secrets, join tokens and the root CA key. Without a
+    passphrase, it is encrypted with a new recovery key that is displayed only once.
+
+    Use - as FILE to write to standard output. To restore a backup, run `swarmd restore`.
     """
-    _check_place(file, force=force)
-    kind, secret = _secret(passphrase_file, ask=passphrase)
+    _check_destination(file, force=force)
+    kind, secret = _get_secret(passphrase_file, prompt=passphrase)
     try:
-        with _written(file, force=force) as out:
-            info, size = await _take(control, out, kind, secret)
+        with _open_atomic(file, force=force) as out:
+            info, size = await _write_backup(control, out, kind, secret)
     except OSError as error:
-        raise click.ClickException(f"cannot write {_name(file)}: {error.strerror}") from error
+        raise click.ClickException(
+            f"cannot write {_display_name(file)}: {error.strerror}"
+        ) from error
     objects = sum(info.counts.values())
-    said = f"{_name(file)}: cluster {info.cluster_id}, {objects} objects, {size:,} bytes"
-    click.echo(f"{said}, as of version {info.version}", err=True)
+    summary = f"{_display_name(file)}: cluster {info.cluster_id}, {objects} objects, {size:,} bytes"
+    click.echo(f"{summary}, as of version {info.version}", err=True)
     if kind is SecretKind.RECOVERY_KEY:
         click.echo(
-            "Recovery key, without which nothing opens it. It is shown this once; keep it where "
-            f"the backup is not:\n\n    {recovery_key.encode(secret)}\n",
+            "Recovery key (required to restore this backup and shown only once). Store it "
+            f"separately from the backup:\n\n    {recovery_key.encode(secret)}\n",
             err=True,
         )
 
 
-def _check_place(file: Path, *, force: bool) -> None:
+def _check_destination(file: Path, *, force: bool) -> None:
     if file == _STDOUT:
         if sys.stdout.isatty():
             raise click.UsageError("a backup is binary: write it to a file or a pipe.")
     elif file.is_dir():
-        raise click.ClickException(f"{file} is a directory: name a file in it")
+        raise click.ClickException(f"{file} is a directory: specify a file name")
     elif file.exists() and not force:
-        raise click.ClickException(f"{file} already exists: give --force to replace it")
+        raise click.ClickException(f"{file} already exists: use --force to replace it")
 
 
-def _secret(file: Any, *, ask: bool) -> tuple[SecretKind, bytes]:
-    """What the backup is sealed under."""
-    if file is None and not ask:
+def _get_secret(file: Any, *, prompt: bool) -> tuple[SecretKind, bytes]:
+    """Read the passphrase if the user requested one, or generate a recovery key."""
+    if file is None and not prompt:
         return SecretKind.RECOVERY_KEY, recovery_key.generate()
     if file is not None:
         text = first_line(file)
@@ -97,13 +101,16 @@ def _secret(file: Any, *, ask: bool) -> tuple[SecretKind, bytes]:
         text = sys.stdin.readline()
     text = text.rstrip("\r\n")
     if not text:
-        raise click.UsageError("an empty passphrase protects nothing.")
+        raise click.UsageError("an empty passphrase is not allowed.")
     return SecretKind.PASSPHRASE, encode_passphrase(text)
 
 
 @contextlib.contextmanager
-def _written(file: Path, *, force: bool) -> Iterator[BinaryIO]:
-    """What the block writes is FILE, whole and on disk, or nothing is; raises OSError."""
+def _open_atomic(file: Path, *, force: bool) -> Iterator[BinaryIO]:
+    """Open a temporary file, then sync it and rename it to `file` if the block succeeds.
+
+    Standard output is written directly. I/O failures raise OSError.
+    """
     if file == _STDOUT:
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()
@@ -114,7 +121,7 @@ def _written(file: Path, *, force: bool) -> Iterator[BinaryIO]:
             yield out
             out.flush()
             os.fsync(out.fileno())
-        _check_place(file, force=force)
+        _check_destination(file, force=force)
         Path(temporary).replace(file)
     except BaseException:
         Path(temporary).unlink(missing_ok=True)
@@ -126,14 +133,16 @@ def _written(file: Path, *, force: bool) -> Iterator[BinaryIO]:
         os.close(directory)
 
 
-async def _take(
+async def _write_backup(
     control: Control, out: BinaryIO, kind: SecretKind, secret: bytes
 ) -> tuple[BackupInfo, int]:
-    """Seal each part as it comes; what it was, and how many bytes that made."""
+    """Encrypt and write the parts as they arrive. Return the backup's metadata and size."""
     writer = await asyncio.to_thread(PartWriter, out, kind, secret)
     info: BackupInfo | None = None
-    stream = _timely(control.backup.Take(TakeBackupRequest(), metadata=(NO_RECEIVE_LIMIT,)))
-    async for part, last in _with_last(stream):
+    stream = _with_idle_timeout(
+        control.backup.Take(TakeBackupRequest(), metadata=(NO_RECEIVE_LIMIT,))
+    )
+    async for part, last in _mark_last(stream):
         info = info or part.info
         await asyncio.to_thread(writer.write, part.SerializeToString(), last=last)
     if info is None:
@@ -141,31 +150,33 @@ async def _take(
     return info, writer.size
 
 
-async def _timely(stream: Any) -> AsyncIterator[BackupPart]:
-    """A manager that hangs must not hang its user too."""
+async def _with_idle_timeout(stream: Any) -> AsyncIterator[BackupPart]:
+    """Yield the parts of the stream, and raise UnavailableError if the manager stalls."""
     parts = aiter(stream)
     while True:
         try:
-            async with time_limit(_SILENCE_SECONDS):
+            async with time_limit(_IDLE_TIMEOUT_SECONDS):
                 part = await anext(parts, None)
         except TimeoutError as error:
-            message = f"the manager sent nothing for {_SILENCE_SECONDS:g} s: nothing was written"
+            message = (
+                f"the manager sent nothing for {_IDLE_TIMEOUT_SECONDS:g} s: nothing was written"
+            )
             raise UnavailableError(message) from error
         if part is None:
             return
         yield part
 
 
-async def _with_last(stream: AsyncIterator[T]) -> AsyncIterator[tuple[T, bool]]:
-    """Each, and whether it is the last one, which shows when the stream has ended soundly."""
-    before: list[T] = []
-    async for one in stream:
-        if before:
-            yield before.pop(), False
-        before.append(one)
-    if before:
-        yield before.pop(), True
+async def _mark_last(stream: AsyncIterator[T]) -> AsyncIterator[tuple[T, bool]]:
+    """Yield `(item, is_last)` pairs. No item is marked last unless the stream ends cleanly."""
+    pending: list[T] = []
+    async for item in stream:
+        if pending:
+            yield pending.pop(), False
+        pending.append(item)
+    if pending:
+        yield pending.pop(), True
 
 
-def _name(file: Path) -> str:
+def _display_name(file: Path) -> str:
     return "standard output" if file == _STDOUT else str(file)

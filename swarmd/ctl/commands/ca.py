@@ -1,4 +1,4 @@
-"""swarmctl ca: the cluster's root CA, and its change."""
+"""The `swarmctl ca` commands."""
 
 import asyncio
 from pathlib import Path
@@ -15,31 +15,39 @@ from swarmd.ctl.commands.cluster import parse_external_ca, read_pem
 from swarmd.security.certificates import encode_issuer, parse_chain
 
 _POLL_SECONDS: Final = 0.5
-_MOST_NAMES: Final = 5
+_MAX_LISTED_NODES: Final = 5
 
 
 @click.group(cls=AliasedGroup)
 def ca() -> None:
-    """Root CA management"""
+    """Manage the root certificate authority"""
 
 
 @ca.command()
 @with_control
 async def show(control: Control) -> None:
-    """Print the root CA's certificate"""
-    found = await resolve(control, "cluster", "default")
-    click.echo(found.root_ca.ca_cert.decode(), nl=False)
+    """Print the root CA certificate"""
+    cluster = await resolve(control, "cluster", "default")
+    click.echo(cluster.root_ca.ca_cert.decode(), nl=False)
 
 
 @ca.command()
 @click.option(
-    "--ca-cert", type=click.Path(exists=True, path_type=Path), help="The next root's certificate"
+    "--ca-cert",
+    type=click.Path(exists=True, path_type=Path),
+    help="PEM file with the new root CA certificate",
 )
-@click.option("--ca-key", type=click.Path(exists=True, path_type=Path), help="Its key")
 @click.option(
-    "--external-ca", multiple=True, help="CA that signs for it: protocol=cfssl,url=URL (may repeat)"
+    "PEM file with the new root CA private key",
+    type=click.Path(exists=True, path_type=Path),
+    help="Its key",
 )
-@click.option("-d", "--detach", is_flag=True, help="Return at once, without watching")
+@click.option(
+    "--external-ca",
+    multiple=True,
+    help="External CA that signs with the new root (protocol=cfssl,url=URL; repeatable)",
+)
+@click.option("-d", "--detach", is_flag=True, help="Do not wait for the rotation to complete")
 @with_control
 async def rotate(
     control: Control,
@@ -48,56 +56,65 @@ async def rotate(
     external_ca: tuple[str, ...],
     detach: bool,
 ) -> None:
-    """Change the root CA: to a new one, or to the one given; every node gets a new certificate"""
+    """Rotate the root CA and reissue all node certificates
+
+    A new root CA is generated unless you provide one with --ca-cert.
+    """
     if (ca_key or external_ca) and not ca_cert:
         option = "--ca-key" if ca_key else "--external-ca"
-        raise click.UsageError(f"{option} needs the --ca-cert that it belongs to.")
-    found = await resolve(control, "cluster", "default")
-    config = found.spec.ca_config
+        raise click.UsageError(f"{option} requires --ca-cert.")
+    cluster = await resolve(control, "cluster", "default")
+    config = cluster.spec.ca_config
     if ca_cert:
         config.signing_ca_cert = read_pem(ca_cert)
         config.signing_ca_key = read_pem(ca_key) if ca_key else b""
-        for one in map(parse_external_ca, external_ca):
-            one.ca_cert = one.ca_cert or config.signing_ca_cert
-            config.external_cas.append(one)
+        for signer in map(parse_external_ca, external_ca):
+            signer.ca_cert = signer.ca_cert or config.signing_ca_cert
+            config.external_cas.append(signer)
     else:
         config.force_rotate += 1
     request = api.UpdateClusterRequest(
-        cluster_id=found.id, cluster_version=found.meta.version, spec=found.spec
+        cluster_id=cluster.id, cluster_version=cluster.meta.version, spec=cluster.spec
     )
-    reply = await control.api.UpdateCluster(request)
-    if not detach and reply.cluster.root_ca.HasField("root_rotation"):
-        await _watch(control)
+    response = await control.api.UpdateCluster(request)
+    if not detach and response.cluster.root_ca.HasField("root_rotation"):
+        await _wait_for_rotation(control)
     if not detach:
-        after = await resolve(control, "cluster", "default")
-        click.echo(f"root CA: {after.root_ca.ca_cert_hash}")
+        updated = await resolve(control, "cluster", "default")
+        click.echo(f"root CA: {updated.root_ca.ca_cert_hash}")
 
 
-async def _watch(control: Control) -> None:
-    """Watch the rotation until it is complete. Ctrl+C ends the watching, not the rotation."""
-    said = ""
+async def _wait_for_rotation(control: Control) -> None:
+    """Print progress until the rotation completes. Ctrl+C does not cancel the rotation."""
+    last_line = ""
     while True:
-        found = await resolve(control, "cluster", "default")
-        if not found.root_ca.HasField("root_rotation"):
+        cluster = await resolve(control, "cluster", "default")
+        if not cluster.root_ca.HasField("root_rotation"):
             return
-        line = _progress(await list_all(control, "node"), found.root_ca.root_rotation)
-        if line != said:
+        line = _format_progress(await list_all(control, "node"), cluster.root_ca.root_rotation)
+        if line != last_line:
             click.echo(line, err=True)
-            said = line
+            last_line = line
         await asyncio.sleep(_POLL_SECONDS)
 
 
-def _progress(nodes: list[api.Node], following: api.RootRotation) -> str:
-    """How many nodes have a certificate of the next root, and for whom it waits."""
-    marks = [one.description.tls_info.cert_issuer_public_key for one in nodes]
-    key = _public_key(following.ca_cert)
-    left = [_name(one) for one, mark in zip(nodes, marks, strict=True) if mark != key]
-    done = f"{len(nodes) - len(left)} of {len(nodes)} nodes have a new certificate"
-    names = ", ".join(left[:_MOST_NAMES]) + (" …" if len(left) > _MOST_NAMES else "")
-    return f"{done}; waiting for {names}" if left else done
+def _format_progress(nodes: list[api.Node], rotation: api.RootRotation) -> str:
+    """Count the nodes with a certificate from the new root, and list those still pending."""
+    issuer_keys = [node.description.tls_info.cert_issuer_public_key for node in nodes]
+    key = _public_key(rotation.ca_cert)
+    pending = [
+        _describe_node(node)
+        for node, issuer_key in zip(nodes, issuer_keys, strict=True)
+        if issuer_key != key
+    ]
+    summary = f"{len(nodes) - len(pending)} of {len(nodes)} nodes have a new certificate"
+    names = ", ".join(pending[:_MAX_LISTED_NODES]) + (
+        " …" if len(pending) > _MAX_LISTED_NODES else ""
+    )
+    return f"{summary}; waiting for {names}" if pending else summary
 
 
-def _name(node: api.Node) -> str:
+def _describe_node(node: api.Node) -> str:
     state = enum_name(api.NodeStatus.State, node.status.state)
     return f"{node.description.hostname or node.id} ({state})"
 

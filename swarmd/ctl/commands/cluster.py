@@ -1,7 +1,4 @@
-"""swarmctl cluster: look at the cluster, and change how it works.
-
-How a new host joins: the command to paste there (pure).
-"""
+"""The `swarmctl cluster` commands."""
 
 import ipaddress
 from collections.abc import Iterable
@@ -32,54 +29,58 @@ _MAX_PEM_BYTES: Final = 1 << 20
 
 @click.group(cls=AliasedGroup)
 def cluster() -> None:
-    """Cluster management"""
+    """Manage cluster settings, join tokens and the unlock key"""
 
 
 @cluster.command()
 @quiet_option
 @list_format_option
 @with_control
-async def ls(control: Control, quiet: bool, form: str) -> None:
+async def ls(control: Control, quiet: bool, output_format: str) -> None:
     """List clusters"""
-    found = await list_all(control, "cluster")
-    rows = [{"ID": one.id, "Name": one.spec.annotations.name} for one in found]
-    show_list(form, {"ID": "ID", "Name": "NAME"}, rows, objects=found, quiet=quiet)
+    clusters = await list_all(control, "cluster")
+    rows = [{"ID": item.id, "Name": item.spec.annotations.name} for item in clusters]
+    show_list(output_format, {"ID": "ID", "Name": "NAME"}, rows, objects=clusters, quiet=quiet)
 
 
 @cluster.command(examples="swarmctl cluster inspect --format '{{.JoinTokens.Worker}}'")
 @click.argument("name", metavar="[CLUSTER]", default="default")
 @inspect_format_option
 @with_control
-async def inspect(control: Control, name: str, form: str, pretty: bool) -> None:
-    """Inspect a cluster"""
-    found = await resolve(control, "cluster", name)
-    if pretty or form == "pretty":
-        show_details(_page(found) | cluster_details(await get_condition(control)))
+async def inspect(control: Control, name: str, output_format: str, pretty: bool) -> None:
+    """Show the details of a cluster"""
+    current = await resolve(control, "cluster", name)
+    if pretty or output_format == "pretty":
+        show_details(_details(current) | cluster_details(await get_condition(control)))
     else:
-        show_objects(form, [found])
+        show_objects(output_format, [current])
 
 
-def _page(one: api.Cluster) -> dict[str, Any]:
-    driver = one.spec.task_defaults.log_driver
+def _details(cluster: api.Cluster) -> dict[str, Any]:
+    driver = cluster.spec.task_defaults.log_driver
     return {
-        "ID": one.id,
-        "Name": one.spec.annotations.name,
-        "Labels": dict(sorted(one.spec.annotations.labels.items())),
+        "ID": cluster.id,
+        "Name": cluster.spec.annotations.name,
+        "Labels": dict(sorted(cluster.spec.annotations.labels.items())),
         "Orchestration settings": {
-            "Task history entries": str(one.spec.orchestration.task_history_retention_limit)
+            "Task history entries": str(cluster.spec.orchestration.task_history_retention_limit)
         },
         "Dispatcher settings": {
-            "Dispatcher heartbeat period": _go(one.spec.dispatcher.heartbeat_period)
+            "Dispatcher heartbeat period": _format_duration(
+                cluster.spec.dispatcher.heartbeat_period
+            )
         },
         "Certificate Authority settings": {
-            "Certificate Validity Duration": _go(one.spec.ca_config.node_cert_expiry),
+            "Certificate Validity Duration": _format_duration(
+                cluster.spec.ca_config.node_cert_expiry
+            ),
             "External CAs": [
                 f"{enum_name(api.ExternalCA.CAProtocol, ca.protocol)}: {ca.url}"
-                for ca in one.spec.ca_config.external_cas
+                for ca in cluster.spec.ca_config.external_cas
             ],
             "Join Tokens": {
-                "Worker": one.root_ca.join_tokens.worker,
-                "Manager": one.root_ca.join_tokens.manager,
+                "Worker": cluster.root_ca.join_tokens.worker,
+                "Manager": cluster.root_ca.join_tokens.manager,
             },
         },
         "Default Log Driver": {driver.name: dict(driver.options) or "no options"}
@@ -88,36 +89,48 @@ def _page(one: api.Cluster) -> dict[str, Any]:
     }
 
 
-def _go(value: Any) -> str:
+def _format_duration(value: Any) -> str:
     return str(durationpy.to_str(value.ToTimedelta()))
 
 
 @cluster.command()
 @click.argument("name", metavar="[CLUSTER]", default="default")
-@click.option("--taskhistory", type=int, help="Historic tasks to keep for each slot or node")
-@click.option("--certexpiry", help="How long node certificates are valid, e.g. 2160h")
+@click.option(
+    "--taskhistory", type=int, help="Number of tasks to keep in the history of each slot or node"
+)
+@click.option("--certexpiry", help="Lifetime of node certificates (e.g. 2160h)")
 @click.option(
     "--external-ca",
     multiple=True,
     help="Certificate signing endpoint: protocol=cfssl,url=URL[,cacert=FILE]",
 )
-@click.option("--heartbeatperiod", help="Period of the agents' heartbeats, e.g. 5s")
+@click.option("--heartbeatperiod", help="Interval between agent heartbeats (e.g. 5s)")
 @click.option("--log-driver", help="Default log driver")
 @click.option(
-    "--log-opt", type=PairStrings(), multiple=True, help="Options of the default log driver"
+    "--log-opt",
+    type=PairStrings(),
+    multiple=True,
+    help="Options for the default log driver (key=value)",
 )
 @click.option(
     "--rotate-join-token",
     type=click.Choice(("worker", "manager"), case_sensitive=False),
     multiple=True,
-    help="Make a new join token for workers or managers; the old one is refused at once",
+    help="Replace the join token for a role, invalidating the old token immediately",
 )
-@click.option("--rotate-unlock-key", is_flag=True, help="Make a new unlock key")
-@click.option("--autolock/--no-autolock", default=None, help="Seal managers under an unlock key")
+@click.option("--rotate-unlock-key", is_flag=True, help="Generate a new unlock key")
+@click.option(
+    "--autolock/--no-autolock",
+    default=None,
+    help="Require an unlock key to start a manager (disable with --no-autolock)",
+)
 @with_control
 async def update(control: Control, name: str, **flags: Any) -> None:
-    """Update a cluster: only what a flag names is changed"""
-    found = await resolve(control, "cluster", name)
+    """Update cluster settings
+
+    Settings that you do not specify keep their current values.
+    """
+    current = await resolve(control, "cluster", name)
     rotated = flags["rotate_join_token"]
     rotation = api.KeyRotation(
         worker_join_token="worker" in rotated,
@@ -125,18 +138,18 @@ async def update(control: Control, name: str, **flags: Any) -> None:
         manager_unlock_key=flags["rotate_unlock_key"],
     )
     request = api.UpdateClusterRequest(
-        cluster_id=found.id,
-        cluster_version=found.meta.version,
-        spec=_changed(found.spec, flags),
+        cluster_id=current.id,
+        cluster_version=current.meta.version,
+        spec=_apply_flags(current.spec, flags),
         rotation=rotation,
     )
-    reply = await control.api.UpdateCluster(request)
-    click.echo(reply.cluster.id)
+    response = await control.api.UpdateCluster(request)
+    click.echo(response.cluster.id)
     if rotation.manager_unlock_key or flags["autolock"]:
         await _show_unlock_key(control)
 
 
-def _changed(spec: api.ClusterSpec, flags: dict[str, Any]) -> api.ClusterSpec:
+def _apply_flags(spec: api.ClusterSpec, flags: dict[str, Any]) -> api.ClusterSpec:
     if flags["taskhistory"] is not None:
         spec.orchestration.task_history_retention_limit = flags["taskhistory"]
     if flags["certexpiry"] is not None:
@@ -182,20 +195,22 @@ def read_pem(path: Path) -> bytes:
 
 @cluster.command(examples="swarmctl cluster join-token worker")
 @click.argument("role", type=click.Choice(("worker", "manager")))
-@click.option("--rotate", is_flag=True, help="Make a new one first; the old one is refused at once")
+@click.option(
+    "--rotate", is_flag=True, help="Generate a new token, invalidating the old one immediately"
+)
 @click.option("-q", "--quiet", is_flag=True, help="Only show the token")
 @with_control
 async def join_token(control: Control, role: str, rotate: bool, quiet: bool) -> None:
-    """Show the command by which a new host joins as a worker or a manager"""
-    (found,) = await list_all(control, "cluster")
+    """Show the command that joins a host as a worker or manager"""
+    (current,) = await list_all(control, "cluster")
     if rotate:
         rotation = api.KeyRotation(**{f"{role}_join_token": True})
         request = api.UpdateClusterRequest(
-            cluster_id=found.id, cluster_version=found.meta.version, spec=found.spec
+            cluster_id=current.id, cluster_version=current.meta.version, spec=current.spec
         )
         request.rotation.CopyFrom(rotation)
-        found = (await control.api.UpdateCluster(request)).cluster
-    token = str(getattr(found.root_ca.join_tokens, role))
+        current = (await control.api.UpdateCluster(request)).cluster
+    token = str(getattr(current.root_ca.join_tokens, role))
     if quiet:
         click.echo(token)
         return
@@ -206,44 +221,44 @@ async def join_token(control: Control, role: str, rotate: bool, quiet: bool) -> 
 @click.argument("name", metavar="[CLUSTER]", default="default")
 @with_control
 async def unlock_key(control: Control, name: str) -> None:
-    """Show the key that unlocks this cluster's managers"""
+    """Show the unlock key for the managers"""
     await resolve(control, "cluster", name)
     await _show_unlock_key(control)
 
 
 async def _show_unlock_key(control: Control) -> None:
-    reply = await control.ca.GetUnlockKey(api.GetUnlockKeyRequest())
-    if not reply.unlock_key:
+    response = await control.ca.GetUnlockKey(api.GetUnlockKeyRequest())
+    if not response.unlock_key:
         click.echo("Managers are not auto-locked")
         return
-    click.echo(f"Managers are auto-locked. Unlock key: {keys.encode(reply.unlock_key)}")
+    click.echo(f"Managers are auto-locked. Unlock key: {keys.encode(response.unlock_key)}")
 
 
 def join_instructions(role: str, token: str, nodes: Iterable[api.Node]) -> str:
-    """For a host that is to become a worker or a manager of this cluster."""
-    address = _manager(nodes)
+    """Return the instructions for joining a host to the cluster in the given role."""
+    address = _manager_address(nodes)
     lines = [
         f"To add a {role}, run this on the new host:",
         "",
         f"    swarmd start --join-addr {address} --join-token {token}",
     ]
     if role == "worker":
-        lines += ["", "A Docker Engine joins so:", ""]
+        lines += ["", "To add a Docker Engine instead, run:", ""]
         lines += [f"    docker swarm join --token {token} {address}"]
-    if _is_local(address):
-        lines += ["", f"{address} is reached from this host alone. For others, start this node"]
-        lines += ["with --listen-remote-api 0.0.0.0:4242."]
+    if _is_loopback(address):
+        lines += ["", f"{address} is only reachable from this host. To add other hosts, restart"]
+        lines += ["this node with --listen-remote-api 0.0.0.0:4242."]
     return "\n".join(lines)
 
 
-def _manager(nodes: Iterable[api.Node]) -> str:
-    """The address of a manager that is there; the leader's, if it is known."""
-    known = [one.manager_status for one in nodes if one.manager_status.addr]
-    known.sort(key=lambda one: not one.leader)
-    return known[0].addr if known else "MANAGER:4242"
+def _manager_address(nodes: Iterable[api.Node]) -> str:
+    """Return the address of a manager, preferring the leader."""
+    managers = [node.manager_status for node in nodes if node.manager_status.addr]
+    managers.sort(key=lambda manager: not manager.leader)
+    return managers[0].addr if managers else "MANAGER:4242"
 
 
-def _is_local(address: str) -> bool:
+def _is_loopback(address: str) -> bool:
     try:
         return ipaddress.ip_address(address.rpartition(":")[0].strip("[]")).is_loopback
     except ValueError:

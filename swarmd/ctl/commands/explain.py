@@ -1,4 +1,4 @@
-"""swarmctl explain: why a task, a service or a node is as it is."""
+"""The `swarmctl explain` command."""
 
 import asyncio
 import json
@@ -40,140 +40,168 @@ _KINDS: Final = ("service", "node", "task")
     """,
 )
 @click.argument("name", metavar="TASK|SERVICE|NODE")
+@click.option("--kind", type=click.Choice(_KINDS), help="Type of object, if the name is ambiguous")
+@click.option("--all-nodes", is_flag=True, help="Show up to 1000 nodes instead of 20")
 @click.option(
-    "--kind", type=click.Choice(_KINDS), help="Kind of object, where the name is ambiguous"
-)
-@click.option("--all-nodes", is_flag=True, help="Up to 1000 nodes in the table, and not 20")
-@click.option(
-    "--last", default=20, show_default=True, metavar="N", help="How many decisions to show"
+    "--last", default=20, show_default=True, metavar="N", help="Number of recent decisions to show"
 )
 @click.option(
-    "--format", "form", type=click.Choice(("table", "json")), default="table", help="table, or json"
+    "--format",
+    "output_format",
+    type=click.Choice(("table", "json")),
+    default="table",
+    help="Output format",
 )
 @with_control
 async def explain(
-    control: Control, name: str, *, kind: str | None, all_nodes: bool, last: int, form: str
+    control: Control, name: str, *, kind: str | None, all_nodes: bool, last: int, output_format: str
 ) -> None:
-    """Explain why a task waits, was restarted, moved or stopped; or why a node has no tasks
+    """Explain the state of a task, service or node
 
-    For what waits, each of the scheduler's filters is asked about each node. What was decided
-    before is in the manager's journal.
+    Shows why a task is waiting or was restarted, moved or stopped, or why a node has no tasks. For
+    pending tasks, the output has the result of each scheduler filter on each node. Earlier
+    decisions come from the manager's journal.
     """
-    kind, one = await _subject(control, name, kind)
-    most = 1000 if all_nodes else 20
-    found, held, journal = await asyncio.gather(
-        _ask(control, kind, one, most),
-        _held(control, kind, one),
-        _journal(control, kind, one, last),
+    kind, subject = await _resolve_subject(control, name, kind)
+    max_nodes = 1000 if all_nodes else 20
+    explanation, blocked_reason, journal = await asyncio.gather(
+        _fetch_explanation(control, kind, subject, max_nodes),
+        _get_blocked_reason(control, kind, subject),
+        _fetch_journal(control, kind, subject, last),
     )
-    if form == "json":
-        facts = {kind: one, "explanation": found, "held": held, "journal": journal}
-        click.echo(json.dumps({k: _plain(v) for k, v in facts.items()}, indent=2))
+    if output_format == "json":
+        report = {
+            kind: subject,
+            "explanation": explanation,
+            "held": blocked_reason,
+            "journal": journal,
+        }
+        click.echo(json.dumps({k: _to_json_value(v) for k, v in report.items()}, indent=2))
         return
     nodes = await NameCache(control).by_id("node")
     if kind == "task":
-        _show_task(one, found, held, nodes)
+        _show_task(subject, explanation, blocked_reason, nodes)
     elif kind == "service":
-        _show_service(one, found, held, await check_listen_addresses(control, one.spec))
+        _show_service(
+            subject,
+            explanation,
+            blocked_reason,
+            await check_listen_addresses(control, subject.spec),
+        )
     else:
-        told = (await get_condition(control, [one.id])).nodes
-        _show_node(one, found, usage_section(told[0]) if told else None)
+        conditions = (await get_condition(control, [subject.id])).nodes
+        _show_node(subject, explanation, usage_section(conditions[0]) if conditions else None)
     if kind != "node":
-        tasks = [one] if kind == "task" else await list_tasks(control, service_ids=[one.id])
+        tasks = [subject] if kind == "task" else await list_tasks(control, service_ids=[subject.id])
         if lines := await describe_last_failure(control, tasks):
             click.echo("\n" + "\n".join(lines))
     _show_journal(journal, nodes)
 
 
-async def _subject(control: Control, name: str, kind: str | None) -> tuple[str, Any]:
-    """Which kind of object that is, and the object; an exact name or id goes before a prefix."""
-    found: list[tuple[str, Any]] = []
-    for each in (kind,) if kind else _KINDS:
+async def _resolve_subject(control: Control, name: str, kind: str | None) -> tuple[str, Any]:
+    """Return the matching kind and object, preferring an exact name or ID to an ID prefix."""
+    matches: list[tuple[str, Any]] = []
+    for candidate_kind in (kind,) if kind else _KINDS:
         try:
-            one = await resolve(control, each, name)
+            subject = await resolve(control, candidate_kind, name)
         except NotFoundError:
             continue
-        if name in (one.id, display_name(one)):
-            return each, one
-        found.append((each, one))
-    if not found:
+        if name in (subject.id, display_name(subject)):
+            return candidate_kind, subject
+        matches.append((candidate_kind, subject))
+    if not matches:
         raise NotFoundError(kind or "task, service or node", name)
-    if len(found) > 1:
-        kinds = " and ".join(each for each, _ in found)
-        raise InvalidArgumentError(f"{name} begins the id of a {kinds}: give --kind, or more of it")
-    return found[0]
+    if len(matches) > 1:
+        kinds = " and ".join(candidate_kind for candidate_kind, _ in matches)
+        raise InvalidArgumentError(
+            f"ID prefix {name} matches a {kinds}: use --kind or a longer prefix"
+        )
+    return matches[0]
 
 
-async def _ask(control: Control, kind: str, one: Any, most: int) -> Any:
+async def _fetch_explanation(control: Control, kind: str, subject: Any, max_nodes: int) -> Any:
     if kind == "task":
-        of_task = ExplainTaskRequest(task_id=one.id, max_nodes=most)
-        return await control.explain.ExplainTask(of_task)
+        task_request = ExplainTaskRequest(task_id=subject.id, max_nodes=max_nodes)
+        return await control.explain.ExplainTask(task_request)
     if kind == "service":
-        of_service = ExplainServiceRequest(service_id=one.id, max_nodes=most)
-        return await control.explain.ExplainService(of_service)
-    return await control.explain.ExplainNode(ExplainNodeRequest(node_id=one.id))
+        service_request = ExplainServiceRequest(service_id=subject.id, max_nodes=max_nodes)
+        return await control.explain.ExplainService(service_request)
+    return await control.explain.ExplainNode(ExplainNodeRequest(node_id=subject.id))
 
 
-async def _held(control: Control, kind: str, one: Any) -> str:
-    service_id = {"task": lambda: one.service_id, "service": lambda: one.id}.get(kind, str)()
+async def _get_blocked_reason(control: Control, kind: str, subject: Any) -> str:
+    service_id = {"task": lambda: subject.service_id, "service": lambda: subject.id}.get(
+        kind, str
+    )()
     if not service_id:
         return ""
-    if held := (await get_suspensions(control, [service_id])).get(service_id):
-        return held
+    if suspension := (await get_suspensions(control, [service_id])).get(service_id):
+        return suspension
     if kind == "task":
-        if one.desired_state != api.TaskState.READY:  # its service may be gone
+        if subject.desired_state != api.TaskState.READY:  # the service may have been removed
             return ""
-        one = await resolve(control, "service", service_id)
-    return (await get_dependency_waits(control, [one])).get(service_id, "")
+        subject = await resolve(control, "service", service_id)
+    return (await get_dependency_waits(control, [subject])).get(service_id, "")
 
 
-async def _journal(control: Control, kind: str, one: Any, last: int) -> ListJournalResponse:
-    request = ListJournalRequest(**{f"{kind}_id": one.id}, limit=max(1, last))
-    reply: ListJournalResponse = await control.journal.ListJournal(request)
-    return reply
+async def _fetch_journal(
+    control: Control, kind: str, subject: Any, last: int
+) -> ListJournalResponse:
+    request = ListJournalRequest(**{f"{kind}_id": subject.id}, limit=max(1, last))
+    response: ListJournalResponse = await control.journal.ListJournal(request)
+    return response
 
 
-def _plain(value: Message | str) -> Any:
+def _to_json_value(value: Message | str) -> Any:
     return value if isinstance(value, str) else to_dict(value)
 
 
-def _show_task(one: api.Task, found: Any, held: str, nodes: explanations.NodeNames) -> None:
-    why = explanations.explain_state(one, found.placement, held, time.time())
-    node = nodes.get(one.node_id, one.node_id)
-    show_details(explanations.task_details(one, display_name(one), node, why))
-    if found.waits:
-        _show_verdicts(found.placement)
+def _show_task(
+    task: api.Task, explanation: Any, blocked_reason: str, nodes: explanations.NodeNames
+) -> None:
+    reason = explanations.explain_state(task, explanation.placement, blocked_reason, time.time())
+    node = nodes.get(task.node_id, task.node_id)
+    show_details(explanations.task_details(task, display_name(task), node, reason))
+    if explanation.waits:
+        _show_verdicts(explanation.placement)
 
 
-def _show_service(one: api.Service, found: Any, held: str, closed: list[str]) -> None:
-    show_details(explanations.service_details(one, found, held) | {"Closed Ports": closed})
-    for kind in found.waiting:
-        why = kind.reason or "a node fits: the scheduler places them next"
-        click.echo(f"\n{kind.alike} waiting, such as {kind.task_id}: {printable(why)}")
-        _show_verdicts(kind)
+def _show_service(
+    service: api.Service, explanation: Any, blocked_reason: str, port_warnings: list[str]
+) -> None:
+    show_details(
+        explanations.service_details(service, explanation, blocked_reason)
+        | {"Closed Ports": port_warnings}
+    )
+    for placement in explanation.waiting:
+        reason = placement.reason or "a suitable node is available; waiting for the scheduler"
+        click.echo(f"\n{placement.alike} waiting, such as {placement.task_id}: {printable(reason)}")
+        _show_verdicts(placement)
 
 
-def _show_node(one: api.Node, found: Any, used: dict[str, str] | None) -> None:
-    show_details(explanations.node_details(one, found, used))
-    if found.shares:
+def _show_node(node: api.Node, explanation: Any, usage: dict[str, str] | None) -> None:
+    show_details(explanations.node_details(node, explanation, usage))
+    if explanation.shares:
         click.echo()
-        show_table(("service", "tasks", "CPU", "memory"), explanations.reservation_rows(found))
-    if found.waiting:
-        click.echo("\nWaiting tasks that this node cannot take:")
-        show_table(("tasks", "such as", "why not here"), explanations.rejected_task_rows(found))
+        show_table(
+            ("service", "tasks", "CPU", "memory"), explanations.reservation_rows(explanation)
+        )
+    if explanation.waiting:
+        click.echo("\nPending tasks that cannot run on this node:")
+        show_table(("tasks", "example", "reason"), explanations.rejected_task_rows(explanation))
 
 
 def _show_verdicts(placement: Placement) -> None:
     if placement.nodes:
         click.echo()
         show_table(*explanations.verdict_table(placement))
-    if more := explanations.describe_omitted_nodes(placement):
-        click.echo(more)
+    if omitted := explanations.describe_omitted_nodes(placement):
+        click.echo(omitted)
 
 
 def _show_journal(journal: ListJournalResponse, nodes: explanations.NodeNames) -> None:
     if not journal.entries:
         return
-    click.echo("\nDecisions, the newest last:" if journal.more else "\nDecisions:")
+    click.echo("\nDecisions (most recent only):" if journal.more else "\nDecisions:")
     rows = explanations.journal_rows(journal.entries, nodes)
-    show_table(("when", "what", "about", "why"), rows)
+    show_table(("time", "event", "object", "reason"), rows)

@@ -1,4 +1,4 @@
-"""swarmctl network: the cluster's networks."""
+"""The `swarmctl network` commands."""
 
 import contextlib
 from collections.abc import Iterable
@@ -24,50 +24,65 @@ from swarmd.ctl.output.render import quiet_option, show_details
 from swarmd.ctl.output.rows import NETWORK_TITLES, name_sort_key, network_fields
 from swarmd.ctl.values import PairStrings, Strings, flatten, parse_options, parse_pairs
 
-_FILTERS = {**COMMON_FILTERS, "driver": lambda one, name: network_fields(one)["Driver"] == name}
+_FILTERS = {
+    **COMMON_FILTERS,
+    "driver": lambda network, name: network_fields(network)["Driver"] == name,
+}
 
 
 @click.group(cls=AliasedGroup)
 def network() -> None:
-    """Network management"""
+    """Manage networks"""
 
 
 @network.command(
     examples="swarmctl network create --name front --subnet 10.1.0.0/16 --gateway 10.1.0.1"
 )
-@click.argument("named", metavar="[NETWORK]", required=False)
-@click.option("--name", help="Network name, if it is not given as an argument")
+@click.argument("name_argument", metavar="[NETWORK]", required=False)
+@click.option("--name", help="Network name (alternative to the NETWORK argument)")
 @click.option("-d", "--driver", help="Network driver")
 @click.option(
-    "--config-from", help="Network of each node that has the settings, made with --config-only"
+    "--config-from", help="Use the settings of a network created on each node with --config-only"
 )
-@click.option("--ipv6", is_flag=True, help="Give addresses of IPv6 too")
-@click.option("--scope", type=click.Choice(["swarm"]), help="Networks here are the cluster's")
-@click.option("--ipam-driver", help="Driver of its addresses")
-@click.option("--ipam-opt", type=PairStrings(), multiple=True, help="Options of that driver")
+@click.option("--ipv6", is_flag=True, help="Also assign IPv6 addresses")
+@click.option("--scope", type=click.Choice(["swarm"]), help="Network scope")
+@click.option("--ipam-driver", help="IP address management (IPAM) driver")
 @click.option(
-    "--aux-address", type=PairStrings(), multiple=True, help="Addresses to keep free (name=address)"
+    "--ipam-opt", type=PairStrings(), multiple=True, help="IPAM driver options (key=value)"
 )
-@click.option("--subnet", type=Strings(), multiple=True, help="Subnets in CIDR form")
-@click.option("--gateway", type=Strings(), multiple=True, help="A gateway for each subnet")
-@click.option("--ip-range", type=Strings(), multiple=True, help="A range for each subnet")
+@click.option(
+    "--aux-address",
+    type=PairStrings(),
+    multiple=True,
+    help="Addresses to exclude from allocation (name=address)",
+)
+@click.option("--subnet", type=Strings(), multiple=True, help="Subnets in CIDR notation")
+@click.option("--gateway", type=Strings(), multiple=True, help="Gateway address, one per subnet")
+@click.option(
+    "--ip-range",
+    type=Strings(),
+    multiple=True,
+    help="Range to allocate addresses from, one per subnet",
+)
 @click.option(
     *("-o", "--opts", "--opt"),
     type=PairStrings(),
     multiple=True,
-    help="Options of the driver (key=value, or encrypted)",
+    help="Network driver options (key=value, or encrypted)",
 )
 @click.option("--label", type=PairStrings(), multiple=True, help="Labels (key=value)")
-@click.option("--attachable", is_flag=True, help="Let containers attach to it by hand")
-@click.option("--internal", is_flag=True, help="Keep it from the outside")
-@click.option("--ingress", is_flag=True, help="Make it the routing mesh's")
+@click.option("--attachable", is_flag=True, help="Allow standalone containers to attach")
+@click.option("--internal", is_flag=True, help="Isolate the network from external traffic")
+@click.option("--ingress", is_flag=True, help="Use this network for the routing mesh")
 @with_control
-async def create(control: Control, named: str | None, name: str | None, **flags: Any) -> None:
+async def create(
+    control: Control, name_argument: str | None, name: str | None, **flags: Any
+) -> None:
     """Create a network"""
-    if not (name or named):
+    if not (name or name_argument):
         raise click.UsageError("a network needs a name")
-    if name and named and name != named:
-        raise click.UsageError(f"--name {name} conflicts with the argument {named}")
+    if name and name_argument and name != name_argument:
+        raise click.UsageError(f"--name {name} conflicts with the argument {name_argument}")
     spec = api.NetworkSpec(
         attachable=flags["attachable"],
         internal=flags["internal"],
@@ -75,7 +90,7 @@ async def create(control: Control, named: str | None, name: str | None, **flags:
         ipv6_enabled=flags["ipv6"],
         network=flags["config_from"],
     )
-    spec.annotations.name = name or named or ""
+    spec.annotations.name = name or name_argument or ""
     spec.annotations.labels.update(parse_options(flatten(flags["label"])))
     if flags["driver"] or flags["opts"]:
         spec.driver_config.name = flags["driver"] or networks.OVERLAY
@@ -92,22 +107,22 @@ async def create(control: Control, named: str | None, name: str | None, **flags:
             gateway=gateways[index] if index < len(gateways) else "",
             range=ranges[index] if index < len(ranges) else "",
         )
-    for what, address in parse_pairs(flatten(flags["aux_address"]), "--aux-address").items():
-        _config_of(spec, address).reserved[what] = address
-    reply = await control.api.CreateNetwork(api.CreateNetworkRequest(spec=spec))
-    click.echo(reply.network.id)
-    for warning in service_warnings.of_network(reply.network):
+    for host, address in parse_pairs(flatten(flags["aux_address"]), "--aux-address").items():
+        _find_subnet_config(spec, address).reserved[host] = address
+    response = await control.api.CreateNetwork(api.CreateNetworkRequest(spec=spec))
+    click.echo(response.network.id)
+    for warning in service_warnings.of_network(response.network):
         click.echo(f"Warning: {warning}", err=True)
 
 
-def _config_of(spec: api.NetworkSpec, address: str) -> api.IPAMConfig:
-    """The subnet that has this address."""
-    found = addresses.parse(address)
-    for one in spec.ipam.configs:
-        with contextlib.suppress(ValueError):  # a bad subnet is refused with the rest
-            if found is not None and found in ip_network(one.subnet, strict=False):
-                return one
-    raise click.UsageError(f"--aux-address {address}: no --subnet has it")
+def _find_subnet_config(spec: api.NetworkSpec, address: str) -> api.IPAMConfig:
+    """Return the IPAM config whose subnet contains the address."""
+    ip = addresses.parse(address)
+    for config in spec.ipam.configs:
+        with contextlib.suppress(ValueError):  # the manager rejects invalid subnets
+            if ip is not None and ip in ip_network(config.subnet, strict=False):
+                return config
+    raise click.UsageError(f"--aux-address {address} is not in any --subnet")
 
 
 @network.command(examples="swarmctl network ls --format '{{.ID}} {{.Name}}'")
@@ -115,84 +130,88 @@ def _config_of(spec: api.NetworkSpec, address: str) -> api.IPAMConfig:
 @quiet_option
 @list_format_option
 @with_control
-async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
+async def ls(control: Control, filters: tuple[str, ...], quiet: bool, output_format: str) -> None:
     """List networks"""
-    found = apply_filters(await list_all(control, "network"), filters, _FILTERS)
-    found.sort(key=name_sort_key)
-    rows = [network_fields(one) for one in found]
-    show_list(form, NETWORK_TITLES, rows, objects=found, quiet=quiet)
+    selected = apply_filters(await list_all(control, "network"), filters, _FILTERS)
+    selected.sort(key=name_sort_key)
+    rows = [network_fields(item) for item in selected]
+    show_list(output_format, NETWORK_TITLES, rows, objects=selected, quiet=quiet)
 
 
 @network.command(examples="swarmctl network inspect ingress")
 @click.argument("names", metavar="NETWORK...", **name_arguments("network"))
 @inspect_format_option
 @with_control
-async def inspect(control: Control, names: tuple[str, ...], form: str, pretty: bool) -> None:
-    """Inspect networks"""
-    found = [await resolve(control, "network", name) for name in names]
-    if not pretty and form != "pretty":
-        show_objects(form, found)
+async def inspect(
+    control: Control, names: tuple[str, ...], output_format: str, pretty: bool
+) -> None:
+    """Show the details of networks"""
+    selected = [await resolve(control, "network", name) for name in names]
+    if not pretty and output_format != "pretty":
+        show_objects(output_format, selected)
         return
-    holders = [*await list_all(control, "service"), *await list_all(control, "node")]
-    holders += await list_all(control, "task")
-    for one in found:
-        show_details(_page(one, holders))
+    owners = [*await list_all(control, "service"), *await list_all(control, "node")]
+    owners += await list_all(control, "task")
+    for item in selected:
+        show_details(_details(item, owners))
 
 
-def _page(one: api.Network, holders: Iterable[Any]) -> dict[str, Any]:
-    configs = one.ipam.configs or one.spec.ipam.configs
-    usable = network_addresses.size(one)
+def _details(network: api.Network, owners: Iterable[Any]) -> dict[str, Any]:
+    configs = network.ipam.configs or network.spec.ipam.configs
+    usable = network_addresses.size(network)
     return {
-        "ID": one.id,
-        "Name": one.spec.annotations.name,
-        "Driver": network_fields(one)["Driver"],
-        "Carried by": "swarmd's nodes" if networks.driver(one) == networks.NODES else "",
-        "Encrypted": "yes" if networks.is_encrypted(one.spec) else "",
-        "Ingress": "yes" if one.spec.ingress else "",
-        "Subnets": [f"{each.subnet} gateway {each.gateway or 'any'}" for each in configs],
-        "Addresses": f"{_used(one, holders)} of {usable} in use" if usable else "",
-        "Nodes": _nodes(one, holders),
+        "ID": network.id,
+        "Name": network.spec.annotations.name,
+        "Driver": network_fields(network)["Driver"],
+        "Provided by": "swarmd nodes" if networks.driver(network) == networks.NODES else "",
+        "Encrypted": "yes" if networks.is_encrypted(network.spec) else "",
+        "Ingress": "yes" if network.spec.ingress else "",
+        "Subnets": [f"{config.subnet} gateway {config.gateway or 'any'}" for config in configs],
+        "Addresses": f"{_count_used_addresses(network, owners)} of {usable} in use"
+        if usable
+        else "",
+        "Nodes": _attached_nodes(network, owners),
     }
 
 
-def _used(network: api.Network, holders: Iterable[Any]) -> int:
-    """How many addresses of it services, nodes and tasks have."""
-    keys = {key for one in holders for key in network_addresses.of(one)}
+def _count_used_addresses(network: api.Network, owners: Iterable[Any]) -> int:
+    """Count the network's addresses that are allocated to services, nodes and tasks."""
+    keys = {key for owner in owners for key in network_addresses.of(owner)}
     return sum(key.startswith(f"{network.id} ") for key in keys)
 
 
-def _nodes(network: api.Network, holders: Iterable[Any]) -> list[str]:
-    """Those that are on it, each with its own address there."""
+def _attached_nodes(network: api.Network, owners: Iterable[Any]) -> list[str]:
+    """List the nodes attached to the network, with their addresses on it."""
     return [
-        f"{one.description.hostname or one.id} {', '.join(attached.addresses)}"
-        for one in holders
-        if isinstance(one, api.Node)
-        for attached in one.attachments
-        if attached.network.id == network.id
+        f"{owner.description.hostname or owner.id} {', '.join(attachment.addresses)}"
+        for owner in owners
+        if isinstance(owner, api.Node)
+        for attachment in owner.attachments
+        if attachment.network.id == network.id
     ]
 
 
 @network.command(examples="swarmctl network prune --force")
 @filter_option(COMMON_FILTERS)
-@click.option("--force", is_flag=True, help="Do not ask")
+@click.option("--force", is_flag=True, help="Skip the confirmation prompt")
 @with_control
 async def prune(control: Control, filters: tuple[str, ...], *, force: bool) -> None:
-    """Remove networks that no service and no task is on"""
-    from grpc import StatusCode, aio  # noqa: PLC0415  lists do without it
+    """Remove networks that no service or task uses"""
+    from grpc import StatusCode, aio  # noqa: PLC0415 - deferred for startup time
 
     if not force:
-        click.confirm("All networks that nothing is on will be removed. Go on?", abort=True)
-    found = apply_filters(await list_all(control, "network"), filters, COMMON_FILTERS)
-    for one in sorted(found, key=name_sort_key):
-        if networks.is_ingress(one) or networks.is_predefined(one):
+        click.confirm("All unused networks will be removed. Continue?", abort=True)
+    selected = apply_filters(await list_all(control, "network"), filters, COMMON_FILTERS)
+    for item in sorted(selected, key=name_sort_key):
+        if networks.is_ingress(item) or networks.is_predefined(item):
             continue
         try:
-            await control.api.RemoveNetwork(api.RemoveNetworkRequest(network_id=one.id))
+            await control.api.RemoveNetwork(api.RemoveNetworkRequest(network_id=item.id))
         except aio.AioRpcError as error:
-            if error.code() is not StatusCode.FAILED_PRECONDITION:  # it is in use
+            if error.code() is not StatusCode.FAILED_PRECONDITION:  # the network is in use
                 raise
         else:
-            click.echo(one.spec.annotations.name)
+            click.echo(item.spec.annotations.name)
 
 
 @network.command(examples="swarmctl network rm front")
@@ -201,6 +220,6 @@ async def prune(control: Control, filters: tuple[str, ...], *, force: bool) -> N
 async def remove(control: Control, names: tuple[str, ...]) -> None:
     """Remove networks"""
     for name in names:
-        found = await resolve(control, "network", name)
-        await control.api.RemoveNetwork(api.RemoveNetworkRequest(network_id=found.id))
-        click.echo(found.id)
+        target = await resolve(control, "network", name)
+        await control.api.RemoveNetwork(api.RemoveNetworkRequest(network_id=target.id))
+        click.echo(target.id)

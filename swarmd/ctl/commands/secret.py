@@ -1,4 +1,4 @@
-"""swarmctl secret and swarmctl config: data that tasks may read, alike in all but the limits."""
+"""The `swarmctl secret` and `swarmctl config` commands, which share one implementation."""
 
 import sys
 from collections.abc import Callable
@@ -30,15 +30,15 @@ from swarmd.ctl.output.rows import (
 from swarmd.ctl.values import PairStrings, flatten, parse_options
 
 
-def _group(kind: str) -> click.Group:  # noqa: C901 - five commands, said once
-    """The commands of one kind: create, update, ls, inspect, remove."""
-    title = kind.capitalize()
+def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines five commands
+    """Build the command group for secrets or configs."""
+    type_name = kind.capitalize()
 
-    @click.group(name=kind, cls=AliasedGroup, help=f"{title} management")
+    @click.group(name=kind, cls=AliasedGroup, help=f"Manage {kind}s")
     def group() -> None: ...
 
     @group.command(
-        help=f"Create a {kind} from a file, or from standard input",
+        help=f"Create a {kind} from a file or standard input",
         examples=f"""
         printf "a secret" | swarmctl {kind} create my_{kind} -
         swarmctl {kind} create --label env=dev my_{kind} ./{kind}.json
@@ -47,11 +47,15 @@ def _group(kind: str) -> click.Group:  # noqa: C901 - five commands, said once
     @click.argument("name")
     @click.argument("source", metavar="[FILE|-]", type=click.File("rb"), required=False)
     @click.option(
-        "-f", "--file", "file", type=click.File("rb"), help="File with the data, instead of FILE"
+        "-f",
+        "--file",
+        "file",
+        type=click.File("rb"),
+        help="File to read (alternative to the FILE argument)",
     )
     @click.option("-l", "--label", type=PairStrings(), multiple=True, help="Labels (key=value)")
-    @click.option("--template-driver", help="What fills in templates in it: golang")
-    @_extra_options(kind)
+    @click.option("--template-driver", help="Template engine that expands the data (golang)")
+    @_driver_option(kind)
     @with_control
     async def create(
         control: Control,
@@ -67,39 +71,43 @@ def _group(kind: str) -> click.Group:  # noqa: C901 - five commands, said once
             raise click.UsageError("--file conflicts with the FILE argument")
         if driver and (source or file):
             raise click.UsageError("--driver conflicts with a file: the driver supplies the data")
-        data = b"" if driver else _read(kind, source or file or sys.stdin.buffer)
-        spec = getattr(api, f"{title}Spec")(data=data)
+        data = b"" if driver else _read_data(kind, source or file or sys.stdin.buffer)
+        spec = getattr(api, f"{type_name}Spec")(data=data)
         spec.annotations.name = name
         spec.annotations.labels.update(parse_options(flatten(label)))
         if driver:
             spec.driver.name = driver
         if template_driver:
             spec.templating.name = template_driver
-        request = getattr(api, f"Create{title}Request")(spec=spec)
-        reply = await getattr(control.api, f"Create{title}")(request)
-        click.echo(getattr(reply, kind).id)
+        request = getattr(api, f"Create{type_name}Request")(spec=spec)
+        response = await getattr(control.api, f"Create{type_name}")(request)
+        click.echo(getattr(response, kind).id)
 
     @group.command(
-        help=f"Give a {kind} other data: a new version, which its services read from then on",
+        help=f"Create a new version of a {kind} and update its services",
         examples=f"swarmctl {kind} update my_{kind} ./{kind}.json",
     )
     @click.argument("name", shell_complete=complete_names(kind))
     @click.argument("source", metavar="[FILE|-]", type=click.File("rb"), required=False)
     @with_control
     async def update(control: Control, name: str, source: BinaryIO | None) -> None:
-        last = await secret_versions.find_latest(control, kind, await resolve(control, kind, name))
-        if kind == "secret" and last.spec.driver.name:
+        latest = await secret_versions.find_latest(
+            control, kind, await resolve(control, kind, name)
+        )
+        if kind == "secret" and latest.spec.driver.name:
             raise click.ClickException(
-                f"cannot update {name}: its data comes from the driver {last.spec.driver.name}"
+                f"cannot update {name}: its data comes from the driver {latest.spec.driver.name}"
             )
-        spec = type(last.spec)()
-        spec.CopyFrom(last.spec)
-        spec.data = _read(kind, source or sys.stdin.buffer)
-        made = await secret_versions.create_next(control, kind, spec, last)
-        click.echo(made.id)
-        moved = await secret_versions.update_services(control, kind, made)
-        told = f"{made.spec.annotations.name} is read by {', '.join(moved) or 'no service yet'}"
-        click.echo(told, err=True)
+        spec = type(latest.spec)()
+        spec.CopyFrom(latest.spec)
+        spec.data = _read_data(kind, source or sys.stdin.buffer)
+        created = await secret_versions.create_next(control, kind, spec, latest)
+        click.echo(created.id)
+        services = await secret_versions.update_services(control, kind, created)
+        message = (
+            f"{created.spec.annotations.name} is used by {', '.join(services) or 'no service yet'}"
+        )
+        click.echo(message, err=True)
 
     @group.command(
         help=f"List {kind}s",
@@ -109,76 +117,82 @@ def _group(kind: str) -> click.Group:  # noqa: C901 - five commands, said once
     @quiet_option
     @list_format_option
     @with_control
-    async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
-        found = apply_filters(await list_all(control, kind), filters, COMMON_FILTERS)
-        found.sort(key=name_sort_key)
-        rows = [secret_fields(one) for one in found]
+    async def ls(
+        control: Control, filters: tuple[str, ...], quiet: bool, output_format: str
+    ) -> None:
+        objects = apply_filters(await list_all(control, kind), filters, COMMON_FILTERS)
+        objects.sort(key=name_sort_key)
+        rows = [secret_fields(obj) for obj in objects]
         show_list(
-            form,
+            output_format,
             SECRET_TITLES,
             rows,
-            objects=found,
+            objects=objects,
             default_columns=SECRET_DEFAULT_COLUMNS,
             quiet=quiet,
         )
 
     @group.command(
-        help=f"Inspect {kind}s",
+        help=f"Show the details of {kind}s",
         examples=f"swarmctl {kind} inspect --format '{{{{.CreatedAt}}}}' my_{kind}",
     )
     @click.argument("names", metavar=f"{kind.upper()}...", **name_arguments(kind))
     @inspect_format_option
     @with_control
-    async def inspect(control: Control, names: tuple[str, ...], form: str, pretty: bool) -> None:
-        found = [await resolve(control, kind, name) for name in names]
-        if not pretty and form != "pretty":
-            show_objects(form, found)
+    async def inspect(
+        control: Control, names: tuple[str, ...], output_format: str, pretty: bool
+    ) -> None:
+        objects = [await resolve(control, kind, name) for name in names]
+        if not pretty and output_format != "pretty":
+            show_objects(output_format, objects)
             return
-        for one in found:
-            show_details(_page(one))
+        for obj in objects:
+            show_details(_details(obj))
 
     @group.command(help=f"Remove {kind}s", examples=f"swarmctl {kind} rm my_{kind}")
     @click.argument("names", metavar=f"{kind.upper()}...", **name_arguments(kind))
     @with_control
     async def remove(control: Control, names: tuple[str, ...]) -> None:
         for name in names:
-            found = await resolve(control, kind, name)
-            request = getattr(api, f"Remove{title}Request")(**{f"{kind}_id": found.id})
-            await getattr(control.api, f"Remove{title}")(request)
-            click.echo(found.id)
+            obj = await resolve(control, kind, name)
+            request = getattr(api, f"Remove{type_name}Request")(**{f"{kind}_id": obj.id})
+            await getattr(control.api, f"Remove{type_name}")(request)
+            click.echo(obj.id)
 
     return group
 
 
-def _read(kind: str, opened: BinaryIO) -> bytes:
-    """All of it, but never more than one may hold: a disk's image is refused at once."""
-    data = opened.read(TOO_MANY_BYTES[kind])
-    if fault := size_fault(kind, len(data)):
-        source = "standard input" if opened.name == "<stdin>" else opened.name
-        raise click.ClickException(f"{source}: {fault}")
+def _read_data(kind: str, stream: BinaryIO) -> bytes:
+    """Read the data, stopping at the size limit so that a huge file is rejected immediately."""
+    data = stream.read(TOO_MANY_BYTES[kind])
+    if reason := size_fault(kind, len(data)):
+        source = "standard input" if stream.name == "<stdin>" else stream.name
+        raise click.ClickException(f"{source}: {reason}")
     return data
 
 
-def _extra_options(kind: str) -> Callable[[Any], Any]:
-    """A secret may lie elsewhere, a config may not."""
+def _driver_option(kind: str) -> Callable[[Any], Any]:
+    """Return a decorator that adds --driver for secrets. Configs do not support drivers."""
 
     def add(command: Any) -> Any:
         if kind == "config":
             return command
-        return click.option("-d", "--driver", help="Driver that knows the secret")(command)
+        return click.option(
+            "-d", "--driver", help="External driver that provides the secret's value"
+        )(command)
 
     return add
 
 
-def _page(one: Any) -> dict[str, Any]:
+def _details(obj: Any) -> dict[str, Any]:
     return {
-        "ID": one.id,
-        "Name": one.spec.annotations.name,
-        "Labels": dict(sorted(one.spec.annotations.labels.items())),
-        "Created": format_age(one.meta.created_at),
-        "Driver": one.spec.driver.name if isinstance(one, api.Secret) else "",
+        "ID": obj.id,
+        "Name": obj.spec.annotations.name,
+        "Labels": dict(sorted(obj.spec.annotations.labels.items())),
+        "Created": format_age(obj.meta.created_at),
+        "Driver": obj.spec.driver.name if isinstance(obj, api.Secret) else "",
     }
 
 
-secret = _group("secret")
-config = _group("config")
+secret = _build_group("secret")
+config = _build_group("config")

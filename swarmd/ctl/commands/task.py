@@ -1,4 +1,4 @@
-"""swarmctl task: what runs where, since when, and why not."""
+"""The `swarmctl task` and `swarmctl ps` commands."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from swarmd import api
-from swarmd.api import tasks as questions
+from swarmd.api import tasks as api_tasks
 from swarmd.api.enums import enum_name
 from swarmd.ctl.click_extensions import AliasedGroup, SwarmCommand
 from swarmd.ctl.client.connection import Control, with_control
@@ -33,11 +33,11 @@ from swarmd.ctl.output.rows import brief_error
 from swarmd.ctl.output.task_table import FILTERS, NamedTask, ps_options, show_ps
 
 _State = api.TaskState
-_SHOWN_ERROR = 60
-_MOST_SHOWN = 100
-_MOST_KINDS = 10
-_MOST_ALIKE = 2
-_SPARE = ("Image", "DesiredState")  # on a narrow terminal
+_MAX_ERROR_LENGTH = 60
+_MAX_LISTED_TASKS = 100
+_MAX_SAMPLE_GROUPS = 10
+_MAX_SAMPLES_PER_GROUP = 2
+_OPTIONAL_COLUMNS = ("Image", "DesiredState")  # hidden on narrow terminals
 _TITLES = {
     "ID": "ID",
     "Name": "TASK",
@@ -51,7 +51,7 @@ _TITLES = {
 
 @click.group(cls=AliasedGroup)
 def task() -> None:
-    """Task management"""
+    """Manage tasks"""
 
 
 @task.command(
@@ -60,57 +60,58 @@ def task() -> None:
     swarmctl task ls --filter node=worker1 --format '{{.Name}} {{.CurrentState}}'
     """
 )
-@click.option(
-    "-a", "--all", "all_tasks", is_flag=True, help="Show all tasks, not just those that run"
-)
+@click.option("-a", "--all", "all_tasks", is_flag=True, help="Include stopped tasks")
 @filter_option(FILTERS)
 @quiet_option
 @list_format_option
 @with_control
 async def ls(
-    control: Control, all_tasks: bool, filters: tuple[str, ...], quiet: bool, form: str
+    control: Control, all_tasks: bool, filters: tuple[str, ...], quiet: bool, output_format: str
 ) -> None:
     """List tasks"""
     all_tasks = all_tasks or any(text.startswith("desired-state=") for text in filters)
-    tasks = _wanted(await list_all(control, "task"), all_tasks=all_tasks)
+    tasks = _select_tasks(await list_all(control, "task"), all_tasks=all_tasks)
     if filters:
         names = NameCache(control)
         nodes, services = await names.by_id("node"), await names.by_id("service")
-        named = [NamedTask(one, services, nodes) for one in tasks]
-        tasks = [one.task for one in apply_filters(named, filters, FILTERS)]
-    await show_tasks(control, tasks, all_tasks=True, form=form, quiet=quiet)
+        named = [NamedTask(task, services, nodes) for task in tasks]
+        tasks = [entry.task for entry in apply_filters(named, filters, FILTERS)]
+    await show_tasks(control, tasks, all_tasks=True, output_format=output_format, quiet=quiet)
 
 
 async def show_task_summary(
-    control: Control, tasks: Sequence[api.Task], owner: str, *, all_tasks: bool
+    control: Control, tasks: Sequence[api.Task], list_command: str, *, all_tasks: bool
 ) -> None:
-    """Below a page: all of them or, of very many, counts and those that do not run as they should.
+    """Print the task table that follows the details of a service or node.
 
-    `owner` is the command that lists the others.
+    If there are too many tasks, print counts and a sample of the abnormal ones, and refer the user
+    to `list_command` for the full list.
     """
-    wanted = _wanted(tasks, all_tasks=all_tasks)
-    if all_tasks or len(wanted) <= _MOST_SHOWN:
-        await show_tasks(control, wanted, all_tasks=all_tasks)
+    selected = _select_tasks(tasks, all_tasks=all_tasks)
+    if all_tasks or len(selected) <= _MAX_LISTED_TASKS:
+        await show_tasks(control, selected, all_tasks=all_tasks)
         return
-    counts = Counter(questions.state_name(one.status.state).lower() for one in wanted)
-    said = ", ".join(f"{count} {name}" for name, count in counts.most_common())
-    click.echo(f"{len(wanted)} tasks: {said}; {owner} lists them")
-    odd = [one for one in wanted if one.status.state != _State.RUNNING or one.status.err]
-    shown = sample_tasks(odd)
-    if shown:
+    counts = Counter(api_tasks.state_name(task.status.state).lower() for task in selected)
+    summary = ", ".join(f"{count} {name}" for name, count in counts.most_common())
+    click.echo(f"{len(selected)} tasks: {summary}; run {list_command} to list them")
+    abnormal = [task for task in selected if task.status.state != _State.RUNNING or task.status.err]
+    samples = sample_tasks(abnormal)
+    if samples:
         click.echo()
-        await show_tasks(control, shown, all_tasks=all_tasks)
-    if len(odd) > len(shown):
-        click.echo(f"… and {len(odd) - len(shown)} more like these")
+        await show_tasks(control, samples, all_tasks=all_tasks)
+    if len(abnormal) > len(samples):
+        click.echo(f"… and {len(abnormal) - len(samples)} more like these")
 
 
-def sample_tasks(odd: Iterable[api.Task]) -> list[api.Task]:
-    """A few of each state and error; errors first."""
-    alike: defaultdict[tuple[int, str], list[api.Task]] = defaultdict(list)
-    for one in odd:
-        alike[one.status.state, one.status.err].append(one)
-    kinds = sorted(alike.values(), key=lambda kind: (not kind[0].status.err, len(kind)))
-    return [one for kind in kinds[:_MOST_KINDS] for one in kind[:_MOST_ALIKE]]
+def sample_tasks(abnormal: Iterable[api.Task]) -> list[api.Task]:
+    """Pick a few tasks for each combination of state and error, with errors first."""
+    by_status: defaultdict[tuple[int, str], list[api.Task]] = defaultdict(list)
+    for task in abnormal:
+        by_status[task.status.state, task.status.err].append(task)
+    groups = sorted(by_status.values(), key=lambda group: (not group[0].status.err, len(group)))
+    return [
+        task for group in groups[:_MAX_SAMPLE_GROUPS] for task in group[:_MAX_SAMPLES_PER_GROUP]
+    ]
 
 
 async def show_tasks(
@@ -118,54 +119,63 @@ async def show_tasks(
     tasks: Iterable[api.Task],
     *,
     all_tasks: bool,
-    form: str = "table",
+    output_format: str = "table",
     quiet: bool = False,
 ) -> None:
-    """The table of tasks that every noun shows: by service and slot, the newest first."""
-    found, names = _wanted(tasks, all_tasks=all_tasks), NameCache(control)
+    """Print tasks sorted by service and slot, newest first."""
+    selected, names = _select_tasks(tasks, all_tasks=all_tasks), NameCache(control)
     nodes = {} if quiet else await names.by_id("node")
     services = {} if quiet else await names.by_id("service")
-    brief = is_terminal() and form == "table"
-    rows = [_row(one, nodes, services, brief=brief) for one in found]
-    show_list(form, _TITLES, rows, objects=found, optional_columns=_SPARE, quiet=quiet)
-
-
-def _wanted(tasks: Iterable[api.Task], *, all_tasks: bool) -> list[api.Task]:
-    shown = [one for one in tasks if all_tasks or one.desired_state <= _State.RUNNING]
-    return sorted(shown, key=_order)
-
-
-def _order(one: api.Task) -> tuple[Any, ...]:
-    created = one.meta.created_at
-    place = (
-        one.service_annotations.name,
-        one.service_id,
-        one.slot,
-        one.node_id if not one.slot else "",
+    brief = is_terminal() and output_format == "table"
+    rows = [_row(task, nodes, services, brief=brief) for task in selected]
+    show_list(
+        output_format,
+        _TITLES,
+        rows,
+        objects=selected,
+        optional_columns=_OPTIONAL_COLUMNS,
+        quiet=quiet,
     )
-    return (*place, -created.seconds, -created.nanos)
+
+
+def _select_tasks(tasks: Iterable[api.Task], *, all_tasks: bool) -> list[api.Task]:
+    selected = [task for task in tasks if all_tasks or task.desired_state <= _State.RUNNING]
+    return sorted(selected, key=_sort_key)
+
+
+def _sort_key(task: api.Task) -> tuple[Any, ...]:
+    created = task.meta.created_at
+    slot = (
+        task.service_annotations.name,
+        task.service_id,
+        task.slot,
+        task.node_id if not task.slot else "",
+    )
+    return (*slot, -created.seconds, -created.nanos)
 
 
 def _row(
-    one: api.Task, nodes: dict[str, str], services: dict[str, str], *, brief: bool
+    task: api.Task, nodes: dict[str, str], services: dict[str, str], *, brief: bool
 ) -> dict[str, Any]:
-    """`brief` is for terminals, which show an error in full."""
-    service = services.get(one.service_id, one.service_id)
+    """Build a table row. `brief` selects the terminal format: short ages and untruncated errors."""
+    service = services.get(task.service_id, task.service_id)
     age = format_short_age if brief else format_age
     return {
-        "ID": one.id,
-        "Name": f"{service}.{one.slot or one.node_id}",
-        "Image": one.spec.container.image,
-        "DesiredState": enum_name(_State, one.desired_state),
-        "CurrentState": color_state(enum_name(_State, one.status.state), age(one.status.timestamp)),
-        "Node": nodes.get(one.node_id, one.node_id),
-        "Error": brief_error(one.status.err) if brief else _short(one.status.err),
+        "ID": task.id,
+        "Name": f"{service}.{task.slot or task.node_id}",
+        "Image": task.spec.container.image,
+        "DesiredState": enum_name(_State, task.desired_state),
+        "CurrentState": color_state(
+            enum_name(_State, task.status.state), age(task.status.timestamp)
+        ),
+        "Node": nodes.get(task.node_id, task.node_id),
+        "Error": brief_error(task.status.err) if brief else _truncate_error(task.status.err),
     }
 
 
-def _short(text: str) -> str:
+def _truncate_error(text: str) -> str:
     line = " ".join(text.split())
-    return line if len(line) <= _SHOWN_ERROR else line[: _SHOWN_ERROR - 1] + "…"
+    return line if len(line) <= _MAX_ERROR_LENGTH else line[: _MAX_ERROR_LENGTH - 1] + "…"
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl ps web worker")
@@ -173,54 +183,59 @@ def _short(text: str) -> str:
 @ps_options
 @with_control
 async def ps(control: Control, names: tuple[str, ...], **flags: Any) -> None:
-    """List the tasks that run, or all of services, those before them too"""
+    """List active tasks, or the tasks of services
+
+    If you specify services, the list includes their previous tasks.
+    """
     if names:
         services = [(await resolve(control, "service", name)).id for name in names]
-        found = await list_tasks(control, service_ids=services)
+        selected = await list_tasks(control, service_ids=services)
     else:
-        found = _wanted(await list_all(control, "task"), all_tasks=False)
-    await show_ps(control, found, **flags)
+        selected = _select_tasks(await list_all(control, "task"), all_tasks=False)
+    await show_ps(control, selected, **flags)
 
 
 @task.command(examples="swarmctl task inspect web.1")
 @click.argument("names", metavar="TASK...", **name_arguments("task"))
 @inspect_format_option
 @with_control
-async def inspect(control: Control, names: tuple[str, ...], form: str, pretty: bool) -> None:
-    """Inspect tasks, and those before them in their slots"""
-    found = [await resolve(control, "task", name) for name in names]
-    if not pretty and form != "pretty":
-        show_objects(form, found)
+async def inspect(
+    control: Control, names: tuple[str, ...], output_format: str, pretty: bool
+) -> None:
+    """Show the details and slot history of tasks"""
+    selected = [await resolve(control, "task", name) for name in names]
+    if not pretty and output_format != "pretty":
+        show_objects(output_format, selected)
         return
-    for one in found:
-        show_details(await _page(control, one))
-        await _show_siblings(control, one)
+    for task in selected:
+        show_details(await _details(control, task))
+        await _show_slot_history(control, task)
 
 
-async def _show_siblings(control: Control, one: api.Task) -> None:
-    if not one.service_id:
+async def _show_slot_history(control: Control, task: api.Task) -> None:
+    if not task.service_id:
         return
-    tasks = await list_tasks(control, service_ids=[one.service_id])
-    siblings = [each for each in tasks if _place(each) == _place(one)]
-    if len(siblings) > 1:
-        click.echo("\nTasks of the same slot:")
-        await show_tasks(control, siblings, all_tasks=True)
+    tasks = await list_tasks(control, service_ids=[task.service_id])
+    history = [other for other in tasks if _slot_key(other) == _slot_key(task)]
+    if len(history) > 1:
+        click.echo("\nTasks in the same slot:")
+        await show_tasks(control, history, all_tasks=True)
 
 
-def _place(one: api.Task) -> tuple[int, str]:
-    return one.slot, "" if one.slot else one.node_id
+def _slot_key(task: api.Task) -> tuple[int, str]:
+    return task.slot, "" if task.slot else task.node_id
 
 
-async def _page(control: Control, one: api.Task) -> dict[str, Any]:
+async def _details(control: Control, task: api.Task) -> dict[str, Any]:
     nodes = await NameCache(control).by_id("node")
-    status, container = one.status, one.status.container
-    spec = one.spec.container
+    status, container = task.status, task.status.container
+    spec = task.spec.container
     return {
-        "ID": one.id,
-        "Name": display_name(one),
-        "Slot": one.slot or None,
+        "ID": task.id,
+        "Name": display_name(task),
+        "Slot": task.slot or None,
         "Status": {
-            "Desired State": enum_name(_State, one.desired_state),
+            "Desired State": enum_name(_State, task.desired_state),
             "Last State": color_state(enum_name(_State, status.state)),
             "Timestamp": status.timestamp.ToJsonString() if status.timestamp.seconds else "",
             "Message": status.message,
@@ -234,7 +249,7 @@ async def _page(control: Control, one: api.Task) -> dict[str, Any]:
                 for port in status.port_status.ports
             ],
         },
-        "Node": nodes.get(one.node_id, one.node_id),
+        "Node": nodes.get(task.node_id, task.node_id),
         "Spec": {
             "Image": spec.image,
             "Command": " ".join(spec.command),
@@ -252,9 +267,9 @@ async def _page(control: Control, one: api.Task) -> dict[str, Any]:
 async def remove(control: Control, names: tuple[str, ...]) -> None:
     """Remove tasks"""
     for name in names:
-        found = await resolve(control, "task", name)
-        await control.api.RemoveTask(api.RemoveTaskRequest(task_id=found.id))
-        click.echo(found.id)
+        task = await resolve(control, "task", name)
+        await control.api.RemoveTask(api.RemoveTaskRequest(task_id=task.id))
+        click.echo(task.id)
 
 
 @task.command()
@@ -262,5 +277,5 @@ async def remove(control: Control, names: tuple[str, ...]) -> None:
 @logs_options
 @with_control
 async def logs(control: Control, names: tuple[str, ...], **flags: Any) -> int:
-    """Show what tasks print"""
+    """Show the logs of tasks"""
     return await show_logs(control, ["task"], names, **flags)

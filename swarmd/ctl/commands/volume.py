@@ -1,4 +1,4 @@
-"""swarmctl volume: volumes of cluster type, made and mounted by CSI plugins."""
+"""The `swarmctl volume` commands for cluster volumes, which CSI plugins create and mount."""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -32,71 +32,85 @@ from swarmd.ctl.values import parse_options, parse_pairs
 
 _FILTERS: Final[Mapping[str, Predicate]] = {
     **COMMON_FILTERS,
-    "driver": lambda one, name: bool(one.spec.driver.name == name),
-    "group": lambda one, name: bool(one.spec.group == name),
+    "driver": lambda volume, name: bool(volume.spec.driver.name == name),
+    "group": lambda volume, name: bool(volume.spec.group == name),
 }
 _AVAILABILITY: Final = click.Choice(tuple(volumes.AVAILABILITIES), case_sensitive=False)
 
 
 @click.group(cls=AliasedGroup)
 def volume() -> None:
-    """Cluster volume management"""
+    """Manage cluster volumes"""
 
 
 @volume.command(
     examples="""
     swarmctl volume create --driver ebs --type mount --required-bytes 10G data
-    swarmctl volume create --driver nfs --type mount --scope multi --sharing all --group web one
+    swarmctl volume create --driver nfs --type mount --scope multi --sharing all --group web media
     """
 )
-@click.argument("named", metavar="[VOLUME]", required=False)
-@click.option("--name", help="Volume name, if it is not given as an argument")
+@click.argument("name_argument", metavar="[VOLUME]", required=False)
+@click.option("--name", help="Volume name (alternative to the VOLUME argument)")
 @click.option(
-    "-d", "--driver", help="CSI plugin, by the name that its nodes' --csi-plugin gives it"
+    "-d", "--driver", help="Name of the CSI plugin, as configured with --csi-plugin on the nodes"
 )
-@click.option("-o", "--opt", multiple=True, help="Options of the plugin (key=value)")
+@click.option("-o", "--opt", multiple=True, help="CSI plugin options (key=value)")
 @click.option("--label", multiple=True, help="Labels (key=value)")
 @click.option(
-    "--group", default="", help="Group of volumes of which any will do: source=group:NAME"
+    "--group", default="", help="Group of interchangeable volumes, mounted with source=group:NAME"
 )
 @click.option(
     "--type",
     type=click.Choice(("mount", "block")),
     default="block",
     show_default=True,
-    help="A file system, or a block device",
+    help="Access the volume as a filesystem or as a block device",
 )
 @click.option(
     "--scope",
     type=click.Choice(tuple(volumes.SCOPES)),
     default="single",
     show_default=True,
-    help="On how many nodes it can be at a time",
+    help="Whether one node or multiple nodes can use the volume at a time",
 )
 @click.option(
     "--sharing",
     type=click.Choice(tuple(volumes.SHARINGS)),
     default="none",
     show_default=True,
-    help="Whether several tasks can use it, and which of them may write",
+    help="How tasks can share the volume",
 )
-@click.option("--availability", type=_AVAILABILITY, default="active", show_default=True)
-@click.option("--required-bytes", default="", help="Least size (e.g. 10G)")
-@click.option("--limit-bytes", default="", help="Most size (e.g. 20G)")
-@click.option("--secret", multiple=True, help="Secrets for the plugin (key=secret)")
 @click.option(
-    "--topology-required", multiple=True, help="Where it must be accessible from (key=value,…)"
+    "--availability",
+    type=_AVAILABILITY,
+    default="active",
+    show_default=True,
+    help="Availability for scheduling",
 )
-@click.option("--topology-preferred", multiple=True, help="… and from where best (key=value,…)")
+@click.option("--required-bytes", default="", help="Minimum volume size (e.g. 10G)")
+@click.option("--limit-bytes", default="", help="Maximum volume size (e.g. 20G)")
+@click.option("--secret", multiple=True, help="Secrets to pass to the CSI plugin (key=secret)")
+@click.option(
+    "--topology-required",
+    multiple=True,
+    help="Topology in which the volume must be accessible (key=value,…)",
+)
+@click.option(
+    "--topology-preferred", multiple=True, help="Preferred topology for the volume (key=value,…)"
+)
 @with_control
-async def create(control: Control, named: str | None, name: str | None, **flags: Any) -> None:
+async def create(
+    control: Control, name_argument: str | None, name: str | None, **flags: Any
+) -> None:
     """Create a cluster volume"""
-    called = new_volume_name(named, name, flags["driver"])
-    wanted = parse_pairs(flags["secret"], "--secret")
-    secrets = {key: (await resolve(control, "secret", one)).id for key, one in wanted.items()}
-    request = api.CreateVolumeRequest(spec=build_spec(called, flags, secrets))
-    reply = await control.api.CreateVolume(request)
-    click.echo(reply.volume.spec.annotations.name)
+    volume_name = new_volume_name(name_argument, name, flags["driver"])
+    secret_names = parse_pairs(flags["secret"], "--secret")
+    secrets = {
+        key: (await resolve(control, "secret", secret)).id for key, secret in secret_names.items()
+    }
+    request = api.CreateVolumeRequest(spec=build_spec(volume_name, flags, secrets))
+    response = await control.api.CreateVolume(request)
+    click.echo(response.volume.spec.annotations.name)
 
 
 @volume.command(examples="swarmctl volume ls --filter group=web --format '{{.Name}}: {{.Status}}'")
@@ -105,41 +119,47 @@ async def create(control: Control, named: str | None, name: str | None, **flags:
     "--cluster",
     is_flag=True,
     expose_value=False,
-    help="As docker volume ls has it: there are no others here",
+    help="Accepted for Docker compatibility; only cluster volumes are listed",
 )
 @quiet_option
 @list_format_option
 @with_control
-async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
+async def ls(control: Control, filters: tuple[str, ...], quiet: bool, output_format: str) -> None:
     """List cluster volumes"""
-    found = apply_filters(await list_all(control, "volume"), filters, _FILTERS)
-    found.sort(key=name_sort_key)
-    rows = [volume_fields(one) for one in found]
-    if quiet and form == "table":
-        form = "{{.Name}}"  # Docker's volumes are known by name
-    show_list(form, TITLES, rows, objects=found, default_columns=DEFAULT_COLUMNS)
+    selected = apply_filters(await list_all(control, "volume"), filters, _FILTERS)
+    selected.sort(key=name_sort_key)
+    rows = [volume_fields(volume) for volume in selected]
+    if quiet and output_format == "table":
+        output_format = "{{.Name}}"  # Docker identifies volumes by name
+    show_list(output_format, TITLES, rows, objects=selected, default_columns=DEFAULT_COLUMNS)
 
 
 @volume.command(examples="swarmctl volume inspect data")
 @click.argument("names", metavar="VOLUME...", **name_arguments("volume"))
 @inspect_format_option
 @with_control
-async def inspect(control: Control, names: tuple[str, ...], form: str, pretty: bool) -> None:
-    """Inspect cluster volumes"""
-    found = [await resolve(control, "volume", name) for name in names]
-    if not pretty and form != "pretty":
-        show_objects(form, found)
+async def inspect(
+    control: Control, names: tuple[str, ...], output_format: str, pretty: bool
+) -> None:
+    """Show the details of cluster volumes"""
+    selected = [await resolve(control, "volume", name) for name in names]
+    if not pretty and output_format != "pretty":
+        show_objects(output_format, selected)
         return
     nodes = await NameCache(control).by_id("node")
-    for one in found:
-        show_details(volume_details(one, nodes))
+    for volume in selected:
+        show_details(volume_details(volume, nodes))
 
 
 @volume.command(examples="swarmctl volume update --availability drain data")
 @click.argument("name", metavar="VOLUME", shell_complete=complete_names("volume"))
-@click.option("--availability", type=_AVAILABILITY, help="drain moves its tasks away")
+@click.option(
+    "--availability",
+    type=_AVAILABILITY,
+    help="Availability for scheduling; drain evicts the tasks that use the volume",
+)
 @click.option("--label-add", multiple=True, help="Add labels (key=value)")
-@click.option("--label-rm", multiple=True, help="Remove labels")
+@click.option("--label-rm", multiple=True, help="Remove labels by key")
 @with_control
 async def update(
     control: Control,
@@ -148,30 +168,33 @@ async def update(
     label_add: tuple[str, ...],
     label_rm: tuple[str, ...],
 ) -> None:
-    """Change a cluster volume's availability or labels"""
-    found = await resolve(control, "volume", name)
+    """Update the availability or labels of a cluster volume"""
+    volume = await resolve(control, "volume", name)
     if availability:
-        found.spec.availability = volumes.AVAILABILITIES[availability]
+        volume.spec.availability = volumes.AVAILABILITIES[availability]
     for key in label_rm:
-        if found.spec.annotations.labels.pop(key, None) is None:
+        if volume.spec.annotations.labels.pop(key, None) is None:
             click.echo(f"Warning: volume {name} has no label {key!r}", err=True)
-    found.spec.annotations.labels.update(parse_options(label_add))
+    volume.spec.annotations.labels.update(parse_options(label_add))
     request = api.UpdateVolumeRequest(
-        volume_id=found.id, spec=found.spec, volume_version=found.meta.version
+        volume_id=volume.id, spec=volume.spec, volume_version=volume.meta.version
     )
     await control.api.UpdateVolume(request)
-    click.echo(found.spec.annotations.name)
+    click.echo(volume.spec.annotations.name)
 
 
 @volume.command(examples="swarmctl volume rm data")
 @click.argument("names", metavar="VOLUME...", **name_arguments("volume"))
 @click.option(
-    "-f", "--force", is_flag=True, help="Forget it as it is; its storage is left to its plugin"
+    "-f",
+    "--force",
+    is_flag=True,
+    help="Remove the volume from the cluster without deleting its storage",
 )
 @with_control
 async def remove(control: Control, names: tuple[str, ...], force: bool) -> None:
-    """Remove cluster volumes, with all that is on them"""
+    """Remove cluster volumes and delete their data"""
     for name in names:
-        found = await resolve(control, "volume", name)
-        await control.api.RemoveVolume(api.RemoveVolumeRequest(volume_id=found.id, force=force))
-        click.echo(found.spec.annotations.name)
+        volume = await resolve(control, "volume", name)
+        await control.api.RemoveVolume(api.RemoveVolumeRequest(volume_id=volume.id, force=force))
+        click.echo(volume.spec.annotations.name)

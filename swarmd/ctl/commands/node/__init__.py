@@ -1,1 +1,1 @@
-"""The node package."""
+"""Commands that list, update and check the nodes of the cluster."""

@@ -1,4 +1,4 @@
-"""swarmctl node: which nodes there are, and what they may do."""
+"""The `swarmctl node` commands."""
 
 import copy
 from typing import Any
@@ -54,27 +54,27 @@ _Availability = api.NodeSpec.Availability
 _NANO = 10**9
 _FILTERS: dict[str, Predicate] = {
     "id": matches_id,
-    "label": lambda one, wanted: has_label(one.description.engine.labels, wanted),
-    "node.label": lambda one, wanted: has_label(one.spec.annotations.labels, wanted),
+    "label": lambda node, value: has_label(node.description.engine.labels, value),
+    "node.label": lambda node, value: has_label(node.spec.annotations.labels, value),
     "membership": one_of("accepted", "pending")(
-        lambda one: enum_name(api.NodeSpec.Membership, one.spec.membership)
+        lambda node: enum_name(api.NodeSpec.Membership, node.spec.membership)
     ),
-    "name": lambda one, wanted: one.description.hostname.startswith(wanted),
-    "role": one_of("worker", "manager")(lambda one: enum_name(api.NodeRole, one.role)),
+    "name": lambda node, value: node.description.hostname.startswith(value),
+    "role": one_of("worker", "manager")(lambda node: enum_name(api.NodeRole, node.role)),
 }
 
 
 @click.group(
     cls=AliasedGroup,
-    late={
+    lazy_commands={
         "check": LazyCommand(
             "swarmd.ctl.commands.node.check",
-            "Check that containers on all Docker Engines reach each other",
+            "Test overlay network connectivity between nodes",
         )
     },
 )
 def node() -> None:
-    """Node management"""
+    """Manage nodes"""
 
 
 @node.command(
@@ -88,20 +88,20 @@ def node() -> None:
 @quiet_option
 @list_format_option
 @with_control
-async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
+async def ls(control: Control, filters: tuple[str, ...], quiet: bool, output_format: str) -> None:
     """List nodes"""
-    found = apply_filters(await list_all(control, "node"), filters, _FILTERS)
-    found.sort(key=name_sort_key)
+    selected = apply_filters(await list_all(control, "node"), filters, _FILTERS)
+    selected.sort(key=name_sort_key)
     (cluster,) = await list_all(control, "cluster")
-    asked = "" if form == "table" else await local_node_id(control)  # for {{.Self}} alone
-    root = cluster.root_ca.ca_cert
-    uses = await get_usage_fields(control, form, found)
-    rows = [node_fields(one, asked, root) | uses.get(one.id, {}) for one in found]
+    local_id = "" if output_format == "table" else await local_node_id(control)  # for {{.Self}}
+    root_ca = cluster.root_ca.ca_cert
+    usage = await get_usage_fields(control, output_format, selected)
+    rows = [node_fields(node, local_id, root_ca) | usage.get(node.id, {}) for node in selected]
     show_list(
-        form,
+        output_format,
         NODE_TITLES,
         rows,
-        objects=found,
+        objects=selected,
         default_columns=NODE_DEFAULT_COLUMNS,
         optional_columns=NODE_OPTIONAL_COLUMNS,
         quiet=quiet,
@@ -115,28 +115,26 @@ async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str)
     """
 )
 @click.argument("names", metavar="NODE|self...", **name_arguments("node"))
-@click.option(
-    "-a", "--all", "all_tasks", is_flag=True, help="Show all tasks, not just those that run"
-)
+@click.option("-a", "--all", "all_tasks", is_flag=True, help="Include stopped tasks")
 @inspect_format_option
 @with_control
 async def inspect(
-    control: Control, names: tuple[str, ...], all_tasks: bool, form: str, pretty: bool
+    control: Control, names: tuple[str, ...], all_tasks: bool, output_format: str, pretty: bool
 ) -> None:
-    """Inspect nodes"""
-    found = [await resolve(control, "node", name) for name in names]
-    if not pretty and form != "pretty":
-        show_objects(form, found)
+    """Show the details of nodes"""
+    selected = [await resolve(control, "node", name) for name in names]
+    if not pretty and output_format != "pretty":
+        show_objects(output_format, selected)
         return
-    told = await get_condition(control, [one.id for one in found])
-    conditions = {one.node_id: one for one in told.nodes}
-    for one in found:
-        show_details(_page(one, conditions.get(one.id, NodeCondition())))
-        tasks = await list_tasks(control, node_ids=[one.id])
+    response = await get_condition(control, [node.id for node in selected])
+    conditions = {condition.node_id: condition for condition in response.nodes}
+    for node in selected:
+        show_details(_details(node, conditions.get(node.id, NodeCondition())))
+        tasks = await list_tasks(control, node_ids=[node.id])
         if tasks:
             click.echo()
-            owner = f"swarmctl node ps {one.id[:12]}"
-            await show_task_summary(control, tasks, owner, all_tasks=all_tasks)
+            list_command = f"swarmctl node ps {node.id[:12]}"
+            await show_task_summary(control, tasks, list_command, all_tasks=all_tasks)
 
 
 @node.command(examples="swarmctl node ps --filter desired-state=running self")
@@ -144,107 +142,109 @@ async def inspect(
 @ps_options
 @with_control
 async def ps(control: Control, names: tuple[str, ...], **flags: Any) -> None:
-    """List the tasks of nodes: by default, of the node that answers"""
-    found = [await resolve(control, "node", name) for name in names or (SELF,)]
-    await show_ps(control, await list_tasks(control, node_ids=[one.id for one in found]), **flags)
+    """List the tasks on nodes (default: the local node)"""
+    selected = [await resolve(control, "node", name) for name in names or (SELF,)]
+    await show_ps(
+        control, await list_tasks(control, node_ids=[node.id for node in selected]), **flags
+    )
 
 
-def _page(one: api.Node, now: NodeCondition) -> dict[str, Any]:
-    manager, about = one.manager_status, one.description
+def _details(node: api.Node, condition: NodeCondition) -> dict[str, Any]:
+    manager, description = node.manager_status, node.description
     return {
-        "ID": one.id,
-        "Hostname": about.hostname,
-        "Node Labels": _labels(one.spec.annotations.labels),
+        "ID": node.id,
+        "Hostname": description.hostname,
+        "Node Labels": _format_labels(node.spec.annotations.labels),
         "Status": {
-            "State": color_state(enum_name(api.NodeStatus.State, one.status.state)),
-            "Message": one.status.message,
-            "Availability": enum_name(_Availability, one.spec.availability),
-            "Address": one.status.addr,
-            "Certificate valid until": certificate_expiry(now),
+            "State": color_state(enum_name(api.NodeStatus.State, node.status.state)),
+            "Message": node.status.message,
+            "Availability": enum_name(_Availability, node.spec.availability),
+            "Address": node.status.addr,
+            "Certificate valid until": certificate_expiry(condition),
         },
         "Manager status": {
             "Address": manager.addr,
             "Raft status": enum_name(api.RaftMemberStatus.Reachability, manager.reachability),
             "Leader": "yes" if manager.leader else "no",
-            "Lag": format_lag(now),
+            "Lag": format_lag(condition),
         }
-        if one.HasField("manager_status")
+        if node.HasField("manager_status")
         else None,
         "Platform": {
-            "Operating System": about.platform.os,
-            "Architecture": about.platform.architecture,
+            "Operating System": description.platform.os,
+            "Architecture": description.platform.architecture,
         },
         "Resources": {
-            "CPUs": f"{about.resources.nano_cpus / _NANO:g}",
-            "Memory": format_size(about.resources.memory_bytes),
-            "Generic Resources": _generic(about.resources),
+            "CPUs": f"{description.resources.nano_cpus / _NANO:g}",
+            "Memory": format_size(description.resources.memory_bytes),
+            "Generic Resources": _format_generic_resources(description.resources),
         },
-        "In use": usage_section(now),
-        "Plugins": _plugins(about.engine),
-        "CSI Plugins": {one.plugin_name: _csi(one) for one in about.csi_info},
-        "Engine Version": about.engine.engine_version,
-        "Engine Labels": _labels(about.engine.labels),
+        "In use": usage_section(condition),
+        "Plugins": _plugins_by_type(description.engine),
+        "CSI Plugins": {info.plugin_name: _format_csi_info(info) for info in description.csi_info},
+        "Engine Version": description.engine.engine_version,
+        "Engine Labels": _format_labels(description.engine.labels),
     }
 
 
-def _labels(labels: Any) -> str:
+def _format_labels(labels: Any) -> str:
     return " ".join(f"{key}={value}" for key, value in sorted(labels.items()))
 
 
-def _generic(resources: api.Resources) -> list[str]:
-    found = []
-    for one in resources.generic:
-        discrete, named = one.discrete_resource_spec, one.named_resource_spec
-        found.append(
+def _format_generic_resources(resources: api.Resources) -> list[str]:
+    entries = []
+    for resource in resources.generic:
+        discrete, named = resource.discrete_resource_spec, resource.named_resource_spec
+        entries.append(
             f"{named.kind}={named.value}" if named.kind else f"{discrete.kind}={discrete.value}"
         )
-    return found
+    return entries
 
 
-def _csi(info: api.NodeCSIInfo) -> str:
-    """What the plugin calls the node, where that is, and how many volumes fit."""
-    most = f"at most {info.max_volumes_per_node} volumes" if info.max_volumes_per_node else ""
-    where = _labels(info.accessible_topology.segments)
-    return " ".join(filter(None, (f"as {info.node_id}", where, most)))
+def _format_csi_info(info: api.NodeCSIInfo) -> str:
+    """Format the node's ID, topology and volume limit as reported by a CSI plugin."""
+    limit = f"at most {info.max_volumes_per_node} volumes" if info.max_volumes_per_node else ""
+    topology = _format_labels(info.accessible_topology.segments)
+    return " ".join(filter(None, (f"as {info.node_id}", topology, limit)))
 
 
-def _plugins(engine: api.EngineDescription) -> dict[str, list[str]]:
+def _plugins_by_type(engine: api.EngineDescription) -> dict[str, list[str]]:
     kinds: dict[str, list[str]] = {}
     for plugin in sorted(engine.plugins, key=lambda plugin: (plugin.type, plugin.name)):
         kinds.setdefault(plugin.type, []).append(plugin.name)
     return kinds
 
 
-async def _change(
+async def _set_field(
     control: Control,
     names: tuple[str, ...],
     field: str,
     value: int,
-    already: str,
+    state_name: str,
     *,
     force: bool = False,
 ) -> None:
     for name in names:
-        found = await resolve(control, "node", name)
-        if getattr(found.spec, field) == value:
-            raise SwarmError(f"node {name} is already {already}")
-        before = copy.deepcopy(found.spec)
-        setattr(found.spec, field, value)
-        news = await _news(control, found, field)
-        await _update(control, found, before, force=force)
-        _tell(news)
+        node = await resolve(control, "node", name)
+        if getattr(node.spec, field) == value:
+            raise SwarmError(f"node {name} is already {state_name}")
+        before = copy.deepcopy(node.spec)
+        setattr(node.spec, field, value)
+        message = await _describe_effect(control, node, field)
+        await _update(control, node, before, force=force)
+        _print_notice(message)
 
 
-def _tell(news: str) -> None:
+def _print_notice(message: str) -> None:
     """Print to stderr: scripts expect these commands to have no output."""
-    click.echo(news, err=True)
+    click.echo(message, err=True)
 
 
-async def _news(control: Control, changed: api.Node, field: str) -> str:
-    """What the change brings about; asked before it, as it may end the manager that is asked."""
-    there = await list_tasks(control, node_ids=[changed.id])
-    count = sum(one.desired_state <= api.TaskState.RUNNING for one in there)
-    others = [one for one in await list_all(control, "node") if one.id != changed.id]
+async def _describe_effect(control: Control, changed: api.Node, field: str) -> str:
+    """Describe the effect of a change. Call this first, as a demotion may stop the manager."""
+    tasks = await list_tasks(control, node_ids=[changed.id])
+    count = sum(task.desired_state <= api.TaskState.RUNNING for task in tasks)
+    others = [node for node in await list_all(control, "node") if node.id != changed.id]
     alone = not any(map(nodes.can_take_tasks, others))
     return messages.describe_change(changed, field, count, alone=alone)
 
@@ -252,9 +252,9 @@ async def _news(control: Control, changed: api.Node, field: str) -> str:
 async def _update(
     control: Control, changed: api.Node, before: api.NodeSpec, *, force: bool = False
 ) -> None:
-    import grpc  # noqa: PLC0415  lists do without it
+    import grpc  # noqa: PLC0415 - deferred for startup time
 
-    from swarmd.rpc.forward import FORCE  # noqa: PLC0415  as above
+    from swarmd.rpc.forward import FORCE  # noqa: PLC0415 - deferred for startup time
 
     request = api.UpdateNodeRequest(node_id=changed.id, spec=changed.spec)
 
@@ -270,52 +270,55 @@ async def _update(
     except grpc.aio.AioRpcError as error:
         if not force or error.code() is not grpc.StatusCode.FAILED_PRECONDITION:
             raise
-        click.echo(f"Warning: going on, though {error.details()}", err=True)
+        click.echo(f"Warning: continuing although {error.details()}", err=True)
         await control.api.UpdateNode(request, metadata=(NO_RECEIVE_LIMIT, FORCE))
 
 
-_nodes = click.argument("names", metavar="NODE|self...", **name_arguments("node"))
+_nodes_argument = click.argument("names", metavar="NODE|self...", **name_arguments("node"))
 
 
 @node.command(examples="swarmctl node activate worker1")
-@_nodes
+@_nodes_argument
 @with_control
 async def activate(control: Control, names: tuple[str, ...]) -> None:
-    """Activate nodes: they get tasks again"""
-    await _change(control, names, "availability", _Availability.ACTIVE, "active")
+    """Allow nodes to receive tasks again"""
+    await _set_field(control, names, "availability", _Availability.ACTIVE, "active")
 
 
 @node.command(examples="swarmctl node pause worker1")
-@_nodes
+@_nodes_argument
 @with_control
 async def pause(control: Control, names: tuple[str, ...]) -> None:
-    """Pause nodes: their tasks go on, new ones go elsewhere"""
-    await _change(control, names, "availability", _Availability.PAUSE, "paused")
+    """Stop scheduling new tasks on nodes, but keep existing tasks"""
+    await _set_field(control, names, "availability", _Availability.PAUSE, "paused")
 
 
 @node.command(examples="swarmctl node drain worker1")
-@_nodes
+@_nodes_argument
 @with_control
 async def drain(control: Control, names: tuple[str, ...]) -> None:
-    """Drain nodes: their tasks move to others"""
-    await _change(control, names, "availability", _Availability.DRAIN, "drained")
+    """Move all tasks off nodes and stop scheduling new ones"""
+    await _set_field(control, names, "availability", _Availability.DRAIN, "drained")
 
 
 @node.command(examples="swarmctl node promote worker1 worker2")
-@_nodes
+@_nodes_argument
 @with_control
 async def promote(control: Control, names: tuple[str, ...]) -> None:
     """Promote workers to managers"""
-    await _change(control, names, "desired_role", api.NodeRole.MANAGER, "a manager")
+    await _set_field(control, names, "desired_role", api.NodeRole.MANAGER, "a manager")
 
 
 @node.command(examples="swarmctl node demote manager2")
-@_nodes
-@click.option("-f", "--force", is_flag=True, help="Say what is at stake, and go on")
+@_nodes_argument
+@click.option("-f", "--force", is_flag=True, help="Demote even if the cluster could lose quorum")
 @with_control
 async def demote(control: Control, names: tuple[str, ...], force: bool) -> None:
-    """Demote managers to workers: refused where those that stay would have no quorum"""
-    await _change(control, names, "desired_role", api.NodeRole.WORKER, "a worker", force=force)
+    """Demote managers to workers
+
+    The command fails if the remaining managers would not have a quorum.
+    """
+    await _set_field(control, names, "desired_role", api.NodeRole.WORKER, "a worker", force=force)
 
 
 @node.command(
@@ -325,33 +328,37 @@ async def demote(control: Control, names: tuple[str, ...], force: bool) -> None:
     """
 )
 @click.argument("name", metavar="NODE|self", shell_complete=complete_names("node"))
-@click.option("--label", type=PairStrings(), multiple=True, help="Labels (key=value), for all")
+@click.option("--label", type=PairStrings(), multiple=True, help="Replace all labels (key=value)")
 @click.option("--label-add", multiple=True, help="Add labels (key=value)")
-@click.option("--label-rm", multiple=True, help="Remove labels, by key")
-@click.option("--availability", type=click.Choice(("active", "pause", "drain")))
-@click.option("--role", type=click.Choice(("worker", "manager")))
+@click.option("--label-rm", multiple=True, help="Remove labels by key")
+@click.option(
+    "--availability",
+    type=click.Choice(("active", "pause", "drain")),
+    help="Scheduling availability",
+)
+@click.option("--role", type=click.Choice(("worker", "manager")), help="Node role")
 @with_control
 async def update(control: Control, name: str, **flags: Any) -> None:
-    """Update a node: only what a flag names is changed"""
-    found = await resolve(control, "node", name)
+    """Update the labels, availability or role of a node"""
+    node = await resolve(control, "node", name)
     before = api.NodeSpec()
-    before.CopyFrom(found.spec)
-    _merge(found.spec, flags)
-    if found.spec == before:
-        click.echo(f"{name} is already as asked: nothing changed", err=True)
+    before.CopyFrom(node.spec)
+    _apply_flags(node.spec, flags)
+    if node.spec == before:
+        click.echo(f"{name} is already up to date: nothing changed", err=True)
         return
     changed = [
         field
         for field in ("availability", "desired_role")
-        if getattr(found.spec, field) != getattr(before, field)
+        if getattr(node.spec, field) != getattr(before, field)
     ]
-    news = [await _news(control, found, field) for field in changed]
-    await _update(control, found, before)
-    for one in news:
-        _tell(one)
+    notices = [await _describe_effect(control, node, field) for field in changed]
+    await _update(control, node, before)
+    for notice in notices:
+        _print_notice(notice)
 
 
-def _merge(spec: api.NodeSpec, flags: dict[str, Any]) -> None:
+def _apply_flags(spec: api.NodeSpec, flags: dict[str, Any]) -> None:
     labels = spec.annotations.labels
     if flags["label"]:
         labels.clear()
@@ -367,12 +374,12 @@ def _merge(spec: api.NodeSpec, flags: dict[str, Any]) -> None:
 
 
 @node.command(examples="swarmctl node rm --force worker1")
-@_nodes
-@click.option("-f", "--force", is_flag=True, help="Remove them although they are up")
+@_nodes_argument
+@click.option("-f", "--force", is_flag=True, help="Remove nodes even if they are not down")
 @with_control
 async def remove(control: Control, names: tuple[str, ...], force: bool) -> None:
-    """Remove nodes"""
+    """Remove nodes from the cluster"""
     for name in names:
-        found = await resolve(control, "node", name)
-        await control.api.RemoveNode(api.RemoveNodeRequest(node_id=found.id, force=force))
-        click.echo(found.id)
+        node = await resolve(control, "node", name)
+        await control.api.RemoveNode(api.RemoveNodeRequest(node_id=node.id, force=force))
+        click.echo(node.id)

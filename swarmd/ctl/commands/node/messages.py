@@ -1,4 +1,4 @@
-"""What is said of nodes: what a command brings about (pure)."""
+"""Messages that explain the effect of changing a node."""
 
 from swarmd import api
 from swarmd.api.words import counted
@@ -7,30 +7,24 @@ from swarmd.ctl.client.resolve import display_name
 _Availability = api.NodeSpec.Availability
 
 
-def describe_change(node: api.Node, field: str, tasks: int, *, alone: bool) -> str:
-    """After its availability or role was changed; `alone` where no other node takes tasks."""
+def describe_change(node: api.Node, field: str, task_count: int, *, alone: bool) -> str:
+    """Describe an availability or role change. `alone` means that no other node accepts tasks."""
     name = display_name(node)
     if field == "desired_role":
         role = "manager" if node.spec.desired_role == api.NodeRole.MANAGER else "worker"
-        return f"{name} becomes a {role}: swarmctl node ls shows when it is one"
+        return f"{name} is becoming a {role}: check its progress with swarmctl node ls"
     if node.spec.availability == _Availability.ACTIVE:
-        return f"{name} is active: it takes tasks again"
-    if not tasks:
-        word = "paused" if node.spec.availability == _Availability.PAUSE else "drained"
-        back = f"swarmctl node activate {name}"
-        return f"{name} is {word}: no task runs there, and none comes before {back}"
-    there = counted(tasks, "task")
+        return f"{name} is active: it accepts tasks again"
+    if not task_count:
+        state = "paused" if node.spec.availability == _Availability.PAUSE else "drained"
+        command = f"swarmctl node activate {name}"
+        return f"{name} is {state}: it has no tasks and accepts none until you run {command}"
+    tasks = counted(task_count, "task")
     if node.spec.availability == _Availability.PAUSE:
-        return f"{name} is paused: {there} there {_verb(tasks, 'go')} on, new ones go elsewhere"
+        return f"{name} is paused: {tasks} will keep running, but no new tasks will be scheduled"
     if alone:
         return (
-            f"{name} is drained: {there} there {_verb(tasks, 'stop')}, and no other node takes any."
-            f" To go on here: swarmctl node activate {name}"
+            f"{name} is drained: {tasks} will stop, and no other node is available."
+            f" To undo this, run swarmctl node activate {name}"
         )
-    return f"{name} is drained: {there} there {_verb(tasks, 'move')} to other nodes"
-
-
-def _verb(number: int, verb: str) -> str:
-    if number != 1:
-        return verb
-    return f"{verb}es" if verb.endswith("o") else f"{verb}s"
+    return f"{name} is drained: {tasks} will move to other nodes"

@@ -1,1 +1,1 @@
-"""The service package."""
+"""Commands that create, update and monitor services."""

@@ -1,4 +1,4 @@
-"""swarmctl service create, update, scale and rollback."""
+"""The `swarmctl service create`, `update`, `scale`, `restart` and `rollback` commands."""
 
 import asyncio
 from collections.abc import Iterable
@@ -28,7 +28,7 @@ from swarmd.ctl.commands.service.flags.definitions import (
     wait_options,
 )
 from swarmd.ctl.commands.service.flags.ports import fall_back_to_host_mode
-from swarmd.ctl.commands.service.flags.service_mode import set_replicas as set_scale
+from swarmd.ctl.commands.service.flags.service_mode import set_replicas
 from swarmd.ctl.commands.service.flags.service_spec import check_command, merge, new_spec
 from swarmd.ctl.completion import complete_names, name_arguments
 from swarmd.ctl.output.table import printable
@@ -46,27 +46,38 @@ from swarmd.errors import FailedPreconditionError, SwarmError
     swarmctl service create --name once --mode replicated-job --replicas 5 host true
     """,
 )
-@click.argument("words", metavar="[IMAGE] [COMMAND] [ARG]...", nargs=-1, type=click.UNPROCESSED)
+@click.argument(
+    "positional", metavar="[IMAGE] [COMMAND] [ARG]...", nargs=-1, type=click.UNPROCESSED
+)
 @create_options
 @with_control
 async def create(
-    control: Control, *, detach: bool, quiet: bool, most_seconds: float | None, **flags: Any
+    control: Control, *, detach: bool, quiet: bool, timeout_seconds: float | None, **flags: Any
 ) -> int:
-    """Create a service, and wait until its tasks run"""
+    """Create a service and wait for its tasks to start
+
+    Use `host` as the image to run COMMAND as a host process instead of in a container.
+    """
     spec = new_spec(flags)
     check_command(spec)
-    await _refer(control, spec, flags)
+    await _resolve_references(control, spec, flags)
     if not (flags["no_resolve_image"] or is_pinning_disabled()):
         await pin_images([(spec, None)])
-    reply = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
-    click.echo(reply.service.id)
+    response = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
+    click.echo(response.service.id)
     _print_warnings(service_warnings.of_spec(spec))
-    await _warn(control, reply.service.spec)
-    return 0 if detach else await converge(control, [reply.service.id], most_seconds, quiet=quiet)
+    await _warn_about_placement_and_ports(control, response.service.spec)
+    return (
+        0
+        if detach
+        else await converge(control, [response.service.id], timeout_seconds, quiet=quiet)
+    )
 
 
-async def _refer(control: Control, spec: api.ServiceSpec, flags: dict[str, Any]) -> None:
-    """What has to be asked of the manager, or of a file."""
+async def _resolve_references(
+    control: Control, spec: api.ServiceSpec, flags: dict[str, Any]
+) -> None:
+    """Apply the flags that require a lookup on the manager or in the Docker configuration."""
     if flags.get("network") is not None:
         await set_network(control, spec, flags["network"])
     await change_networks(control, spec, flags["network_add"], flags.get("network_rm", ()))
@@ -89,30 +100,32 @@ def _print_warnings(warnings: Iterable[str]) -> None:
         click.echo(f"Warning: {printable(warning)}", err=True)
 
 
-async def _warn(control: Control, spec: api.ServiceSpec) -> None:
-    """Say what was asked for and is not there, and what is."""
+async def _warn_about_placement_and_ports(control: Control, spec: api.ServiceSpec) -> None:
+    """Warn about placement rules and published ports that the cluster cannot satisfy."""
     placement = spec.task.placement
-    never = [doubt for *_, doubt in find_mistakes(placement)]
+    mistakes = [message for *_, message in find_mistakes(placement)]
     missing = [
         *await check_constraints(control, placement),
         *await check_listen_addresses(control, spec),
     ]
-    _print_warnings([*never, *missing])
+    _print_warnings([*mistakes, *missing])
     ports = [p for p in spec.endpoint.ports if p.publish_mode == api.PortConfig.PublishMode.INGRESS]
     if ports and not await _has_mesh(control):
         numbers = ", ".join(str(port.published_port or port.target_port) for port in ports)
         click.echo(
-            f"Warning: port {numbers} is reserved in the cluster, and nothing listens on it: there"
-            " is no routing mesh. Publish it on the nodes of the tasks: "
+            f"Warning: port {numbers} is reserved but unreachable, because the cluster"
+            " has no routing mesh. Publish it in host mode instead: "
             "--publish published=PORT,target=PORT,mode=host",
             err=True,
         )
 
 
 async def _has_mesh(control: Control) -> bool:
-    """Ingress has its subnet, as a node carries it."""
-    found = await list_all(control, "network")
-    return any(networks.is_ingress(one) and networks.spans_nodes(one) for one in found)
+    """Return whether the ingress network is allocated, which requires a node that supports it."""
+    all_networks = await list_all(control, "network")
+    return any(
+        networks.is_ingress(network) and networks.spans_nodes(network) for network in all_networks
+    )
 
 
 @click.command(
@@ -132,95 +145,106 @@ async def update(
     *,
     detach: bool,
     quiet: bool,
-    most_seconds: float | None,
+    timeout_seconds: float | None,
     **flags: Any,
 ) -> int:
-    """Update a service: only what a flag names is changed"""
-    found = await resolve(control, "service", service_name)
-    if flags["rollback"] and not _names_more(flags):
-        await _roll_back(control, found)
+    """Update a service
+
+    Settings that you do not specify keep their current values.
+    """
+    service = await resolve(control, "service", service_name)
+    if flags["rollback"] and not _has_other_flags(flags):
+        await _roll_back(control, service)
     else:
-        await _update_where_changed(control, found, flags)
-    click.echo(found.id)
+        await _update_if_changed(control, service, flags)
+    click.echo(service.id)
     if detach:
         return 0
-    back = bool(flags["rollback"])
-    return await converge(control, [found.id], most_seconds, quiet=quiet, is_rollback=back)
+    is_rollback = bool(flags["rollback"])
+    return await converge(
+        control, [service.id], timeout_seconds, quiet=quiet, is_rollback=is_rollback
+    )
 
 
-def _names_more(flags: dict[str, Any]) -> bool:
+def _has_other_flags(flags: dict[str, Any]) -> bool:
     """Return whether any flag besides --rollback is given, even with a zero or empty value."""
     source = click.get_current_context().get_parameter_source
     return any(source(name) is ParameterSource.COMMANDLINE for name in flags if name != "rollback")
 
 
-async def _update_where_changed(
-    control: Control, found: api.Service, flags: dict[str, Any]
-) -> None:
-    """A script may ask for the same again; only what is to go and is not there is a mistake."""
-    name = found.spec.annotations.name
-    before = _previous(found) if flags["rollback"] else found.spec
-    spec = await _with(control, before, flags)
+async def _update_if_changed(control: Control, service: api.Service, flags: dict[str, Any]) -> None:
+    """Apply the flags, and update the service if its spec changed.
+
+    Repeating an update succeeds, so scripts can be rerun. Removing an entry that does not exist is
+    an error if nothing else changes, and a warning otherwise.
+    """
+    name = service.spec.annotations.name
+    base = _require_previous_spec(service) if flags["rollback"] else service.spec
+    spec = await _apply_flags(control, base, flags)
     if flags["image"] and not (flags["no_resolve_image"] or is_pinning_disabled()):
-        await pin_images([(spec, found.spec)])
-    absent = ", ".join(await _absent(control, before, flags))
-    if spec != found.spec:
+        await pin_images([(spec, service.spec)])
+    unmatched = ", ".join(await _unmatched_removals(control, base, flags))
+    if spec != service.spec:
         check_command(spec)
-        await _update(control, found, spec)
-        if absent:
-            click.echo(f"Warning: {name} had nothing for {absent} to take out", err=True)
-    elif absent:
-        raise SwarmError(f"{name} has nothing for {absent} to take out")
+        await _update(control, service, spec)
+        if unmatched:
+            click.echo(f"Warning: nothing in {name} matches {unmatched}", err=True)
+    elif unmatched:
+        raise SwarmError(f"nothing in {name} matches {unmatched}")
     else:
-        hint = "; --force starts its tasks anew" if flags["image"] else ""
-        click.echo(f"{name} is already as asked: nothing changed{hint}", err=True)
+        hint = "; use --force to restart its tasks" if flags["image"] else ""
+        click.echo(f"{name} is already up to date: nothing changed{hint}", err=True)
     _print_warnings(service_warnings.of_spec(spec))
 
 
-async def _with(
-    control: Control, before: api.ServiceSpec, flags: dict[str, Any]
+async def _apply_flags(
+    control: Control, base: api.ServiceSpec, flags: dict[str, Any]
 ) -> api.ServiceSpec:
     spec = api.ServiceSpec()
-    spec.CopyFrom(before)
+    spec.CopyFrom(base)
     merge(spec, flags)
-    await _refer(control, spec, flags)
+    await _resolve_references(control, spec, flags)
     return spec
 
 
-async def _absent(control: Control, before: api.ServiceSpec, flags: dict[str, Any]) -> list[str]:
-    """Flags that take something out and, each alone, would change nothing: `--label-rm nope`."""
-    nothing = {name: () if isinstance(value, tuple) else None for name, value in flags.items()}
-    same = await _with(control, before, nothing)
+async def _unmatched_removals(
+    control: Control, base: api.ServiceSpec, flags: dict[str, Any]
+) -> list[str]:
+    """Return the removal flags, such as `--label-rm KEY`, that match nothing in the spec."""
+    no_flags = {name: () if isinstance(value, tuple) else None for name, value in flags.items()}
+    baseline = await _apply_flags(control, base, no_flags)
     return [
-        f"--{name.replace('_', '-')} {one if isinstance(one, str) else ','.join(one)}"
+        f"--{name.replace('_', '-')} {value if isinstance(value, str) else ','.join(value)}"
         for name, values in flags.items()
         if name.endswith("_rm")
-        for one in values
-        if await _with(control, before, {**nothing, name: (one,)}) == same
+        for value in values
+        if await _apply_flags(control, base, {**no_flags, name: (value,)}) == baseline
     ]
 
 
-def _previous(found: api.Service) -> api.ServiceSpec:
-    if not found.HasField("previous_spec"):
-        name = found.spec.annotations.name
-        raise FailedPreconditionError(f"service {name} has no previous spec to go back to")
-    return found.previous_spec
+def _require_previous_spec(service: api.Service) -> api.ServiceSpec:
+    if not service.HasField("previous_spec"):
+        name = service.spec.annotations.name
+        raise FailedPreconditionError(f"service {name} has no previous spec to roll back to")
+    return service.previous_spec
 
 
-async def _update(control: Control, found: api.Service, spec: api.ServiceSpec) -> None:
-    reply = await update_service(control, found, api.UpdateServiceRequest(spec=spec))
+async def _update(control: Control, service: api.Service, spec: api.ServiceSpec) -> None:
+    response = await update_service(control, service, api.UpdateServiceRequest(spec=spec))
     new, old = (
-        (each.endpoint, each.task.placement, each.annotations.labels.get(labels.LISTEN))
-        for each in (spec, found.spec)
+        (version.endpoint, version.task.placement, version.annotations.labels.get(labels.LISTEN))
+        for version in (spec, service.spec)
     )
     if new != old:
-        await _warn(control, reply.service.spec)
+        await _warn_about_placement_and_ports(control, response.service.spec)
 
 
-async def _roll_back(control: Control, found: api.Service) -> None:
-    _previous(found)
-    back = api.UpdateServiceRequest.Rollback.PREVIOUS
-    await update_service(control, found, api.UpdateServiceRequest(spec=found.spec, rollback=back))
+async def _roll_back(control: Control, service: api.Service) -> None:
+    _require_previous_spec(service)
+    previous = api.UpdateServiceRequest.Rollback.PREVIOUS
+    await update_service(
+        control, service, api.UpdateServiceRequest(spec=service.spec, rollback=previous)
+    )
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service restart web worker")
@@ -233,19 +257,22 @@ async def restart(
     *,
     detach: bool,
     quiet: bool,
-    most_seconds: float | None,
+    timeout_seconds: float | None,
 ) -> int:
-    """Replace the tasks of services, a few at a time, as their update settings say"""
+    """Perform a rolling restart of services
+
+    Tasks are replaced according to each service's update settings.
+    """
     restarted = []
     for name in names:
-        found = await resolve(control, "service", name)
+        service = await resolve(control, "service", name)
         spec = api.ServiceSpec()
-        spec.CopyFrom(found.spec)
+        spec.CopyFrom(service.spec)
         spec.task.force_update += 1
-        await _update(control, found, spec)
-        restarted.append(found.id)
-        click.echo(found.id)
-    return 0 if detach else await converge(control, restarted, most_seconds, quiet=quiet)
+        await _update(control, service, spec)
+        restarted.append(service.id)
+        click.echo(service.id)
+    return 0 if detach else await converge(control, restarted, timeout_seconds, quiet=quiet)
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service rollback web")
@@ -253,33 +280,33 @@ async def restart(
 @wait_options
 @with_control
 async def rollback(
-    control: Control, service_name: str, *, detach: bool, quiet: bool, most_seconds: float | None
+    control: Control, service_name: str, *, detach: bool, quiet: bool, timeout_seconds: float | None
 ) -> int:
-    """Go back to a service's spec before its last update"""
-    found = await resolve(control, "service", service_name)
-    await _roll_back(control, found)
-    click.echo(found.id)
+    """Roll back a service to its previous configuration"""
+    service = await resolve(control, "service", service_name)
+    await _roll_back(control, service)
+    click.echo(service.id)
     if detach:
         return 0
-    return await converge(control, [found.id], most_seconds, quiet=quiet, is_rollback=True)
+    return await converge(control, [service.id], timeout_seconds, quiet=quiet, is_rollback=True)
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service scale web=3 worker=5")
-@click.argument("wanted", metavar="SERVICE=REPLICAS...", **name_arguments("service", "="))
+@click.argument("assignments", metavar="SERVICE=REPLICAS...", **name_arguments("service", "="))
 @wait_options
 @with_control
 async def scale(
     control: Control,
-    wanted: tuple[str, ...],
+    assignments: tuple[str, ...],
     *,
     detach: bool,
     quiet: bool,
-    most_seconds: float | None,
+    timeout_seconds: float | None,
 ) -> int:
-    """Change how many replicas services have"""
-    if len(wanted) == 2 and "=" not in wanted[0] and wanted[1].isdecimal():  # noqa: PLR2004
-        raise click.UsageError(f"write {'='.join(wanted)}")
-    counts = dict(map(_count, wanted))
+    """Set the number of replicas of services"""
+    if len(assignments) == 2 and "=" not in assignments[0] and assignments[1].isdecimal():  # noqa: PLR2004
+        raise click.UsageError(f"expected SERVICE=REPLICAS: write {'='.join(assignments)}")
+    counts = dict(map(_parse_assignment, assignments))
     scaled: dict[str, str] = {}
     failed = 0
     for name, count in counts.items():
@@ -291,11 +318,11 @@ async def scale(
         else:
             click.echo(f"{name} scaled to {count}")
     if scaled and not detach:
-        return await converge(control, scaled, most_seconds, quiet=quiet) or failed
+        return await converge(control, scaled, timeout_seconds, quiet=quiet) or failed
     return failed
 
 
-def _count(text: str) -> tuple[str, int]:
+def _parse_assignment(text: str) -> tuple[str, int]:
     name, _, count = text.partition("=")
     if not name or not count.isdecimal():
         raise click.BadParameter(f"{text!r} is not SERVICE=REPLICAS", param_hint="SERVICE=REPLICAS")
@@ -303,14 +330,14 @@ def _count(text: str) -> tuple[str, int]:
 
 
 async def _scale(control: Control, name: str, count: int) -> str:
-    found = await resolve(control, "service", name)
-    mode = found.spec.WhichOneof("mode")
+    service = await resolve(control, "service", name)
+    mode = service.spec.WhichOneof("mode")
     if mode not in ("replicated", "replicated_job"):
         raise FailedPreconditionError(
             "scale can only be used with replicated or replicated-job mode"
         )
     spec = api.ServiceSpec()
-    spec.CopyFrom(found.spec)
-    set_scale(spec, count)
-    await _update(control, found, spec)
-    return str(found.id)
+    spec.CopyFrom(service.spec)
+    set_replicas(spec, count)
+    await _update(control, service, spec)
+    return str(service.id)

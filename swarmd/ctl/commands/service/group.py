@@ -1,4 +1,4 @@
-"""swarmctl service: what should run, and how."""
+"""The `swarmctl service` command group."""
 
 from typing import Final
 
@@ -6,34 +6,31 @@ import click
 
 from swarmd.ctl.click_extensions import PROCESS_MANAGER_COMMANDS, AliasedGroup, LazyCommand
 
-_CHANGE: Final = "swarmd.ctl.commands.service.change"
-_LIST: Final = "swarmd.ctl.commands.service.listing"
+_PACKAGE: Final = "swarmd.ctl.commands.service"
+_CHANGE: Final = f"{_PACKAGE}.change"
+_LISTING: Final = f"{_PACKAGE}.listing"
+_LIFECYCLE: Final = "Lifecycle"
+_MONITORING: Final = "Monitoring"
 _COMMANDS: Final = {
-    "create": LazyCommand(_CHANGE, "Create a service, and wait until its tasks run", "Change"),
-    "update": LazyCommand(_CHANGE, "Update a service: only what a flag names is changed", "Change"),
-    "scale": LazyCommand(_CHANGE, "Change how many replicas services have", "Change"),
-    "restart": LazyCommand(_CHANGE, "Replace the tasks of services, a few at a time", "Change"),
-    "run": LazyCommand(
-        "swarmd.ctl.commands.service.run", "Run a job now, and wait until it has ended", "Change"
-    ),
+    "create": LazyCommand(_CHANGE, "Create a service and wait for its tasks to start", _LIFECYCLE),
+    "update": LazyCommand(_CHANGE, "Update a service", _LIFECYCLE),
+    "scale": LazyCommand(_CHANGE, "Set the number of replicas of services", _LIFECYCLE),
+    "restart": LazyCommand(_CHANGE, "Perform a rolling restart of services", _LIFECYCLE),
+    "run": LazyCommand(f"{_PACKAGE}.run", "Run a job now and wait for it to finish", _LIFECYCLE),
     "rollback": LazyCommand(
-        _CHANGE, "Go back to a service's spec before its last update", "Change"
+        _CHANGE, "Roll back a service to its previous configuration", _LIFECYCLE
     ),
     "resume": LazyCommand(
-        "swarmd.ctl.commands.service.resume",
-        "Start now what a breaker or a back-off holds",
-        "Change",
+        f"{_PACKAGE}.resume", "Start tasks delayed by a circuit breaker or backoff", _LIFECYCLE
     ),
-    "remove": LazyCommand(_LIST, "Remove services, and stop their tasks", "Change"),
-    "ls": LazyCommand(_LIST, "List services", "Look"),
-    "ps": LazyCommand(_LIST, "List the tasks of services, and those before them", "Look"),
-    "inspect": LazyCommand("swarmd.ctl.commands.service.inspection", "Inspect services", "Look"),
-    "logs": LazyCommand(
-        "swarmd.ctl.commands.service.logs", "Show what the tasks of services print", "Look"
-    ),
+    "remove": LazyCommand(_LISTING, "Remove services and stop their tasks", _LIFECYCLE),
+    "ls": LazyCommand(_LISTING, "List services", _MONITORING),
+    "ps": LazyCommand(_LISTING, "List the current and previous tasks of services", _MONITORING),
+    "inspect": LazyCommand(f"{_PACKAGE}.inspection", "Show the details of services", _MONITORING),
+    "logs": LazyCommand(f"{_PACKAGE}.logs", "Show the logs of services or tasks", _MONITORING),
 }
 
 
-@click.group(cls=AliasedGroup, late=_COMMANDS, elsewhere=PROCESS_MANAGER_COMMANDS)
+@click.group(cls=AliasedGroup, lazy_commands=_COMMANDS, suggestions=PROCESS_MANAGER_COMMANDS)
 def service() -> None:
-    """Service management"""
+    """Manage services"""

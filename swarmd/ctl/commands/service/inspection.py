@@ -1,7 +1,4 @@
-"""swarmctl service inspect: a service, and those of its tasks that matter.
-
-A service as `inspect` shows it (pure).
-"""
+"""The `swarmctl service inspect` command."""
 
 from typing import Any
 
@@ -23,6 +20,9 @@ from swarmd.ctl.output.render import color_state, format_age, format_size, show_
 from swarmd.ctl.output.rows import format_replicas, protocol_name
 from swarmd.docker_json.enums import enum_label
 
+_NANO = 10**9
+_State = api.UpdateStatus.UpdateState
+
 
 @click.command(
     cls=SwarmCommand,
@@ -32,41 +32,35 @@ from swarmd.docker_json.enums import enum_label
     """,
 )
 @click.argument("names", metavar="SERVICE...", **name_arguments("service"))
-@click.option(
-    "-a", "--all", "all_tasks", is_flag=True, help="Show all tasks, not just those that run"
-)
+@click.option("-a", "--all", "all_tasks", is_flag=True, help="Include stopped tasks")
 @inspect_format_option
 @with_control
 async def inspect(
-    control: Control, names: tuple[str, ...], all_tasks: bool, form: str, pretty: bool
+    control: Control, names: tuple[str, ...], all_tasks: bool, output_format: str, pretty: bool
 ) -> None:
-    """Inspect services"""
-    found = [await resolve(control, "service", name) for name in names]
-    if not pretty and form != "pretty":
-        show_objects(form, found)
+    """Show the details of services"""
+    selected = [await resolve(control, "service", name) for name in names]
+    if not pretty and output_format != "pretty":
+        show_objects(output_format, selected)
         return
-    running = await get_task_counts(control, [one.id for one in found])
-    held = await get_suspensions(control, [one.id for one in found])
-    for one in found:
+    counts = await get_task_counts(control, [service.id for service in selected])
+    suspensions = await get_suspensions(control, [service.id for service in selected])
+    for service in selected:
         show_details(
             {
-                **service_details(one, running.get(one.id)),
-                "Held": held.get(one.id, "").removeprefix("held: "),
+                **service_details(service, counts.get(service.id)),
+                "Held": suspensions.get(service.id, "").removeprefix("held: "),
             }
         )
-        tasks = await list_tasks(control, service_ids=[one.id])
+        tasks = await list_tasks(control, service_ids=[service.id])
         if tasks:
             click.echo()
-            owner = f"swarmctl service ps {one.spec.annotations.name}"
-            await show_task_summary(control, tasks, owner, all_tasks=all_tasks)
-
-
-_NANO = 10**9
-_State = api.UpdateStatus.UpdateState
+            list_command = f"swarmctl service ps {service.spec.annotations.name}"
+            await show_task_summary(control, tasks, list_command, all_tasks=all_tasks)
 
 
 def service_details(service: api.Service, status: Any | None) -> dict[str, Any]:
-    """Names and values, in sections, for `output.show_page`."""
+    """Return the service's fields and sections for `show_details`."""
     spec, container = service.spec, service.spec.task.container
     return {
         "ID": service.id,
@@ -74,9 +68,9 @@ def service_details(service: api.Service, status: Any | None) -> dict[str, Any]:
         "Labels": dict(sorted(spec.annotations.labels.items())),
         "Mode": services.mode(service).replace("_", " "),
         "Replicas": format_replicas(service, status),
-        "Update Status": _update(service),
-        "Update Config": _rollout(spec, "update"),
-        "Rollback Config": _rollout(spec, "rollback"),
+        "Update Status": _update_status_section(service),
+        "Update Config": _update_config_section(spec, "update"),
+        "Rollback Config": _update_config_section(spec, "rollback"),
         "Container": {
             "Image": container.image,
             "Command": " ".join(container.command),
@@ -88,28 +82,30 @@ def service_details(service: api.Service, status: Any | None) -> dict[str, Any]:
         "Placement": {
             "Constraints": list(spec.task.placement.constraints),
             "Preferences": [
-                f"spread={one.spread.spread_descriptor}" for one in spec.task.placement.preferences
+                f"spread={preference.spread.spread_descriptor}"
+                for preference in spec.task.placement.preferences
             ],
-            "Most per Node": spec.task.placement.max_replicas or None,
+            "Max Replicas per Node": spec.task.placement.max_replicas or None,
         },
-        "Reservations": _resources(spec.task.resources.reservations),
-        "Limits": _resources(spec.task.resources.limits),
-        "Networks": [one.target for one in spec.task.networks],
+        "Reservations": _resources_section(spec.task.resources.reservations),
+        "Limits": _resources_section(spec.task.resources.limits),
+        "Networks": [attachment.target for attachment in spec.task.networks],
         "Ports": {
-            port.name or f"port {port.target_port}": _port(port) for port in service.endpoint.ports
+            port.name or f"port {port.target_port}": _format_port(port)
+            for port in service.endpoint.ports
         },
         "Mounts": [
-            f"{enum_name(api.Mount.Type, one.type).lower()} {one.source}:{one.target}"
-            f"{' read-only' if one.readonly else ''}"
-            for one in container.mounts
+            f"{enum_name(api.Mount.Type, mount.type).lower()} {mount.source}:{mount.target}"
+            f"{' read-only' if mount.readonly else ''}"
+            for mount in container.mounts
         ],
-        "Secrets": [f"{one.secret_name}:{one.file.name}" for one in container.secrets],
-        "Configs": [f"{one.config_name}:{one.file.name}" for one in container.configs],
+        "Secrets": [f"{ref.secret_name}:{ref.file.name}" for ref in container.secrets],
+        "Configs": [f"{ref.config_name}:{ref.file.name}" for ref in container.configs],
         "Log Driver": spec.task.log_driver.name,
     }
 
 
-def _update(service: api.Service) -> dict[str, Any] | None:
+def _update_status_section(service: api.Service) -> dict[str, Any] | None:
     if not service.HasField("update_status"):
         return None
     status = service.update_status
@@ -121,7 +117,7 @@ def _update(service: api.Service) -> dict[str, Any] | None:
     }
 
 
-def _rollout(spec: api.ServiceSpec, kind: str) -> dict[str, Any] | None:
+def _update_config_section(spec: api.ServiceSpec, kind: str) -> dict[str, Any] | None:
     if not spec.HasField(kind):  # type: ignore[arg-type]
         return None
     config: api.UpdateConfig = getattr(spec, kind)
@@ -135,13 +131,13 @@ def _rollout(spec: api.ServiceSpec, kind: str) -> dict[str, Any] | None:
     }
 
 
-def _resources(one: api.Resources) -> dict[str, Any]:
+def _resources_section(resources: api.Resources) -> dict[str, Any]:
     return {
-        "CPU": f"{one.nano_cpus / _NANO:g}" if one.nano_cpus else "",
-        "Memory": format_size(one.memory_bytes) if one.memory_bytes else "",
+        "CPU": f"{resources.nano_cpus / _NANO:g}" if resources.nano_cpus else "",
+        "Memory": format_size(resources.memory_bytes) if resources.memory_bytes else "",
     }
 
 
-def _port(port: api.PortConfig) -> str:
+def _format_port(port: api.PortConfig) -> str:
     mode = enum_name(api.PortConfig.PublishMode, port.publish_mode).lower()
     return f"{port.published_port or 'any'}->{port.target_port}/{protocol_name(port)} ({mode})"

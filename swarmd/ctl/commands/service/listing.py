@@ -1,4 +1,4 @@
-"""swarmctl service ls, ps and remove."""
+"""The `swarmctl service ls`, `ps` and `remove` commands."""
 
 import time
 from typing import Any
@@ -22,7 +22,7 @@ from swarmd.errors import SwarmError
 FILTERS = {
     **COMMON_FILTERS,
     "mode": one_of("replicated", "global", "replicated-job", "global-job")(
-        lambda one: str(one.spec.WhichOneof("mode")).replace("_", "-")
+        lambda service: str(service.spec.WhichOneof("mode")).replace("_", "-")
     ),
 }
 
@@ -38,37 +38,39 @@ FILTERS = {
 @quiet_option
 @list_format_option
 @with_control
-async def ls(control: Control, filters: tuple[str, ...], quiet: bool, form: str) -> None:
+async def ls(control: Control, filters: tuple[str, ...], quiet: bool, output_format: str) -> None:
     """List services"""
-    found = apply_filters(await list_all(control, "service"), filters, FILTERS)
-    await show_services(control, found, form=form, quiet=quiet)
+    services = apply_filters(await list_all(control, "service"), filters, FILTERS)
+    await show_services(control, services, output_format=output_format, quiet=quiet)
 
 
 async def show_services(
-    control: Control, found: list[api.Service], *, form: str, quiet: bool = False
+    control: Control, services: list[api.Service], *, output_format: str, quiet: bool = False
 ) -> None:
-    """The list of these services, by name, with how many tasks each has."""
-    found = sorted(found, key=name_sort_key)
-    running = {} if quiet else await get_task_counts(control, [one.id for one in found])
+    """Print services with their task counts, sorted by name."""
+    services = sorted(services, key=name_sort_key)
+    counts = {} if quiet else await get_task_counts(control, [service.id for service in services])
     now = time.time()
     rows = [
-        service_fields(one, running.get(one.id)) | {"NextRun": format_next_run(one, now)}
-        for one in found
+        service_fields(service, counts.get(service.id)) | {"NextRun": format_next_run(service, now)}
+        for service in services
     ]
     has_schedules = any(row["NextRun"] for row in rows)
-    shown = tuple(SERVICE_TITLES) if has_schedules else tuple(SERVICE_TITLES)[:-1]
-    if form == "json":  # Docker's has no such key
+    columns = tuple(SERVICE_TITLES) if has_schedules else tuple(SERVICE_TITLES)[:-1]
+    if output_format == "json":  # omit an empty NextRun, which Docker's output does not have
         rows = [{key: row[key] for key in row if row[key] or key != "NextRun"} for row in rows]
-    show_list(form, SERVICE_TITLES, rows, objects=found, default_columns=shown, quiet=quiet)
-    if form == "table" and not quiet:
-        await report_blocked_services(control, found)
+    show_list(
+        output_format, SERVICE_TITLES, rows, objects=services, default_columns=columns, quiet=quiet
+    )
+    if output_format == "table" and not quiet:
+        await report_blocked_services(control, services)
 
 
 async def get_task_counts(control: Control, service_ids: list[str]) -> dict[str, Any]:
-    """How many tasks of each run, are wanted and are completed, by service."""
+    """Fetch the running, desired and completed task counts by service ID."""
     request = api.ListServiceStatusesRequest(services=service_ids)
-    reply = await control.api.ListServiceStatuses(request)
-    return {one.service_id: one for one in reply.statuses}
+    response = await control.api.ListServiceStatuses(request)
+    return {status.service_id: status for status in response.statuses}
 
 
 @click.command(
@@ -78,28 +80,28 @@ async def get_task_counts(control: Control, service_ids: list[str]) -> dict[str,
 @ps_options
 @with_control
 async def ps(control: Control, names: tuple[str, ...], **flags: Any) -> int:
-    """List the tasks of services, and those before them in their slots"""
-    found, wrong = [], 0
+    """List the current and previous tasks of services"""
+    services, exit_status = [], 0
     for name in names:
         try:
-            found.append(await resolve(control, "service", name))
+            services.append(await resolve(control, "service", name))
         except SwarmError as error:
             click.echo(f"Error: {error}", err=True)
-            wrong = 1
-    if found:
-        there = await list_tasks(control, service_ids=[one.id for one in found])
-        await show_ps(control, there, **flags)
+            exit_status = 1
+    if services:
+        tasks = await list_tasks(control, service_ids=[service.id for service in services])
+        await show_ps(control, tasks, **flags)
         if not flags["quiet"]:
-            await report_blocked_services(control, found)
-    return wrong
+            await report_blocked_services(control, services)
+    return exit_status
 
 
 @click.command(cls=SwarmCommand, examples="swarmctl service rm web worker")
 @click.argument("names", metavar="SERVICE...", **name_arguments("service"))
 @with_control
 async def remove(control: Control, names: tuple[str, ...]) -> None:
-    """Remove services, and stop their tasks"""
+    """Remove services and stop their tasks"""
     for name in names:
-        found = await resolve(control, "service", name)
-        await control.api.RemoveService(api.RemoveServiceRequest(service_id=found.id))
-        click.echo(found.id)
+        service = await resolve(control, "service", name)
+        await control.api.RemoveService(api.RemoveServiceRequest(service_id=service.id))
+        click.echo(service.id)

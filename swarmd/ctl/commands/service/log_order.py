@@ -1,7 +1,7 @@
-"""Messages of many tasks by their time (pure), as far as a window of bytes reaches.
+"""Sort log messages from several tasks by timestamp, using a bounded buffer.
 
-Nodes send what they have as it comes. A task's own messages keep their order, whatever its host's
-clock did, and a line that came in pieces stays whole.
+Messages from different nodes arrive in no particular order. Each task's messages keep their order
+even if its host's clock jumps, and the fragments of a line stay together.
 """
 
 import heapq
@@ -13,42 +13,42 @@ from swarmd import api
 
 WINDOW_BYTES: Final = 32 << 20
 NO_BUFFERING: Final = -1
-Source = tuple[str, int]  # a task and its stream
+Source = tuple[str, int]  # task ID and stream
 
 
 class LogSorter:
-    """Takes messages as they come, and gives those back whose turn it is."""
+    """A buffer that releases log messages in timestamp order."""
 
     def __init__(self, window_bytes: int = WINDOW_BYTES) -> None:
         self._window_bytes = window_bytes
-        self._waiting: list[tuple[int, int, api.LogMessage]] = []
-        self._bytes = 0
-        self._numbers = count()
+        self._heap: list[tuple[int, int, api.LogMessage]] = []
+        self._buffered_bytes = 0
+        self._sequence = count()
         self._latest: dict[str, int] = {}
-        self._begun: dict[Source, int] = {}  # when a line began whose end has not come
+        self._partial_lines: dict[Source, int] = {}  # start times of unterminated lines
 
     def add(self, message: api.LogMessage) -> Iterator[api.LogMessage]:
-        """The earliest, while more than the window's bytes wait."""
-        heapq.heappush(self._waiting, (self._time(message), next(self._numbers), message))
-        self._bytes += len(message.data)
-        while self._waiting and self._bytes > self._window_bytes:
+        """Buffer a message, then yield the oldest messages until the buffer is within its limit."""
+        heapq.heappush(self._heap, (self._sort_time(message), next(self._sequence), message))
+        self._buffered_bytes += len(message.data)
+        while self._heap and self._buffered_bytes > self._window_bytes:
             yield self._pop()
 
     def drain(self) -> Iterator[api.LogMessage]:
-        """All that waits still."""
-        while self._waiting:
+        """Yield all remaining messages, oldest first."""
+        while self._heap:
             yield self._pop()
 
     def _pop(self) -> api.LogMessage:
-        _, _, message = heapq.heappop(self._waiting)
-        self._bytes -= len(message.data)
+        _, _, message = heapq.heappop(self._heap)
+        self._buffered_bytes -= len(message.data)
         return message
 
-    def _time(self, message: api.LogMessage) -> int:
+    def _sort_time(self, message: api.LogMessage) -> int:
         task, source = message.context.task_id, (message.context.task_id, message.stream)
-        written = max(message.timestamp.ToNanoseconds(), self._latest.get(task, 0))
-        written = self._begun.pop(source, written)
+        timestamp = max(message.timestamp.ToNanoseconds(), self._latest.get(task, 0))
+        timestamp = self._partial_lines.pop(source, timestamp)
         if not message.data.endswith(b"\n"):
-            self._begun[source] = written
-        self._latest[task] = max(written, self._latest.get(task, 0))
-        return written
+            self._partial_lines[source] = timestamp
+        self._latest[task] = max(timestamp, self._latest.get(task, 0))
+        return timestamp

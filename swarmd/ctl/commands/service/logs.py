@@ -1,7 +1,7 @@
-"""swarmctl service logs and swarmctl task logs: what tasks print, with whose it is in front.
+"""The `swarmctl service logs` command, and the code that it shares with `task logs`.
 
-Standard error goes to standard error. Where some output cannot be had the rest is shown all the
-same; then one line says what is missing, and the exit status is not 0.
+Each line is prefixed with its task, and a task's stderr is written to stderr. If some logs are
+unavailable, the command prints the rest, reports the error and exits with a non-zero status.
 """
 
 import contextlib
@@ -29,43 +29,49 @@ from swarmd.ctl.output.table import printable
 from swarmd.ctl.values import parse_duration
 from swarmd.errors import ExitStatus, NotFoundError
 
-_COLOURS: Final = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_yellow")
-_SHORT_ID: Final = 12
+_COLORS: Final = ("cyan", "yellow", "green", "magenta", "blue", "bright_cyan", "bright_yellow")
+_SHORT_ID_LENGTH: Final = 12
 _STDERR: Final = api.LogStream.LOG_STREAM_STDERR
-_BUFFERED: Final = "what a program holds back comes later (Python does, without -u)"
+_BUFFERING_HINT: Final = "the program may be buffering its output (for Python, use -u)"
 _STREAMS: Final = {"stdout": api.LogStream.LOG_STREAM_STDOUT, "stderr": _STDERR}
 
 _OPTIONS: Final = (
-    click.option("-f", "--follow", is_flag=True, help="Follow log output"),
+    click.option("-f", "--follow", is_flag=True, help="Keep streaming new output"),
     click.option(
-        "-n", "--tail", default="all", show_default=True, help="Lines to show from each task's end"
+        "-n",
+        "--tail",
+        default="all",
+        show_default=True,
+        help="Number of recent lines to show per task",
     ),
-    click.option("--since", help="Only what came after a time (RFC 3339), or a duration ago: 10m"),
-    click.option("-t", "--timestamps", is_flag=True, help="Show when each line was written"),
-    click.option("--raw", is_flag=True, help="Show the output as it is, with nothing in front"),
-    click.option("--no-task-ids", is_flag=True, help="Do not show task ids in front of lines"),
-    click.option("--no-trunc", is_flag=True, help="Show task ids whole"),
-    click.option("--no-resolve", is_flag=True, help="Do not map ids to names"),
-    click.option("--details", is_flag=True, help="Show what the log driver says of each line"),
+    click.option(
+        "--since", help="Show logs after a timestamp (RFC 3339) or for a recent period (e.g. 10m)"
+    ),
+    click.option("-t", "--timestamps", is_flag=True, help="Prefix each line with its timestamp"),
+    click.option("--raw", is_flag=True, help="Omit the task and node prefix"),
+    click.option("--no-task-ids", is_flag=True, help="Omit task IDs from the prefix"),
+    click.option("--no-trunc", is_flag=True, help="Show full task IDs"),
+    click.option("--no-resolve", is_flag=True, help="Show IDs instead of names"),
+    click.option("--details", is_flag=True, help="Show attributes added by the log driver"),
     click.option(
         "--stream",
         "streams",
         multiple=True,
         type=click.Choice(tuple(_STREAMS)),
-        help="Show this one alone",
+        help="Show only this output stream",
     ),
     click.option(
         "--format",
-        "form",
+        "output_format",
         type=click.Choice(("text", "json")),
         default="text",
-        help="text, or json: an object a line",
+        help="Output format; json prints one object per line",
     ),
 )
 
 
 def logs_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """The flags of both commands."""
+    """Add the flags shared by `service logs` and `task logs`."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
@@ -76,49 +82,49 @@ def logs_options(command: Callable[..., Any]) -> Callable[..., Any]:
 @logs_options
 @with_control
 async def logs(control: Control, names: tuple[str, ...], **flags: Any) -> int:
-    """Show what the tasks of services print, or those of these ids"""
+    """Show the logs of services or tasks"""
     return await show_logs(control, ["service", "task"], names, **flags)
 
 
 async def show_logs(
     control: Control, kinds: Sequence[str], names: Sequence[str], **flags: Any
 ) -> int:
-    """The logs of what is called that, of the first of these kinds that is; the exit status."""
-    import asyncio  # noqa: PLC0415  lists do without it
+    """Print logs and return the exit status. Each name is looked up in `kinds`, in order."""
+    import asyncio  # noqa: PLC0415 - deferred for startup time
 
-    from grpc import aio  # noqa: PLC0415  as above
+    from grpc import aio  # noqa: PLC0415 - deferred for startup time
 
-    found = [await _resolve(control, kinds, name) for name in names]
-    services = [one.id for one in found if isinstance(one, api.Service)]
-    tasks = [one for one in found if isinstance(one, api.Task)]
-    selector = api.LogSelector(service_ids=services, task_ids=[one.id for one in tasks])
+    sources = [await _resolve(control, kinds, name) for name in names]
+    services = [source.id for source in sources if isinstance(source, api.Service)]
+    tasks = [source for source in sources if isinstance(source, api.Task)]
+    selector = api.LogSelector(service_ids=services, task_ids=[task.id for task in tasks])
     request = api.SubscribeLogsRequest(selector=selector, options=subscription_options(flags))
     if flags["follow"]:
-        await _name_absent(control, services, tasks)
-    printer = _printer(control, flags)
-    order = LogSorter(NO_BUFFERING if flags["follow"] else WINDOW_BYTES)
+        await _warn_about_down_nodes(control, services, tasks)
+    printer = _create_printer(control, flags)
+    sorter = LogSorter(NO_BUFFERING if flags["follow"] else WINDOW_BYTES)
     failure: aio.AioRpcError | None = None
     printed = False
     try:
         try:
-            async for reply in control.logs.SubscribeLogs(request):
-                for message in reply.messages:
+            async for response in control.logs.SubscribeLogs(request):
+                for message in response.messages:
                     printed = True
-                    for ready in order.add(message):
+                    for ready in sorter.add(message):
                         await printer.show(ready)
                 printer.flush()
-        except aio.AioRpcError as error:  # some output cannot be had: the rest is shown first
+        except aio.AioRpcError as error:  # print the available logs before reporting the error
             failure = error
-        for ready in order.drain():
+        for ready in sorter.drain():
             await printer.show(ready)
-    except asyncio.CancelledError:  # Ctrl+C is the normal end of following
+    except asyncio.CancelledError:  # Ctrl+C is the usual way to stop --follow
         return ExitStatus.INTERRUPTED
     finally:
         printer.close()
     if failure is not None:
         raise failure
     if not printed and sys.stderr.isatty():
-        click.echo(f"no output of {', '.join(names)}; {_BUFFERED}", err=True)
+        click.echo(f"no output from {', '.join(names)}; {_BUFFERING_HINT}", err=True)
     return 0
 
 
@@ -129,35 +135,35 @@ async def _resolve(control: Control, kinds: Sequence[str], name: str) -> Any:
     raise NotFoundError(" or ".join(kinds), name)
 
 
-def _printer(control: Control, flags: dict[str, Any]) -> "TextPrinter | JsonPrinter":
-    if flags["form"] == "json":
+def _create_printer(control: Control, flags: dict[str, Any]) -> "TextPrinter | JsonPrinter":
+    if flags["output_format"] == "json":
         return JsonPrinter()
     prefixes = PrefixFormatter(
         control,
         timestamps=flags["timestamps"],
         raw=flags["raw"],
         with_ids=not flags["no_task_ids"],
-        whole_ids=flags["no_trunc"],
-        resolved=not (flags["no_resolve"] or control.settings.no_resolve),
+        full_ids=flags["no_trunc"],
+        resolve_names=not (flags["no_resolve"] or control.settings.no_resolve),
         details=flags["details"],
     )
     return TextPrinter(prefixes)
 
 
 def subscription_options(flags: dict[str, Any]) -> api.LogSubscriptionOptions:
-    """The flags in SwarmKit's terms; raises BadParameter."""
+    """Convert the flags to log subscription options, or raise BadParameter."""
     options = api.LogSubscriptionOptions(
         follow=flags["follow"],
-        tail=_tail(flags["tail"]),
+        tail=_parse_tail(flags["tail"]),
         streams=[_STREAMS[name] for name in flags["streams"]],
     )
     if flags["since"]:
-        options.since.CopyFrom(_since(flags["since"], time.time()))
+        options.since.CopyFrom(_parse_since(flags["since"], time.time()))
     return options
 
 
-def _tail(text: str) -> int:
-    """The API's form of --tail, where 0 means all and -n the last n - 1 lines."""
+def _parse_tail(text: str) -> int:
+    """Convert --tail to the API's encoding: 0 means all lines, and -n the last n - 1 lines."""
     if text == "all":
         return 0
     if not re.fullmatch(r"\d{1,18}", text):
@@ -165,38 +171,38 @@ def _tail(text: str) -> int:
     return -int(text) - 1
 
 
-def _since(text: str, now: float) -> Timestamp:
-    """A time, in seconds or as RFC 3339 says; or so long ago."""
-    stamp = Timestamp()
+def _parse_since(text: str, now: float) -> Timestamp:
+    """Parse a Unix timestamp, an RFC 3339 timestamp, or a duration before `now`."""
+    timestamp = Timestamp()
     if re.fullmatch(r"\d+(\.\d{1,9})?", text):
-        stamp.FromNanoseconds(int(float(text) * 1e9))
+        timestamp.FromNanoseconds(int(float(text) * 1e9))
     elif re.match(r"\d{4}-", text):
         try:
-            when = datetime.fromisoformat(text)
-            stamp.FromDatetime(when if when.tzinfo else when.replace(tzinfo=UTC))
+            moment = datetime.fromisoformat(text)
+            timestamp.FromDatetime(moment if moment.tzinfo else moment.replace(tzinfo=UTC))
         except (ValueError, OverflowError) as error:
             raise click.BadParameter(
                 f"{text!r} is not a time such as 2026-01-31T08:00:00Z", param_hint="--since"
             ) from error
     else:
-        ago = parse_duration(text, "--since").ToNanoseconds()
-        stamp.FromNanoseconds(max(0, int(now * 1e9) - ago))
-    return stamp
+        age = parse_duration(text, "--since").ToNanoseconds()
+        timestamp.FromNanoseconds(max(0, int(now * 1e9) - age))
+    return timestamp
 
 
-async def _name_absent(
+async def _warn_about_down_nodes(
     control: Control, services: Sequence[str], tasks: Sequence[api.Task]
 ) -> None:
-    """A stream that is followed has no end that could name them: so they are named first."""
+    """Warn about down nodes up front. The manager reports them only when the stream ends."""
     tasks = [*tasks, *(await list_tasks(control, service_ids=services) if services else ())]
-    wanted = {one.node_id for one in tasks if one.desired_state <= api.TaskState.RUNNING}
+    node_ids = {task.node_id for task in tasks if task.desired_state <= api.TaskState.RUNNING}
     for node in await list_all(control, "node"):
-        if node.id in wanted and node.status.state == api.NodeStatus.State.DOWN:
+        if node.id in node_ids and node.status.state == api.NodeStatus.State.DOWN:
             click.echo(f"Warning: node {display_name(node)} ({node.id}) is down", err=True)
 
 
 class PrefixFormatter:
-    """What stands in front of a task's lines; each task has a colour of its own on a terminal."""
+    """A formatter for log line prefixes. On a terminal, it assigns a color to each task."""
 
     def __init__(
         self,
@@ -205,96 +211,100 @@ class PrefixFormatter:
         timestamps: bool,
         raw: bool,
         with_ids: bool,
-        whole_ids: bool,
-        resolved: bool = True,
+        full_ids: bool,
+        resolve_names: bool = True,
         details: bool = False,
     ) -> None:
         self._control = control
-        self._resolved = resolved
+        self._resolve_names = resolve_names
         self._details = details
         self._names = NameCache(control)
         self._timestamps = timestamps
         self._raw = raw
         self._with_ids = with_ids
-        self._id_length = None if whole_ids else _SHORT_ID
-        self._colours = itertools.cycle(_COLOURS if use_color() else ("",))
-        self._known: dict[str, tuple[str, str]] = {}
+        self._id_length = None if full_ids else _SHORT_ID_LENGTH
+        self._colors = itertools.cycle(_COLORS if use_color() else ("",))
+        self._cache: dict[str, tuple[str, str]] = {}
         self._width = 0
 
     async def format(self, message: api.LogMessage) -> bytes:
-        """All that stands in front of this message."""
-        stamp = f"{message.timestamp.ToJsonString()} " if self._timestamps else ""
-        who = "" if self._raw else await self._who(message.context)
-        return (stamp + who + (_attributes(message) if self._details else "")).encode()
+        """Return the message's prefix: its timestamp, source and attributes, as enabled."""
+        timestamp = f"{message.timestamp.ToJsonString()} " if self._timestamps else ""
+        source = "" if self._raw else await self._format_source(message.context)
+        return (
+            timestamp + source + (_format_attributes(message) if self._details else "")
+        ).encode()
 
-    async def _who(self, context: api.LogContext) -> str:
-        if context.task_id not in self._known:
-            text = await self._text(context)
-            self._known[context.task_id] = text, next(self._colours)
+    async def _format_source(self, context: api.LogContext) -> str:
+        if context.task_id not in self._cache:
+            text = await self._source_name(context)
+            self._cache[context.task_id] = text, next(self._colors)
             self._width = max(self._width, len(text))
-        text, colour = self._known[context.task_id]
+        text, color = self._cache[context.task_id]
         padded = f"{text:<{self._width}} |"
-        return (click.style(padded, fg=colour) if colour else padded) + " "
+        return (click.style(padded, fg=color) if color else padded) + " "
 
-    async def _text(self, context: api.LogContext) -> str:
-        """As in web.1.f5l2k@host: service, slot, task and node; ids where there are no names."""
-        nodes = await self._names.by_id("node") if self._resolved else {}
+    async def _source_name(self, context: api.LogContext) -> str:
+        """Return SERVICE.SLOT.TASK@NODE, falling back to IDs if names are unavailable."""
+        nodes = await self._names.by_id("node") if self._resolve_names else {}
         task = await self._task_name(context)
-        if self._with_ids and self._resolved:
+        if self._with_ids and self._resolve_names:
             task += f".{context.task_id[: self._id_length]}"
         return printable(f"{task}@{nodes.get(context.node_id, context.node_id)}")
 
     async def _task_name(self, context: api.LogContext) -> str:
-        if not self._resolved:
+        if not self._resolve_names:
             return context.task_id
         filters = api.ListTasksRequest.Filters(id_prefixes=[context.task_id])
-        reply = await self._control.api.ListTasks(api.ListTasksRequest(filters=filters))
-        if reply.tasks:
-            return display_name(reply.tasks[0])
-        return context.service_id or "task"  # it was removed meanwhile
+        response = await self._control.api.ListTasks(api.ListTasksRequest(filters=filters))
+        if response.tasks:
+            return display_name(response.tasks[0])
+        return context.service_id or "task"  # the task has been removed
 
 
-def _attributes(message: api.LogMessage) -> str:
-    pairs = sorted(f"{quote(one.key)}={quote(one.value)}" for one in message.attrs)
+def _format_attributes(message: api.LogMessage) -> str:
+    pairs = sorted(f"{quote(attr.key)}={quote(attr.value)}" for attr in message.attrs)
     return ",".join(pairs) + " " if pairs else ""
 
 
 class TextPrinter:
-    """Lines of many tasks to two streams, each whole: a piece without an end is ended."""
+    """A log printer that terminates a partial line before printing another task's output."""
 
     def __init__(self, prefixes: PrefixFormatter) -> None:
         self._prefixes = prefixes
-        self._begun: dict[BinaryIO, str] = {}  # the task whose line is not ended there
+        self._partial_lines: dict[BinaryIO, str] = {}  # task ID of each unterminated line
 
     async def show(self, message: api.LogMessage) -> None:
-        """Print it; raises BrokenPipeError when nobody reads."""
+        """Print a message. Raise BrokenPipeError if the reader has closed the stream."""
         out = (sys.stderr if message.stream == _STDERR else sys.stdout).buffer
         task_id = message.context.task_id
-        begun = self._begun.pop(out, None)
-        if begun != task_id:
-            out.write((b"" if begun is None else b"\n") + await self._prefixes.format(message))
+        partial_task_id = self._partial_lines.pop(out, None)
+        if partial_task_id != task_id:
+            out.write(
+                (b"" if partial_task_id is None else b"\n") + await self._prefixes.format(message)
+            )
         out.write(message.data)
         if not message.data.endswith(b"\n"):
-            self._begun[out] = task_id
+            self._partial_lines[out] = task_id
 
     def flush(self) -> None:
         sys.stdout.flush()
         sys.stderr.flush()
 
     def close(self) -> None:
-        """End what is begun."""
-        for out in self._begun:
+        """Terminate any partial lines and flush the output."""
+        for out in self._partial_lines:
             out.write(b"\n")
-        self._begun.clear()
+        self._partial_lines.clear()
         self.flush()
 
 
 class JsonPrinter:
-    """One JSON object for each piece of output, to stdout."""
+    """A log printer that writes one JSON object per message to stdout."""
 
     async def show(self, message: api.LogMessage) -> None:
         context = message.context
-        facts = {
+        record = {
             "time": message.timestamp.ToJsonString(),
             "service_id": context.service_id,
             "task_id": context.task_id,
@@ -302,7 +312,7 @@ class JsonPrinter:
             "stream": "stderr" if message.stream == _STDERR else "stdout",
             "text": message.data.decode(errors="replace"),
         }
-        sys.stdout.write(json.dumps(facts, ensure_ascii=False) + "\n")
+        sys.stdout.write(json.dumps(record, ensure_ascii=False) + "\n")
 
     def flush(self) -> None:
         sys.stdout.flush()

@@ -1,4 +1,4 @@
-"""Services that a breaker holds: how their lists say so, and `service resume`."""
+"""The `swarmctl service resume` command, and circuit breaker status for other commands."""
 
 import time
 from collections.abc import Iterable
@@ -23,60 +23,66 @@ from swarmd.rpc.lists import get_status_name
 
 
 async def list_breakers(control: Control, service_ids: Iterable[str]) -> list[Breaker]:
-    """The open breakers; managers of SwarmKit have none."""
+    """Fetch the open circuit breakers. SwarmKit managers do not have any."""
     ids = list(service_ids)
     if not ids:
         return []
     try:
         request = ListBreakersRequest(service_ids=ids)
-        reply: ListBreakersResponse = await control.governor.ListBreakers(request)
+        response: ListBreakersResponse = await control.governor.ListBreakers(request)
     except Exception as error:
         if get_status_name(error) == "UNIMPLEMENTED":
             return []
         raise
-    return list(reply.breakers)
+    return list(response.breakers)
 
 
 async def get_suspensions(control: Control, service_ids: Iterable[str]) -> dict[str, str]:
-    """By service, what to tell of its breaker; those that none holds are left out."""
+    """Fetch a status message for each service with an open circuit breaker, by service ID."""
     return describe_breakers(await list_breakers(control, service_ids), time.time())
 
 
-def describe_breakers(found: Iterable[Breaker], now: float) -> dict[str, str]:
-    """What to tell of each, by the service's id."""
-    from swarmd.api import breakers  # noqa: PLC0415  few services are held
+def describe_breakers(states: Iterable[Breaker], now: float) -> dict[str, str]:
+    """Describe each open circuit breaker, by service ID."""
+    from swarmd.api import breakers  # noqa: PLC0415 - deferred for startup time
 
-    return {one.id: breakers.describe(one, now) for one in found if breakers.is_open(one)}
+    return {
+        breaker.id: breakers.describe(breaker, now)
+        for breaker in states
+        if breakers.is_open(breaker)
+    }
 
 
 async def report_blocked_services(control: Control, services: Iterable[api.Service]) -> None:
-    """A line for each of these that is held or waits for another; to stderr, below a table."""
-    found = list(services)
-    names = {one.id: one.spec.annotations.name for one in found}
-    for service_id, sentence in (await get_dependency_waits(control, found)).items():
-        click.echo(printable(f"{names[service_id]} {sentence}"), err=True)
-    for service_id, sentence in (await get_suspensions(control, names)).items():
+    """Print a line to stderr for each service blocked by a circuit breaker or a dependency."""
+    selected = list(services)
+    names = {service.id: service.spec.annotations.name for service in selected}
+    for service_id, reason in (await get_dependency_waits(control, selected)).items():
+        click.echo(printable(f"{names[service_id]} {reason}"), err=True)
+    for service_id, reason in (await get_suspensions(control, names)).items():
         name = names[service_id]
         hint = f"`swarmctl service resume {name}` starts it now"
-        click.echo(printable(f"{name} is {sentence}; {hint}"), err=True)
+        click.echo(printable(f"{name} is {reason}; {hint}"), err=True)
 
 
 @click.command(
     cls=SwarmCommand,
-    short_help="Start now what a breaker or a back-off holds",
     examples="swarmctl service resume web",
 )
 @click.argument("names", metavar="SERVICE...", **name_arguments("service"))
 @with_control
 async def resume(control: Control, names: tuple[str, ...]) -> None:
-    """Start now what waits after failures
+    """Start tasks delayed by a circuit breaker or backoff
 
-    The tasks of a service that fails everywhere in the same way are held, and started late where
-    one slot fails again and again. An update lets them go too.
+    The circuit breaker suspends restarts if a service's tasks fail in the same way on every node.
+    Backoff delays restarts if a single slot fails repeatedly. Updating the service also resets
+    both.
     """
     for name in names:
-        found = await resolve(control, "service", name)
-        request = ResumeServiceRequest(service_id=found.id)
-        reply = await control.governor.ResumeService(request)
-        count = f"{counted(reply.started, 'task')} started"
-        click.echo(f"{found.spec.annotations.name}: {'let go, ' if reply.was_held else ''}{count}")
+        service = await resolve(control, "service", name)
+        request = ResumeServiceRequest(service_id=service.id)
+        response = await control.governor.ResumeService(request)
+        count = f"{counted(response.started, 'task')} started"
+        click.echo(
+            f"{service.spec.annotations.name}: {'resumed, ' if response.was_held else ''}{count}"
+        )

@@ -1,4 +1,4 @@
-"""swarmctl service run: a job, or what runs by a schedule, now and not when it is due."""
+"""The `swarmctl service run` command, which starts a job or scheduled service on demand."""
 
 import asyncio
 
@@ -30,62 +30,65 @@ from swarmd.errors import ExitStatus, FailedPreconditionError
 @wait_options
 @with_control
 async def run(
-    control: Control, service_name: str, *, detach: bool, quiet: bool, most_seconds: float | None
+    control: Control, service_name: str, *, detach: bool, quiet: bool, timeout_seconds: float | None
 ) -> int:
-    """Run a job now, and wait until it has ended
+    """Run a job now and wait for it to finish
 
-    Its schedule, if it has one, stays as it is.
+    The job's schedule, if any, is not affected.
     """
-    found = await resolve(control, "service", service_name)
-    schedule = schedules.read(found.spec)
-    _check(found, schedule)
+    service = await resolve(control, "service", service_name)
+    schedule = schedules.read(service.spec)
+    _check_runnable(service, schedule)
     spec = api.ServiceSpec()
-    spec.CopyFrom(found.spec)
+    spec.CopyFrom(service.spec)
     spec.task.force_update += 1
-    if schedule is not None and services.is_replicated(found):
+    if schedule is not None and services.is_replicated(service):
         spec.replicated.replicas = schedule.replicas
-    reply = await update_service(control, found, api.UpdateServiceRequest(spec=spec))
+    response = await update_service(control, service, api.UpdateServiceRequest(spec=spec))
     if detach:
-        click.echo(found.id)
+        click.echo(service.id)
         return 0
-    if not runs.has_schedule(found):
-        return await converge(control, [found.id], most_seconds, quiet=quiet)
-    return await _wait(control, reply.service, most_seconds)
+    if not runs.has_schedule(service):
+        return await converge(control, [service.id], timeout_seconds, quiet=quiet)
+    return await _wait_for_run(control, response.service, timeout_seconds)
 
 
-def _check(found: api.Service, schedule: Schedule | None) -> None:
-    name = found.spec.annotations.name
-    if schedule is None and not services.is_job(found):
+def _check_runnable(service: api.Service, schedule: Schedule | None) -> None:
+    name = service.spec.annotations.name
+    if schedule is None and not services.is_job(service):
         raise FailedPreconditionError(
-            f"{name} is no job, and has no schedule: `swarmctl service restart {name}` starts its"
-            " tasks anew"
+            f"{name} is not a job and has no schedule: use `swarmctl service restart {name}` to"
+            " restart its tasks"
         )
     replaces = schedule is not None and schedule.overlap is Overlap.REPLACE
-    if runs.has_schedule(found) and runs.is_running(found) and not replaces:
+    if runs.has_schedule(service) and runs.is_running(service) and not replaces:
         raise FailedPreconditionError(
-            f"{name} is at work: {found.update_status.message}; see `swarmctl service ps {name}`"
+            f"{name} is already running: {service.update_status.message}; "
+            f"see `swarmctl service ps {name}`"
         )
 
 
-async def _wait(control: Control, begun: api.Service, most_seconds: float | None) -> int:
-    """Until that run has ended; says how it did."""
-    name, number = begun.spec.annotations.name, services.job_iteration(begun)
+async def _wait_for_run(
+    control: Control, started: api.Service, timeout_seconds: float | None
+) -> int:
+    """Wait for the run to finish, print its result and return the exit status."""
+    name, iteration = started.spec.annotations.name, services.job_iteration(started)
     try:
-        async with time_limit(most_seconds), watch_changes(control, [begun.id]) as changed:
+        async with time_limit(timeout_seconds), watch_changes(control, [started.id]) as changed:
             while True:
                 changed.clear()
-                request = api.GetServiceRequest(service_id=begun.id)
+                request = api.GetServiceRequest(service_id=started.id)
                 service = (await control.api.GetService(request)).service
-                if services.job_iteration(service) != number:
-                    click.echo(f"{name}: another run took the place of run {number}", err=True)
+                if services.job_iteration(service) != iteration:
+                    click.echo(f"{name}: run {iteration} was replaced by a newer run", err=True)
                     return 1
                 if not runs.is_running(service):
                     click.echo(printable(f"{name}: {service.update_status.message}"), err=True)
                     return int(runs.has_failed(service))
                 await changed.wait()
     except TimeoutError:
-        click.echo(f"{name}: run {number} has not ended after {most_seconds:g} s", err=True)
+        click.echo(f"{name}: run {iteration} did not finish within {timeout_seconds:g} s", err=True)
         return 1
-    except asyncio.CancelledError:  # Ctrl+C: only the waiting ends
-        click.echo(f"No longer waiting; it goes on: swarmctl service ps {name}", err=True)
+    except asyncio.CancelledError:  # Ctrl+C stops the client only
+        click.echo(f"Continuing in the background; see swarmctl service ps {name}", err=True)
         return ExitStatus.INTERRUPTED

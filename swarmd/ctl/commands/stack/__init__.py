@@ -1,1 +1,1 @@
-"""The stack package."""
+"""Commands that deploy and manage the objects of a Compose file as one unit."""

@@ -1,4 +1,4 @@
-"""swarmctl stack: services, networks, secrets and configs of a compose file, as one."""
+"""The `swarmctl stack` commands."""
 
 import asyncio
 import os
@@ -49,7 +49,7 @@ from swarmd.errors import SwarmError
 
 Command = Callable[..., Any]
 _STDIN: Final = "-"
-_LOOK_AGAIN_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 5.0
 _ALIASES: Final = {"up": "deploy", "down": "remove"}
 _TITLES: Final = {"Name": "NAME", "Services": "SERVICES"}
 _files_option: Final = click.option(
@@ -60,53 +60,53 @@ _files_option: Final = click.option(
     multiple=True,
     required=True,
     shell_complete=complete_files,
-    help="Compose file, or - for standard input; may be given again, the later over the earlier",
+    help="Compose file, or - for standard input (repeatable; later files override earlier ones)",
 )
 
 
-def _waiting_options(*, detached: bool, about: str) -> Callable[[Command], Command]:
-    detach = click.option("-d", "--detach/--no-detach", default=detached, help=about)
+def _wait_options(*, detached: bool, detach_help: str) -> Callable[[Command], Command]:
+    detach = click.option("-d", "--detach/--no-detach", default=detached, help=detach_help)
     timeout = click.option(
         "--timeout",
-        "most_seconds",
+        "timeout_seconds",
         type=click.FloatRange(min=0, min_open=True),
-        help="Longest time to wait, in seconds (default: as long as it takes)",
+        help="Maximum time to wait, in seconds (default: no limit)",
     )
     return lambda command: detach(timeout(command))
 
 
 class _StackGroup(AliasedGroup):
-    """Also knows the commands by the names that Compose gives them."""
+    """A command group that also accepts Compose's `up` and `down` as aliases."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         return super().get_command(ctx, _ALIASES.get(cmd_name, cmd_name))
 
 
-_LATE: Final = {
+_IMPORTERS: Final = {
     "from-supervisor": LazyCommand(
         "swarmd.ctl.importers.commands",
-        "Show a supervisord.conf as a compose file",
-        "From other process managers",
+        "Convert a supervisord.conf to a Compose file",
+        "Migration",
         "from_supervisor",
     ),
     "from-systemd": LazyCommand(
         "swarmd.ctl.importers.commands",
-        "Show systemd's services and timers as a compose file",
-        "From other process managers",
+        "Convert systemd services and timers to a Compose file",
+        "Migration",
         "from_systemd",
     ),
     "from-crontab": LazyCommand(
         "swarmd.ctl.importers.commands",
-        "Show the lines of a crontab as jobs in a compose file",
-        "From other process managers",
+        "Convert a crontab to scheduled jobs in a Compose file",
+        "Migration",
         "from_crontab",
     ),
 }
 
 
-@click.group(cls=_StackGroup, late=_LATE)
+@click.group(cls=_StackGroup, lazy_commands=_IMPORTERS)
 def stack() -> None:
-    """Stack management: compose files, deployed"""
+    """Manage stacks defined in Compose files"""
 
 
 @stack.command(
@@ -118,11 +118,13 @@ def stack() -> None:
 )
 @click.argument("name", metavar="STACK")
 @_files_option
-@click.option("--prune", is_flag=True, help="Remove services that the files do not have any more")
+@click.option(
+    "--prune", is_flag=True, help="Remove services that are no longer in the Compose files"
+)
 @click.option(
     "--with-registry-auth",
     is_flag=True,
-    help="Give the nodes what your docker config has for the images' registries",
+    help="Send your `docker login` credentials to the nodes",
 )
 @click.option(
     "--resolve-image",
@@ -131,10 +133,10 @@ def stack() -> None:
     show_default=True,
     envvar=RESOLVE_IMAGE_ENV,
     show_envvar=True,
-    help="When to ask the registry which image a tag means",
+    help="When to pin image tags to digests",
 )
-@click.option("-q", "--quiet", is_flag=True, help="Say nothing but errors and warnings")
-@_waiting_options(detached=False, about="Do not wait until the services are as asked")
+@click.option("-q", "--quiet", is_flag=True, help="Only print errors and warnings")
+@_wait_options(detached=False, detach_help="Do not wait for the services to converge")
 @with_control
 async def deploy_command(
     control: Control,
@@ -146,55 +148,55 @@ async def deploy_command(
     resolve_image: str,
     quiet: bool,
     detach: bool,
-    most_seconds: float | None,
+    timeout_seconds: float | None,
 ) -> int:
-    """Make a stack so, new or there already, and wait until its services run"""
+    """Create or update a stack and wait for it to converge"""
     members = await list_all(control, "node")
-    around = with_cluster_networks(_surroundings(flatten(files)), members)
-    wanted = await asyncio.to_thread(_read_stack, name, flatten(files), around)
-    for notice in (*wanted.notices, *excluded_node_warnings(wanted, members)):
+    context = with_cluster_networks(_load_context(flatten(files)), members)
+    desired = await asyncio.to_thread(_read_stack, name, flatten(files), context)
+    for notice in (*desired.notices, *excluded_node_warnings(desired, members)):
         click.echo(f"warning: {printable(notice)}", err=True)
     credentials: dict[str, str] = {}
     if with_registry_auth:
-        used = {spec.task.container.image for spec in wanted.services.values()}
-        for image in filter(lambda one: not images.is_host(one), used):
+        used = {spec.task.container.image for spec in desired.services.values()}
+        for image in filter(lambda image: not images.is_host(image), used):
             credentials[image] = await asyncio.to_thread(find_registry_auth, image)
             if not credentials[image]:
                 click.echo(f"warning: --with-registry-auth: no login for {image}", err=True)
-    say = (lambda _: None) if quiet else click.echo
+    report = (lambda _: None) if quiet else click.echo
     services = await deploy(
         control,
-        wanted,
+        desired,
         prune=prune,
         credentials=credentials,
         resolve_image=resolve_image,
-        say=say,
+        report=report,
     )
-    for warning in network_warnings(wanted, await list_stack_objects(control, "network", name)):
+    for warning in network_warnings(desired, await list_stack_objects(control, "network", name)):
         click.echo(f"warning: {printable(warning)}", err=True)
-    for title, spec in wanted.services.items():
+    for service_name, spec in desired.services.items():
         missing = await check_constraints(control, spec.task.placement)
-        for doubt in (*missing, *await check_listen_addresses(control, spec)):
-            click.echo(f"warning: {title}: {doubt}", err=True)
-    return 0 if detach else await converge(control, services, most_seconds, quiet=quiet)
+        for warning in (*missing, *await check_listen_addresses(control, spec)):
+            click.echo(f"warning: {service_name}: {warning}", err=True)
+    return 0 if detach else await converge(control, services, timeout_seconds, quiet=quiet)
 
 
-def _read_stack(name: str, files: list[str], around: LoadContext) -> Stack:
-    project = _read_project(files, around)
-    found = build_stack(name, project, around)
-    host_services.check(found, project, around)
-    return found
+def _read_stack(name: str, files: list[str], context: LoadContext) -> Stack:
+    project = _read_project(files, context)
+    desired = build_stack(name, project, context)
+    host_services.check(desired, project, context)
+    return desired
 
 
-def _surroundings(files: list[str]) -> LoadContext:
-    """Paths count from the first file's directory; from this one for standard input."""
+def _load_context(files: list[str]) -> LoadContext:
+    """Create a context based in the first file's directory, or the current one for stdin."""
     if not files:
         raise click.BadParameter("the file name is empty", param_hint="--compose-file")
-    first = Path.cwd() if files[0] == _STDIN else Path(files[0]).absolute().parent
-    return LoadContext(first, os.environ, read_file)
+    directory = Path.cwd() if files[0] == _STDIN else Path(files[0]).absolute().parent
+    return LoadContext(directory, os.environ, read_file)
 
 
-def _read_project(files: list[str], around: LoadContext, *, interpolate: bool = True) -> Project:
+def _read_project(files: list[str], context: LoadContext, *, interpolate: bool = True) -> Project:
     contents = []
     for file in files:
         try:
@@ -202,7 +204,7 @@ def _read_project(files: list[str], around: LoadContext, *, interpolate: bool = 
         except OSError as error:
             raise SwarmError(f"cannot read {file}: {error.strerror}") from error
         contents.append(("standard input" if file == _STDIN else file, data))
-    return load(contents, around, interpolate=interpolate)
+    return load(contents, context, interpolate=interpolate)
 
 
 def _read_stdin() -> bytes:
@@ -214,37 +216,37 @@ def _read_stdin() -> bytes:
     "swarmctl stack deploy -c - shop"
 )
 @_files_option
-@click.option("--skip-interpolation", is_flag=True, help="Leave variables as they are written")
+@click.option("--skip-interpolation", is_flag=True, help="Do not substitute environment variables")
 def config(files: tuple[tuple[str, ...], ...], *, skip_interpolation: bool) -> None:
-    """Show the files as one, merged and filled in"""
+    """Print the merged Compose files with variables substituted"""
     names = flatten(files)
-    around = _surroundings(names)
+    context = _load_context(names)
     try:
-        project = _read_project(names, around, interpolate=not skip_interpolation)
+        project = _read_project(names, context, interpolate=not skip_interpolation)
     except SwarmError as error:
         raise click.ClickException(str(error)) from error
     for notice in project.notices:
         click.echo(f"warning: {notice}", err=True)
     value = project.value
-    if around.directory != Path.cwd() and not skip_interpolation:
-        value = with_absolute_paths(value, around)
+    if context.directory != Path.cwd() and not skip_interpolation:
+        value = with_absolute_paths(value, context)
     click.echo(write(value, escape=not skip_interpolation), nl=False)
 
 
 @stack.command()
 @list_format_option
 @with_control
-async def ls(control: Control, form: str) -> None:
+async def ls(control: Control, output_format: str) -> None:
     """List stacks"""
-    if form == "proto":
+    if output_format == "proto":
         raise click.BadParameter("a stack is not an API object; use json", param_hint="--format")
-    found = await list_labelled(control, "service", {STACK: ""})
-    counts = Counter(one.spec.annotations.labels[STACK] for one in found)
+    services = await list_labelled(control, "service", {STACK: ""})
+    counts = Counter(service.spec.annotations.labels[STACK] for service in services)
     rows = [
         {"Name": name, "Services": str(counts[name])}
         for name in sorted(counts, key=natural_sort_key)
     ]
-    show_list(form, _TITLES, rows)
+    show_list(output_format, _TITLES, rows)
 
 
 @stack.command("ps")
@@ -254,7 +256,7 @@ async def ls(control: Control, form: str) -> None:
 async def ps_command(control: Control, name: str, **flags: Any) -> None:
     """List the tasks of a stack"""
     services = await list_stack_objects(control, "service", name)
-    service_ids = [one.id for one in services.values()]
+    service_ids = [service.id for service in services.values()]
     tasks = await list_tasks(control, service_ids=service_ids) if service_ids else []
     if not tasks:
         raise SwarmError(f"nothing found in stack: {name}")
@@ -268,84 +270,99 @@ async def ps_command(control: Control, name: str, **flags: Any) -> None:
 @list_format_option
 @with_control
 async def services_command(
-    control: Control, name: str, filters: tuple[str, ...], quiet: bool, form: str
+    control: Control, name: str, filters: tuple[str, ...], quiet: bool, output_format: str
 ) -> None:
     """List the services of a stack"""
-    found = await list_stack_objects(control, "service", name)
-    if not found:
+    services = await list_stack_objects(control, "service", name)
+    if not services:
         click.echo(f"Nothing found in stack: {name}", err=True)
         return
-    wanted = apply_filters(list(found.values()), filters, FILTERS)
-    await show_services(control, wanted, form=form, quiet=quiet)
+    matching = apply_filters(list(services.values()), filters, FILTERS)
+    await show_services(control, matching, output_format=output_format, quiet=quiet)
 
 
 @stack.command("remove")
 @click.argument("names", metavar="STACK...", nargs=-1, required=True)
-@_waiting_options(detached=True, about="Do not wait until the tasks have ended")
+@_wait_options(
+    detached=True,
+    detach_help="Do not wait for tasks to stop (the default; use --detach=false to wait)",
+)
 @with_control
 async def remove_command(
-    control: Control, names: tuple[str, ...], *, detach: bool, most_seconds: float | None
+    control: Control, names: tuple[str, ...], *, detach: bool, timeout_seconds: float | None
 ) -> int:
-    """Remove stacks: services, secrets, configs and networks"""
+    """Remove stacks with their services, secrets, configs and networks"""
     status = 0
-    detach = detach and most_seconds is None  # --timeout implies waiting
+    detach = detach and timeout_seconds is None  # --timeout implies waiting
     for name in names:
-        found = {kind: await list_stack_objects(control, kind, name) for kind in KINDS}
-        if not any(found.values()):
+        objects = {kind: await list_stack_objects(control, kind, name) for kind in KINDS}
+        if not any(objects.values()):
             click.echo(f"Nothing found in stack: {name}", err=True)
-        for together in dependents_first(found.pop("service")):
-            for one in together:
-                status |= await _remove(control, "service", one)
+        for batch in dependents_first(objects.pop("service")):
+            for service in batch:
+                status |= await _try_remove(control, "service", service)
             if not detach:
-                status |= await _wait_ended(control, [one.id for one in together], most_seconds)
-        for kind, there in found.items():
-            for _, one in sorted(there.items()):
-                status |= await _remove(control, kind, one)
+                status |= await _wait_for_tasks_to_stop(
+                    control, [service.id for service in batch], timeout_seconds
+                )
+        for kind, by_name in objects.items():
+            for _, obj in sorted(by_name.items()):
+                status |= await _try_remove(control, kind, obj)
     return status
 
 
-async def _remove(control: Control, kind: str, one: Any) -> int:
-    """Remove the rest even where one object cannot be removed."""
+async def _try_remove(control: Control, kind: str, obj: Any) -> int:
+    """Remove an object and return an exit status, so that a failure does not stop the caller."""
     try:
-        await remove(control, kind, one, click.echo)
+        await remove(control, kind, obj, click.echo)
     except SwarmError as error:
         click.echo(str(error), err=True)
         return 1
     return 0
 
 
-async def _wait_ended(control: Control, service_ids: list[str], most_seconds: float | None) -> int:
-    """Wait until none of the tasks runs on a node that can be reached."""
-    left: list[api.Task] = []
+async def _wait_for_tasks_to_stop(
+    control: Control, service_ids: list[str], timeout_seconds: float | None
+) -> int:
+    """Wait until the services have no running tasks on any reachable node."""
+    remaining: list[api.Task] = []
     announced = False
     try:
-        async with time_limit(most_seconds), watch_changes(control, service_ids) as changed:
+        async with time_limit(timeout_seconds), watch_changes(control, service_ids) as changed:
             while True:
                 changed.clear()
-                found = await list_tasks(control, service_ids=service_ids)
-                left = [one for one in found if one.status.state <= api.TaskState.RUNNING]
-                down = {one.id: display_name(one) for one in await _down_nodes(control, left)}
-                if all(one.node_id in down for one in left):
-                    _tell_unreachable(left, sorted(set(down.values())))
+                tasks = await list_tasks(control, service_ids=service_ids)
+                remaining = [task for task in tasks if task.status.state <= api.TaskState.RUNNING]
+                down = {
+                    node.id: display_name(node) for node in await _down_nodes(control, remaining)
+                }
+                if all(task.node_id in down for task in remaining):
+                    _warn_unreachable(remaining, sorted(set(down.values())))
                     return 0
                 try:
-                    await asyncio.wait_for(changed.wait(), _LOOK_AGAIN_SECONDS)
-                except TimeoutError:  # no task changed; but a node may be down meanwhile
+                    await asyncio.wait_for(changed.wait(), _POLL_SECONDS)
+                except TimeoutError:  # no task changed, but a node may have gone down
                     if not announced:
-                        click.echo(f"Waiting for {counted(len(left), 'task')} to stop", err=True)
+                        click.echo(
+                            f"Waiting for {counted(len(remaining), 'task')} to stop", err=True
+                        )
                         announced = True
     except TimeoutError:
-        click.echo(f"{counted(len(left), 'task')} did not end within {most_seconds:g} s", err=True)
+        click.echo(
+            f"{counted(len(remaining), 'task')} did not stop within {timeout_seconds:g} s", err=True
+        )
         return 1
 
 
 async def _down_nodes(control: Control, tasks: list[api.Task]) -> list[api.Node]:
-    wanted = {one.node_id for one in tasks}
-    found = await list_all(control, "node") if wanted else []
-    return [one for one in found if one.id in wanted and nodes.is_down(one)]
+    node_ids = {task.node_id for task in tasks}
+    members = await list_all(control, "node") if node_ids else []
+    return [node for node in members if node.id in node_ids and nodes.is_down(node)]
 
 
-def _tell_unreachable(left: list[api.Task], names: list[str]) -> None:
-    if left:
-        where, count = ", ".join(names), counted(len(left), "task")
-        click.echo(f"Warning: {where} cannot be reached, and {count} may run on there", err=True)
+def _warn_unreachable(remaining: list[api.Task], names: list[str]) -> None:
+    if remaining:
+        node_names, count = ", ".join(names), counted(len(remaining), "task")
+        click.echo(
+            f"Warning: {node_names} cannot be reached; {count} may still be running", err=True
+        )

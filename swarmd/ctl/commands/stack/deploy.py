@@ -1,7 +1,7 @@
-"""A stack made so in the cluster: networks, secrets, configs, then services; what is so is left.
+"""Deploy a stack's networks, secrets, configs and services, in that order.
 
-Each object is found by its full name and the stack's label. An error carries the
-object's name; what was done before it stays, and the next deploy goes on from there.
+Objects are identified by their full name and the stack label, and unchanged objects are left alone.
+A failed deployment is not rolled back; deploying again completes it.
 """
 
 import contextlib
@@ -24,16 +24,16 @@ from swarmd.ctl.compose.stack import Stack
 from swarmd.errors import InvalidArgumentError, NotFoundError, Status, SwarmError
 from swarmd.rpc.errors import from_rpc_error
 
-_PAYLOADS: Final = ("secret", "config")
+_PAYLOAD_KINDS: Final = ("secret", "config")
 Reporter = Callable[[str], object]
 KINDS: Final = ("service", "secret", "config", "network")
-"""What a stack is made of, in the order in which it is removed."""
+"""The kinds of objects in a stack, in removal order."""
 
 
 async def list_stack_objects(control: Control, kind: str, stack: str) -> dict[str, Any]:
-    """The stack's objects of that kind, by full name."""
-    found = await list_labelled(control, kind, {STACK: stack})
-    return {one.spec.annotations.name: one for one in found}
+    """Fetch the stack's objects of one kind, by full name."""
+    objects = await list_labelled(control, kind, {STACK: stack})
+    return {obj.spec.annotations.name: obj for obj in objects}
 
 
 async def deploy(
@@ -43,23 +43,26 @@ async def deploy(
     prune: bool,
     credentials: Mapping[str, str],
     resolve_image: str = "never",
-    say: Reporter,
+    report: Reporter,
 ) -> dict[str, str]:
-    """Do it; the services' names by id. Raises SwarmError, with the name of what went wrong.
+    """Deploy the stack and return its service names by ID.
 
-    `credentials` are headers for a registry, by image; an image without one keeps what it had.
-    `resolve_image` says when a registry is asked for a tag: always, changed or never.
+    `credentials` maps images to encoded registry credentials. Services whose image has no entry
+    keep their current credentials. `resolve_image` controls digest pinning: always, changed or
+    never. A failure raises SwarmError with the name of the affected object.
     """
     await _check_external(control, stack)
     if prune:
-        present = await list_stack_objects(control, "service", stack.name)
-        gone = [one for name, one in sorted(present.items()) if name not in stack.services]
-        for one in gone:
-            await remove(control, "service", one, say)
-    await _networks(control, stack, say)
-    for kind in _PAYLOADS:
-        await _payloads(control, kind, stack, say)
-    return await _services(control, stack, credentials, resolve_image, say)
+        existing = await list_stack_objects(control, "service", stack.name)
+        obsolete = [
+            service for name, service in sorted(existing.items()) if name not in stack.services
+        ]
+        for service in obsolete:
+            await remove(control, "service", service, report)
+    await _create_networks(control, stack, report)
+    for kind in _PAYLOAD_KINDS:
+        await _deploy_payloads(control, kind, stack, report)
+    return await _deploy_services(control, stack, credentials, resolve_image, report)
 
 
 async def _check_external(control: Control, stack: Stack) -> None:
@@ -71,11 +74,11 @@ async def _check_external(control: Control, stack: Stack) -> None:
             )
 
 
-async def _networks(control: Control, stack: Stack, say: Reporter) -> None:
-    present = await list_stack_objects(control, "network", stack.name)
+async def _create_networks(control: Control, stack: Stack, report: Reporter) -> None:
+    existing = await list_stack_objects(control, "network", stack.name)
     for name, spec in stack.networks.items():
-        if name not in present:
-            say(f"Creating network {name}")
+        if name not in existing:
+            report(f"Creating network {name}")
             with wrap_rpc_error("create", "network", name):
                 await control.api.CreateNetwork(api.CreateNetworkRequest(spec=spec))
 
@@ -104,196 +107,214 @@ def _network_settings(spec: api.NetworkSpec) -> dict[str, object]:
     }
 
 
-async def _payloads(control: Control, kind: str, stack: Stack, say: Reporter) -> None:
-    """Secrets or configs. A secret's data is never shown: only its update tells if it differs."""
+async def _deploy_payloads(control: Control, kind: str, stack: Stack, report: Reporter) -> None:
+    """Create or update the stack's secrets or configs.
+
+    The API never returns secret data, so a change can only be detected by attempting an update.
+    """
     specs: Mapping[str, Any] = getattr(stack, f"{kind}s")
-    present = await _newest(control, kind, specs)
+    existing = await _latest_versions(control, kind, specs)
     for name, spec in specs.items():
-        if name not in present:
-            say(f"Creating {kind} {name}")
+        if name not in existing:
+            report(f"Creating {kind} {name}")
             with wrap_rpc_error("create", kind, name):
                 await _call(control, "Create", kind, spec=spec)
         else:
-            await _update_payload(control, kind, present[name], spec, say)
+            await _update_payload(control, kind, existing[name], spec, report)
 
 
-async def _newest(control: Control, kind: str, names: Iterable[str]) -> dict[str, Any]:
-    """The latest version of each that is there, by the name that the stack has for it."""
-    found = await list_named(control, kind, names)
-    later = await list_labelled(control, kind, {VERSION_OF: ""}) if found else []
-    for one in sorted(later, key=number):
-        if family(one) in found:
-            found[family(one)] = one
-    return found
+async def _latest_versions(control: Control, kind: str, names: Iterable[str]) -> dict[str, Any]:
+    """Fetch the latest version of each existing secret or config, by its name in the stack."""
+    objects = await list_named(control, kind, names)
+    versions = await list_labelled(control, kind, {VERSION_OF: ""}) if objects else []
+    for obj in sorted(versions, key=number):
+        if family(obj) in objects:
+            objects[family(obj)] = obj
+    return objects
 
 
-async def _update_payload(control: Control, kind: str, one: Any, spec: Any, say: Reporter) -> None:
-    """Its labels change; other data makes the next version, which the services then read."""
-    wanted = type(spec)()
-    wanted.CopyFrom(spec)
-    wanted.annotations.name = one.spec.annotations.name
-    if VERSION_OF in one.spec.annotations.labels:
-        wanted.annotations.labels[VERSION_OF] = family(one)
-    if one.spec == wanted:
+async def _update_payload(
+    control: Control, kind: str, current: Any, spec: Any, report: Reporter
+) -> None:
+    """Update the labels in place, or create a new version if the data has changed."""
+    desired = type(spec)()
+    desired.CopyFrom(spec)
+    desired.annotations.name = current.spec.annotations.name
+    if VERSION_OF in current.spec.annotations.labels:
+        desired.annotations.labels[VERSION_OF] = family(current)
+    if current.spec == desired:
         return
     try:
-        with wrap_rpc_error("update", kind, wanted.annotations.name):
-            fields = {f"{kind}_id": one.id, f"{kind}_version": one.meta.version}
-            await _call(control, "Update", kind, spec=wanted, **fields)
+        with wrap_rpc_error("update", kind, desired.annotations.name):
+            fields = {f"{kind}_id": current.id, f"{kind}_version": current.meta.version}
+            await _call(control, "Update", kind, spec=desired, **fields)
     except InvalidArgumentError:
         with wrap_rpc_error("create", kind, spec.annotations.name):
-            made = await secret_versions.create_next(control, kind, spec, one)
-        say(f"Creating {kind} {made.spec.annotations.name}: its data is another")
+            created = await secret_versions.create_next(control, kind, spec, current)
+        report(f"Creating {kind} {created.spec.annotations.name}: its data has changed")
 
 
-async def _services(
+async def _deploy_services(
     control: Control,
     stack: Stack,
     credentials: Mapping[str, str],
     resolve_image: str,
-    say: Reporter,
+    report: Reporter,
 ) -> dict[str, str]:
-    ids = {kind: await _newest(control, kind, _referenced(stack, kind)) for kind in _PAYLOADS}
-    on = {one.target for spec in stack.services.values() for one in spec.task.networks}
-    own = await list_named(control, "network", on)
-    present = await list_stack_objects(control, "service", stack.name)
-    wanted = {}
+    payloads = {
+        kind: await _latest_versions(control, kind, _referenced_names(stack, kind))
+        for kind in _PAYLOAD_KINDS
+    }
+    network_names = {
+        attachment.target for spec in stack.services.values() for attachment in spec.task.networks
+    }
+    networks_by_name = await list_named(control, "network", network_names)
+    existing = await list_stack_objects(control, "service", stack.name)
+    desired = {}
     for name, spec in stack.services.items():
-        _fill_in_ids(spec, ids)
-        _fill_in_networks(spec, own)
+        _resolve_payload_ids(spec, payloads)
+        _resolve_network_ids(spec, networks_by_name)
         login = credentials.get(spec.task.container.image, "")
-        wanted[name] = desired_spec(spec, present.get(name), login)
-    await _pin(wanted, present, resolve_image)
-    made, changed = {}, set[str]()
-    for name, spec in wanted.items():  # each after those that it depends on
-        there = present.get(name)
-        if there is not None and stack.restarted_with[name] & changed:
+        desired[name] = desired_spec(spec, existing.get(name), login)
+    await _pin_images(desired, existing, resolve_image)
+    deployed, changed = {}, set[str]()
+    for name, spec in desired.items():  # dependencies come first
+        current = existing.get(name)
+        if current is not None and stack.restarted_with[name] & changed:
             spec.task.force_update += 1
-        if there is not None and there.spec != spec:
+        if current is not None and current.spec != spec:
             changed.add(name)
-        made[await _service(control, there, spec, say)] = name
-    return made
+        deployed[await _deploy_service(control, current, spec, report)] = name
+    return deployed
 
 
-async def _pin(
-    wanted: Mapping[str, api.ServiceSpec], present: Mapping[str, api.Service], when: str
+async def _pin_images(
+    desired: Mapping[str, api.ServiceSpec], existing: Mapping[str, api.Service], policy: str
 ) -> None:
-    """What no registry is asked for stays as it was pinned, as long as the file says the same."""
-    asked = []
-    for name, spec in wanted.items():
-        there = present[name].spec if name in present else None
-        is_as_it_was = there is not None and (
-            there.annotations.labels.get(IMAGE_LABEL) == spec.annotations.labels.get(IMAGE_LABEL)
+    """Pin images according to the policy. Unchanged images that are skipped keep their pin."""
+    to_resolve = []
+    for name, spec in desired.items():
+        current = existing[name].spec if name in existing else None
+        is_unchanged = current is not None and (
+            current.annotations.labels.get(IMAGE_LABEL) == spec.annotations.labels.get(IMAGE_LABEL)
         )
-        if when == "always" or (when == "changed" and not is_as_it_was):
-            asked.append((spec, there))
-        elif is_as_it_was:
-            keep_digest(spec, there)
-    await pin_images(asked)
+        if policy == "always" or (policy == "changed" and not is_unchanged):
+            to_resolve.append((spec, current))
+        elif is_unchanged:
+            keep_digest(spec, current)
+    await pin_images(to_resolve)
 
 
 def desired_spec(
-    spec: api.ServiceSpec, one: api.Service | None, credentials: str
+    spec: api.ServiceSpec, current: api.Service | None, credentials: str
 ) -> api.ServiceSpec:
-    """The spec with what no compose file says: forced updates so far, and registry credentials."""
-    wanted = api.ServiceSpec()
-    wanted.CopyFrom(spec)
-    if one is not None:
-        wanted.task.force_update = one.spec.task.force_update
-        if one.spec.task.container.HasField("pull_options"):
-            old = one.spec.task.container.pull_options
-            wanted.task.container.pull_options.CopyFrom(old)
+    """Copy the spec, adding the force-update counter and credentials, which Compose files lack."""
+    desired = api.ServiceSpec()
+    desired.CopyFrom(spec)
+    if current is not None:
+        desired.task.force_update = current.spec.task.force_update
+        if current.spec.task.container.HasField("pull_options"):
+            old = current.spec.task.container.pull_options
+            desired.task.container.pull_options.CopyFrom(old)
     if credentials:
-        wanted.task.container.pull_options.registry_auth = credentials
-    return wanted
+        desired.task.container.pull_options.registry_auth = credentials
+    return desired
 
 
-async def _service(
-    control: Control, one: api.Service | None, spec: api.ServiceSpec, say: Reporter
+async def _deploy_service(
+    control: Control, current: api.Service | None, spec: api.ServiceSpec, report: Reporter
 ) -> str:
-    """Created, updated or left as it is; its id."""
+    """Create or update the service as needed, and return its ID."""
     name = spec.annotations.name
-    if one is None:
-        say(f"Creating service {name}")
+    if current is None:
+        report(f"Creating service {name}")
         with wrap_rpc_error("create", "service", name):
-            reply = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
-        return str(reply.service.id)
-    if one.spec == spec:
-        say(f"Unchanged service {name} (id: {one.id})")
-        return one.id
-    say(f"Updating service {name} (id: {one.id})")
+            response = await control.api.CreateService(api.CreateServiceRequest(spec=spec))
+        return str(response.service.id)
+    if current.spec == spec:
+        report(f"Unchanged service {name} (id: {current.id})")
+        return current.id
+    report(f"Updating service {name} (id: {current.id})")
     with wrap_rpc_error("update", "service", name):
-        await update_service(control, one, api.UpdateServiceRequest(spec=spec))
-    return one.id
+        await update_service(control, current, api.UpdateServiceRequest(spec=spec))
+    return current.id
 
 
-def _referenced(stack: Stack, kind: str) -> set[str]:
+def _referenced_names(stack: Stack, kind: str) -> set[str]:
     return {
-        getattr(one, f"{kind}_name")
+        getattr(reference, f"{kind}_name")
         for spec in stack.services.values()
-        for one in getattr(spec.task.container, f"{kind}s")
+        for reference in getattr(spec.task.container, f"{kind}s")
     }
 
 
-def _fill_in_ids(spec: api.ServiceSpec, ids: Mapping[str, Mapping[str, Any]]) -> None:
+def _resolve_payload_ids(spec: api.ServiceSpec, payloads: Mapping[str, Mapping[str, Any]]) -> None:
     container: Any = spec.task.container
-    for kind in _PAYLOADS:
-        for one in getattr(container, f"{kind}s"):
-            name = getattr(one, f"{kind}_name")
-            if name not in ids[kind]:  # removed by somebody else meanwhile
+    for kind in _PAYLOAD_KINDS:
+        for reference in getattr(container, f"{kind}s"):
+            name = getattr(reference, f"{kind}_name")
+            if name not in payloads[kind]:  # removed by another client
                 raise NotFoundError(kind, name)
-            found = ids[kind][name]
-            setattr(one, f"{kind}_id", found.id)
-            setattr(one, f"{kind}_name", found.spec.annotations.name)
+            payload = payloads[kind][name]
+            setattr(reference, f"{kind}_id", payload.id)
+            setattr(reference, f"{kind}_name", payload.spec.annotations.name)
     if container.privileges.credential_spec.config:
-        config = ids["config"][container.privileges.credential_spec.config]
+        config = payloads["config"][container.privileges.credential_spec.config]
         container.privileges.credential_spec.config = config.id
 
 
-def _fill_in_networks(spec: api.ServiceSpec, there: Mapping[str, api.Network]) -> None:
-    """Managers of the first release have none of the nodes' own, and need none."""
-    found = [
-        one for one in spec.task.networks if one.target in there or one.target not in LOCAL_NETWORKS
+def _resolve_network_ids(spec: api.ServiceSpec, existing: Mapping[str, api.Network]) -> None:
+    """Replace network names with IDs.
+
+    Managers of release 0.1.0 neither have nor need the node-local networks, so attachments to those
+    are dropped if the network does not exist.
+    """
+    attachments = [
+        attachment
+        for attachment in spec.task.networks
+        if attachment.target in existing or attachment.target not in LOCAL_NETWORKS
     ]
-    for one in found:
-        if one.target not in there:  # removed by somebody else meanwhile
-            raise NotFoundError("network", one.target)
-        one.target = there[one.target].id
+    for attachment in attachments:
+        if attachment.target not in existing:  # removed by another client
+            raise NotFoundError("network", attachment.target)
+        attachment.target = existing[attachment.target].id
     del spec.task.networks[:]
-    spec.task.networks.extend(found)
+    spec.task.networks.extend(attachments)
 
 
-def dependents_first(found: Mapping[str, api.Service]) -> Iterator[list[api.Service]]:
-    """Services in the order in which they stop: nobody loses what it depends on (pure)."""
-    left = dict(sorted(found.items()))
-    while left:
-        needed = {other for one in left.values() for other in dependencies.read(one.spec)}
-        together = [name for name in left if name not in needed] or list(left)
-        yield [left.pop(name) for name in together]
+def dependents_first(services: Mapping[str, api.Service]) -> Iterator[list[api.Service]]:
+    """Yield batches of services in stop order, with dependents before their dependencies."""
+    remaining = dict(sorted(services.items()))
+    while remaining:
+        needed = {
+            other for service in remaining.values() for other in dependencies.read(service.spec)
+        }
+        batch = [name for name in remaining if name not in needed] or list(remaining)
+        yield [remaining.pop(name) for name in batch]
 
 
-async def remove(control: Control, kind: str, one: Any, say: Reporter) -> None:
-    """Remove it, and say so; raises SwarmError."""
-    name = one.spec.annotations.name
-    say(f"Removing {kind} {name}")
+async def remove(control: Control, kind: str, obj: Any, report: Reporter) -> None:
+    """Report and remove an object. Raise SwarmError on failure."""
+    name = obj.spec.annotations.name
+    report(f"Removing {kind} {name}")
     with wrap_rpc_error("remove", kind, name):
-        await _call(control, "Remove", kind, **{f"{kind}_id": one.id})
+        await _call(control, "Remove", kind, **{f"{kind}_id": obj.id})
 
 
 async def _call(control: Control, verb: str, kind: str, **fields: Any) -> Any:
-    title = kind.capitalize()
-    request = getattr(api, f"{verb}{title}Request")(**fields)
-    return await getattr(control.api, f"{verb}{title}")(request)
+    type_name = kind.capitalize()
+    request = getattr(api, f"{verb}{type_name}Request")(**fields)
+    return await getattr(control.api, f"{verb}{type_name}")(request)
 
 
 @contextlib.contextmanager
 def wrap_rpc_error(verb: str, kind: str, name: str) -> Iterator[None]:
-    """An error of a call, with what it was to do in front."""
+    """Convert an RPC error to a SwarmError that names the failed operation and object."""
     try:
         yield
     except aio.AioRpcError as error:
-        said = from_rpc_error(error)
-        sentence = f"failed to {verb} {kind} {name}: {said}"
-        if said.status is Status.INVALID_ARGUMENT:
-            raise InvalidArgumentError(sentence) from error
-        raise SwarmError(sentence) from error
+        cause = from_rpc_error(error)
+        message = f"failed to {verb} {kind} {name}: {cause}"
+        if cause.status is Status.INVALID_ARGUMENT:
+            raise InvalidArgumentError(message) from error
+        raise SwarmError(message) from error

@@ -1,1 +1,1 @@
-"""The flags package."""
+"""The flags of `service create` and `service update`, and their conversion to a service spec."""

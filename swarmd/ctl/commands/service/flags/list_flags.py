@@ -1,7 +1,7 @@
-"""Docker's flags that add to a service's lists and take out of them: --env-add, --host-rm (pure).
+"""Apply flags that add and remove list entries, such as --env-add and --host-rm.
 
-What is taken out goes first, so that the same flag can change what is there; the rest keeps its
-order, and its tasks.
+Removals are applied first, so one command can replace an entry. Other entries keep their order,
+because reordering them would cause tasks to be replaced.
 """
 
 import os
@@ -22,18 +22,18 @@ from swarmd.ctl.values import flatten, parse_options
 Flags = Mapping[str, Any]
 
 
-def merge_lists(spec: api.ServiceSpec, given: Flags) -> None:
-    """Change the lists by what was given; raises click.BadParameter."""
+def merge_lists(spec: api.ServiceSpec, flags: Flags) -> None:
+    """Apply all list flags to the spec. Raise BadParameter for an invalid value."""
     container = spec.task.container
-    _edit_environment(container, given)
+    _edit_environment(container, flags)
     edit_map(
-        container.sysctls, given.get("sysctl_rm", ()), parse_options(given.get("sysctl_add", ()))
+        container.sysctls, flags.get("sysctl_rm", ()), parse_options(flags.get("sysctl_add", ()))
     )
-    _edit_preferences(spec.task.placement, given)
-    _edit_ulimits(container, given)
-    _edit_generic(spec.task, given)
-    _edit_hosts(container, given)
-    _edit_capabilities(container, given)
+    _edit_preferences(spec.task.placement, flags)
+    _edit_ulimits(container, flags)
+    _edit_generic(spec.task, flags)
+    _edit_hosts(container, flags)
+    _edit_capabilities(container, flags)
     for name, field in (
         ("constraint", spec.task.placement.constraints),
         ("group", container.groups),
@@ -41,21 +41,24 @@ def merge_lists(spec: api.ServiceSpec, given: Flags) -> None:
         ("dns_option", container.dns_config.options),
         ("dns_search", container.dns_config.search),
     ):
-        if _touches(given, name):
-            _edit(field, given, name)
+        if _has_edits(flags, name):
+            _edit_list(field, flags, name)
 
 
-def _touches(given: Flags, name: str) -> bool:
-    return f"{name}_add" in given or f"{name}_rm" in given
+def _has_edits(flags: Flags, name: str) -> bool:
+    return f"{name}_add" in flags or f"{name}_rm" in flags
 
 
-def _edit(field: Any, given: Flags, name: str) -> None:
-    gone, added = given.get(f"{name}_rm", ()), given.get(f"{name}_add", ())
-    _replace(field, dict.fromkeys([*(one for one in field if one not in gone), *added]))
+def _edit_list(field: Any, flags: Flags, name: str) -> None:
+    removed, added = flags.get(f"{name}_rm", ()), flags.get(f"{name}_add", ())
+    _replace(field, dict.fromkeys([*(entry for entry in field if entry not in removed), *added]))
 
 
 def _replace(field: Any, values: Iterable[Any]) -> None:
-    """Writing an unset list would set the message around it: a change that replaces tasks."""
+    """Replace a repeated field only if its contents differ.
+
+    Any write creates the enclosing message, and that change would cause tasks to be replaced.
+    """
     kept = list(values)
     if kept != list(field):
         del field[:]
@@ -69,18 +72,18 @@ def edit_map(field: Any, removed: Iterable[str], added: Mapping[str, str]) -> No
     field.update(added)
 
 
-def labels_from_flags(given: Flags) -> dict[str, str]:
+def labels_from_flags(flags: Flags) -> dict[str, str]:
     """Return the service labels set by `--label` and `--label-add`."""
-    return parse_options([*flatten(given.get("label", ())), *given.get("label_add", ())])
+    return parse_options([*flatten(flags.get("label", ())), *flags.get("label_add", ())])
 
 
 def parse_environment(texts: Iterable[str], files: Iterable[str] = ()) -> list[str]:
-    """KEY=VALUE each, those of the files first; KEY alone is this command's own value."""
-    lines = [f"{name}={value}" for path in files for name, value in _of_file(path).items()]
-    return lines + [_with_value(text) for text in texts]
+    """Return KEY=VALUE entries, with those from files first. A bare KEY inherits its value."""
+    lines = [f"{name}={value}" for path in files for name, value in _read_env_file(path).items()]
+    return lines + [_inherit_value(text) for text in texts]
 
 
-def _of_file(path: str) -> dict[str, str]:
+def _read_env_file(path: str) -> dict[str, str]:
     try:
         with Path(path).open("rb") as file:
             data = file.read(MAX_FILE_BYTES + 1)
@@ -88,15 +91,15 @@ def _of_file(path: str) -> dict[str, str]:
             raise click.BadParameter(f"{path} is too long", param_hint="--env-file")
         return env_file.parse(path, data, os.environ)
     except OSError as error:
-        why = f"cannot read {path}: {error.strerror}"
-        raise click.BadParameter(why, param_hint="--env-file") from error
+        reason = f"cannot read {path}: {error.strerror}"
+        raise click.BadParameter(reason, param_hint="--env-file") from error
     except ComposeError as error:
         raise click.BadParameter(str(error), param_hint="--env-file") from error
 
 
-def _with_value(text: str) -> str:
+def _inherit_value(text: str) -> str:
     if not _key(text):
-        raise click.BadParameter("there is no name before the =", param_hint="--env")
+        raise click.BadParameter("missing variable name before =", param_hint="--env")
     return f"{text}={os.environ[text]}" if "=" not in text and text in os.environ else text
 
 
@@ -104,37 +107,43 @@ def _key(text: str) -> str:
     return text.partition("=")[0]
 
 
-def _edit_environment(container: api.ContainerSpec, given: Flags) -> None:
-    gone = given.get("env_rm", ())
-    added = parse_environment(given.get("env_add", ()))
-    if not (gone or added or "env_file" in given):  # --env overrides the files' entries
+def _edit_environment(container: api.ContainerSpec, flags: Flags) -> None:
+    removed = flags.get("env_rm", ())
+    added = parse_environment(flags.get("env_add", ()))
+    if not (removed or added or "env_file" in flags):  # --env overrides the files' entries
         return
-    kept = [one for one in container.env if _key(one) not in gone]
-    _replace(container.env, {_key(one): one for one in (*kept, *added)}.values())
+    kept = [entry for entry in container.env if _key(entry) not in removed]
+    _replace(container.env, {_key(entry): entry for entry in (*kept, *added)}.values())
 
 
-def _edit_preferences(placement: api.Placement, given: Flags) -> None:
-    gone = [_spread(text, "--placement-pref-rm") for text in given.get("placement_pref_rm", ())]
-    if gone:
-        kept = [p for p in placement.preferences if p.spread.spread_descriptor not in gone]
+def _edit_preferences(placement: api.Placement, flags: Flags) -> None:
+    removed = [
+        _parse_spread(text, "--placement-pref-rm") for text in flags.get("placement_pref_rm", ())
+    ]
+    if removed:
+        kept = [
+            preference
+            for preference in placement.preferences
+            if preference.spread.spread_descriptor not in removed
+        ]
         _replace(placement.preferences, kept)
-    for text in given.get("placement_pref_add", ()):
-        descriptor = _spread(text, "--placement-pref")
+    for text in flags.get("placement_pref_add", ()):
+        descriptor = _parse_spread(text, "--placement-pref")
         placement.preferences.add().spread.spread_descriptor = descriptor
 
 
-def _spread(text: str, flag: str) -> str:
+def _parse_spread(text: str, flag: str) -> str:
     strategy, _, descriptor = text.partition("=")
     if strategy.strip().lower() != "spread" or not descriptor.strip():
         raise click.BadParameter(
-            f"{text!r} is no preference: only spread is one, as in spread=node.labels.zone",
+            f"invalid preference {text!r}: only spread is supported, as in spread=node.labels.zone",
             param_hint=flag,
         )
     return descriptor.strip()
 
 
 def parse_ulimit(text: str) -> api.ContainerSpec.Ulimit:
-    """name=soft[:hard]; raises BadParameter."""
+    """Parse `name=soft[:hard]`, or raise BadParameter."""
     name, _, limits = text.partition("=")
     soft, _, hard = limits.partition(":")
     try:
@@ -145,67 +154,69 @@ def parse_ulimit(text: str) -> api.ContainerSpec.Ulimit:
         ) from error
 
 
-def _edit_ulimits(container: api.ContainerSpec, given: Flags) -> None:
-    if not _touches(given, "ulimit"):
+def _edit_ulimits(container: api.ContainerSpec, flags: Flags) -> None:
+    if not _has_edits(flags, "ulimit"):
         return
-    gone = {_key(text) for text in flatten(given.get("ulimit_rm", ()))}
-    kept = {one.name: one for one in container.ulimits if one.name not in gone}
-    added = map(parse_ulimit, flatten(given.get("ulimit_add", ())))
-    _replace(container.ulimits, (kept | {one.name: one for one in added}).values())
+    removed = {_key(text) for text in flatten(flags.get("ulimit_rm", ()))}
+    kept = {limit.name: limit for limit in container.ulimits if limit.name not in removed}
+    added = map(parse_ulimit, flatten(flags.get("ulimit_add", ())))
+    _replace(container.ulimits, (kept | {limit.name: limit for limit in added}).values())
 
 
 def parse_generic_resources(text: str, flag: str) -> list[api.GenericResource]:
-    """gpu=2,fpga=1; raises BadParameter."""
+    """Parse a list such as `gpu=2,fpga=1`, or raise BadParameter."""
     try:
         return resources.parse(text)
     except resources.GenericResourceError as error:
         raise click.BadParameter(str(error), param_hint=flag) from error
 
 
-def _edit_generic(task: api.TaskSpec, given: Flags) -> None:
-    if not _touches(given, "generic_resource"):
+def _edit_generic(task: api.TaskSpec, flags: Flags) -> None:
+    if not _has_edits(flags, "generic_resource"):
         return
     field = task.resources.reservations.generic
-    present = {one.discrete_resource_spec.kind: one for one in field}
-    for kind in given.get("generic_resource_rm", ()):
-        if present.pop(_key(kind), None) is None:
+    by_kind = {resource.discrete_resource_spec.kind: resource for resource in field}
+    for kind in flags.get("generic_resource_rm", ()):
+        if by_kind.pop(_key(kind), None) is None:
             raise click.BadParameter(
                 f"{kind!r} is not reserved", param_hint="--generic-resource-rm"
             )
-    for text in given.get("generic_resource_add", ()):
-        for one in parse_generic_resources(text, "--generic-resource"):
-            present[one.discrete_resource_spec.kind] = one
-    _replace(field, present.values())
+    for text in flags.get("generic_resource_add", ()):
+        for resource in parse_generic_resources(text, "--generic-resource"):
+            by_kind[resource.discrete_resource_spec.kind] = resource
+    _replace(field, by_kind.values())
 
 
-def _edit_hosts(container: api.ContainerSpec, given: Flags) -> None:
-    """name:address in Docker's words is "address name [alias …]" in SwarmKit's."""
-    if not _touches(given, "host"):
+def _edit_hosts(container: api.ContainerSpec, flags: Flags) -> None:
+    """Edit the hosts list. Flags use `name:address`; the spec uses `address name [alias...]`."""
+    if not _has_edits(flags, "host"):
         return
-    gone = [text.partition(":") for text in given.get("host_rm", ())]
+    removed = [text.partition(":") for text in flags.get("host_rm", ())]
     kept = []
     for entry in container.hosts:
         address, *names = entry.split()
-        left = [
-            n for n in names if not any(n == name and a in ("", address) for name, _, a in gone)
+        remaining = [
+            host
+            for host in names
+            if not any(host == name and ip in ("", address) for name, _, ip in removed)
         ]
-        kept += [" ".join((address, *left))] if left else []
-    added = [_host(text) for text in given.get("host_add", ())]
+        kept += [" ".join((address, *remaining))] if remaining else []
+    added = [_parse_host(text) for text in flags.get("host_add", ())]
     _replace(container.hosts, dict.fromkeys([*kept, *added]))
 
 
-def _host(text: str) -> str:
+def _parse_host(text: str) -> str:
     try:
-        ((name, _, address),) = (one.partition(":") for one in short_syntax.parse_hosts([text]))
+        ((name, _, address),) = (entry.partition(":") for entry in short_syntax.parse_hosts([text]))
     except ComposeError as error:
         raise click.BadParameter(str(error), param_hint="--host") from error
     return f"{address} {name}"
 
 
-def _edit_capabilities(container: api.ContainerSpec, given: Flags) -> None:
-    """To add what was dropped takes it out of the dropped alone, and the other way round."""
-    added = {capability(name) for name in given.get("cap_add", ())}
-    dropped = {capability(name) for name in given.get("cap_drop", ())} - added
+def _edit_capabilities(container: api.ContainerSpec, flags: Flags) -> None:
+    """Edit capabilities. Adding a dropped capability only cancels the drop, and vice versa."""
+    added = {capability(name) for name in flags.get("cap_add", ())}
+    dropped = {capability(name) for name in flags.get("cap_drop", ())} - added
     if not added and not dropped:
         return
     was_added = set(map(capability, container.capability_add))

@@ -1,4 +1,4 @@
-"""Flags into a service's spec: only what a flag names is changed. Pure; raises click errors."""
+"""Build or update a service spec from flags, leaving unspecified fields unchanged."""
 
 import os
 import secrets
@@ -27,7 +27,7 @@ from swarmd.ctl.values import flatten, parse_bytes, parse_duration, parse_nano_c
 
 Flags = Mapping[str, Any]
 _Condition: Final = api.RestartPolicy.RestartCondition
-_PLAIN: Final = (
+_SCALAR_FIELDS: Final = (
     *("image", "hostname", "dir", "user", "tty", "open_stdin", "read_only", "oom_score_adj"),
 )
 _SETTING_PREFIXES: Final = (PREFIX, "swarm.cronjob.", "com.docker.stack.")
@@ -41,30 +41,36 @@ _CONDITIONS: Final = {
 
 
 def new_spec(flags: Flags) -> api.ServiceSpec:
-    """The spec of `service create`: SwarmKit's --name and --image, or Docker's IMAGE [COMMAND…].
+    """Build the spec for `service create`.
 
-    With --image the words are the command, unless they begin with that image once more.
+    Both SwarmKit's --name and --image flags and Docker's `IMAGE [COMMAND...]` arguments are
+    accepted. With --image, the positional arguments are the command; the first is skipped if it
+    repeats the image.
     """
-    words = list(flags.get("words") or ())
+    positional = list(flags.get("positional") or ())
     image = flags["image"] or ""
-    if words and image in ("", words[0]):
-        image = words.pop(0)
-    if not image or not (flags["name"] or flags.get("words")):
-        raise click.UsageError("--name and --image are mandatory, or IMAGE as an argument")
-    if words and flags.get("args"):
-        given = shlex.join(flatten(flags["args"]))
-        raise click.UsageError(f"two lists of arguments: --args {given}, and {shlex.join(words)!r}")
+    if positional and image in ("", positional[0]):
+        image = positional.pop(0)
+    if not image or not (flags["name"] or flags.get("positional")):
+        raise click.UsageError(
+            "--name and --image are mandatory unless IMAGE is given as an argument"
+        )
+    if positional and flags.get("args"):
+        args = shlex.join(flatten(flags["args"]))
+        raise click.UsageError(
+            f"two lists of arguments: --args {args}, and {shlex.join(positional)!r}"
+        )
     spec = api.ServiceSpec()
-    spec.annotations.name = flags["name"] or _name_of(image)
+    spec.annotations.name = flags["name"] or _generate_name(image)
     set_mode(spec, flags["mode"] or ("replicated-job" if flags["schedule"] else "replicated"))
-    spec.task.container.args.extend(words)
+    spec.task.container.args.extend(positional)
     spec.task.restart.condition = _Condition.ANY
     merge(spec, {**flags, "image": image})
     return spec
 
 
 def check_command(spec: api.ServiceSpec) -> None:
-    """A process on the host needs one; raises click.UsageError."""
+    """Raise UsageError if a host process has no command."""
     container = spec.task.container
     if images.is_host(container.image) and not container.command and not container.args:
         name = spec.annotations.name
@@ -74,61 +80,61 @@ def check_command(spec: api.ServiceSpec) -> None:
         )
 
 
-def _name_of(image: str) -> str:
-    """Docker makes up a name where none is given; this one tells what it is."""
+def _generate_name(image: str) -> str:
+    """Generate a service name from the image name and a random suffix."""
     base = image.rpartition("/")[2].partition("@")[0].partition(":")[0].lower()
     return f"{base.replace('.', '-').replace('_', '-')}-{secrets.token_hex(3)}"
 
 
 def merge(spec: api.ServiceSpec, flags: Flags) -> None:
-    """Change the spec by what was given; raises click.UsageError or BadParameter."""
-    given = {name: value for name, value in flags.items() if value is not None and value != ()}
-    if given.get("force"):
+    """Apply the flags that were set. Raise UsageError or BadParameter for invalid flags."""
+    flags = {name: value for name, value in flags.items() if value is not None and value != ()}
+    if flags.get("force"):
         spec.task.force_update += 1
     for step in (
-        _annotations,
-        _service_options,
+        _merge_annotations,
+        _merge_service_options,
         merge_mode,
-        _container,
-        _process,
-        _health,
-        _resources,
-        _swap,
+        _merge_container,
+        _merge_process,
+        _merge_health_check,
+        _merge_resources,
+        _merge_swap,
         merge_ports,
-        _updates,
-        _restart,
-        _placement,
-        _log_driver,
-        _capabilities,
-        _security,
+        _merge_update_configs,
+        _merge_restart_policy,
+        _merge_placement,
+        _merge_log_driver,
+        _merge_capabilities,
+        _merge_security_options,
         merge_mounts,
         merge_lists,
     ):
-        step(spec, given)
+        step(spec, flags)
 
 
-def _annotations(spec: api.ServiceSpec, given: Flags) -> None:
-    if "name" in given:
-        spec.annotations.name = given["name"]
-    if "label" in given:
+def _merge_annotations(spec: api.ServiceSpec, flags: Flags) -> None:
+    if "name" in flags:
+        spec.annotations.name = flags["name"]
+    if "label" in flags:
         for key in list(spec.annotations.labels):
             if not key.startswith(_SETTING_PREFIXES):
                 del spec.annotations.labels[key]
     # Removals come first, so that they cannot undo a label that the same command sets.
-    edit_map(spec.annotations.labels, given.get("label_rm", ()), labels_from_flags(given))
-    added = parse_options(given.get("container_label_add", ()))
-    edit_map(spec.task.container.labels, given.get("container_label_rm", ()), added)
+    edit_map(spec.annotations.labels, flags.get("label_rm", ()), labels_from_flags(flags))
+    added = parse_options(flags.get("container_label_add", ()))
+    edit_map(spec.task.container.labels, flags.get("container_label_rm", ()), added)
 
 
-def _service_options(spec: api.ServiceSpec, given: Flags) -> None:
-    as_labels = labels_from_flags(given) | parse_options(given.get("container_label_add", ()))
+def _merge_service_options(spec: api.ServiceSpec, flags: Flags) -> None:
+    as_labels = labels_from_flags(flags) | parse_options(flags.get("container_label_add", ()))
     for name, option in OPTIONS.items():
-        if name not in given:
+        if name not in flags:
             continue
         if option.type.switch:
-            text = option.type.switch[given[name]]
+            text = option.type.switch[flags[name]]
         else:
-            text = ",".join(given[name]) if option.type.is_list else given[name]
+            text = ",".join(flags[name]) if option.type.is_list else flags[name]
         if as_labels.get(option.label, text) != text:
             raise click.UsageError(f"{option.flag} conflicts with the label {option.label}")
         try:
@@ -138,71 +144,71 @@ def _service_options(spec: api.ServiceSpec, given: Flags) -> None:
         set_option(spec, option, text)
 
 
-def _security(spec: api.ServiceSpec, given: Flags) -> None:
-    for text in given.get("security_opt", ()):
+def _merge_security_options(spec: api.ServiceSpec, flags: Flags) -> None:
+    for text in flags.get("security_opt", ()):
         try:
             security_options.apply(spec.task.container, text)
         except ValueError as error:
             raise click.BadParameter(f"{text!r}: {error}", param_hint="--security-opt") from error
 
 
-def _container(spec: api.ServiceSpec, given: Flags) -> None:
+def _merge_container(spec: api.ServiceSpec, flags: Flags) -> None:
     container = spec.task.container
-    for name in _PLAIN:
-        if name in given:
-            setattr(container, name, given[name])
-    if "image" in given and spec.task.placement.platforms:
-        del spec.task.placement.platforms[:]  # the former image's
-    if "dir" in given and images.is_host(container.image):
-        container.dir = _directory(given["dir"])
-    lists = {name: flatten(given[name]) for name in ("command", "args") if name in given}
-    if "entrypoint" in given:
-        if "command" in given:
+    for name in _SCALAR_FIELDS:
+        if name in flags:
+            setattr(container, name, flags[name])
+    if "image" in flags and spec.task.placement.platforms:
+        del spec.task.placement.platforms[:]  # they described the previous image
+    if "dir" in flags and images.is_host(container.image):
+        container.dir = _resolve_host_directory(flags["dir"])
+    lists = {name: flatten(flags[name]) for name in ("command", "args") if name in flags}
+    if "entrypoint" in flags:
+        if "command" in flags:
             raise click.UsageError("--command conflicts with --entrypoint: both set the command")
-        lists["command"] = _words(given["entrypoint"])
-    if "env" in given or "env_file" in given:
-        lists["env"] = parse_environment(flatten(given.get("env", ())), given.get("env_file", ()))
+        lists["command"] = _split_entrypoint(flags["entrypoint"])
+    if "env" in flags or "env_file" in flags:
+        lists["env"] = parse_environment(flatten(flags.get("env", ())), flags.get("env_file", ()))
     for name, values in lists.items():
         field = getattr(container, name)
         del field[:]
         field.extend(values)
 
 
-def _directory(text: str) -> str:
-    """A host process has this command's own directory for `.`; a container has one of its own."""
+def _resolve_host_directory(text: str) -> str:
+    """Resolve a host process's relative working directory against the current directory."""
     if text.startswith(("/", "{{")) or not text:
         return text
-    found = os.path.normpath(Path.cwd() / text)
-    click.echo(f'--dir: "{text}" is {found} here', err=True)
-    return found
+    path = os.path.normpath(Path.cwd() / text)
+    click.echo(f'--dir: "{text}" resolves to {path}', err=True)
+    return path
 
 
-def _words(text: str) -> list[str]:
+def _split_entrypoint(text: str) -> list[str]:
     try:
         return shlex.split(text)
     except ValueError as error:
         raise click.BadParameter(f"{text!r}: {error}", param_hint="--entrypoint") from error
 
 
-def _process(spec: api.ServiceSpec, given: Flags) -> None:
+def _merge_process(spec: api.ServiceSpec, flags: Flags) -> None:
     container = spec.task.container
-    if "init" in given:
-        container.init.value = given["init"]
-    if "stop_signal" in given:
-        container.stop_signal = given["stop_signal"]
-    if "stop_grace_period" in given:
-        grace = parse_duration(given["stop_grace_period"], "--stop-grace-period")
+    if "init" in flags:
+        container.init.value = flags["init"]
+    if "stop_signal" in flags:
+        container.stop_signal = flags["stop_signal"]
+    if "stop_grace_period" in flags:
+        grace = parse_duration(flags["stop_grace_period"], "--stop-grace-period")
         container.stop_grace_period.CopyFrom(grace)
-    if "pids_limit" in given:
-        container.pidsLimit = given["pids_limit"]
-    if "ulimit" in given:
+    if "pids_limit" in flags:
+        container.pidsLimit = flags["pids_limit"]
+    if "ulimit" in flags:
         del container.ulimits[:]
-        container.ulimits.extend(map(parse_ulimit, flatten(given["ulimit"])))
-    if "isolation" in given:
-        name = f"ISOLATION_{given['isolation'].upper()}"
+        container.ulimits.extend(map(parse_ulimit, flatten(flags["ulimit"])))
+    if "isolation" in flags:
+        name = f"ISOLATION_{flags['isolation'].upper()}"
         container.isolation = api.ContainerSpec.Isolation.Value(name)
-    if "credential_spec" in given:
-        _credential_spec(container, given["credential_spec"])
+    if "credential_spec" in flags:
+        _credential_spec(container, flags["credential_spec"])
 
 
 def _credential_spec(container: api.ContainerSpec, text: str) -> None:
@@ -215,63 +221,63 @@ def _credential_spec(container: api.ContainerSpec, text: str) -> None:
     setattr(container.privileges.credential_spec, kind, value)
 
 
-def _health(spec: api.ServiceSpec, given: Flags) -> None:
+def _merge_health_check(spec: api.ServiceSpec, flags: Flags) -> None:
     check = spec.task.container.healthcheck
-    if given.get("no_healthcheck"):
-        if any(name.startswith("health_") for name in given):
+    if flags.get("no_healthcheck"):
+        if any(name.startswith("health_") for name in flags):
             raise click.UsageError("--no-healthcheck conflicts with --health-* options")
         check.Clear()
         check.test.append("NONE")
         return
-    if "health_cmd" in given:
+    if "health_cmd" in flags:
         del check.test[:]
-        if given["health_cmd"]:  # an empty shell command would always pass
-            check.test.extend(["CMD-SHELL", given["health_cmd"]])
+        if flags["health_cmd"]:  # an empty shell command would always pass
+            check.test.extend(["CMD-SHELL", flags["health_cmd"]])
     for name in ("interval", "timeout", "start_period", "start_interval"):
-        if f"health_{name}" in given:
+        if f"health_{name}" in flags:
             flag = f"--health-{name.replace('_', '-')}"
-            getattr(check, name).CopyFrom(parse_duration(given[f"health_{name}"], flag))
-    if "health_retries" in given:
-        check.retries = given["health_retries"]
+            getattr(check, name).CopyFrom(parse_duration(flags[f"health_{name}"], flag))
+    if "health_retries" in flags:
+        check.retries = flags["health_retries"]
 
 
-def _resources(spec: api.ServiceSpec, given: Flags) -> None:
-    for what, field in (("reservation", "reservations"), ("limit", "limits")):
-        if f"memory_{what}" in given:
-            amount = parse_bytes(given[f"memory_{what}"], f"--memory-{what}")
+def _merge_resources(spec: api.ServiceSpec, flags: Flags) -> None:
+    for suffix, field in (("reservation", "reservations"), ("limit", "limits")):
+        if f"memory_{suffix}" in flags:
+            amount = parse_bytes(flags[f"memory_{suffix}"], f"--memory-{suffix}")
             getattr(spec.task.resources, field).memory_bytes = amount
-        if f"cpu_{what}" in given:
-            amount = parse_nano_cpus(given[f"cpu_{what}"], f"--cpu-{what}")
+        if f"cpu_{suffix}" in flags:
+            amount = parse_nano_cpus(flags[f"cpu_{suffix}"], f"--cpu-{suffix}")
             getattr(spec.task.resources, field).nano_cpus = amount
-    if "generic_resources" in given:
-        wanted = parse_generic_resources(given["generic_resources"], "--generic-resources")
+    if "generic_resources" in flags:
+        resources = parse_generic_resources(flags["generic_resources"], "--generic-resources")
         del spec.task.resources.reservations.generic[:]
-        spec.task.resources.reservations.generic.extend(wanted)
+        spec.task.resources.reservations.generic.extend(resources)
 
 
-def _swap(spec: api.ServiceSpec, given: Flags) -> None:
-    if "memory_swap" in given:
-        unlimited = given["memory_swap"] == "-1"
-        swap = -1 if unlimited else parse_bytes(given["memory_swap"], "--memory-swap")
+def _merge_swap(spec: api.ServiceSpec, flags: Flags) -> None:
+    if "memory_swap" in flags:
+        unlimited = flags["memory_swap"] == "-1"
+        swap = -1 if unlimited else parse_bytes(flags["memory_swap"], "--memory-swap")
         spec.task.resources.swap_bytes.value = swap
-    if "memory_swappiness" in given:
-        if given["memory_swappiness"] < 0:
+    if "memory_swappiness" in flags:
+        if flags["memory_swappiness"] < 0:
             spec.task.resources.ClearField("memory_swappiness")
         else:
-            spec.task.resources.memory_swappiness.value = given["memory_swappiness"]
+            spec.task.resources.memory_swappiness.value = flags["memory_swappiness"]
 
 
-def _updates(spec: api.ServiceSpec, given: Flags) -> None:
+def _merge_update_configs(spec: api.ServiceSpec, flags: Flags) -> None:
     for kind in ("update", "rollback"):
         is_new = not spec.HasField(kind)
         config = getattr(spec, kind)  # reading an unset field does not create it
-        _update_config(config, kind, given)
-        if is_new and spec.HasField(kind) and f"{kind}_parallelism" not in given:
-            config.parallelism = 1  # nought is all at once, which nobody has asked for
+        _merge_update_config(config, kind, flags)
+        if is_new and spec.HasField(kind) and f"{kind}_parallelism" not in flags:
+            config.parallelism = 1  # the field's default of 0 would replace all tasks at once
 
 
-def _update_config(config: api.UpdateConfig, prefix: str, given: Flags) -> None:
-    """Fill in from --update-* or --rollback-*; an enum's value is the flag's in capitals."""
+def _merge_update_config(config: api.UpdateConfig, prefix: str, flags: Flags) -> None:
+    """Apply the --update-* or --rollback-* flags, depending on `prefix`."""
     setters: dict[str, Callable[[Any], None]] = {
         "parallelism": lambda value: setattr(config, "parallelism", value),
         "delay": lambda value: config.delay.CopyFrom(parse_duration(value, f"--{prefix}-delay")),
@@ -286,50 +292,52 @@ def _update_config(config: api.UpdateConfig, prefix: str, given: Flags) -> None:
             config, "order", api.UpdateConfig.UpdateOrder.Value(value.replace("-", "_").upper())
         ),
     }
-    for name, change in setters.items():
-        if f"{prefix}_{name}" in given:
+    for name, setter in setters.items():
+        if f"{prefix}_{name}" in flags:
             config.SetInParent()
-            change(given[f"{prefix}_{name}"])
+            setter(flags[f"{prefix}_{name}"])
 
 
-def _restart(spec: api.ServiceSpec, given: Flags) -> None:
+def _merge_restart_policy(spec: api.ServiceSpec, flags: Flags) -> None:
     restart = spec.task.restart
-    if not spec.task.HasField("restart") and any(name.startswith("restart_") for name in given):
-        restart.condition = _Condition.ANY  # the default without a policy; the field's is NONE
-    if "restart_condition" in given:
-        restart.condition = _CONDITIONS[given["restart_condition"]]
-    if "restart_delay" in given:
-        restart.delay.CopyFrom(parse_duration(given["restart_delay"], "--restart-delay"))
-    if "restart_max_attempts" in given:
-        restart.max_attempts = given["restart_max_attempts"]
-    if "restart_window" in given:
-        restart.window.CopyFrom(parse_duration(given["restart_window"], "--restart-window"))
+    if not spec.task.HasField("restart") and any(name.startswith("restart_") for name in flags):
+        restart.condition = _Condition.ANY  # no policy means ANY, but an empty one means NONE
+    if "restart_condition" in flags:
+        restart.condition = _CONDITIONS[flags["restart_condition"]]
+    if "restart_delay" in flags:
+        restart.delay.CopyFrom(parse_duration(flags["restart_delay"], "--restart-delay"))
+    if "restart_max_attempts" in flags:
+        restart.max_attempts = flags["restart_max_attempts"]
+    if "restart_window" in flags:
+        restart.window.CopyFrom(parse_duration(flags["restart_window"], "--restart-window"))
 
 
-def _placement(spec: api.ServiceSpec, given: Flags) -> None:
-    if "constraint" in given:
+def _merge_placement(spec: api.ServiceSpec, flags: Flags) -> None:
+    if "constraint" in flags:
         del spec.task.placement.constraints[:]
-        spec.task.placement.constraints.extend(flatten(given["constraint"]))
+        spec.task.placement.constraints.extend(flatten(flags["constraint"]))
 
 
-def _log_driver(spec: api.ServiceSpec, given: Flags) -> None:
-    """Options alone are for the driver that there is, if only the node's own."""
+def _merge_log_driver(spec: api.ServiceSpec, flags: Flags) -> None:
+    """Apply the logging flags. Options alone apply to the current or default driver."""
     driver = spec.task.log_driver
-    if "log_driver" in given:
-        driver.name = given["log_driver"]
-    if "log_driver" in given or "log_opt" in given:
+    if "log_driver" in flags:
+        driver.name = flags["log_driver"]
+    if "log_driver" in flags or "log_opt" in flags:
         driver.options.clear()
-        driver.options.update(parse_options(flatten(given.get("log_opt", ()))))
+        driver.options.update(parse_options(flatten(flags.get("log_opt", ()))))
 
 
-def _capabilities(spec: api.ServiceSpec, given: Flags) -> None:
+def _merge_capabilities(spec: api.ServiceSpec, flags: Flags) -> None:
     container = spec.task.container
-    for flag, take, drop in (
+    for flag, add_to, remove_from in (
         ("add_capability", container.capability_add, container.capability_drop),
         ("rm_capability", container.capability_drop, container.capability_add),
     ):
-        for name in flatten(given.get(flag, ())):
+        for name in flatten(flags.get(flag, ())):
             canonical = security_options.capability(name)
-            drop[:] = [other for other in drop if security_options.capability(other) != canonical]
-            if name not in take:
-                take.append(name)
+            remove_from[:] = [
+                other for other in remove_from if security_options.capability(other) != canonical
+            ]
+            if name not in add_to:
+                add_to.append(name)
