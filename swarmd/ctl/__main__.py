@@ -1,7 +1,7 @@
-"""The swarmctl command, `python -m swarmd.ctl` too.
+"""Entry point for `swarmctl` and `python -m swarmd.ctl`.
 
-Ctrl+C while Python still imports would end in a traceback: until there is something to stop, it
-ends the process as it ends any other.
+SIGINT has its default action until a command starts, so that Ctrl+C during imports terminates the
+process without a traceback.
 """
 
 import atexit
@@ -11,22 +11,21 @@ import sys
 
 from swarmd import __version__
 
-_MANY = 50_000  # imports make many objects, and all of them stay: do not look through them
+_GC_THRESHOLD = 50_000  # imports create many long-lived objects that are not worth scanning
 
-if (
-    signal.getsignal(signal.SIGINT) is signal.default_int_handler
-):  # otherwise the parent process has set it
+# Keep the disposition if it was inherited from the parent process.
+if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
 def run() -> None:
-    """The command line, as the program `swarmctl`."""
-    if sys.argv[1:] == ["--version"]:  # scripts ask often: without the import of click
+    """Run swarmctl with the arguments in `sys.argv`."""
+    if sys.argv[1:] == ["--version"]:  # common in scripts, so avoid importing Click
         sys.stdout.write(f"swarmctl {__version__}\n")
         return
-    gc.set_threshold(_MANY)
-    atexit.register(gc.freeze)  # nor at the end: a tenth of a list's time
-    from swarmd.ctl.main import main  # noqa: PLC0415  that is what may be interrupted
+    gc.set_threshold(_GC_THRESHOLD)
+    atexit.register(gc.freeze)  # the final collection would add about 10% to a list command
+    from swarmd.ctl.main import main  # noqa: PLC0415 - must follow the signal and GC setup
 
     main(prog_name="swarmctl")
 

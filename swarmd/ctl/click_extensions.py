@@ -1,7 +1,7 @@
-"""What Go's programs take and click does not: aliases of commands, `--flag=true`, and hints.
+"""Click extensions for compatibility with Go command-line tools, and for readable help.
 
-And what makes help quick to read, and quick to come: options by topic, commands by section, each
-imported only when it is asked for.
+They add command aliases, the `--flag=true` syntax, suggestions for mistyped names, grouped help and
+lazily imported commands.
 """
 
 import importlib
@@ -16,64 +16,66 @@ from click.shell_completion import CompletionItem
 from swarmd.ctl import ignored_flags
 from swarmd.system.stdio import guard_stdio
 
-_COMMANDS: Final = "Commands"
+_DEFAULT_SECTION: Final = "Commands"
 _ALIASES: Final = {"rm": "remove", "svc": "service", "list": "ls", "log": "logs"}
 PROCESS_MANAGER_COMMANDS: Final = {
     "start": "swarmctl service scale NAME=1",
     "stop": "swarmctl service scale NAME=0",
     "delete": "swarmctl service rm",
 }
-"""Their words for what is done to a service."""
-_RANGE: Final = re.compile(r"\s*\[[^\[]*\bx\b[<>=\d-]*\]$")  # said in words where it matters
+"""The swarmctl equivalents of commands that users know from other process managers."""
+_RANGE_SUFFIX: Final = re.compile(r"\s*\[[^\[]*\bx\b[<>=\d-]*\]$")  # Click's "[x>=0]" in help text
 _TRUE: Final = frozenset({"1", "t", "true"})
 _FALSE: Final = frozenset({"0", "f", "false"})
 
 
 class LazyCommand(NamedTuple):
-    """A command that is imported when it is asked for, and what its group's help says of it."""
+    """A command that is imported on first use, with its entry in the parent's help."""
 
     module: str
     summary: str
-    section: str = _COMMANDS
-    attribute: str = ""  # the command's own name, if it has no other
+    section: str = _DEFAULT_SECTION
+    attribute: str = ""  # name in the module; defaults to the command name
 
 
 def option_group(title: str, *options: Callable[..., Any]) -> tuple[Callable[..., Any], ...]:
-    """These options, which help shows together under that title."""
+    """Wrap option decorators so that help lists the options under `title`."""
 
-    def titled(option: Callable[..., Any]) -> Callable[..., Any]:
+    def add_to_group(option: Callable[..., Any]) -> Callable[..., Any]:
         def add(command: Any) -> Any:
             command = option(command)
-            command.__click_params__[-1].topic = title
+            command.__click_params__[-1].help_group = title
             return command
 
         return add
 
-    return tuple(map(titled, options))
+    return tuple(map(add_to_group, options))
 
 
-def closest_match(word: str, known: Iterable[str]) -> list[str]:
-    """The one of these that was meant, if any is near."""
-    import difflib  # noqa: PLC0415  who types well does not need it
+def closest_match(typed: str, candidates: Iterable[str]) -> list[str]:
+    """Return a list with the most similar candidate, or an empty list if none is similar."""
+    import difflib  # noqa: PLC0415 - deferred for startup time
 
-    return difflib.get_close_matches(word, list(known), n=1)
+    return difflib.get_close_matches(typed, list(candidates), n=1)
 
 
 class SwarmCommand(click.Command):
-    """A command whose switches may be given as `--detach=false`; examples end its help."""
+    """A command that accepts `--detach=false` for boolean flags and has examples in its help."""
 
     def __init__(self, *args: Any, examples: str = "", **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.examples = examples
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """click's own, after the switches' values are read."""
+        """Parse the arguments, suggesting the closest flag if one is unknown."""
         try:
             return super().parse_args(ctx, list(self._expand_switches(ctx, args)))
         except click.NoSuchOption as error:
-            known = [name for param in self.params for name in param.opts if name.startswith("--")]
-            near = closest_match(error.option_name, known)
-            raise click.NoSuchOption(error.option_name, possibilities=near, ctx=ctx) from None
+            candidates = [
+                name for param in self.params for name in param.opts if name.startswith("--")
+            ]
+            matches = closest_match(error.option_name, candidates)
+            raise click.NoSuchOption(error.option_name, possibilities=matches, ctx=ctx) from None
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command, after warning about flags that override each other."""
@@ -82,7 +84,7 @@ class SwarmCommand(click.Command):
 
     def _expand_switches(self, ctx: click.Context, args: list[str]) -> Iterator[str]:
         """Rewrite `--switch=VALUE`, except in the values of flags and in a task's command line."""
-        with_value = {
+        value_flags = {
             name
             for param in self.params
             if isinstance(param, click.Option) and not param.is_flag
@@ -93,11 +95,11 @@ class SwarmCommand(click.Command):
             if arg == "--" or not (arg.startswith("-") or ctx.allow_interspersed_args):
                 yield from (arg, *remaining)
                 return
-            yield from self._read(arg)
-            if _needs_value(arg, with_value):
+            yield from self._expand_switch(arg)
+            if _needs_value(arg, value_flags):
                 yield from itertools.islice(remaining, 1)
 
-    def _read(self, arg: str) -> list[str]:
+    def _expand_switch(self, arg: str) -> list[str]:
         name, separator, value = arg.partition("=")
         if not separator or not name.startswith("-"):
             return [arg]
@@ -111,19 +113,21 @@ class SwarmCommand(click.Command):
         raise click.BadParameter(f"{value!r} is neither true nor false", param_hint=name)
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The commands by topic, without their aliases."""
-        topics: dict[str, list[tuple[str, str]]] = {}
+        """Write the options by group, omitting their aliases."""
+        groups: dict[str, list[tuple[str, str]]] = {}
         for param in self.get_params(ctx):
             record = param.get_help_record(ctx)
             if record is not None and isinstance(param, click.Option):
-                title = getattr(param, "topic", "Options")
-                topics.setdefault(title, []).append((_usual_names(param), _about(param, record[1])))
-        for title, records in sorted(topics.items(), key=lambda both: both[0] == "Options"):
+                title = getattr(param, "help_group", "Options")
+                groups.setdefault(title, []).append(
+                    (_display_names(param), _help_text(param, record[1]))
+                )
+        for title, records in sorted(groups.items(), key=lambda group: group[0] == "Options"):
             with formatter.section(title):
                 formatter.write_dl(records, col_max=30)
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The examples, as they are."""
+        """Write the epilog, followed by the examples without rewrapping them."""
         super().format_epilog(ctx, formatter)
         if self.examples:
             with formatter.section("Examples"):
@@ -131,33 +135,33 @@ class SwarmCommand(click.Command):
                     formatter.write(f"  {line.strip()}\n")
 
 
-def _needs_value(arg: str, with_value: set[str]) -> bool:
+def _needs_value(arg: str, value_flags: set[str]) -> bool:
     """Return whether the next argument is this flag's value, also in a group such as `-dp`."""
     if not re.fullmatch("-[A-Za-z]+", arg):
-        return arg in with_value
+        return arg in value_flags
     *first, last = (f"-{letter}" for letter in arg[1:])
-    return last in with_value and with_value.isdisjoint(first)
+    return last in value_flags and value_flags.isdisjoint(first)
 
 
-def _usual_names(option: click.Option) -> str:
-    """The short name and the first long one."""
+def _display_names(option: click.Option) -> str:
+    """Return the option's short name and its first long name."""
     short = [name for name in option.opts if not name.startswith("--")][:1]
     long = [name for name in option.opts if name.startswith("--")][:1]
     return ", ".join(short + long)
 
 
-def _about(option: click.Option, text: str) -> str:
-    """What help says of it: first the words that it takes, if there are few."""
+def _help_text(option: click.Option, text: str) -> str:
+    """Return the help text without Click's range notation, followed by any choices."""
+    text = _RANGE_SUFFIX.sub("", text)
     choices = "|".join(map(str, getattr(option.type, "choices", ())))
-    return ". ".join(filter(None, (choices, _RANGE.sub("", text))))
+    return f"{text} [{choices}]" if choices else text
 
 
 class AliasedGroup(click.Group):
-    """A group that also finds its commands by aliases, and suggests the nearest name.
+    """A command group with aliases, lazy imports and suggestions for unknown commands.
 
-    `late` is its commands that are imported when they are asked for: what one of them needs would
-    have every other start half as fast. `elsewhere` is what other tools call a thing that has
-    another name here, and the whole command.
+    `lazy_commands` are imported on first use, because importing all commands would double the
+    startup time. `suggestions` maps command names from other tools to the equivalent command line.
     """
 
     command_class = SwarmCommand
@@ -165,67 +169,69 @@ class AliasedGroup(click.Group):
     def __init__(
         self,
         *args: Any,
-        late: Mapping[str, LazyCommand] | None = None,
-        elsewhere: Mapping[str, str] | None = None,
+        lazy_commands: Mapping[str, LazyCommand] | None = None,
+        suggestions: Mapping[str, str] | None = None,
         **kwargs: Any,
     ) -> None:
         super().__init__(*args, **kwargs)
-        self._late = late or {}
-        self._elsewhere = elsewhere or {}
+        self._lazy_commands = lazy_commands or {}
+        self._suggestions = suggestions or {}
 
     def main(self, *args: Any, **options: Any) -> Any:
-        """click's own, wherever its output goes."""
+        """Run the group, handling closed or failing standard streams."""
         with guard_stdio():
             return super().main(*args, **options)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Every command, imported or not."""
-        return sorted({*super().list_commands(ctx), *self._late})
+        """Return all command names, including those that have not been imported yet."""
+        return sorted({*super().list_commands(ctx), *self._lazy_commands})
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """click's own look-up, then the alias's."""
-        return self._found(ctx, cmd_name) or self._found(ctx, _ALIASES.get(cmd_name, cmd_name))
+        """Look up a command by name, then by alias."""
+        return self._load_command(ctx, cmd_name) or self._load_command(
+            ctx, _ALIASES.get(cmd_name, cmd_name)
+        )
 
-    def _found(self, ctx: click.Context, name: str) -> click.Command | None:
-        if name in self._late and name not in self.commands:
-            late = self._late[name]
-            module = importlib.import_module(late.module)
-            self.add_command(getattr(module, late.attribute or name), name)
+    def _load_command(self, ctx: click.Context, name: str) -> click.Command | None:
+        if name in self._lazy_commands and name not in self.commands:
+            lazy = self._lazy_commands[name]
+            module = importlib.import_module(lazy.module)
+            self.add_command(getattr(module, lazy.attribute or name), name)
         return super().get_command(ctx, name)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """By section, each with its one line."""
+        """Write the commands and their summaries by section."""
         sections: dict[str, list[tuple[str, str]]] = {}
-        for name, late in self._late.items():
-            sections.setdefault(late.section, []).append((name, late.summary))
+        for name, lazy in self._lazy_commands.items():
+            sections.setdefault(lazy.section, []).append((name, lazy.summary))
         for name in super().list_commands(ctx):
-            if name not in self._late:
+            if name not in self._lazy_commands:
                 command = self.commands[name]
-                about = command.get_short_help_str(limit=formatter.width)
-                sections.setdefault(_COMMANDS, []).append((name, about))
+                summary = command.get_short_help_str(limit=formatter.width)
+                sections.setdefault(_DEFAULT_SECTION, []).append((name, summary))
         for title, records in sections.items():
             with formatter.section(title):
-                formatter.write_dl(sorted(records) if title == _COMMANDS else records)
+                formatter.write_dl(sorted(records) if title == _DEFAULT_SECTION else records)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Names of commands, for which none is imported, and options."""
+        """Complete command and option names without importing any command."""
         names = [name for name in self.list_commands(ctx) if name.startswith(incomplete)]
-        about = {name: late.summary for name, late in self._late.items()}
-        items = [CompletionItem(name, help=about.get(name)) for name in names]
+        summaries = {name: lazy.summary for name, lazy in self._lazy_commands.items()}
+        items = [CompletionItem(name, help=summaries.get(name)) for name in names]
         return [*items, *click.Command.shell_complete(self, ctx, incomplete)]
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """click's own; raises UsageError with the command that was meant."""
+        """Resolve the command, or raise UsageError with a suggestion."""
         if self.get_command(ctx, args[0]) is None and not args[0].startswith("-"):
             ctx.fail(f"No such command {args[0]!r}. {self._hint(ctx, args[0])}")
         return super().resolve_command(ctx, args)
 
-    def _hint(self, ctx: click.Context, word: str) -> str:
-        if word in self._elsewhere:
-            return f"Here it is `{self._elsewhere[word]}`."
-        known = self.list_commands(ctx)
-        near = [name for name in known if name.startswith(word)]
-        near = near or closest_match(word, known)
-        return f"Did you mean {near[0]!r}?" if near else f"`{ctx.command_path} --help` lists them."
+    def _hint(self, ctx: click.Context, typed: str) -> str:
+        if typed in self._suggestions:
+            return f"Use `{self._suggestions[typed]}` instead."
+        candidates = self.list_commands(ctx)
+        matches = [name for name in candidates if name.startswith(typed)]
+        matches = matches or closest_match(typed, candidates)
+        return f"Did you mean {matches[0]!r}?" if matches else f"See `{ctx.command_path} --help`."

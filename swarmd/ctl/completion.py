@@ -1,4 +1,4 @@
-"""Shell completion of names: what the manager knows that begins like that; nothing without one."""
+"""Shell completion for object names, which are fetched from the manager."""
 
 import contextlib
 from collections.abc import Callable
@@ -12,49 +12,49 @@ from swarmd.ctl.client.resolve import display_name, list_all
 from swarmd.ctl.settings import Settings
 from swarmd.errors import SwarmError
 
-_SECONDS = 2.0
+_TIMEOUT_SECONDS = 2.0
 Completer = Callable[[click.Context, click.Parameter, str], list[CompletionItem]]
 
 
-def complete_names(kind: str, end: str = "") -> Completer:
-    """For `shell_complete` of an argument that names objects of that kind; `end` follows a name."""
+def complete_names(kind: str, suffix: str = "") -> Completer:
+    """Return a `shell_complete` callback for objects of `kind`; `suffix` follows each name."""
 
-    def complete(ctx: click.Context, _: click.Parameter, begun: str) -> list[CompletionItem]:
-        import asyncio  # noqa: PLC0415  options are completed without these
+    def complete(ctx: click.Context, _: click.Parameter, prefix: str) -> list[CompletionItem]:
+        import asyncio  # noqa: PLC0415 - deferred for startup time
 
         from grpc import aio  # noqa: PLC0415
 
         names: list[str] = []
-        settings = _settings(ctx)
-        # A shell has no place to show an error: it shows no names.
+        settings = _parse_settings(ctx)
+        # Errors cannot be displayed during completion, so offer no names instead.
         with contextlib.suppress(SwarmError, aio.AioRpcError, TimeoutError):
-            names = asyncio.run(_names(settings, kind))
-        return [CompletionItem(name + end) for name in sorted(names) if name.startswith(begun)]
+            names = asyncio.run(_fetch_names(settings, kind))
+        return [CompletionItem(name + suffix) for name in sorted(names) if name.startswith(prefix)]
 
     return complete
 
 
 def complete_files(
-    _ctx: click.Context, _param: click.Parameter, begun: str
+    _ctx: click.Context, _param: click.Parameter, prefix: str
 ) -> list[CompletionItem]:
-    """For `shell_complete` of an option that names files and is no click.Path."""
-    return [CompletionItem(begun, type="file")]
+    """Complete file names for a parameter whose type is not `click.Path`."""
+    return [CompletionItem(prefix, type="file")]
 
 
-def name_arguments(kind: str, end: str = "") -> dict[str, Any]:
-    """Of an argument that names one or more objects."""
-    return {"nargs": -1, "required": True, "shell_complete": complete_names(kind, end)}
+def name_arguments(kind: str, suffix: str = "") -> dict[str, Any]:
+    """Return the `click.argument` keywords for one or more object names."""
+    return {"nargs": -1, "required": True, "shell_complete": complete_names(kind, suffix)}
 
 
-def _settings(ctx: click.Context) -> Settings:
-    """Those before the command: while a line is completed, no command has read them yet."""
+def _parse_settings(ctx: click.Context) -> Settings:
+    """Read the global options directly, because Click runs no callbacks during completion."""
     socket = ctx.find_root().params.get("socket")
     return Settings(socket=str(socket).removeprefix("unix:")) if socket else Settings()
 
 
-async def _names(settings: Settings, kind: str) -> list[str]:
+async def _fetch_names(settings: Settings, kind: str) -> list[str]:
     from swarmd.clock import time_limit  # noqa: PLC0415
     from swarmd.rpc.control_socket import dial_control  # noqa: PLC0415
 
-    async with time_limit(_SECONDS), await dial_control(settings.socket) as channel:
-        return [display_name(one) for one in await list_all(Control(channel, settings), kind)]
+    async with time_limit(_TIMEOUT_SECONDS), await dial_control(settings.socket) as channel:
+        return [display_name(obj) for obj in await list_all(Control(channel, settings), kind)]

@@ -21,7 +21,7 @@ _OVERRIDES: Final = (
 
 def warn_and_reset(ctx: click.Context) -> None:
     """Warn about each overridden flag, and restore its default so that it has no partial effect."""
-    given = {
+    passed = {
         flag: param
         for param in ctx.command.params
         if ctx.get_parameter_source(param.name) is ParameterSource.COMMANDLINE
@@ -29,10 +29,10 @@ def warn_and_reset(ctx: click.Context) -> None:
         and (ctx.params[param.name] is True or ctx.params[param.name] != param.default)
         for flag in param.opts
     }
-    for command, winner, losers in _OVERRIDES:
-        if winner not in given or command not in (None, ctx.command.name):
+    for command, overriding, overridden in _OVERRIDES:
+        if overriding not in passed or command not in (None, ctx.command.name):
             continue
-        for flag in losers:
-            if param := given.pop(flag, None):
-                click.echo(f"Warning: {flag} has no effect with {winner}", err=True)
+        for flag in overridden:
+            if param := passed.pop(flag, None):
+                click.echo(f"Warning: {flag} has no effect with {overriding}", err=True)
                 ctx.params[param.name] = param.to_info_dict()["default"]

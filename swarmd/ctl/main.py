@@ -1,4 +1,4 @@
-"""The swarmctl command: a click group, its nouns, help, version and shell completion."""
+"""The root swarmctl command, with its help, version and completion subcommands."""
 
 from typing import Final
 
@@ -10,59 +10,50 @@ from swarmd.ctl.click_extensions import PROCESS_MANAGER_COMMANDS, AliasedGroup, 
 from swarmd.ctl.settings import DEFAULT_SOCKET, Settings
 
 _SHELLS: Final = ("bash", "zsh", "fish")
-_ZSH: Final = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit }\n"
-_RUN: Final = "Run things"
-_LOOK: Final = "See what happens"
-_GIVE: Final = "What tasks use"
-_CARE: Final = "Look after the cluster"
-_THIS: Final = "This program"
+_ZSH_COMPINIT: Final = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit }\n"
+_PACKAGE: Final = "swarmd.ctl.commands"
+_WORKLOADS: Final = "Workloads"
+_MONITORING: Final = "Monitoring"
+_RESOURCES: Final = "Resources"
+_ADMIN: Final = "Cluster administration"
+_OTHER: Final = "Other commands"
 _COMMANDS: Final = {
-    "service": LazyCommand(
-        "swarmd.ctl.commands.service.group", "Services: create, scale, update, roll back", _RUN
-    ),
+    "service": LazyCommand(f"{_PACKAGE}.service.group", "Manage services", _WORKLOADS),
     "stack": LazyCommand(
-        "swarmd.ctl.commands.stack.commands", "Stacks: compose files, deployed", _RUN
+        f"{_PACKAGE}.stack.commands", "Manage stacks defined in Compose files", _WORKLOADS
     ),
     "ps": LazyCommand(
-        "swarmd.ctl.commands.task", "List the tasks that run, or those of services", _LOOK
+        f"{_PACKAGE}.task", "List active tasks, or the tasks of services", _MONITORING
     ),
     "logs": LazyCommand(
-        "swarmd.ctl.commands.service.logs", "Show what the tasks of services print", _LOOK
+        f"{_PACKAGE}.service.logs", "Show the logs of services or tasks", _MONITORING
     ),
     "explain": LazyCommand(
-        "swarmd.ctl.commands.explain", "Explain why a task, service or node is so", _LOOK
+        f"{_PACKAGE}.explain", "Explain the state of a task, service or node", _MONITORING
     ),
-    "ui": LazyCommand(
-        "swarmd.ctl.commands.ui", "Open the live page of the cluster in a browser", _LOOK
-    ),
-    "task": LazyCommand("swarmd.ctl.commands.task", "Tasks: what runs where, and why not", _LOOK),
-    "secret": LazyCommand(
-        "swarmd.ctl.commands.secret", "Secrets: what only their tasks may read", _GIVE
-    ),
-    "config": LazyCommand("swarmd.ctl.commands.secret", "Configs: files for tasks", _GIVE),
-    "network": LazyCommand("swarmd.ctl.commands.network", "Networks", _GIVE),
-    "volume": LazyCommand("swarmd.ctl.commands.volume", "Cluster volumes", _GIVE),
-    "node": LazyCommand(
-        "swarmd.ctl.commands.node.commands", "Nodes: drain, label, promote, remove", _CARE
-    ),
+    "ui": LazyCommand(f"{_PACKAGE}.ui", "Open the cluster dashboard in a browser", _MONITORING),
+    "task": LazyCommand(f"{_PACKAGE}.task", "Manage tasks", _MONITORING),
+    "secret": LazyCommand(f"{_PACKAGE}.secret", "Manage secrets", _RESOURCES),
+    "config": LazyCommand(f"{_PACKAGE}.secret", "Manage configs", _RESOURCES),
+    "network": LazyCommand(f"{_PACKAGE}.network", "Manage networks", _RESOURCES),
+    "volume": LazyCommand(f"{_PACKAGE}.volume", "Manage cluster volumes", _RESOURCES),
+    "node": LazyCommand(f"{_PACKAGE}.node.commands", "Manage nodes", _ADMIN),
     "cluster": LazyCommand(
-        "swarmd.ctl.commands.cluster", "The cluster: join tokens, settings, unlock key", _CARE
+        f"{_PACKAGE}.cluster", "Manage cluster settings, join tokens and the unlock key", _ADMIN
     ),
-    "ca": LazyCommand("swarmd.ctl.commands.ca", "The root CA, and its change", _CARE),
-    "backup": LazyCommand(
-        "swarmd.ctl.commands.backup", "Write all of the cluster to one sealed file", _CARE
-    ),
+    "ca": LazyCommand(f"{_PACKAGE}.ca", "Manage the root certificate authority", _ADMIN),
+    "backup": LazyCommand(f"{_PACKAGE}.backup", "Back up the cluster to an encrypted file", _ADMIN),
     "context": LazyCommand(
-        "swarmd.ctl.commands.context", "Have docker's own command speak to it", _CARE
+        f"{_PACKAGE}.context", "Configure the Docker CLI to use this cluster", _ADMIN
     ),
-    "completion": LazyCommand("swarmd.ctl.main", "Print a shell's completion script", _THIS),
-    "help": LazyCommand("swarmd.ctl.main", "Show the help of a command", _THIS, "help_command"),
-    "version": LazyCommand("swarmd.ctl.main", "Print the version", _THIS),
+    "completion": LazyCommand(__name__, "Generate a shell completion script", _OTHER),
+    "help": LazyCommand(__name__, "Show help for a command", _OTHER, "help_command"),
+    "version": LazyCommand(__name__, "Show the swarmctl version", _OTHER),
 }
 
-_OF_SERVICES: Final = ("create", "inspect", "restart", "rm", "rollback", "scale", "update")
-_ELSEWHERE: Final = {
-    **{word: f"swarmctl service {word}" for word in _OF_SERVICES},
+_SERVICE_COMMANDS: Final = ("create", "inspect", "restart", "rm", "rollback", "scale", "update")
+_SUGGESTIONS: Final = {
+    **{name: f"swarmctl service {name}" for name in _SERVICE_COMMANDS},
     **PROCESS_MANAGER_COMMANDS,
     "deploy": "swarmctl stack deploy",
     "info": "swarmctl cluster inspect",
@@ -76,8 +67,8 @@ _ELSEWHERE: Final = {
 
 @click.group(
     cls=AliasedGroup,
-    late=_COMMANDS,
-    elsewhere=_ELSEWHERE,
+    lazy_commands=_COMMANDS,
+    suggestions=_SUGGESTIONS,
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 @click.option(
@@ -87,53 +78,53 @@ _ELSEWHERE: Final = {
     show_envvar=True,
     default=DEFAULT_SOCKET,
     show_default=True,
-    type=click.Path(readable=False),  # the error for a closed path says whom it belongs to
-    help="Unix socket of the manager's control API.",
+    type=click.Path(readable=False),  # connecting gives a better error, which names the owner
+    help="Path to the manager's control socket",
 )
-@click.option("-n", "--no-resolve", is_flag=True, help="Do not try to map ids to names.")
+@click.option("-n", "--no-resolve", is_flag=True, help="Show IDs instead of names")
 @click.version_option(__version__, message="swarmctl %(version)s")
 @click.pass_context
 def main(ctx: click.Context, socket: str, no_resolve: bool) -> None:
-    """Control a swarm cluster."""
+    """Manage a swarmd cluster"""
     ctx.obj = Settings(socket=socket.removeprefix("unix:"), no_resolve=no_resolve)
 
 
 @click.command()
 def version() -> None:
-    """Print the version of swarmctl"""
+    """Show the swarmctl version"""
     click.echo(f"swarmctl {__version__}")
 
 
 @click.command("help")
 @click.argument("words", metavar="[COMMAND]...", nargs=-1)
 @click.pass_context
-def help_command(ctx: click.Context, words: tuple[str, ...]) -> None:
-    """Show the help of a command: swarmctl help service create"""
-    here = ctx.find_root()
-    command: click.Command = here.command
-    for word in words:
+def help_command(ctx: click.Context, names: tuple[str, ...]) -> None:
+    """Show help for a command, as in `swarmctl help service create`"""
+    current = ctx.find_root()
+    command: click.Command = current.command
+    for name in names:
         if not isinstance(command, click.Group):
             break
-        _, found, _ = command.resolve_command(here, [word])
-        if found is None:
+        _, subcommand, _ = command.resolve_command(current, [name])
+        if subcommand is None:
             break
-        here = click.Context(found, info_name=found.name, parent=here)
-        command = found
-    click.echo(command.get_help(here))
+        current = click.Context(subcommand, info_name=subcommand.name, parent=current)
+        command = subcommand
+    click.echo(command.get_help(current))
 
 
 @click.command()
 @click.argument("shell", type=click.Choice(_SHELLS))
 def completion(shell: str) -> None:
-    """Print a shell's completion script
+    """Generate a shell completion script
 
-    For this shell: eval "$(swarmctl completion bash)"
+    To enable completion in Bash, run `eval "$(swarmctl completion bash)"`.
     """
-    kind = get_completion_class(shell)
-    if kind is None:
-        raise click.ClickException(f"no completion is known for {shell}")
-    source = kind(main, {}, "swarmctl", "_SWARMCTL_COMPLETE").source()
+    completer = get_completion_class(shell)
+    if completer is None:
+        raise click.ClickException(f"completion is not supported for {shell}")
+    source = completer(main, {}, "swarmctl", "_SWARMCTL_COMPLETE").source()
     if shell == "zsh":
-        first, _, rest = source.partition("\n")  # compinit reads the first line of a file
-        source = f"{first}\n{_ZSH}{rest}"
+        first, _, rest = source.partition("\n")  # compinit requires #compdef on the first line
+        source = f"{first}\n{_ZSH_COMPINIT}{rest}"
     click.echo(source)

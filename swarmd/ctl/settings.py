@@ -1,12 +1,12 @@
-"""What stands before a command, for all of them; and what the program may need to know early."""
+"""Global options, which precede the command name."""
 
 from typing import Final, NamedTuple
 
-DEFAULT_SOCKET: Final = "/var/run/swarmd.sock"  # as in swarmd.config, which costs more
+DEFAULT_SOCKET: Final = "/var/run/swarmd.sock"  # duplicated because swarmd.config is slow to import
 
 
 class Settings(NamedTuple):
-    """The options of swarmctl itself."""
+    """The options that apply to every command."""
 
     socket: str = DEFAULT_SOCKET
     no_resolve: bool = False

@@ -1,4 +1,4 @@
-"""What a flag's text means. Each raises click.BadParameter with a sentence."""
+"""Parsers for flag values. They raise `click.BadParameter` for invalid input."""
 
 import re
 from collections.abc import Collection, Iterable
@@ -14,35 +14,36 @@ _PAIR: Final = re.compile(r"\s*[^\s=]+=")
 _PLAIN_PAIR: Final = re.compile(r'[^\s="]+=[^="\r\n]*')
 _FIELD: Final = re.compile(r'(?:"([^"]*(?:""[^"]*)*)"|([^,]*)),')
 _NANO: Final = 10**9
-_MOST_NANO: Final = (1 << 63) - 1
+_MAX_NANO_CPUS: Final = (1 << 63) - 1
 
 
 class Strings(click.ParamType[tuple[str, ...]]):
-    """A list: comma-separated, in CSV's quoting, and the flag may repeat (Go's StringSlice)."""
+    """A comma-separated list with CSV quoting, equivalent to pflag's StringSlice in Go."""
 
     name = "strings"
 
     def convert(
         self,
         value: Any,
-        param: click.Parameter | None,  # noqa: ARG002 - click's own signature
+        param: click.Parameter | None,  # noqa: ARG002 - required by Click
         ctx: click.Context | None,  # noqa: ARG002
     ) -> tuple[str, ...]:
-        return _fields(value) if isinstance(value, str) else tuple(value)
+        return _split_csv(value) if isinstance(value, str) else tuple(value)
 
 
-def _fields(text: str) -> tuple[str, ...]:
-    """Python's csv would end a field at a line break, which is a value's own here."""
+def _split_csv(text: str) -> tuple[str, ...]:
+    """Split CSV fields. Unlike the csv module, treat a line break as part of the value."""
     if not text:
         return ()
     return tuple(plain or quoted.replace('""', '"') for quoted, plain in _FIELD.findall(f"{text},"))
 
 
 class PairStrings(Strings):
-    """KEY=VALUE: one value, as Docker has it, whatever it holds.
+    """A KEY=VALUE pair whose value may contain commas, as in the Docker CLI.
 
-    Scripts written for SwarmKit's client have several in one flag: A=1,B=2 stay two where no piece
-    could be anything else, and that is said. A value in double quotes is CSV, as theirs is.
+    Scripts written for SwarmKit's client pass several pairs in one flag. `A=1,B=2` is therefore
+    split, with a notice, if every part is a plain pair. Input that starts with a double quote is
+    parsed as CSV, as in SwarmKit.
     """
 
     def convert(
@@ -50,68 +51,69 @@ class PairStrings(Strings):
     ) -> tuple[str, ...]:
         if not isinstance(value, str) or value.startswith('"'):
             return super().convert(value, param, ctx)
-        found = tuple(value.split(","))
-        if len(found) == 1 or not all(map(_PLAIN_PAIR.fullmatch, found)):
+        pairs = tuple(value.split(","))
+        if len(pairs) == 1 or not all(map(_PLAIN_PAIR.fullmatch, pairs)):
             return (value,)
-        if ctx is None or not ctx.resilient_parsing:  # that is a shell's completion
+        if ctx is None or not ctx.resilient_parsing:  # stay silent during shell completion
             flag = max(param.opts, key=len) if param else "this"
-            names = " and ".join(one.partition("=")[0] for one in found)
+            names = " and ".join(pair.partition("=")[0] for pair in pairs)
             click.echo(
-                f"{flag} is read as {len(found)} values, {names}; one value with a comma goes into "
+                f"{flag} is read as {len(pairs)} values, {names}; to keep a comma in a value, use "
                 f"double quotes: {flag} '\"KEY=…,…\"'",
                 err=True,
             )
-        return found
+        return pairs
 
 
 def flatten(lists: Iterable[Iterable[str]]) -> list[str]:
-    """The values of a repeated `Strings` flag, in order."""
-    return [text for one in lists for text in one]
+    """Return all values of a repeated `Strings` flag, in order."""
+    return [text for values in lists for text in values]
 
 
 def parse_pairs(texts: Iterable[str], flag: str) -> dict[str, str]:
-    """key=value each; a later key wins."""
-    found = {}
+    """Parse KEY=VALUE pairs. If a key is repeated, the last value wins."""
+    pairs = {}
     for text in texts:
         key, separator, value = text.partition("=")
         if not separator or not key.strip():
             raise click.BadParameter(f"{text!r} is not KEY=VALUE", param_hint=flag)
-        found[key.strip()] = value.strip()
-    return found
+        pairs[key.strip()] = value.strip()
+    return pairs
 
 
 def parse_options(texts: Iterable[str]) -> dict[str, str]:
-    """key=value each, or a key alone; raises BadParameter for one without a key."""
-    found = {}
+    """Parse KEY[=VALUE] pairs. A missing value is an empty string."""
+    pairs = {}
     for text in texts:
         key, _, value = text.partition("=")
         if not key.strip():
             raise click.BadParameter(f"{text!r} is not KEY or KEY=VALUE")
-        found[key.strip()] = value
-    return found
+        pairs[key.strip()] = value
+    return pairs
 
 
 def is_long_syntax(text: str) -> bool:
-    """Docker's long form of a value: key=value,key=value."""
+    """Return whether a value uses Docker's long syntax, `key=value,key=value`."""
     return _PAIR.match(text) is not None
 
 
 def parse_long_syntax(text: str, flag: str, fields: Collection[str]) -> list[tuple[str, str]]:
-    """Its keys and values, in order; raises BadParameter for a key that is not in `fields`."""
-    found = []
-    for piece in flatten([Strings().convert(text, None, None)]):
-        key, separator, value = (part.strip() for part in piece.partition("="))
+    """Parse the long syntax into ordered pairs, rejecting keys that are not in `fields`."""
+    pairs = []
+    for field in flatten([Strings().convert(text, None, None)]):
+        key, separator, value = (part.strip() for part in field.partition("="))
         if key.lower() not in fields or not separator:
             known = ", ".join(fields)
             raise click.BadParameter(
-                f"{piece!r} in {text!r} is not KEY=VALUE with one of {known}", param_hint=flag
+                f"{field!r} in {text!r} is not KEY=VALUE with a valid key ({known})",
+                param_hint=flag,
             )
-        found.append((key.lower(), value))
-    return found
+        pairs.append((key.lower(), value))
+    return pairs
 
 
 def parse_duration(text: str, flag: str) -> Duration:
-    """A duration as Go writes it: 300ms, 5s, 1h30m."""
+    """Parse a Go duration such as 300ms, 5s or 1h30m."""
     try:
         return times.read_duration(text)
     except ValueError as error:
@@ -119,7 +121,7 @@ def parse_duration(text: str, flag: str) -> Duration:
 
 
 def parse_bytes(text: str, flag: str) -> int:
-    """A size in bytes, as people write it."""
+    """Parse a size such as 512m into bytes."""
     try:
         return sizes.read_size(text)
     except ValueError as error:
@@ -127,7 +129,7 @@ def parse_bytes(text: str, flag: str) -> int:
 
 
 def parse_nano_cpus(text: str, flag: str) -> int:
-    """A number of cores, of at most nine decimal places, in billionths."""
+    """Parse a CPU count with at most nine decimal places into billionths of a CPU."""
     try:
         nano = Decimal(text) * _NANO
         if nano != int(nano):
@@ -136,6 +138,6 @@ def parse_nano_cpus(text: str, flag: str) -> int:
         raise click.BadParameter(
             f"{text!r} is not a number of cores such as 0.5", param_hint=flag
         ) from error
-    if abs(nano) > _MOST_NANO:
-        raise click.BadParameter(f"{text!r} cores are more than any host has", param_hint=flag)
+    if abs(nano) > _MAX_NANO_CPUS:
+        raise click.BadParameter(f"CPU count {text!r} is out of range", param_hint=flag)
     return int(nano)
