@@ -38,9 +38,9 @@ async def show(control: Control) -> None:
     help="PEM file with the new root CA certificate",
 )
 @click.option(
-    "PEM file with the new root CA private key",
+    "--ca-key",
     type=click.Path(exists=True, path_type=Path),
-    help="Its key",
+    help="PEM file with the new root CA private key",
 )
 @click.option(
     "--external-ca",
