@@ -1,4 +1,4 @@
-"""Objects of the store and of assignments to the interface's own, and back (pure)."""
+"""Conversions between SwarmKit volume messages and CSI messages."""
 
 from collections.abc import Callable, Iterable
 from typing import Final
@@ -15,7 +15,7 @@ _MODES: Final = {
     (_Scope.SINGLE_NODE, _Sharing.READ_ONLY): _Mode.SINGLE_NODE_READER_ONLY,
     (_Scope.SINGLE_NODE, _Sharing.ONE_WRITER): _Mode.SINGLE_NODE_WRITER,
     (_Scope.SINGLE_NODE, _Sharing.ALL): _Mode.SINGLE_NODE_WRITER,
-    # The weakest access mode. SwarmKit asks for none at all, which plugins refuse.
+    # Use the weakest access mode. SwarmKit sends no mode at all, which plugins reject.
     (_Scope.MULTI_NODE, _Sharing.NONE): _Mode.MULTI_NODE_SINGLE_WRITER,
     (_Scope.MULTI_NODE, _Sharing.READ_ONLY): _Mode.MULTI_NODE_READER_ONLY,
     (_Scope.MULTI_NODE, _Sharing.ONE_WRITER): _Mode.MULTI_NODE_SINGLE_WRITER,
@@ -24,75 +24,80 @@ _MODES: Final = {
 
 
 def to_capability(mode: api.VolumeAccessMode) -> csi.VolumeCapability:
-    """How the volume is going to be accessed."""
-    found = csi.VolumeCapability(
+    """Convert a volume's access mode to a CSI capability."""
+    capability = csi.VolumeCapability(
         access_mode=csi.VolumeCapability.AccessMode(
             mode=_MODES.get((mode.scope, mode.sharing), _Mode.UNKNOWN)
         )
     )
     if mode.HasField("block"):
-        found.block.SetInParent()
+        capability.block.SetInParent()
     else:
-        found.mount.fs_type = mode.mount.fs_type
-        found.mount.mount_flags.extend(mode.mount.mount_flags)
-    return found
+        capability.mount.fs_type = mode.mount.fs_type
+        capability.mount.mount_flags.extend(mode.mount.mount_flags)
+    return capability
 
 
-def to_capacity_range(wanted: api.CapacityRange) -> csi.CapacityRange | None:
-    """None where no size is asked for: the interface cannot express an open range."""
-    if not (wanted.required_bytes or wanted.limit_bytes):
+def to_capacity_range(capacity: api.CapacityRange) -> csi.CapacityRange | None:
+    """Convert a capacity range, or return None if it is unbounded, which CSI cannot express."""
+    if not (capacity.required_bytes or capacity.limit_bytes):
         return None
-    return csi.CapacityRange(required_bytes=wanted.required_bytes, limit_bytes=wanted.limit_bytes)
-
-
-def to_topology_requirement(wanted: api.TopologyRequirement) -> csi.TopologyRequirement | None:
-    """None where the volume may be anywhere."""
-    if not (wanted.requisite or wanted.preferred):
-        return None
-    return csi.TopologyRequirement(
-        requisite=[csi.Topology(segments=one.segments) for one in wanted.requisite],
-        preferred=[csi.Topology(segments=one.segments) for one in wanted.preferred],
+    return csi.CapacityRange(
+        required_bytes=capacity.required_bytes, limit_bytes=capacity.limit_bytes
     )
 
 
-def to_volume_info(made: csi.Volume) -> api.VolumeInfo:
-    """What the store keeps of a volume that was made."""
+def to_topology_requirement(requirement: api.TopologyRequirement) -> csi.TopologyRequirement | None:
+    """Convert a topology requirement, or return None if it is empty."""
+    if not (requirement.requisite or requirement.preferred):
+        return None
+    return csi.TopologyRequirement(
+        requisite=[csi.Topology(segments=topology.segments) for topology in requirement.requisite],
+        preferred=[csi.Topology(segments=topology.segments) for topology in requirement.preferred],
+    )
+
+
+def to_volume_info(volume: csi.Volume) -> api.VolumeInfo:
+    """Convert a newly created CSI volume to its stored form."""
     return api.VolumeInfo(
-        capacity_bytes=made.capacity_bytes,
-        volume_context=made.volume_context,
-        volume_id=made.volume_id,
+        capacity_bytes=volume.capacity_bytes,
+        volume_context=volume.volume_context,
+        volume_id=volume.volume_id,
         accessible_topology=[
-            api.Topology(segments=one.segments) for one in made.accessible_topology
+            api.Topology(segments=topology.segments) for topology in volume.accessible_topology
         ],
     )
 
 
-def to_node_info(plugin: str, answer: csi.NodeGetInfoResponse) -> api.NodeCSIInfo:
-    """What a node reports of a plugin on it."""
+def to_node_info(plugin: str, response: csi.NodeGetInfoResponse) -> api.NodeCSIInfo:
+    """Convert a plugin's node information for the node description."""
     info = api.NodeCSIInfo(
         plugin_name=plugin,
-        node_id=answer.node_id,
-        max_volumes_per_node=answer.max_volumes_per_node,
+        node_id=response.node_id,
+        max_volumes_per_node=response.max_volumes_per_node,
     )
-    if answer.HasField("accessible_topology"):
-        info.accessible_topology.segments.update(answer.accessible_topology.segments)
+    if response.HasField("accessible_topology"):
+        info.accessible_topology.segments.update(response.accessible_topology.segments)
     return info
 
 
 def resolve_secrets(
-    wanted: Iterable[api.VolumeSecret], find: Callable[[str], api.Secret | None]
+    references: Iterable[api.VolumeSecret], get_secret: Callable[[str], api.Secret | None]
 ) -> dict[str, str]:
-    """The secrets' data by the plugin's own keys; raises FailedPreconditionError."""
-    found = {}
-    for each in wanted:
-        secret = find(each.secret)
+    """Map each key that the plugin expects to the data of the referenced secret.
+
+    Raises FailedPreconditionError if a secret is missing or is not UTF-8 text.
+    """
+    values = {}
+    for reference in references:
+        secret = get_secret(reference.secret)
         if secret is None:
-            raise FailedPreconditionError(f"secret {each.secret} of the volume is not there")
+            raise FailedPreconditionError(f"volume secret {reference.secret} not found")
         try:
-            found[each.key] = secret.spec.data.decode()
+            values[reference.key] = secret.spec.data.decode()
         except UnicodeDecodeError as error:
             name = secret.spec.annotations.name
             raise FailedPreconditionError(
-                f"secret {name} is not UTF-8 text, which CSI plugins take alone"
+                f"secret {name} is not UTF-8 text, which CSI plugins require"
             ) from error
-    return found
+    return values

@@ -1,4 +1,4 @@
-"""One plugin behind its unix socket: connected when first asked, and again after it was gone."""
+"""gRPC connections to CSI plugins, opened on first use and reopened after a failure."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -21,22 +21,22 @@ _CREATES: Final = csi.ControllerServiceCapability.RPC.CREATE_DELETE_VOLUME
 _PUBLISHES: Final = csi.ControllerServiceCapability.RPC.PUBLISH_UNPUBLISH_VOLUME
 _STAGES: Final = csi.NodeServiceCapability.RPC.STAGE_UNSTAGE_VOLUME
 _OPTIONS: Final = [
-    ("grpc.use_local_subchannel_pool", 1),  # a channel's end closes its connection
+    ("grpc.use_local_subchannel_pool", 1),  # closing the channel closes its connection
     ("grpc.enable_retries", 0),
 ]
 
 
 class DriverError(SwarmError):
-    """The plugin refused, or did not answer: the sentence says which one, and to what."""
+    """A plugin rejected a call or timed out. The message names the plugin and the method."""
 
-    def __init__(self, sentence: str, status: Status) -> None:
-        super().__init__(sentence)
+    def __init__(self, message: str, status: Status) -> None:
+        super().__init__(message)
         self.status = status
 
 
 @dataclass(frozen=True, slots=True)
 class ControllerCapabilities:
-    """What a plugin's Controller does; a call for anything else is not made."""
+    """The operations that a plugin's Controller service supports. Others are never called."""
 
     can_create: bool = False
     can_publish: bool = False
@@ -44,105 +44,109 @@ class ControllerCapabilities:
 
 
 class Driver:
-    """The plugin of that name; every call raises DriverError or UnavailableError."""
+    """A client for one plugin. Failed calls raise DriverError or UnavailableError."""
 
     def __init__(self, name: str, socket: Path) -> None:
         self.name = name
         self._socket = socket
         self._channel: aio.Channel | None = None
-        self._abilities: ControllerCapabilities | None = None
-        self._stages: bool | None = None
+        self._capabilities: ControllerCapabilities | None = None
+        self._supports_staging: bool | None = None
 
     async def call_controller(self, method: str, request: Any) -> Any:
-        """A call of its Controller service."""
+        """Call a method of the Controller service."""
         return await self._call(ControllerStub, method, request, RPC_TIMEOUT_SECONDS)
 
     async def call_node(
         self, method: str, request: Any, timeout_seconds: float = RPC_TIMEOUT_SECONDS
     ) -> Any:
-        """A call of its Node service."""
+        """Call a method of the Node service."""
         return await self._call(NodeStub, method, request, timeout_seconds)
 
     async def get_capabilities(self) -> ControllerCapabilities:
-        """What its Controller does, asked once for each connection."""
-        if self._abilities is None:
+        """Return the controller capabilities, which are cached for each connection."""
+        if self._capabilities is None:
             await self._probe()
-            self._abilities = await self._ask_abilities()
-        return self._abilities
+            self._capabilities = await self._fetch_capabilities()
+        return self._capabilities
 
     async def supports_staging(self) -> bool:
-        """Whether its Node service stages a volume before it publishes it."""
-        if self._stages is None:
+        """Return whether volumes must be staged before they are published."""
+        if self._supports_staging is None:
             await self._probe()
-            answer = await self.call_node("NodeGetCapabilities", csi.NodeGetCapabilitiesRequest())
-            self._stages = _STAGES in {one.rpc.type for one in answer.capabilities}
-        return self._stages
+            response = await self.call_node("NodeGetCapabilities", csi.NodeGetCapabilitiesRequest())
+            self._supports_staging = _STAGES in {
+                capability.rpc.type for capability in response.capabilities
+            }
+        return self._supports_staging
 
     async def close(self) -> None:
-        """Drop the connection, and what was learnt by it."""
+        """Close the connection and clear the cached capabilities."""
         channel, self._channel = self._channel, None
-        self._abilities = self._stages = None
+        self._capabilities = self._supports_staging = None
         if channel is not None:
             await channel.close(None)
 
     async def _probe(self) -> None:
-        answer = await self._call(IdentityStub, "Probe", csi.ProbeRequest(), RPC_TIMEOUT_SECONDS)
-        if answer.HasField("ready") and not answer.ready.value:
+        response = await self._call(IdentityStub, "Probe", csi.ProbeRequest(), RPC_TIMEOUT_SECONDS)
+        if response.HasField("ready") and not response.ready.value:
             raise UnavailableError(f"CSI plugin {self.name} is not ready yet")
 
-    async def _ask_abilities(self) -> ControllerCapabilities:
+    async def _fetch_capabilities(self) -> ControllerCapabilities:
         request = csi.GetPluginCapabilitiesRequest()
-        answer = await self._call(
+        response = await self._call(
             IdentityStub, "GetPluginCapabilities", request, RPC_TIMEOUT_SECONDS
         )
-        services = {one.service.type for one in answer.capabilities}
+        services = {capability.service.type for capability in response.capabilities}
         calls: Iterable[int] = ()
         if _CONTROLLER in services:
-            answer = await self.call_controller(
+            response = await self.call_controller(
                 "ControllerGetCapabilities", csi.ControllerGetCapabilitiesRequest()
             )
-            calls = {one.rpc.type for one in answer.capabilities}
+            calls = {capability.rpc.type for capability in response.capabilities}
         return ControllerCapabilities(_CREATES in calls, _PUBLISHES in calls, _TOPOLOGY in services)
 
-    async def _call(self, stub: Any, method: str, request: Any, seconds: float) -> Any:
+    async def _call(self, stub: Any, method: str, request: Any, timeout_seconds: float) -> Any:
         if self._channel is None:
             self._channel = aio.insecure_channel(grpc_target(self._socket), options=_OPTIONS)
         channel = self._channel
         try:
-            return await getattr(stub(channel), method)(request, timeout=seconds)
+            return await getattr(stub(channel), method)(request, timeout=timeout_seconds)
         except aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.UNAVAILABLE and channel is self._channel:
-                await self.close()  # a new connection is tried at once, and not when gRPC sees fit
-            raise self._error(error, method, seconds) from error
+                await self.close()  # reconnect on the next call, bypassing gRPC's backoff
+            raise self._convert_error(error, method, timeout_seconds) from error
 
-    def _error(self, error: aio.AioRpcError, method: str, seconds: float) -> SwarmError:
+    def _convert_error(
+        self, error: aio.AioRpcError, method: str, timeout_seconds: float
+    ) -> SwarmError:
         plugin = f"CSI plugin {self.name}"
         if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-            sentence = f"{plugin} did not answer {method} within {seconds:g} s"
-            return DriverError(sentence, Status.DEADLINE_EXCEEDED)
+            message = f"{plugin} did not respond to {method} within {timeout_seconds:g} s"
+            return DriverError(message, Status.DEADLINE_EXCEEDED)
         failure = from_rpc_error(error)
         if failure.status is Status.UNAVAILABLE:
-            return UnavailableError(f"{plugin} does not answer at {self._socket}: {failure}")
+            return UnavailableError(f"{plugin} is unavailable at {self._socket}: {failure}")
         return DriverError(f"{plugin} refused {method}: {failure}", failure.status)
 
 
 class Drivers:
-    """The plugins of this host, by name, as --csi-plugin gives them: NAME=/path/of/its.sock."""
+    """The plugins on this host, parsed from --csi-plugin values of the form NAME=SOCKET."""
 
-    def __init__(self, given: Iterable[str]) -> None:
-        pairs = (text.partition("=")[::2] for text in given)
+    def __init__(self, specs: Iterable[str]) -> None:
+        pairs = (spec.partition("=")[::2] for spec in specs)
         self._drivers = {name: Driver(name, Path(path)) for name, path in pairs}
 
     def __iter__(self) -> Any:
         return iter(self._drivers.values())
 
     def get(self, name: str) -> Driver:
-        """Raises UnavailableError where this host knows no such plugin."""
+        """Return the named plugin, or raise UnavailableError if it is not configured."""
         if name not in self._drivers:
             known = ", ".join(self._drivers) or "none"
             raise UnavailableError(
                 f"no CSI plugin {name} on this host: start swarmd with --csi-plugin"
-                f" {name}=/path/of/its.sock (known: {known})"
+                f" {name}=/path/to/plugin.sock (known: {known})"
             )
         return self._drivers[name]
 
