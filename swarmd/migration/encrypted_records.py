@@ -1,6 +1,6 @@
-"""Opens what SwarmKit sealed at rest: MaybeEncryptedRecord, of one of its two forms.
+"""Decrypt SwarmKit's MaybeEncryptedRecord.
 
-NaCl's secretbox (XSalsa20-Poly1305) is what it writes, Fernet where FIPS mode is demanded.
+SwarmKit uses NaCl secretbox (XSalsa20-Poly1305), or Fernet in FIPS mode.
 """
 
 import base64
@@ -19,39 +19,39 @@ _Algorithm: Final = api.MaybeEncryptedRecord.Algorithm
 
 
 class RecordDecryptor:
-    """Opens what any of these keys sealed."""
+    """A decryptor that tries each of several keys."""
 
     def __init__(self, keys: Sequence[bytes]) -> None:
-        sound = [key for key in keys if len(key) == KEY_BYTES]
-        self._boxes = [SecretBox(key) for key in sound]
-        self._fernets = [Fernet(base64.urlsafe_b64encode(key)) for key in sound]
+        valid_keys = [key for key in keys if len(key) == KEY_BYTES]
+        self._boxes = [SecretBox(key) for key in valid_keys]
+        self._fernets = [Fernet(base64.urlsafe_b64encode(key)) for key in valid_keys]
 
-    def decrypt(self, sealed: bytes, *, allow_plaintext: bool = False) -> bytes:
-        """What was sealed; raises NotOpenedError. `clear`: it may be in the clear too."""
+    def decrypt(self, data: bytes, *, allow_plaintext: bool = False) -> bytes:
+        """Return the plaintext of a serialized record, or raise DecryptionError."""
         try:
-            record = api.MaybeEncryptedRecord.FromString(sealed)
+            record = api.MaybeEncryptedRecord.FromString(data)
         except DecodeError as error:
-            raise DecryptionError("it is not sealed as SwarmKit seals") from error
+            raise DecryptionError("not a SwarmKit encrypted record") from error
         if record.algorithm == _Algorithm.NONE and allow_plaintext:
             return record.data
         if record.algorithm == _Algorithm.SECRETBOX_SALSA20_POLY1305:
-            return self._from_boxes(record)
+            return self._decrypt_secretbox(record)
         if record.algorithm == _Algorithm.FERNET_AES_128_CBC:
-            return self._from_fernets(record)
-        raise DecryptionError(f"it is sealed in the unknown form {record.algorithm}")
+            return self._decrypt_fernet(record)
+        raise DecryptionError(f"unknown encryption algorithm {record.algorithm}")
 
-    def _from_boxes(self, record: api.MaybeEncryptedRecord) -> bytes:
+    def _decrypt_secretbox(self, record: api.MaybeEncryptedRecord) -> bytes:
         for box in self._boxes:
             try:
                 return box.decrypt(record.data, record.nonce)
             except (CryptoError, ValueError):
                 continue
-        raise DecryptionError("another key sealed it, or it was tampered with", wrong_key=True)
+        raise DecryptionError("wrong key, or the record was tampered with", wrong_key=True)
 
-    def _from_fernets(self, record: api.MaybeEncryptedRecord) -> bytes:
+    def _decrypt_fernet(self, record: api.MaybeEncryptedRecord) -> bytes:
         for fernet in self._fernets:
             try:
                 return fernet.decrypt(record.data)
             except InvalidToken:
                 continue
-        raise DecryptionError("another key sealed it, or it was tampered with", wrong_key=True)
+        raise DecryptionError("wrong key, or the record was tampered with", wrong_key=True)

@@ -1,8 +1,8 @@
-"""A manager that runs, asked by its control socket.
+"""Read a cluster from the control socket of a running manager.
 
-The control API shows neither the secrets' data nor the CA's key. So the secrets come from files,
-where there are such; and it is a new cluster, with a root CA of its own, into which every node
-joins again. Its tasks are new, too.
+The control API returns neither secret data nor the root CA key. Secrets are therefore read from
+files, and the result is a new cluster with a new root CA. Every node must join it again, and all
+tasks are recreated.
 """
 
 from collections.abc import Iterator
@@ -26,28 +26,28 @@ from swarmd.security import join_tokens
 from swarmd.security.identity import MANAGER, Identity
 from swarmd.security.root_ca import RootCA, issue_node_certificates
 
-_CALL_SECONDS: Final = 60.0
-_ASKED: Final = ("clusters", "nodes", "services", "networks", "secrets", "configs")
-_LATER: Final = ("resources", "volumes", "extensions")  # an older manager may not have them all
-_JOBS: Final = ("replicated_job", "global_job")
+_CALL_TIMEOUT_SECONDS: Final = 60.0
+_REQUIRED_TABLES: Final = ("clusters", "nodes", "services", "networks", "secrets", "configs")
+_OPTIONAL_TABLES: Final = ("resources", "volumes", "extensions")  # missing from older managers
+_JOB_MODES: Final = ("replicated_job", "global_job")
 
 
 async def read_live_manager(
-    socket: Path, secrets: Path | None, now: float, random: Random
+    socket: Path, secrets: Path | None, now: float, rng: Random
 ) -> SourceCluster:
-    """A new cluster with what that one has; `secrets` is a directory with a file a secret.
+    """Build a new cluster from the objects of the manager at `socket`.
 
-    Raises SwarmError, with a sentence for people, or OSError.
+    `secrets` is a directory with one file for each secret. Raises SwarmError or OSError.
     """
     try:
-        store = await _ask(socket)
+        store = await _fetch_store(socket)
     except aio.AioRpcError as error:
         raise from_rpc_error(error) from error
     if len(store.clusters) != 1:
-        raise CorruptStateError(f"the manager at {socket} shows no cluster")
-    remarks = [*_forget_nodes(store), *_fill_secrets(store, secrets), *_drop_jobs(store)]
-    cluster, node = store.clusters[0], manager_node(new_id(random))
-    remarks += _new_root(cluster, now, random)
+        raise CorruptStateError(f"the manager at {socket} returned no cluster")
+    notes = [*_remove_nodes(store), *_fill_secrets(store, secrets), *_drop_jobs(store)]
+    cluster, node = store.clusters[0], manager_node(new_id(rng))
+    notes += _replace_root_ca(cluster, now, rng)
     store.nodes.append(node)
     for service in store.services:
         for field in ("endpoint", "update_status"):
@@ -60,109 +60,108 @@ async def read_live_manager(
         location=f"the manager at {socket}",
         store=store,
         certificates=issue_node_certificates(cluster.root_ca, identity, expiry, now),
-        notes=remarks,
+        notes=notes,
     )
 
 
-async def _ask(socket: Path) -> api.StoreSnapshot:
+async def _fetch_store(socket: Path) -> api.StoreSnapshot:
     store = api.StoreSnapshot()
     async with await dial_control(socket) as channel:
         stub = ControlStub(channel)
-        for table in (*_ASKED, *_LATER):
-            if table != "extensions":  # there is no list of them: the resources name them
-                getattr(store, table).extend(await _listed(stub, table))
-        for name in sorted({one.kind for one in store.resources}):
+        for table in (*_REQUIRED_TABLES, *_OPTIONAL_TABLES):
+            if table != "extensions":  # these cannot be listed, but resources refer to them
+                getattr(store, table).extend(await _list_objects(stub, table))
+        for name in sorted({resource.kind for resource in store.resources}):
             request = api.GetExtensionRequest(extension_id=name)
-            found = await stub.GetExtension(request, timeout=_CALL_SECONDS)
-            store.extensions.append(found.extension)
+            response = await stub.GetExtension(request, timeout=_CALL_TIMEOUT_SECONDS)
+            store.extensions.append(response.extension)
     return store
 
 
-async def _listed(stub: Any, table: str) -> list[Any]:
+async def _list_objects(stub: Any, table: str) -> list[Any]:
     name = table.capitalize()
     request = getattr(api, f"List{name}Request")()
     call = getattr(stub, f"List{name}")
     try:
-        answer = await call(request, timeout=_CALL_SECONDS, metadata=(NO_RECEIVE_LIMIT,))
+        response = await call(request, timeout=_CALL_TIMEOUT_SECONDS, metadata=(NO_RECEIVE_LIMIT,))
     except aio.AioRpcError as error:
-        if table in _LATER and error.code().name == "UNIMPLEMENTED":
+        if table in _OPTIONAL_TABLES and error.code().name == "UNIMPLEMENTED":
             return []
         raise
-    return list(getattr(answer, table))
+    return list(getattr(response, table))
 
 
-def _forget_nodes(store: api.StoreSnapshot) -> Iterator[ImportNote]:
-    yield ImportNote(
-        "root CA", "its key cannot be read there: there is a new one, and new join tokens"
-    )
+def _remove_nodes(store: api.StoreSnapshot) -> Iterator[ImportNote]:
+    yield ImportNote("root CA", "the key cannot be exported: created a new CA and new join tokens")
     for node in store.nodes:
         labels = " ".join(
             f"--label-add {k}={v}" for k, v in sorted(node.spec.annotations.labels.items())
         )
-        then = f", then `swarmctl node update {labels}`" if labels else ""
-        what = f"has to leave its swarm and join this one{then}"
-        yield ImportNote(f"node {node.id} ({node.description.hostname or 'no name'})", what)
+        label_hint = f"; then run `swarmctl node update {labels}`" if labels else ""
+        message = f"must leave its swarm and join this one{label_hint}"
+        yield ImportNote(f"node {node.id} ({node.description.hostname or 'no name'})", message)
     del store.nodes[:]
 
 
 def _fill_secrets(store: api.StoreSnapshot, directory: Path | None) -> Iterator[ImportNote]:
-    """What has no data is left out: an empty secret would be worse than none."""
-    there = []
+    """Load secret data from files. Omit secrets without a file instead of importing them empty."""
+    available = []
     missing = {}
     for secret in store.secrets:
         name = secret.spec.annotations.name
         file = directory / name if directory is not None else None
         if file is not None and file.is_file():
             secret.spec.data = file.read_bytes()
-            there.append(secret)
+            available.append(secret)
         elif not secret.spec.HasField("driver"):
             missing[secret.id] = name
-            yield ImportNote(
-                f"secret {name}", "its data cannot be read there: give it with --secrets"
-            )
+            yield ImportNote(f"secret {name}", "cannot be exported: provide it with --secrets")
         else:
-            there.append(secret)  # its plugin has the data
-    kept = api.StoreSnapshot(secrets=there)
+            available.append(secret)  # the secret driver supplies the data
+    kept = api.StoreSnapshot(secrets=available)
     store.ClearField("secrets")
     store.MergeFrom(kept)
     for service in store.services:
-        used = {missing.get(one.secret_id) for one in service.spec.task.container.secrets} - {None}
+        used = {missing.get(ref.secret_id) for ref in service.spec.task.container.secrets} - {None}
         for name in sorted(filter(None, used)):
-            about = f"service {service.spec.annotations.name}"
-            yield ImportNote(about, f"its tasks are rejected while there is no secret {name}")
+            subject = f"service {service.spec.annotations.name}"
+            yield ImportNote(subject, f"tasks will be rejected because secret {name} is missing")
 
 
 def _drop_jobs(store: api.StoreSnapshot) -> Iterator[ImportNote]:
     kept = api.StoreSnapshot()
     for service in store.services:
-        if service.spec.WhichOneof("mode") in _JOBS:
-            about = f"service {service.spec.annotations.name}"
-            yield ImportNote(about, "is a job, and left out: it would run again")
+        if service.spec.WhichOneof("mode") in _JOB_MODES:
+            subject = f"service {service.spec.annotations.name}"
+            yield ImportNote(subject, "skipped because it is a job and would run again")
         else:
             kept.services.append(service)
     store.ClearField("services")
     store.MergeFrom(kept)
 
 
-def _new_root(cluster: api.Cluster, now: float, random: Random) -> Iterator[ImportNote]:
+def _replace_root_ca(cluster: api.Cluster, now: float, rng: Random) -> Iterator[ImportNote]:
     root = RootCA.create(now)
-    cluster.id = new_id(random)
+    cluster.id = new_id(rng)
     tokens = api.JoinTokens(
-        worker=join_tokens.generate(root.digest, random),
-        manager=join_tokens.generate(root.digest, random),
+        worker=join_tokens.generate(root.digest, rng),
+        manager=join_tokens.generate(root.digest, rng),
     )
-    made = api.RootCA(
+    root_ca = api.RootCA(
         ca_key=root.key_pem,
         ca_cert=root.certificate_pem,
         ca_cert_hash=root.digest,
         join_tokens=tokens,
     )
-    cluster.root_ca.CopyFrom(made)
+    cluster.root_ca.CopyFrom(root_ca)
     cluster.ClearField("blacklisted_certificates")
     if cluster.spec.encryption_config.auto_lock_managers:
         cluster.spec.encryption_config.auto_lock_managers = False
-        what = "is off, as its key cannot be read there: `swarmctl cluster update --autolock`"
-        yield ImportNote("autolock", what)
+        message = (
+            "disabled because the unlock key cannot be exported:"
+            " enable it with `swarmctl cluster update --autolock`"
+        )
+        yield ImportNote("autolock", message)
     if cluster.spec.ca_config.external_cas:
         cluster.spec.ca_config.ClearField("external_cas")
-        yield ImportNote("root CA", "its external CAs are left out: they sign for the former one")
+        yield ImportNote("root CA", "external CAs were removed because they sign for the old root")

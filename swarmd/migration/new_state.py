@@ -1,7 +1,7 @@
-"""The state directory of a manager that never ran: certificates, key file, store.
+"""Create the state directory of an imported manager: certificates, key file and store.
 
-Made beside its place, within the same directory, and moved there last: what is cut short leaves a
-directory in which no node can be mistaken for started.
+The files are written to a staging subdirectory and moved into place last, so an interrupted import
+is never mistaken for an initialized node.
 """
 
 import asyncio
@@ -17,37 +17,39 @@ from swarmd.store.recovery import install_staged
 from swarmd.store.snapshot import import_snapshot
 
 
-def require_empty(place: StateDir) -> None:
-    """Raises FailedPreconditionError where a node lives there, or something else does."""
-    if place.root.exists() and any(place.root.iterdir()):
+def require_empty(state_dir: StateDir) -> None:
+    """Raise FailedPreconditionError unless the directory is empty or does not exist."""
+    if state_dir.root.exists() and any(state_dir.root.iterdir()):
         raise FailedPreconditionError(
-            f"{place.root} is not empty: import into a directory that is (--into), or"
-            " `swarmd leave` there first"
+            f"{state_dir.root} is not empty: choose an empty directory with --into, or run"
+            " `swarmd leave` first"
         )
 
 
-async def create_state_dir(place: StateDir, found: SourceCluster, store: api.StoreSnapshot) -> None:
-    """Make it whole; raises CannotBootError where it cannot be written."""
-    made = StateDir(place.root / "importing")
-    is_new = not place.root.exists()
+async def create_state_dir(
+    state_dir: StateDir, source: SourceCluster, store: api.StoreSnapshot
+) -> None:
+    """Write the state directory. On an I/O error, clean up and raise CannotBootError."""
+    staging = StateDir(state_dir.root / "importing")
+    is_new = not state_dir.root.exists()
     try:
-        for path in (made.store.parent, made.root_ca.parent):
+        for path in (staging.store.parent, staging.root_ca.parent):
             path.mkdir(mode=PRIVATE_DIR, parents=True)
-        place.root.chmod(PRIVATE_DIR)
-        await asyncio.to_thread(_make_certificates, made, found)
-        keys = await asyncio.to_thread(data_key.ensure_data_keys, made.node_key)
-        backend = SqliteBackend(made.store, keys.make_cipher(made.node_key))
+        state_dir.root.chmod(PRIVATE_DIR)
+        await asyncio.to_thread(_write_certificates, staging, source)
+        keys = await asyncio.to_thread(data_key.ensure_data_keys, staging.node_key)
+        backend = SqliteBackend(staging.store, keys.make_cipher(staging.node_key))
         await import_snapshot(backend, store)
-        await asyncio.to_thread(install_staged, made, place)
+        await asyncio.to_thread(install_staged, staging, state_dir)
     except BaseException as error:
-        shutil.rmtree(place.root if is_new else made.root, ignore_errors=True)
+        shutil.rmtree(state_dir.root if is_new else staging.root, ignore_errors=True)
         if isinstance(error, OSError):
-            raise CannotBootError(f"cannot write to {place.root}: {error.strerror}") from error
+            raise CannotBootError(f"cannot write to {state_dir.root}: {error.strerror}") from error
         raise
 
 
-def _make_certificates(made: StateDir, found: SourceCluster) -> None:
-    """The manager's own, with its key sealed as it was."""
-    headers = {key_file.KEK_VERSION: found.kek_version}
-    key_file.write(made.node_key, found.certificates.key_pem, headers, found.unlock_key)
-    found.certificates.save(made)
+def _write_certificates(staging: StateDir, source: SourceCluster) -> None:
+    """Write the manager's certificates, encrypting its key with the source's unlock key, if any."""
+    headers = {key_file.KEK_VERSION: source.kek_version}
+    key_file.write(staging.node_key, source.certificates.key_pem, headers, source.unlock_key)
+    source.certificates.save(staging)

@@ -1,12 +1,12 @@
-"""The store of SwarmKit's manager: the newest snapshot, and what the log has behind it.
+"""Rebuild a SwarmKit manager's store from its latest Raft snapshot and the log after it.
 
-    raft/snap-v3-encrypted/<term>-<index>.snap     SnapshotFile, of raftpb.Snapshot, whose data are
-                                                   sealed: SwarmKit's Snapshot
-    raft/wal-v3-encrypted/                         the log (raft_log), whose entries are sealed too:
-                                                   InternalRaftRequest, a list of changes
+    raft/snap-v3-encrypted/<term>-<index>.snap
+        A SnapshotFile containing a raftpb.Snapshot, whose data is an encrypted SwarmKit Snapshot.
+    raft/wal-v3-encrypted/
+        The write-ahead log. Each entry is an encrypted InternalRaftRequest, a list of changes.
 
-Every entry counts, also one that this member did not yet know to be committed: of an import there
-is one manager, and nothing that was acknowledged may be missing.
+All entries are applied, including those that this member did not know to be committed. The imported
+cluster has only one manager, and it must not lose an acknowledged write.
 """
 
 import fcntl
@@ -29,8 +29,8 @@ from swarmd.security.encryption import DecryptionError
 from swarmd.store.etcd import crc32c
 from swarmd.store.tables import KINDS
 
-_LOG: Final = "wal-v3-encrypted"
-_SNAPSHOTS: Final = "snap-v3-encrypted"
+_WAL_DIR: Final = "wal-v3-encrypted"
+_SNAPSHOT_DIR: Final = "snap-v3-encrypted"
 _TABLES: Final = {kind.name: kind.table for kind in KINDS}
 _Action: Final = api.StoreActionKind
 _M = TypeVar("_M", api.Snapshot, api.RaftMember, api.InternalRaftRequest, raftpb.ConfChange)
@@ -40,126 +40,131 @@ _FLOCK: Final = "hhqqi4x"
 
 @dataclass(slots=True)
 class RaftStore:
-    """All objects as of one index of the log."""
+    """All objects as of one log index."""
 
     index: int = 0
     tables: dict[str, dict[str, Any]] = field(default_factory=lambda: {k.table: {} for k in KINDS})
     addresses: dict[str, str] = field(default_factory=dict)
-    """Where each manager was reached, by node id."""
+    """The address of each manager, by node ID."""
     notes: list[ImportNote] = field(default_factory=list)
 
     def snapshot(self) -> api.StoreSnapshot:
-        return api.StoreSnapshot(**{name: list(one.values()) for name, one in self.tables.items()})
+        return api.StoreSnapshot(
+            **{name: list(table.values()) for name, table in self.tables.items()}
+        )
 
 
-def read_raft_directory(raft: Path, opener: RecordDecryptor, key_home: Path) -> RaftStore:
-    """What is in there; `key_home` is the file that has the keys.
+def read_raft_directory(raft: Path, decryptor: RecordDecryptor, key_path: Path) -> RaftStore:
+    """Read the store. `key_path` names the file with the data keys, for error messages.
 
-    Raises CorruptStateError, FailedPreconditionError for a directory that is in use or of a form
-    that is not read, or OSError.
+    Raises FailedPreconditionError if the directory is in use or has an unsupported layout,
+    CorruptStateError if it is corrupt, or OSError.
     """
-    if not (raft / _LOG).is_dir():
-        raise FailedPreconditionError(f"{raft / _LOG} is not there: this is not a manager's store")
-    check_not_in_use(raft / _LOG)
-    found = RaftStore()
-    start = _load_snapshot(raft / _SNAPSHOTS, found, opener, key_home)
-    log = read_log(raft / _LOG, start)
-    _meet(found, log.metadata, str(raft / _LOG))
+    if not (raft / _WAL_DIR).is_dir():
+        raise FailedPreconditionError(f"{raft / _WAL_DIR} does not exist: not a manager's store")
+    check_not_in_use(raft / _WAL_DIR)
+    raft_store = RaftStore()
+    start = _load_snapshot(raft / _SNAPSHOT_DIR, raft_store, decryptor, key_path)
+    log = read_log(raft / _WAL_DIR, start)
+    _record_member(raft_store, log.metadata, str(raft / _WAL_DIR))
     for entry in log.entries:
-        place = f"{raft / _LOG}, entry {entry.Index},"
-        data = _opened(entry.Data, opener, place, key_home)
+        location = f"{raft / _WAL_DIR}, entry {entry.Index},"
+        data = _decrypt(entry.Data, decryptor, location, key_path)
         if entry.Type == raftpb.EntryNormal:
-            _apply(found, data, place)
+            _apply(raft_store, data, location)
         else:
-            _meet(found, _parsed(raftpb.ConfChange, data, place).context, place)
-        found.index = entry.Index
+            _record_member(raft_store, _decode(raftpb.ConfChange, data, location).context, location)
+        raft_store.index = entry.Index
     if log.torn_write:
-        why = "was not whole, as after a crash: it was never acknowledged, and counts for nothing"
-        found.notes.append(ImportNote(log.torn_write, f"the last record {why}"))
-    return found
+        reason = "is incomplete, probably after a crash: it was never acknowledged and is ignored"
+        raft_store.notes.append(ImportNote(log.torn_write, f"the last record {reason}"))
+    return raft_store
 
 
 def check_not_in_use(log: Path) -> None:
-    """Raises FailedPreconditionError where a manager has its log open; takes no lock itself."""
+    """Raise FailedPreconditionError if a manager has the log locked. This takes no lock."""
     for path in sorted(log.glob("*.wal")):
         with path.open("rb") as file:
-            asked = struct.pack(_FLOCK, fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
-            answer = fcntl.fcntl(file, fcntl.F_OFD_GETLK, asked)
-        if struct.unpack(_FLOCK, answer)[0] != fcntl.F_UNLCK:
+            query = struct.pack(_FLOCK, fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
+            lock = fcntl.fcntl(file, fcntl.F_OFD_GETLK, query)
+        if struct.unpack(_FLOCK, lock)[0] != fcntl.F_UNLCK:
             raise FailedPreconditionError(
-                f"{path} is in use: the manager still runs. Stop it first (systemctl stop"
-                " docker.service docker.socket), or import from its control socket: --from-socket"
+                f"{path} is in use: the manager is still running. Stop it first (systemctl stop"
+                " docker.service docker.socket), or use --from-socket with its control socket"
             )
 
 
 def _load_snapshot(
-    directory: Path, found: RaftStore, opener: RecordDecryptor, key_home: Path
+    directory: Path, raft_store: RaftStore, decryptor: RecordDecryptor, key_path: Path
 ) -> Position:
-    """The newest complete snapshot, as etcd picks it; without any, the log has everything."""
+    """Load the latest valid snapshot, as etcd does, and return its log position.
+
+    If there is none, return the start of the log.
+    """
     for path in sorted(directory.glob("*.snap"), reverse=True):
         try:
-            snapshot = _snapshot_file(path)
+            snapshot = _read_snapshot_file(path)
         except CorruptStateError as error:
-            found.notes.append(ImportNote(str(path), f"ignored, and an older one used: {error}"))
+            raft_store.notes.append(ImportNote(str(path), f"ignored; using older data: {error}"))
             continue
-        opened = _opened(snapshot.data, opener, str(path), key_home)
-        store = _parsed(api.Snapshot, opened, str(path))
+        plaintext = _decrypt(snapshot.data, decryptor, str(path), key_path)
+        store = _decode(api.Snapshot, plaintext, str(path))
         if store.version != api.Snapshot.Version.V0:
-            raise corrupt_source_error(str(path), f"its version {store.version} is not known")
-        for name, table in found.tables.items():
-            table |= {one.id: one for one in getattr(store.store, name)}
-        found.addresses |= {one.node_id: one.addr for one in store.membership.members}
-        found.index = snapshot.metadata.index
+            raise corrupt_source_error(str(path), f"unknown snapshot version {store.version}")
+        for name, table in raft_store.tables.items():
+            table |= {obj.id: obj for obj in getattr(store.store, name)}
+        raft_store.addresses |= {peer.node_id: peer.addr for peer in store.membership.members}
+        raft_store.index = snapshot.metadata.index
         return Position(snapshot.metadata.index, snapshot.metadata.term)
     return Position(0, 0)
 
 
-def _snapshot_file(path: Path) -> raftpb.Snapshot:
+def _read_snapshot_file(path: Path) -> raftpb.Snapshot:
     try:
         file = SnapshotFile.FromString(path.read_bytes())
         if not file.data or crc32c.update(0, file.data) != file.crc:
-            raise corrupt_source_error(str(path), "its checksum is wrong")
+            raise corrupt_source_error(str(path), "checksum mismatch")
         return raftpb.Snapshot.FromString(file.data)
     except DecodeError as error:
-        raise corrupt_source_error(str(path), "it cannot be read") from error
+        raise corrupt_source_error(str(path), "cannot decode the snapshot") from error
 
 
-def _opened(sealed: bytes, opener: RecordDecryptor, place: str, key_home: Path) -> bytes:
+def _decrypt(ciphertext: bytes, decryptor: RecordDecryptor, location: str, key_path: Path) -> bytes:
     try:
-        return opener.decrypt(sealed)
+        return decryptor.decrypt(ciphertext)
     except DecryptionError as error:
         if not error.wrong_key:
-            raise corrupt_source_error(place, str(error)) from error
+            raise corrupt_source_error(location, str(error)) from error
         raise CorruptStateError(
-            f"{place} does not open with the data key in {key_home}: they come from different"
-            " managers or times, or it was tampered with. Take both from the same copy"
+            f"{location} cannot be decrypted with the data key in {key_path}: the files come from"
+            " different managers or backups, or were modified. Take both from the same copy"
         ) from error
 
 
-def _parsed(kind: type[_M], data: bytes, place: str) -> _M:
+def _decode(kind: type[_M], data: bytes, location: str) -> _M:
     try:
         return kind.FromString(data)
     except DecodeError as error:
-        raise corrupt_source_error(place, "what is sealed in it cannot be read") from error
+        raise corrupt_source_error(location, "cannot decode the decrypted data") from error
 
 
-def _meet(found: RaftStore, data: bytes, place: str) -> None:
-    """A manager, from the log entry that added it; entries that remove one have no such data."""
-    member = _parsed(api.RaftMember, data, place)
+def _record_member(raft_store: RaftStore, data: bytes, location: str) -> None:
+    """Record a manager's address from the entry that added it. Removals have no address."""
+    member = _decode(api.RaftMember, data, location)
     if member.addr:
-        found.addresses[member.node_id] = member.addr
+        raft_store.addresses[member.node_id] = member.addr
 
 
-def _apply(found: RaftStore, data: bytes, place: str) -> None:
-    request = _parsed(api.InternalRaftRequest, data, place)
+def _apply(raft_store: RaftStore, data: bytes, location: str) -> None:
+    request = _decode(api.InternalRaftRequest, data, location)
     for action in request.action:
         kind = action.WhichOneof("target")
         if kind is None:
-            what = "changes an object of a kind that is not known here: left out"
-            found.notes.append(ImportNote(place, what))
+            message = "skipped a change to an object of an unknown kind"
+            raft_store.notes.append(ImportNote(location, message))
             continue
-        one, table = getattr(action, kind), found.tables[_TABLES[kind]]
+        obj, table = getattr(action, kind), raft_store.tables[_TABLES[kind]]
         if action.action == _Action.STORE_ACTION_REMOVE:
-            table.pop(one.id, None)
+            table.pop(obj.id, None)
         else:
-            table[one.id] = one
+            table[obj.id] = obj

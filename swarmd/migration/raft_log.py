@@ -1,4 +1,4 @@
-"""What etcd's write-ahead log (swarmd.store.etcd.wal) says comes after a snapshot."""
+"""Read the Raft entries that follow a snapshot from an etcd write-ahead log."""
 
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,12 +16,13 @@ _M = TypeVar("_M", Entry, LogHardState, LogSnapshot)
 
 @dataclass(slots=True)
 class RaftLog:
-    """What comes after a snapshot; `torn` says where a last record was not whole, if it was not,
-    and how much the file has from there on.
+    """The log after a snapshot.
+
+    If the last record is incomplete, `torn_write` describes its location and size.
     """
 
     metadata: bytes = b""
-    """Whose it is, in its owner's own form."""
+    """Application-defined data that identifies the log's owner."""
     entries: list[Entry] = field(default_factory=list)
     committed: int = 0
     """The highest index that this member knew to be committed."""
@@ -30,14 +31,14 @@ class RaftLog:
 
 @dataclass(frozen=True, slots=True)
 class Position:
-    """Where a snapshot stands in the log; 0, 0 is its beginning."""
+    """The log position of a snapshot. (0, 0) is the start of the log."""
 
     index: int
     term: int
 
 
 def read_log(directory: Path, start: Position) -> RaftLog:
-    """All that is behind `start`; raises CorruptStateError, naming file and offset."""
+    """Read the log after `start`, or raise CorruptStateError with the file and offset."""
     try:
         return _read(directory, start)
     except wal.CorruptLogError as error:
@@ -45,56 +46,52 @@ def read_log(directory: Path, start: Position) -> RaftLog:
 
 
 def _read(directory: Path, start: Position) -> RaftLog:
-    log, end = RaftLog(), wal.LogTail()
+    log, tail = RaftLog(), wal.LogTail()
     snapshot_seen = False
-    for record in wal.read_records(wal.find_segments(directory, start.index), end):
+    for record in wal.read_records(wal.find_segments(directory, start.index), tail):
         if record.type == wal.ENTRY:
-            _append(log, _parsed(Entry, record), start.index, record.location)
+            _append(log, _decode(Entry, record), start.index, record.location)
         elif record.type == wal.STATE:
-            log.committed = _parsed(LogHardState, record).commit
+            log.committed = _decode(LogHardState, record).commit
         elif record.type == wal.SNAPSHOT:
-            found = _parsed(LogSnapshot, record)
-            if found.index == start.index:
+            snapshot = _decode(LogSnapshot, record)
+            if snapshot.index == start.index:
                 snapshot_seen = True
-                if found.term != start.term:
-                    raise corrupt_source_error(
-                        record.location, "it names another snapshot of that index"
-                    )
+                if snapshot.term != start.term:
+                    raise corrupt_source_error(record.location, "snapshot term mismatch")
         elif record.type == wal.METADATA:
             log.metadata = record.data
         else:
-            raise corrupt_source_error(
-                record.location, f"a record is of the unknown type {record.type}"
-            )
-    log.torn_write = end.torn_write
+            raise corrupt_source_error(record.location, f"unknown record type {record.type}")
+    log.torn_write = tail.torn_write
     if not snapshot_seen:
         raise corrupt_source_error(
-            str(directory), f"the log does not know the snapshot of index {start.index}"
+            str(directory), f"the log has no record of the snapshot at index {start.index}"
         )
     return log
 
 
-def corrupt_source_error(place: str, why: str) -> CorruptStateError:
-    """The error for a source that cannot be trusted, with the ways out."""
+def corrupt_source_error(location: str, reason: str) -> CorruptStateError:
+    """Build the error for a corrupt import source, with recovery advice."""
     return CorruptStateError(
-        f"{place} is damaged: {why}. Nothing was imported or changed: take the directory of another"
-        " manager of that swarm, or a backup of this one"
+        f"{location} is damaged: {reason}. Nothing was imported or changed: use the directory of"
+        " another manager in the swarm, or a backup of this one"
     )
 
 
-def _append(log: RaftLog, entry: Entry, start: int, place: str) -> None:
-    """A later entry of an index takes the place of that one and of all behind it."""
+def _append(log: RaftLog, entry: Entry, start: int, location: str) -> None:
+    """Append an entry, replacing any existing entries from its index onward."""
     if entry.Index <= start:
         return
     offset = entry.Index - start - 1
     if offset > len(log.entries):
-        raise corrupt_source_error(place, f"entries are missing before index {entry.Index}")
+        raise corrupt_source_error(location, f"entries are missing before index {entry.Index}")
     del log.entries[offset:]
     log.entries.append(entry)
 
 
-def _parsed(kind: type[_M], record: wal.Record) -> _M:
+def _decode(kind: type[_M], record: wal.Record) -> _M:
     try:
         return kind.FromString(record.data)
     except DecodeError as error:
-        raise corrupt_source_error(record.location, "a record cannot be read") from error
+        raise corrupt_source_error(record.location, "cannot decode a record") from error

@@ -1,4 +1,4 @@
-"""What either source gives, and what is to be said of it."""
+"""The data read from a SwarmKit manager, whether stopped or running."""
 
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -8,7 +8,7 @@ from swarmd.security.certificates import NodeCertificates
 
 
 class ImportNote(NamedTuple):
-    """Something that does not come over as it was: what, and a clause that says how so."""
+    """A message to the user about something that could not be imported unchanged."""
 
     subject: str
     message: str
@@ -19,16 +19,16 @@ class ImportNote(NamedTuple):
 
 @dataclass(slots=True, kw_only=True)
 class SourceCluster:
-    """A cluster as its managers had it."""
+    """The cluster to import, before adaptation."""
 
     location: str
-    """Where it was read, for people."""
+    """A description of the source, for messages."""
     store: api.StoreSnapshot
     certificates: NodeCertificates
-    """Of the manager that goes on with it; its node is in the store."""
+    """The certificates of the new manager. Its node is in `store`."""
     unlock_key: bytes = b""
     kek_version: str = "0"
-    """What the manager's key file was sealed with, and as of which version of the cluster."""
+    """The version of the cluster object that supplied `unlock_key`, which encrypts the key file."""
     advertise_address: str = ""
-    """Where its workers look for this manager; empty where that is not known."""
+    """The address at which workers connect to this manager; empty if unknown."""
     notes: list[ImportNote] = field(default_factory=list)

@@ -1,6 +1,6 @@
-"""The state directory of SwarmKit's manager, Docker's /var/lib/docker/swarm among them, at rest.
+"""Read the state directory of a stopped SwarmKit manager, such as /var/lib/docker/swarm.
 
-Nothing in it is changed: not even a lock is taken.
+The directory is neither modified nor locked.
 """
 
 import base64
@@ -20,69 +20,73 @@ from swarmd.security.encryption import DecryptionError
 from swarmd.security.identity import MANAGER
 from swarmd.state.state_dir import StateDir
 
-_CURRENT: Final = "raft-dek"
-_PENDING: Final = "raft-dek-pending"
+_CURRENT_HEADER: Final = "raft-dek"
+_PENDING_HEADER: Final = "raft-dek-pending"
 
 
-def read_stopped_manager(directory: Path, ask_unlock_key: Callable[[], bytes]) -> SourceCluster:
-    """All that is there; `ask_unlock_key` is called where the manager is locked.
+def read_stopped_manager(directory: Path, prompt_unlock_key: Callable[[], bytes]) -> SourceCluster:
+    """Read the cluster, calling `prompt_unlock_key` if the manager is locked.
 
-    Raises SwarmError, with a sentence for people, or OSError.
+    Raises SwarmError or OSError.
     """
-    place = StateDir(directory)
+    state_dir = StateDir(directory)
     raft = directory / "raft"
     if not raft.is_dir():
         raise FailedPreconditionError(
-            f"{directory} is not the state directory of SwarmKit's manager: it has no raft/ in it"
-            " (a worker has no store; Docker's is /var/lib/docker/swarm)"
+            f"{directory} is not the state directory of a SwarmKit manager: it has no raft/"
+            " subdirectory (workers have none; Docker uses /var/lib/docker/swarm)"
         )
-    if key_file.is_encrypted(place.node_key):
-        key_file.unlock(place.node_key, ask_unlock_key())
-    key = unlock_key.get_cached(place.node_key)
-    found = key_file.read(place.node_key)
-    certificates = _certificates(place, found.pem)
-    opener = RecordDecryptor(_data_keys(place.node_key, found.headers, key))
-    raft_store = read_raft_directory(raft, opener, place.node_key)
+    if key_file.is_encrypted(state_dir.node_key):
+        key_file.unlock(state_dir.node_key, prompt_unlock_key())
+    key = unlock_key.get_cached(state_dir.node_key)
+    node_key = key_file.read(state_dir.node_key)
+    certificates = _read_certificates(state_dir, node_key.pem)
+    decryptor = RecordDecryptor(_read_data_keys(state_dir.node_key, node_key.headers, key))
+    raft_store = read_raft_directory(raft, decryptor, state_dir.node_key)
     return SourceCluster(
         location=f"{directory}, as of entry {raft_store.index}",
         store=raft_store.snapshot(),
         certificates=certificates,
         unlock_key=key,
-        kek_version=found.headers.get(key_file.KEK_VERSION, "0"),
+        kek_version=node_key.headers.get(key_file.KEK_VERSION, "0"),
         advertise_address=raft_store.addresses.get(certificates.identity.node_id, ""),
         notes=raft_store.notes,
     )
 
 
-def _data_keys(path: Path, headers: Mapping[str, str], key: bytes) -> list[bytes]:
-    """The newest first; the headers' records are in the clear where the file is."""
-    opener = RecordDecryptor([key] if key else [])
-    found = []
-    for name in (_PENDING, _CURRENT):
+def _read_data_keys(path: Path, headers: Mapping[str, str], key: bytes) -> list[bytes]:
+    """Return the data keys, newest first. They are unencrypted if the key file is unencrypted."""
+    decryptor = RecordDecryptor([key] if key else [])
+    data_keys = []
+    for name in (_PENDING_HEADER, _CURRENT_HEADER):
         if name not in headers:
             continue
         try:
-            sealed = base64.b64decode(headers[name], validate=True)
-            found.append(opener.decrypt(sealed, allow_plaintext=not key))
+            record = base64.b64decode(headers[name], validate=True)
+            data_keys.append(decryptor.decrypt(record, allow_plaintext=not key))
         except (ValueError, DecryptionError) as error:
             raise key_file.corrupt_file_error(path, f"its header {name} cannot be read") from error
-    if not found:
-        raise FailedPreconditionError(f"{path} has no data key (raft-dek): it is not a manager's")
-    return found
+    if not data_keys:
+        raise FailedPreconditionError(f"{path} is not a manager's key: it has no raft-dek header")
+    return data_keys
 
 
-def _certificates(place: StateDir, key_pem: bytes) -> NodeCertificates:
-    """The certificate that belongs to the key; a cut-off renewal leaves it under another name."""
-    root, path = place.root_ca.read_bytes(), place.node_certificate
-    why = ""
+def _read_certificates(state_dir: StateDir, key_pem: bytes) -> NodeCertificates:
+    """Load the certificate that matches the key.
+
+    After an interrupted renewal, that certificate is still in SwarmKit's temporary file.
+    """
+    root, path = state_dir.root_ca.read_bytes(), state_dir.node_certificate
+    reason = ""
     for candidate in (path, path.with_name(f".{path.name}")):
         with contextlib.suppress(FileNotFoundError):
             try:
-                found = NodeCertificates.from_pem(root, candidate.read_bytes(), key_pem)
+                certificates = NodeCertificates.from_pem(root, candidate.read_bytes(), key_pem)
             except BadCertificateError as error:
-                why = why or str(error)
+                reason = reason or str(error)
                 continue
-            if found.identity.role != MANAGER:
-                raise CorruptStateError(f"{candidate} is a {found.identity.role}'s, no manager's")
-            return found
-    raise corrupt_source_error(str(path), why or "it is missing")
+            if certificates.identity.role != MANAGER:
+                role = certificates.identity.role
+                raise CorruptStateError(f"{candidate} is not a manager certificate (role: {role})")
+            return certificates
+    raise corrupt_source_error(str(path), reason or "it is missing")
