@@ -1,38 +1,21 @@
-"""How gRPC is served and dialled here; and the path of one call.
+"""The manager's gRPC server, and helpers for gRPC clients.
 
-    client ──▶ server: the remote port and the control socket
-                 ports         accepts connections, and closes those that may not stay
-                 tls_session   handshake ('verify a certificate if given'), then plain bytes
-                 http2         frames to streams
-                 calls         a task for each stream: messages, deadline; headers: what gRPC's say
-                 handlers      one for each method of every service
-                   authorize   may this caller call this method? by the option in the protos
-                   open_calls  those of a node that is removed meanwhile end at once
-                   forward     a manager that follows passes it on to the leader
-                   limits      an answer that its client could not take is refused
-                   errors      what a handler raises becomes a status with its sentence
-                     the servicer's own method
+An incoming call passes through these layers:
 
-grpcio makes every outgoing call, but does not serve. It can require a client's certificate or
-ignore it, where SwarmKit's clients need 'verify if given'; and an empty call costs it more than a
-whole heartbeat costs Go's manager. Here a heartbeat is one read, one task and one write.
+    Acceptor     accepts connections on the remote port and the control socket
+    TlsSession   performs the TLS handshake and verifies the client certificate, if there is one
+    Connection   turns HTTP/2 frames into streams
+    Calls        runs a task for each stream, decodes messages and enforces the deadline
+    Handlers     authorizes the call, then runs the servicer or forwards the call to the leader
 
-    sockets    bind the two kinds of port, or say why not
-    room       connection limits that follow from the file descriptor limit
-    budgets    connections, calls and bytes per client and per role; token_bucket: rates
-    ration     anonymous and very busy clients share a part of the event loop's time
-    wakeups    every event of grpcio that is there, in one turn of a busy loop
-    channel    dial a manager; channel_options: sizes, keepalive, reconnects
-    control_socket
-               dial the one on this host, or say why that cannot be
-    lists      lists of any size, asked for with patience
-    unix_http  HTTP to a unix socket, such as the Engine API's
-    tunnel     dial it by TLS of our own, where the manager's does not offer HTTP/2
-    hand_over  another manager's etcd comes in: past this process, to the etcd worker
+grpcio makes all outgoing calls, but is not used as a server. It can only require or ignore client
+certificates, whereas SwarmKit's clients need them to be optional but verified. It also spends more
+on an empty call than SwarmKit does on a whole heartbeat. In this server, a heartbeat costs one
+read, one task and one write.
 """
 
 import os
 
-# Read once, when grpcio starts. Its C core tells each failed handshake on stderr, past our log;
-# Users who want that set the variable.
+# grpcio's C core prints every failed handshake to stderr, bypassing our logging. It reads this
+# variable once, at start-up. Users can override it.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")

@@ -1,11 +1,11 @@
-"""Accepts the clients of TLS ports, and closes the connections that may not stay.
+"""Accept TLS connections and close those that exceed a limit.
 
-Clients that are silent, slow or send garbage cost little: at most `MOST_HANDSHAKES` are under way
-at once, each for `HANDSHAKE_SECONDS`; when all places are taken, the longest under way makes room.
-So does the oldest of those that showed no certificate, where there are too many of them (room);
-each may send little, and together they have a ration of the loop's time.
+Idle, slow and malformed clients have a bounded cost. At most `MAX_HANDSHAKES` handshakes run at
+once, each with a timeout, and the oldest is evicted when all slots are in use. Likewise, the oldest
+anonymous client is evicted when there are too many. Anonymous clients can send little data, and
+share a limited part of the event loop's time.
 
-A connection ends with the certificate that it was opened with, or when a ping goes unanswered.
+A connection is closed when its client certificate expires or a ping gets no response.
 """
 
 import asyncio
@@ -33,14 +33,14 @@ from swarmd.security.identity import Peer
 log = get_logger(__name__)
 
 MAX_HANDSHAKES: Final = 256
-MAX_ANONYMOUS_CLIENTS: Final = 512  # nodes that join are some for a moment
+MAX_ANONYMOUS_CLIENTS: Final = 512  # a joining node is briefly anonymous
 HANDSHAKE_TIMEOUT_SECONDS: Final = 10.0
-_ACCEPTS_A_TURN: Final = 32
+_MAX_ACCEPT_BATCH: Final = 32
 _SWEEP_SECONDS: Final = 1.0
-# Silence is counted in sweeps, so that a loop that stood still holds that against no client.
+# Idle time is counted in sweeps, so that a stalled event loop does not disconnect clients.
 _SWEEPS_TO_PING: Final = 30
 _SWEEPS_TO_CLOSE: Final = 50
-_PATIENCE_SECONDS: Final = 1.0  # a sound client needs far less, even when the loop is busy
+_EVICT_AFTER_SECONDS: Final = 1.0  # a normal handshake is much faster, even on a busy loop
 
 
 @dataclass(slots=True)
@@ -55,9 +55,9 @@ class _Client:
 
 
 class Acceptor:
-    """Runs any number of TLS ports, whose clients make `calls`.
+    """The connections of one server, accepted from any number of listeners.
 
-    `remote` and `local` are the TLS contexts of new connections; replace them at any time.
+    `remote_tls` and `local_tls` apply to new connections and can be replaced at any time.
     """
 
     def __init__(
@@ -72,28 +72,28 @@ class Acceptor:
         rng: Random,
     ) -> None:
         self.remote_tls, self.local_tls = remote_tls, local_tls
-        self._door = handover_socket  # of the etcd worker, where there is one
+        self._handover_socket = handover_socket  # None if this manager does not run etcd
         self._calls = calls
         self._clock = clock
-        self._random = rng
-        self._handshakes: dict[TlsSession, float] = {}  # when each began; the oldest first
-        self._clients: dict[TlsSession, _Client] = {}  # past their handshake
-        self._strangers: dict[TlsSession, None] = {}  # the oldest first
-        self._room = DescriptorLimit.from_rlimit()
+        self._rng = rng
+        self._handshakes: dict[TlsSession, float] = {}  # start times, oldest first
+        self._clients: dict[TlsSession, _Client] = {}  # handshake completed
+        self._anonymous: dict[TlsSession, None] = {}  # oldest first
+        self._fd_limit = DescriptorLimit.from_rlimit()
         self._accounts = accounts
-        self._settled = asyncio.Event()
+        self._handshake_ended = asyncio.Event()
 
     async def run(self, listener: socket.socket, *, local: bool) -> None:
-        """Take the clients of one bound, listening socket until cancelled."""
-        backoff = Backoff(0.05, 2.0, self._random)
+        """Accept connections from a listening socket until cancelled."""
+        backoff = Backoff(0.05, 2.0, self._rng)
         while True:
             await wait_readable(listener.fileno())
-            await self._wait_for_room()
+            await self._wait_for_slot()
             try:
-                await self._begin_all(self._accept(listener), local=local)
+                await self._start_sessions(self._accept(listener), local=local)
                 backoff.reset()
             except (BlockingIOError, ConnectionAbortedError):
-                pass  # the client is gone already
+                pass  # the client has already disconnected
             except OSError as error:  # out of descriptors
                 delay = backoff.next()
                 log.warning(
@@ -102,9 +102,10 @@ class Acceptor:
                 await self._clock.sleep(delay)
 
     async def sweep(self) -> None:
-        """Close connections whose certificate has ended or whose client is gone, until cancelled.
+        """Close expired and unresponsive connections until cancelled.
 
-        It looks at the wall clock again and again: that may jump, and a host may sleep.
+        This polls instead of setting timers, because the wall clock can jump and the host can be
+        suspended.
         """
         while True:
             now = self._clock.now()
@@ -114,9 +115,9 @@ class Acceptor:
             await self._clock.sleep(_SWEEP_SECONDS)
 
     async def close(self, grace_seconds: float) -> None:
-        """End every connection, once its calls had this long; no `run` may be under way."""
+        """Close all connections after a grace period for their calls. Cancel `run` first."""
         for session in list(self._handshakes):
-            session.drop("the server stops")
+            session.drop("the server is stopping")
         for session in self._clients:
             session.go_away()
         try:
@@ -125,7 +126,7 @@ class Acceptor:
             for session in list(self._clients):
                 session.close()
 
-    # What a session tells.
+    # SessionOwner interface.
 
     def on_connected(self, session: TlsSession) -> None:
         self._handshakes[session] = self._clock.monotonic()
@@ -143,22 +144,26 @@ class Acceptor:
             return
         self._clients[session] = _Client(peer, account, account.budget)
         if peer.is_anonymous:
-            self._strangers[session] = None
-            if len(self._strangers) > min(MAX_ANONYMOUS_CLIENTS, self._room.max_unauthenticated):
-                next(iter(self._strangers)).drop("there are too many without a certificate")
+            self._anonymous[session] = None
+            if len(self._anonymous) > min(
+                MAX_ANONYMOUS_CLIENTS, self._fd_limit.max_unauthenticated
+            ):
+                next(iter(self._anonymous)).drop("too many anonymous clients")
 
     def on_etcd_preface(self, session: TlsSession) -> None:
         try:
-            if self._door is None:
-                raise FileNotFoundError("this manager keeps the store alone")
-            send_connection(session.transport.get_extra_info("socket").fileno(), self._door)
+            if self._handover_socket is None:
+                raise FileNotFoundError("this manager does not run etcd")
+            send_connection(
+                session.transport.get_extra_info("socket").fileno(), self._handover_socket
+            )
         except OSError as error:
-            log.debug("cannot hand a connection to the etcd worker", extra=fields(reason=error))
+            log.debug("cannot hand a connection to the etcd process", extra=fields(reason=error))
         session.detach()
 
     def on_closed(self, session: TlsSession) -> None:
         self._end_handshake(session)
-        self._strangers.pop(session, None)
+        self._anonymous.pop(session, None)
         if client := self._clients.pop(session, None):
             client.account.close_connection()
 
@@ -177,7 +182,7 @@ class Acceptor:
         elif session.idle_sweeps == _SWEEPS_TO_PING:
             session.ping()
         elif session.idle_sweeps == _SWEEPS_TO_CLOSE:
-            session.drop("the client does not answer a ping")
+            session.drop("ping timed out")
         elif client.budget is not client.account.budget:
             client.budget = client.account.budget
             session.set_limits(client.budget.http2)
@@ -186,41 +191,40 @@ class Acceptor:
 
     def _end_handshake(self, session: TlsSession) -> None:
         self._handshakes.pop(session, None)
-        self._settled.set()
+        self._handshake_ended.set()
 
     def _accept(self, listener: socket.socket) -> list[socket.socket]:
-        """The next client and some behind it: alone, each would cost three turns of the loop."""
+        """Accept a batch of clients. One at a time, each would take three loop iterations."""
         clients = [listener.accept()[0]]
-        most = min(_ACCEPTS_A_TURN, self._free_places)
-        with contextlib.suppress(
-            OSError
-        ):  # nobody else waits, or the next round says what is wrong
-            while len(clients) < most and self._room.allows(clients[-1].fileno()):
+        limit = min(_MAX_ACCEPT_BATCH, self._free_slots)
+        # On an error, either the backlog is empty or the next accept reports the problem.
+        with contextlib.suppress(OSError):
+            while len(clients) < limit and self._fd_limit.allows(clients[-1].fileno()):
                 clients.append(listener.accept()[0])
         return clients
 
-    async def _begin_all(self, clients: list[socket.socket], *, local: bool) -> None:
-        async def begin_next() -> None:
-            await self._begin(clients.pop(0), local=local)
+    async def _start_sessions(self, clients: list[socket.socket], *, local: bool) -> None:
+        async def start_next() -> None:
+            await self._start_session(clients.pop(0), local=local)
 
         try:
-            errors = await asyncio.gather(*(begin_next() for _ in clients), return_exceptions=True)
+            errors = await asyncio.gather(*(start_next() for _ in clients), return_exceptions=True)
         finally:
-            for client in clients:  # left over where the server stops just now
+            for client in clients:  # not started because the server is stopping
                 client.close()
         for error in errors:
             if error is not None:
                 raise error
 
-    async def _begin(self, client: socket.socket, *, local: bool) -> None:
+    async def _start_session(self, client: socket.socket, *, local: bool) -> None:
         loop = asyncio.get_running_loop()
-        if not local and not self._room.allows(client.fileno()):
+        if not local and not self._fd_limit.allows(client.fileno()):
             client.close()
-            if self._strangers:
-                next(iter(self._strangers)).drop("closed to make room for others")
+            if self._anonymous:
+                next(iter(self._anonymous)).drop("evicted to free a file descriptor")
             raise OSError(
                 errno.EMFILE,
-                f"no room for connections with {self._room.descriptors} open files (ulimit -n)",
+                f"too many connections for {self._fd_limit.descriptors} open files (ulimit -n)",
             )
         session = TlsSession(self.local_tls if local else self.remote_tls, self, local=local)
         try:
@@ -233,20 +237,20 @@ class Acceptor:
 
     def _time_out(self, session: TlsSession) -> None:
         if session in self._handshakes:
-            session.drop("no handshake in time")
+            session.drop("handshake timed out")
 
     @property
-    def _free_places(self) -> int:
-        return min(MAX_HANDSHAKES, self._room.max_unauthenticated) - len(self._handshakes)
+    def _free_slots(self) -> int:
+        return min(MAX_HANDSHAKES, self._fd_limit.max_unauthenticated) - len(self._handshakes)
 
-    async def _wait_for_room(self) -> None:
-        while self._free_places <= 0:
-            oldest, since = next(iter(self._handshakes.items()))
-            patience = since + _PATIENCE_SECONDS - self._clock.monotonic()
-            if patience <= 0:
-                oldest.drop("others wait")
+    async def _wait_for_slot(self) -> None:
+        while self._free_slots <= 0:
+            oldest, started_at = next(iter(self._handshakes.items()))
+            remaining = started_at + _EVICT_AFTER_SECONDS - self._clock.monotonic()
+            if remaining <= 0:
+                oldest.drop("too many concurrent handshakes")
                 continue
-            self._settled.clear()
+            self._handshake_ended.clear()
             with contextlib.suppress(TimeoutError):
-                async with time_limit(patience):
-                    await self._settled.wait()
+                async with time_limit(remaining):
+                    await self._handshake_ended.wait()

@@ -1,16 +1,17 @@
-"""Authorization, from the (swarmd.v1.authorization) option on each method in the protos.
+"""Authorize calls using the (swarmd.v1.authorization) option of each method in the protos.
 
-A certificate says what its node was when it was made. What it is now the store says: a manager that
-was demoted, or removed, has a manager's certificate for months, and copies of it may lie anywhere.
+A certificate records a node's role when it was issued, and the store records its current role. Both
+are checked, because the certificate of a demoted or removed manager stays valid for months and may
+have been copied.
 
-    shown             by the store                  may call
-    a worker's        a worker, a manager           what workers may
-    a manager's       a manager                     what managers may
-    a manager's       a worker                      what workers may
-    any               removed, or never a node      what needs no certificate
+    Certificate    Store                 Allowed methods
+    worker         worker or manager     worker methods
+    manager        manager               manager methods
+    manager        worker                worker methods
+    any            removed or unknown    methods that need no certificate
 
-The leader's copy of the store has the last word. A follower's may lag behind a node that has just
-been promoted, or has just joined: what it would refuse is UNAVAILABLE there, to be tried again.
+Only the leader's store is authoritative. A follower may not have seen a recent join or promotion,
+so it returns UNAVAILABLE instead of denying the call, and the client retries.
 """
 
 from collections.abc import Callable
@@ -28,9 +29,9 @@ from swarmd.security.identity import MANAGER, WORKER, Caller, Identity, Peer
 
 
 class NodeStatus(Enum):
-    """What a node is now."""
+    """A node's current membership, according to the store."""
 
-    UNCHECKED = auto()  # by the certificate alone, where there is no store to ask
+    UNCHECKED = auto()  # no store is available, so the certificate is trusted
     MANAGER = auto()
     WORKER = auto()
     REMOVED = auto()
@@ -39,9 +40,10 @@ class NodeStatus(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """A method's option: the roles that may call it, or that no certificate is needed.
+    """The authorization option of a method.
 
-    `former_too`: a former manager may still call it, to learn its present role.
+    `insecure` methods need no certificate. `former_too` admits a demoted manager, so that it can
+    discover its new role.
     """
 
     roles: frozenset[str]
@@ -50,13 +52,13 @@ class Rule:
 
 
 def get_rule(method: MethodDescriptor) -> Rule:
-    """What the protos say; a method without the option is open to nobody but a local caller."""
+    """Read a method's rule. A method without the option accepts only local callers."""
     option = method.GetOptions().Extensions[plugin_pb2.authorization]
     return Rule(frozenset(option.roles), option.insecure, option.former_too)
 
 
 class CallContext:
-    """What a servicer knows of a call: its caller, and three methods by grpcio's names."""
+    """The context passed to servicers: the caller, and a subset of grpcio's ServicerContext."""
 
     __slots__ = ("_authorizer", "_call", "_rule", "caller", "handled_locally")
 
@@ -66,7 +68,7 @@ class CallContext:
         self._authorizer = authorizer
         self.caller = caller
         self.handled_locally = False
-        """Not passed on to the leader, which judges the call by fresher data."""
+        """False if the call is forwarded. The leader then authorizes it with newer data."""
 
     def invocation_metadata(self) -> Metadata:
         return self._call.metadata
@@ -78,7 +80,7 @@ class CallContext:
         return self._call.time_remaining()
 
     def check(self) -> None:
-        """Raises once its caller may not go on; to be asked again for as long as it lasts."""
+        """Raise if the caller is no longer authorized. Long calls repeat this check."""
         if self.handled_locally:
             self._authorizer.check_node_status(self._rule, self.caller)
         else:
@@ -86,123 +88,124 @@ class CallContext:
 
 
 def get_caller(context: Any) -> Caller:
-    """The sender of the call that this context belongs to."""
-    found: Caller = context.caller
-    return found
+    """Return the caller from an untyped servicer context."""
+    caller: Caller = context.caller
+    return caller
 
 
-def _as_certified(_: str) -> NodeStatus:
+def _unchecked_status(_: str) -> NodeStatus:
     return NodeStatus.UNCHECKED
 
 
 class Authorizer:
-    """Identifies callers and decides what they may call, for one node of one cluster.
+    """The authorization checks of one manager.
 
-    `standing` says what a node is now, by its id; `is_sure` whether that is the last word.
+    `get_status` looks up a node by ID. `is_authoritative` returns whether its results are known to
+    be up to date.
     """
 
     def __init__(
         self,
         node: Identity,
-        get_status: Callable[[str], NodeStatus] = _as_certified,
+        get_status: Callable[[str], NodeStatus] = _unchecked_status,
         is_authoritative: Callable[[], bool] = lambda: True,
     ) -> None:
         self._node = node
-        self._standing = get_status
-        self._is_sure = is_authoritative
+        self._get_status = get_status
+        self._is_authoritative = is_authoritative
 
     def authorize(self, rule: Rule, peer: Peer, metadata: Metadata = ()) -> Caller:
-        """The caller; raises PermissionDeniedError when it may not call under this rule.
+        """Identify the caller, or raise PermissionDeniedError if the rule excludes it.
 
-        That is by its certificate alone: `check_standing` goes by what its node is now. A manager
-        may pass a call on: then the caller is the one that its metadata names.
+        This checks the role in the certificate; `check_node_status` checks the current role. If a
+        manager forwarded the call, the caller is taken from the metadata.
         """
-        sender, passed_on_by = peer.identity, ""
+        sender, forwarded_by = peer.identity, ""
         if sender is not None and sender.role == MANAGER and metadata:
-            behind = decode_caller(metadata)
-            if behind is not None and not self._objection(sender):
-                peer, passed_on_by = behind, sender.node_id
+            original_peer = decode_caller(metadata)
+            if original_peer is not None and not self._rejection_reason(sender):
+                peer, forwarded_by = original_peer, sender.node_id
         if peer.local:
             return Caller(self._node.node_id, MANAGER, self._node.cluster_id, "", local=True)
-        objection = self._objection(peer.identity)
-        if peer.identity is None or objection:
+        reason = self._rejection_reason(peer.identity)
+        if peer.identity is None or reason:
             if rule.insecure:
-                return Caller("", "", "", peer.remote_addr, local=False, forwarded_by=passed_on_by)
-            raise PermissionDeniedError(f"permission denied: {objection}")
-        shown = peer.identity
-        if not rule.insecure and shown.role not in rule.roles:
-            raise _needs(rule, f"node {shown.node_id} is {shown.role}")
+                return Caller("", "", "", peer.remote_addr, local=False, forwarded_by=forwarded_by)
+            raise PermissionDeniedError(f"permission denied: {reason}")
+        identity = peer.identity
+        if not rule.insecure and identity.role not in rule.roles:
+            raise _role_required_error(rule, f"node {identity.node_id} is {identity.role}")
         return Caller(
-            shown.node_id,
-            shown.role,
-            shown.cluster_id,
+            identity.node_id,
+            identity.role,
+            identity.cluster_id,
             peer.remote_addr,
             local=False,
             server_host=peer.server_host,
-            forwarded_by=passed_on_by,
+            forwarded_by=forwarded_by,
         )
 
     def current_role(self, identity: Identity) -> str | None:
         """Return the lesser of the certified and the stored role; None for a non-member."""
-        standing = self._standing(identity.node_id)
-        if identity.cluster_id != self._node.cluster_id or standing is NodeStatus.REMOVED:
+        status = self._get_status(identity.node_id)
+        if identity.cluster_id != self._node.cluster_id or status is NodeStatus.REMOVED:
             return None
-        is_manager = standing in (NodeStatus.MANAGER, NodeStatus.UNCHECKED)
+        is_manager = status in (NodeStatus.MANAGER, NodeStatus.UNCHECKED)
         return MANAGER if is_manager and identity.role == MANAGER else WORKER
 
     def check_not_removed(self, caller: Caller) -> None:
-        """Raises PermissionDeniedError for a node that was removed since its call began."""
-        if not caller.local and self._standing(caller.node_id) is NodeStatus.REMOVED:
-            raise PermissionDeniedError(f"permission denied: {_removed(caller.node_id)}")
+        """Raise PermissionDeniedError if the caller was removed after its call started."""
+        if not caller.local and self._get_status(caller.node_id) is NodeStatus.REMOVED:
+            raise PermissionDeniedError(f"permission denied: {_removed_message(caller.node_id)}")
 
     def check_node_status(self, rule: Rule, caller: Caller) -> None:
-        """Raises for a node that is not, or is no longer, what its certificate says.
+        """Check the caller's current role against the rule.
 
-        PermissionDeniedError, or NotFoundError; UnavailableError where another try may help.
+        Raises PermissionDeniedError or NotFoundError, or UnavailableError if a retry may succeed.
         """
         if caller.local:
             return
         if caller.forwarded_by and not self._is_manager(caller.forwarded_by):
-            sender = f"node {caller.forwarded_by}, which passed this call on,"
-            raise UnavailableError(f"{sender} is no manager any more: try another manager")
+            sender = f"node {caller.forwarded_by}, which forwarded this call,"
+            raise UnavailableError(f"{sender} is no longer a manager: try another manager")
         if rule.insecure:
             return
-        now = self._standing(caller.node_id)
-        if now is NodeStatus.REMOVED:
-            raise PermissionDeniedError(f"permission denied: {_removed(caller.node_id)}")
-        refusal = None if rule.former_too else _refusal(rule, caller.node_id, now)
-        if refusal is not None and not self._is_sure():
-            raise UnavailableError(f"this manager may not have heard of it yet: {refusal}")
-        if refusal is not None:
-            raise refusal
+        status = self._get_status(caller.node_id)
+        if status is NodeStatus.REMOVED:
+            raise PermissionDeniedError(f"permission denied: {_removed_message(caller.node_id)}")
+        error = None if rule.former_too else _status_error(rule, caller.node_id, status)
+        if error is not None and not self._is_authoritative():
+            raise UnavailableError(f"this manager's data may be out of date: {error}")
+        if error is not None:
+            raise error
 
     def _is_manager(self, node_id: str) -> bool:
-        return self._standing(node_id) in {NodeStatus.MANAGER, NodeStatus.UNCHECKED}
+        return self._get_status(node_id) in {NodeStatus.MANAGER, NodeStatus.UNCHECKED}
 
-    def _objection(self, shown: Identity | None) -> str:
-        if shown is None:
-            return "no client certificate was shown"
-        if shown.cluster_id != self._node.cluster_id:
-            return f"the client certificate is not of cluster {self._node.cluster_id}"
-        if self._standing(shown.node_id) is NodeStatus.REMOVED:
-            return _removed(shown.node_id)
+    def _rejection_reason(self, identity: Identity | None) -> str:
+        if identity is None:
+            return "no client certificate was presented"
+        if identity.cluster_id != self._node.cluster_id:
+            return f"the client certificate does not belong to cluster {self._node.cluster_id}"
+        if self._get_status(identity.node_id) is NodeStatus.REMOVED:
+            return _removed_message(identity.node_id)
         return ""
 
 
-def _refusal(rule: Rule, node_id: str, now: NodeStatus) -> SwarmError | None:
-    if now is NodeStatus.UNKNOWN:
-        if WORKER in rule.roles:  # in the dispatcher's words, which agents know
+def _status_error(rule: Rule, node_id: str, status: NodeStatus) -> SwarmError | None:
+    if status is NodeStatus.UNKNOWN:
+        if WORKER in rule.roles:  # agents expect the same error as from the dispatcher
             return NotFoundError("node", node_id)
-        return _needs(rule, f"this cluster has no node {node_id}")
-    if now is NodeStatus.WORKER and WORKER not in rule.roles:
-        return _needs(rule, f"node {node_id} is {WORKER} now")
+        return _role_required_error(rule, f"this cluster has no node {node_id}")
+    if status is NodeStatus.WORKER and WORKER not in rule.roles:
+        return _role_required_error(rule, f"node {node_id} is {WORKER} now")
     return None
 
 
-def _needs(rule: Rule, but: str) -> PermissionDeniedError:
-    wanted = " or ".join(sorted(rule.roles)) or "the control socket"
-    return PermissionDeniedError(f"permission denied: this call needs {wanted}, and {but}")
+def _role_required_error(rule: Rule, detail: str) -> PermissionDeniedError:
+    required = " or ".join(sorted(rule.roles)) or "the control socket"
+    return PermissionDeniedError(f"permission denied: this call requires {required}, but {detail}")
 
 
-def _removed(node_id: str) -> str:
-    return f"node {node_id} was removed from the cluster"
+def _removed_message(node_id: str) -> str:
+    return f"node {node_id} was removed from the cluster"  # agents match on "removed"

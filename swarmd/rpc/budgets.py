@@ -143,9 +143,9 @@ class Account:
     def open_connection(self) -> None:
         budget, total = self.budget, self.budget.total.connections
         if self._connections >= budget.connections:
-            raise self._refusal(f"{budget.connections:,} connections")
+            raise self._limit_error(f"{budget.connections:,} connections")
         if self.pool.connections >= total and self._connections >= budget.reserve.connections:
-            raise self._refusal(f"{total:,} connections", shared=True)
+            raise self._limit_error(f"{total:,} connections", shared=True)
         self._connections += 1
         self.pool.connections += 1
 
@@ -156,9 +156,9 @@ class Account:
     def open_call(self, kind: str) -> None:
         budget, total = self.budget, self.budget.total.calls
         if self._calls[kind] >= budget.calls[kind]:
-            raise self._refusal(f"{budget.calls[kind]:,} open {kind} calls")
+            raise self._limit_error(f"{budget.calls[kind]:,} open {kind} calls")
         if self.pool.calls >= total and self._calls[kind] >= budget.reserve.calls:
-            raise self._refusal(f"{total:,} open calls", shared=True)
+            raise self._limit_error(f"{total:,} open calls", shared=True)
         self._calls[kind] += 1
         self.pool.calls += 1
 
@@ -171,9 +171,9 @@ class Account:
         budget, total = self.budget, self.budget.total.buffered_bytes
         needed = self._bytes + extra
         if needed > budget.buffered_bytes:
-            raise self._refusal(f"{budget.buffered_bytes / _MIB:g} MiB of buffered messages")
+            raise self._limit_error(f"{budget.buffered_bytes / _MIB:g} MiB of buffered messages")
         if self.pool.buffered_bytes + extra > total and needed > budget.reserve.buffered_bytes:
-            raise self._refusal(f"{total / _MIB:g} MiB of buffered messages", shared=True)
+            raise self._limit_error(f"{total / _MIB:g} MiB of buffered messages", shared=True)
 
     def add_bytes(self, change: int) -> None:
         """Record a change in buffered bytes without checking it."""
@@ -187,7 +187,7 @@ class Account:
             self.pool.warned_at = now
             log.warning("client exceeded a limit", extra=fields(client=self._name, reason=reason))
 
-    def _refusal(self, limit: str, *, shared: bool = False) -> ResourceExhaustedError:
+    def _limit_error(self, limit: str, *, shared: bool = False) -> ResourceExhaustedError:
         scope = f"all {self.pool.role} clients" if shared else self._name
         reason = f"limit of {limit} reached for {scope}"
         self.warn(reason)

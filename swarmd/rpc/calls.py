@@ -1,4 +1,4 @@
-"""gRPC calls on HTTP/2 streams: their messages, their deadline, and a task for each."""
+"""gRPC calls on HTTP/2 streams: message framing, deadlines and one task for each call."""
 
 import asyncio
 import struct
@@ -22,7 +22,7 @@ from swarmd.rpc.http2.stream import Headers, Stream
 from swarmd.security.identity import Peer
 
 M = TypeVar("M", bound=Message)
-_PREFIX: Final = struct.Struct(">BI")  # of each message: whether it is compressed, its length
+_PREFIX: Final = struct.Struct(">BI")  # compression flag and message length
 _WINDOW_BITS: Final = {b"deflate": zlib.MAX_WBITS, b"gzip": 16 + zlib.MAX_WBITS}
 REQUEST_TIMEOUT_SECONDS: Final = 30
 # A stream of large messages, such as logs, needs a larger window on a link with high latency.
@@ -42,12 +42,12 @@ class Call:
     def __init__(
         self, stream: Stream, request: headers.Request, peer: Peer, account: Account
     ) -> None:
-        self.method, seconds, self._encoding, self.metadata, self._metadata_bytes = request
+        self.method, timeout, self._encoding, self.metadata, self._metadata_bytes = request
         self.peer = peer
         self.account = account
-        self.deadline = None if seconds is None else asyncio.get_running_loop().time() + seconds
+        self.deadline = None if timeout is None else asyncio.get_running_loop().time() + timeout
         self.trailing_metadata: Iterable[tuple[str, str]] = ()
-        """Goes with the status of a call that ends well."""
+        """Sent with the status of a successful call."""
         self._stream = stream
         self._headers = headers.RESPONSE  # until they are sent
         self._kind: str | None = None  # set while the call is charged
@@ -96,7 +96,7 @@ class Call:
             self.account.check_bytes(0)
 
     async def write(self, message: bytes) -> None:
-        """One message of a stream; returns once the client has room for it."""
+        """Send one message of a response stream, waiting for flow control."""
         self.check_response(len(message))
         self._send(message)
         await self._stream.drain()
@@ -105,15 +105,15 @@ class Call:
         await asyncio.sleep(0)
 
     async def finish(self, message: bytes | None = None) -> None:
-        """End well. Headers, message and status leave in one packet where they fit."""
+        """End the call successfully, sending headers, message and status in one write."""
         self._send(message, headers.OK + header_block(self.trailing_metadata))
         await self._stream.drain()
 
-    def fail(self, status: Status, sentence: str) -> None:
-        """End with this status; does nothing once the call has one."""
+    def fail(self, status: Status, message: str) -> None:
+        """End the call with an error status, unless it already has a status."""
         if not self._stream.closed:
             self._request_bytes = 0  # discarded, or rejected before it was received
-            self._send(None, headers.trailers(status, sentence))
+            self._send(None, headers.trailers(status, message))
 
     def expire(self) -> None:
         """End the call at its deadline and discard any unsent response."""
@@ -137,11 +137,11 @@ class Call:
             self.cancel_handler(self)
 
     def _send(self, message: bytes | None, trailers: bytes = b"") -> None:
-        first, self._headers = self._headers, b""
-        if message is None:  # headers and trailers are one block where nothing is between them
-            self._stream.send(b"", b"", first + trailers)
+        header_bytes, self._headers = self._headers, b""
+        if message is None:  # a trailers-only response uses a single header block
+            self._stream.send(b"", b"", header_bytes + trailers)
         else:
-            self._stream.send(first, _PREFIX.pack(False, len(message)) + message, trailers)
+            self._stream.send(header_bytes, _PREFIX.pack(False, len(message)) + message, trailers)
         if not self._stream.closed:
             self._response_bytes += len(message or b"") + len(trailers)
             self._update_charge(enforce=False)
@@ -169,17 +169,17 @@ class Call:
                 self._stream.read_ahead = self._window_bytes = _BULK_WINDOW
             self._update_charge()
             yield message
-            await asyncio.sleep(0)  # a client that never pauses must not keep the loop
+            await asyncio.sleep(0)  # a fast client must not starve the event loop
 
     async def _read_message(self, prefix: bytes) -> bytes:
-        compressed, size = _PREFIX.unpack(_whole(prefix, _PREFIX.size))
+        compressed, size = _PREFIX.unpack(_require_length(prefix, _PREFIX.size))
         limit = self.account.budget.message_bytes
         if size > limit:
             raise ResourceExhaustedError(f"Received message larger than max ({size} vs. {limit})")
         # Reserve the announced size first. The handler still holds the previous message, if any.
         self._request_bytes += size
         self._update_charge()
-        data = _whole(await self._stream.read(size), size)
+        data = _require_length(await self._stream.read(size), size)
         if compressed:
             data = self._decompress(compressed, data, limit)
         if self._request_bytes != len(data):
@@ -217,10 +217,10 @@ class Call:
 
     def _update_charge(self, *, enforce: bool = True) -> None:
         """Charge the account for the bytes that this call holds now."""
-        held = self._metadata_bytes + self._request_bytes + self._response_bytes
+        buffered = self._metadata_bytes + self._request_bytes + self._response_bytes
         if self._kind == CLIENT_STREAMING:
-            held += max(self._window_bytes, self._stream.unread_bytes)
-        change = (held if held > SMALL_CALL_BYTES else 0) - self._charged
+            buffered += max(self._window_bytes, self._stream.unread_bytes)
+        change = (buffered if buffered > SMALL_CALL_BYTES else 0) - self._charged
         if change and self._kind is not None:
             if enforce and change > 0:
                 self.account.check_bytes(change)
@@ -236,10 +236,10 @@ class Call:
 
 
 class Calls:
-    """Runs `answer` for each call, and cancels it when the client leaves or the deadline passes."""
+    """The running calls. Each is cancelled if its client disconnects or its deadline passes."""
 
-    def __init__(self, answer: Callable[[Call], Awaitable[None]]) -> None:
-        self._answer = answer
+    def __init__(self, handler: Callable[[Call], Awaitable[None]]) -> None:
+        self._handler = handler
         self._tasks: dict[Call, asyncio.Task[None]] = {}
 
     def start(self, peer: Peer, account: Account, stream: Stream, received: Headers) -> None:
@@ -253,7 +253,7 @@ class Calls:
         call.cancel_handler = self._cancel
 
     async def close(self, grace_seconds: float) -> None:
-        """Give the calls under way this long to end, then cancel them."""
+        """Wait up to `grace_seconds` for running calls, then cancel them."""
         if self._tasks:
             await asyncio.wait(self._tasks.values(), timeout=grace_seconds)
         for call in self._tasks:
@@ -265,14 +265,14 @@ class Calls:
         if call.deadline is not None:
             timer = asyncio.get_running_loop().call_at(call.deadline, call.expire)
         try:
-            await self._answer(call)
+            await self._handler(call)
         except asyncio.CancelledError:
-            call.fail(Status.UNAVAILABLE, MANAGER_STOPPED)  # for a client that is still there
+            call.fail(Status.UNAVAILABLE, MANAGER_STOPPED)  # if the client is still connected
             raise
-        except Exception as error:  # noqa: BLE001 - the caller is told, and our mistakes are logged
+        except Exception as error:  # noqa: BLE001 - returned to the caller; to_status logs bugs
             call.fail(*to_status(call.method, error))
         finally:
-            # Not in a done callback: that would cost each heartbeat another turn of the loop.
+            # A done callback would cost each heartbeat another event loop iteration.
             del self._tasks[call]
             call.handler_finished()
             if timer is not None:
@@ -281,11 +281,11 @@ class Calls:
     def _cancel(self, call: Call) -> None:
         if task := self._tasks.get(call):
             task.cancel()
-            # A task that is cancelled before it began never gets to its `finally`.
+            # A task that is cancelled before it starts never runs its `finally` block.
             task.add_done_callback(lambda _: self._tasks.pop(call, None))
 
 
-def _whole(data: bytes, size: int) -> bytes:
+def _require_length(data: bytes, size: int) -> bytes:
     if len(data) < size:
         raise MalformedMessageError("the request ends in the middle of a message")
     return data

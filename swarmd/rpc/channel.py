@@ -1,4 +1,4 @@
-"""Dial the control socket, or a manager: with this node's certificate, or to get one."""
+"""Open gRPC channels to a manager, either with a node certificate or to obtain one."""
 
 import asyncio
 import socket
@@ -40,7 +40,7 @@ __all__ = [
 ]
 
 JoinDialer = Callable[[str, bytes], AbstractAsyncContextManager[aio.Channel]]
-# A manager whose host is gone or cut off sends nothing: keepalives find that out soon.
+# Frequent keepalives quickly detect a manager whose host is down or unreachable.
 FAST_KEEPALIVE: Final[Mapping[str, Any]] = {
     "grpc.keepalive_time_ms": 2_000,
     "grpc.keepalive_timeout_ms": 2_000,
@@ -50,81 +50,84 @@ FAST_KEEPALIVE: Final[Mapping[str, Any]] = {
 def dial_manager(
     address: str, certificates: NodeCertificates, extra_options: Mapping[str, Any] | None = None
 ) -> aio.Channel:
-    """A channel to a manager's remote port, under mutual TLS; `further` options go before ours."""
+    """Open a mutual TLS channel to a manager. `extra_options` override the defaults."""
     options = [*{**dict(OPTIONS), **(extra_options or {})}.items()]
     return aio.secure_channel(address, channel_credentials(certificates), options=options)
 
 
 async def fetch_root(address: str, root_digest: str, dial: JoinDialer | None = None) -> bytes:
-    """The root CA (PEM) of the manager at HOST:PORT, if it is the one that a join token names.
+    """Fetch a manager's root CA certificate (PEM) and verify it against a join token's digest.
 
-    `dial` is dial_to_join, or does as it does. Raises UnauthenticatedError when it is another root,
-    UnavailableError when nobody answers.
+    `dial` defaults to `dial_to_join`. Raises UnauthenticatedError if the digest does not match, or
+    UnavailableError if the manager is unreachable.
     """
-    shown = await check_clock(address)
-    async with (dial or dial_to_join)(address, shown) as channel:
+    certificate = await check_clock(address)
+    async with (dial or dial_to_join)(address, certificate) as channel:
         try:
-            answer = await CAStub(channel).GetRootCACertificate(
+            response = await CAStub(channel).GetRootCACertificate(
                 api.GetRootCACertificateRequest(), timeout=CONNECT_TIMEOUT_SECONDS
             )
         except aio.AioRpcError as error:
             raise from_rpc_error(error) from error
-    if digest(answer.certificate) != root_digest:
+    if digest(response.certificate) != root_digest:
         raise UnauthenticatedError(
-            f"the manager at {address} has another root CA than the one in the join token:"
-            " the token is of another cluster, or the connection is being intercepted"
+            f"the root CA of the manager at {address} does not match the join token:"
+            " the token belongs to another cluster, or the connection is being intercepted"
         )
-    return bytes(answer.certificate)
+    return bytes(response.certificate)
 
 
 def dial_to_join(address: str, root_pem: bytes) -> aio.Channel:
-    """A channel without a certificate, for the three calls of a node that has none yet."""
+    """Open a channel without a client certificate, for a node that does not have one yet."""
     credentials = grpc.ssl_channel_credentials(root_pem)
     return aio.secure_channel(address, credentials, options=OPTIONS)
 
 
 async def check_clock(address: str) -> bytes:
-    """The certificate (PEM) that the manager at HOST:PORT shows, unverified, if it is of this time.
+    """Return a manager's unverified certificate (PEM) after checking its validity period.
 
-    Raises UnauthenticatedError where it is not, UnavailableError when nobody answers.
+    Raises UnauthenticatedError if the local time is outside that period, or UnavailableError if the
+    manager is unreachable.
     """
-    shown = await asyncio.to_thread(_leaf_of_manager, address)
-    _check_time(shown, address, time.time())  # the clock that TLS goes by
-    return shown
+    certificate = await asyncio.to_thread(_fetch_manager_certificate, address)
+    _check_validity(certificate, address, time.time())  # TLS uses the system clock
+    return certificate
 
 
 def fetch_identity(address: str) -> Identity | None:
-    """The unverified identity of the manager at HOST:PORT; None where nobody answers. Blocks."""
+    """Return a manager's unverified identity, or None if it is unreachable. This call blocks."""
     try:
-        return parse_identity(parse_chain(_leaf_of_manager(address))[0])
+        return parse_identity(parse_chain(_fetch_manager_certificate(address))[0])
     except SwarmError:
         return None
 
 
-def _check_time(shown_pem: bytes, address: str, now: float) -> None:
-    """Raises UnauthenticatedError for a certificate of another time; TLS says it less plainly."""
-    (shown, *_), here = parse_chain(shown_pem), datetime.fromtimestamp(now, UTC)
-    begin, end = shown.not_valid_before_utc, shown.not_valid_after_utc
-    if begin <= here < end:
+def _check_validity(pem: bytes, address: str, now: float) -> None:
+    """Check the validity period, to raise a clearer error than the TLS library would."""
+    (certificate, *_), local_time = parse_chain(pem), datetime.fromtimestamp(now, UTC)
+    begin, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    if begin <= local_time < end:
         return
-    when = f"begins {begin:%Y-%m-%d %H:%M}" if here < begin else f"ended {end:%Y-%m-%d %H:%M}"
-    off = (
-        ". If neither is, it was off for long: it gets a new one once most managers run"
-        if here >= end
-        else ""
-    )
-    raise UnauthenticatedError(
-        f"the certificate of the manager at {address} {when} UTC, and this host's clock says"
-        f" {here:%Y-%m-%d %H:%M} UTC: set the clock that is wrong{off}"
+    if local_time < begin:
+        problem, hint = f"is not valid until {begin:%Y-%m-%d %H:%M}", ""
+    else:
+        problem = f"expired at {end:%Y-%m-%d %H:%M}"
+        hint = (
+            ". If both clocks are correct, the manager was offline for too long and will get a new"
+            " certificate once a majority of managers are running"
+        )
+    raise UnauthenticatedError(  # the agent matches on "set the clock"
+        f"the certificate of the manager at {address} {problem} UTC, but the time on this host is"
+        f" {local_time:%Y-%m-%d %H:%M} UTC: set the clock that is wrong{hint}"
     )
 
 
-def _leaf_of_manager(address: str) -> bytes:
+def _fetch_manager_certificate(address: str) -> bytes:
     host, _, port = address.rpartition(":")
     try:
         with socket.create_connection(
             (host.strip("[]"), int(port)), CONNECT_TIMEOUT_SECONDS
-        ) as plain:
-            return fetch_server_certificate(plain)
+        ) as sock:
+            return fetch_server_certificate(sock)
     except (OSError, ValueError) as error:
-        raise UnavailableError(f"no manager answers at {address}: {error}") from error
+        raise UnavailableError(f"cannot connect to a manager at {address}: {error}") from error

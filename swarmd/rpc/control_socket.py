@@ -1,4 +1,7 @@
-"""Dial the control socket of a manager on this host; light, for a command's quick start."""
+"""Connect to the control socket of a local manager.
+
+This module defers expensive imports so that CLI commands start quickly.
+"""
 
 import asyncio
 import getpass
@@ -24,26 +27,29 @@ CONNECT_TIMEOUT_SECONDS: Final = 5.0
 
 
 async def dial_control(path: Path | str) -> AbstractAsyncContextManager[aio.Channel]:
-    """A channel to the manager behind a control socket; raises UnavailableError in one clear line.
+    """Open a channel to a control socket, or raise UnavailableError or PermissionDeniedError.
 
-    Trusts the certificate that the socket shows: permission to open the file is proof enough.
+    The server's certificate is trusted as presented, because file permissions protect the socket.
     """
-    shown, offers_http2 = await asyncio.to_thread(_control, str(path))
-    if not offers_http2:  # SwarmKit's managers, after they renewed their certificate
-        from swarmd.rpc.tunnel import control_tunnel  # noqa: PLC0415 - few commands need it
+    certificate, offers_http2 = await asyncio.to_thread(_probe_socket, str(path))
+    if not offers_http2:  # SwarmKit managers omit ALPN after renewing their certificate
+        from swarmd.rpc.tunnel import control_tunnel  # noqa: PLC0415 - rarely needed
 
-        return control_tunnel(str(path), shown)
-    credentials = grpc.ssl_channel_credentials(shown)
-    async with AsyncExitStack() as unless_returned:
+        return control_tunnel(str(path), certificate)
+    credentials = grpc.ssl_channel_credentials(certificate)
+    async with AsyncExitStack() as cleanup:
         channel = aio.secure_channel(grpc_target(path), credentials, options=OPTIONS)
-        unless_returned.push_async_exit(channel)
-        if await _connects(channel) or (await asyncio.to_thread(_control, str(path)))[0] == shown:
-            unless_returned.pop_all()
-            return channel  # if it failed, its first call says why
-    return await dial_control(path)  # the manager renewed its certificate since we looked
+        cleanup.push_async_exit(channel)
+        if (
+            await _try_connect(channel)
+            or (await asyncio.to_thread(_probe_socket, str(path)))[0] == certificate
+        ):
+            cleanup.pop_all()
+            return channel  # if the connection failed, the first call reports the error
+    return await dial_control(path)  # the manager renewed its certificate after the probe
 
 
-async def _connects(channel: aio.Channel) -> bool:
+async def _try_connect(channel: aio.Channel) -> bool:
     states = grpc.ChannelConnectivity
     while (state := channel.get_state(try_to_connect=True)) in (states.IDLE, states.CONNECTING):
         await channel.wait_for_state_change(state)
@@ -51,37 +57,37 @@ async def _connects(channel: aio.Channel) -> bool:
 
 
 def fetch_node_id(path: Path | str) -> str:
-    """The id of the node whose control socket that is; blocks; raises as `dial_control`."""
-    # Half of a command's start would be for this import, and few need it.
+    """Return the ID of the node that serves the socket. Blocks, and raises like `dial_control`."""
+    # This import would double the start-up time of every command, and few commands need it.
     from swarmd.security.certificates import parse_chain, parse_identity  # noqa: PLC0415
 
-    return parse_identity(parse_chain(_control(str(path))[0])[0]).node_id
+    return parse_identity(parse_chain(_probe_socket(str(path))[0])[0]).node_id
 
 
-def _control(path: str) -> tuple[bytes, bool]:
-    """What `_hello` tells of that socket."""
+def _probe_socket(path: str) -> tuple[bytes, bool]:
+    """Connect to the socket and return the result of `_handshake`."""
     try:
-        with socket.socket(socket.AF_UNIX) as plain:
-            plain.settimeout(CONNECT_TIMEOUT_SECONDS)
-            plain.connect(path)
-            return _hello(plain)
+        with socket.socket(socket.AF_UNIX) as sock:
+            sock.settimeout(CONNECT_TIMEOUT_SECONDS)
+            sock.connect(path)
+            return _handshake(sock)
     except PermissionError as error:
         raise PermissionDeniedError(describe_permission_error(path)) from error
     except OSError as error:
-        raise UnavailableError(_no_answer(path, error)) from error
+        raise UnavailableError(_describe_connect_error(path, error)) from error
 
 
 def describe_permission_error(path: str) -> str:
-    """Whose socket it is, and how to get in; only its group may be joined."""
+    """Name the socket's owner and explain how to get access."""
     try:
-        about = Path(path).stat()
-        owner = pwd.getpwuid(about.st_uid).pw_name
-        group = grp.getgrgid(about.st_gid).gr_name
+        info = Path(path).stat()
+        owner = pwd.getpwuid(info.st_uid).pw_name
+        group = grp.getgrgid(info.st_gid).gr_name
         user = getpass.getuser()
     except (OSError, KeyError):
-        return f"{path} may not be opened: run this as the user who runs swarmd (sudo)"
-    sudo = "sudo" if about.st_uid == 0 else f"sudo -u {owner}"
-    if not about.st_mode & stat.S_IWGRP or group == "root":
+        return f"permission denied for {path}: run this as the user who runs swarmd (sudo)"
+    sudo = "sudo" if info.st_uid == 0 else f"sudo -u {owner}"
+    if not info.st_mode & stat.S_IWGRP or group == "root":
         return f"{path} belongs to {owner}: run this with {sudo}"
     return (
         f"{path} belongs to {owner} and group {group}: run this with {sudo}, or join the group:"
@@ -89,46 +95,46 @@ def describe_permission_error(path: str) -> str:
     )
 
 
-def _no_answer(path: str, error: OSError) -> str:
-    if manager := _manager_of_worker(path):
-        return f"this node is a worker: ask a manager, where swarmctl runs as well ({manager})"
-    why = error.strerror or error
-    return f"no swarmd answers at {path}: is it running? `swarmd status` tells ({why})"
+def _describe_connect_error(path: str, error: OSError) -> str:
+    if manager := _find_worker_manager(path):
+        return f"this node is a worker: run swarmctl on a manager ({manager})"
+    reason = error.strerror or error
+    return f"cannot connect to swarmd at {path}: is it running? Check `swarmd status` ({reason})"
 
 
-def _manager_of_worker(path: str) -> str:
-    """The manager that the node there follows, if it is a worker, by the node's own report.
+def _find_worker_manager(path: str) -> str:
+    """If the socket path belongs to a worker node, return the address of its manager.
 
-    Its state directory is the usual one, or lies beside the socket.
+    The node's status file is read from the default state directory or from one next to the socket.
     """
-    from swarmd.config import DEFAULT_STATE_DIR  # noqa: PLC0415  as above
+    from swarmd.config import DEFAULT_STATE_DIR  # noqa: PLC0415 - rarely needed
 
-    usual = os.environ.get("SWARMD_STATE_DIR") or DEFAULT_STATE_DIR
-    for state_dir in (Path(usual), Path(path).parent / "state"):
+    default_dir = os.environ.get("SWARMD_STATE_DIR") or DEFAULT_STATE_DIR
+    for state_dir in (Path(default_dir), Path(path).parent / "state"):
         try:
             report = json.loads((state_dir / "run" / "node.json").read_bytes())
             if report["control_api"] == path and report["role"] == "worker":
-                found = [one["facts"].get("manager", "") for one in report["processes"]]
-                return next(filter(None, found), "no manager is known yet")
+                managers = [process["facts"].get("manager", "") for process in report["processes"]]
+                return next(filter(None, managers), "no manager is known yet")
         except (OSError, ValueError, KeyError):
             continue
     return ""
 
 
-def fetch_server_certificate(plain: socket.socket) -> bytes:
-    """The certificate (PEM) that a server shows in a TLS handshake, unverified; raises OSError."""
-    return _hello(plain)[0]
+def fetch_server_certificate(sock: socket.socket) -> bytes:
+    """Return the server's unverified certificate (PEM), or raise OSError."""
+    return _handshake(sock)[0]
 
 
-def _hello(plain: socket.socket) -> tuple[bytes, bool]:
-    """That certificate, and whether the server offers HTTP/2, as gRPC insists."""
+def _handshake(sock: socket.socket) -> tuple[bytes, bool]:
+    """Return the server's certificate and whether it negotiated HTTP/2, which grpcio requires."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     context.set_alpn_protocols(["h2"])
-    with context.wrap_socket(plain) as secured:
-        shown = secured.getpeercert(binary_form=True)
-        offers_http2 = secured.selected_alpn_protocol() == "h2"
-    if not shown:
-        raise ConnectionError("it shows no certificate")
-    return ssl.DER_cert_to_PEM_cert(shown).encode(), offers_http2
+    with context.wrap_socket(sock) as tls_socket:
+        certificate = tls_socket.getpeercert(binary_form=True)
+        offers_http2 = tls_socket.selected_alpn_protocol() == "h2"
+    if not certificate:
+        raise ConnectionError("the server presented no certificate")
+    return ssl.DER_cert_to_PEM_cert(certificate).encode(), offers_http2

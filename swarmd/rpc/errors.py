@@ -1,4 +1,4 @@
-"""SwarmError to gRPC status and back, in one place."""
+"""Conversion between SwarmError and gRPC status codes."""
 
 from typing import Final
 
@@ -24,7 +24,7 @@ from swarmd.logs import fields, get_logger
 
 log = get_logger(__name__)
 
-MANAGER_STOPPED: Final = "the manager ended meanwhile: look whether it happened, and try again"
+MANAGER_STOPPED: Final = "the manager stopped: check whether the change was made, then try again"
 _CLASSES: Final[dict[Status, type[SwarmError]]] = {
     Status.INVALID_ARGUMENT: InvalidArgumentError,
     Status.NOT_FOUND: NotFoundError,
@@ -36,41 +36,39 @@ _CLASSES: Final[dict[Status, type[SwarmError]]] = {
     Status.UNAVAILABLE: UnavailableError,
     Status.UNAUTHENTICATED: UnauthenticatedError,
 }
-_NO_HTTP2: Final = (
-    "missing selected ALPN"  # grpcio requires ALPN, Go's clients did not: see tunnel.py
-)
-# grpcio's words where a manager ended, by itself or killed, with the call under way.
-_CUT_SHORT: Final = ("Cancelling all calls", "Socket closed")
+_NO_HTTP2: Final = "missing selected ALPN"  # see tunnel.py
+# grpcio's messages when the server exits or is killed during a call.
+_CONNECTION_LOST: Final = ("Cancelling all calls", "Socket closed")
 _OUT_OF_SEQUENCE: Final = str(OutOfSequenceError())
 _NOT_LEADER: Final = str(NotLeaderError())
 
 
 def to_status(method: str, error: Exception) -> tuple[Status, str]:
-    """What the caller is told of an error that a handler raised.
+    """Return the status and message to send for a handler's exception.
 
-    An error that is no SwarmError is our own mistake: the caller gets INTERNAL and one sentence,
-    the log gets the traceback.
+    Anything other than a SwarmError is a bug. Its traceback is logged, and the caller receives
+    INTERNAL with a generic message.
     """
     if isinstance(error, SwarmError):
         return error.status, str(error)
     log.error("call failed", extra=fields(method=method), exc_info=error)
-    where = f"{method.lstrip('/')} ({type(error).__name__})"
-    return Status.INTERNAL, f"internal error in {where}; the manager's log has details"
+    location = f"{method.lstrip('/')} ({type(error).__name__})"
+    return Status.INTERNAL, f"internal error in {location}; the manager's log has details"
 
 
 def from_rpc_error(error: aio.AioRpcError) -> SwarmError:
-    """The error that the far side raised, as near as its status and sentence tell."""
-    status, sentence = Status(error.code().value[0]), error.details() or error.code().name
-    if status is Status.UNAVAILABLE and _NO_HTTP2 in sentence:
+    """Reconstruct the server's exception from its status and message, as closely as possible."""
+    status, message = Status(error.code().value[0]), error.details() or error.code().name
+    if status is Status.UNAVAILABLE and _NO_HTTP2 in message:
         return NoHttp2Error()
-    if status is Status.UNAVAILABLE and sentence == _NOT_LEADER:
+    if status is Status.UNAVAILABLE and message == _NOT_LEADER:
         return NotLeaderError()
-    if status is Status.UNAVAILABLE and any(words in sentence for words in _CUT_SHORT):
+    if status is Status.UNAVAILABLE and any(marker in message for marker in _CONNECTION_LOST):
         return UnavailableError(MANAGER_STOPPED)
-    if status is Status.UNKNOWN and sentence.endswith(_OUT_OF_SEQUENCE):
+    if status is Status.UNKNOWN and message.endswith(_OUT_OF_SEQUENCE):
         return OutOfSequenceError()
-    kind = _CLASSES.get(status, SwarmError)
-    result = kind.__new__(kind, sentence)  # some classes build their sentence; this one is built
-    if kind is SwarmError:
+    error_class = _CLASSES.get(status, SwarmError)
+    result = error_class.__new__(error_class, message)  # __init__ would format the message again
+    if error_class is SwarmError:
         result.status = status
     return result

@@ -1,7 +1,7 @@
-"""A follower passes a call on to the leader, in the name of its caller.
+"""Forward calls from a follower to the leader on behalf of the original caller.
 
-The caller's identity goes with it as SwarmKit's managers pass it on: in metadata, believed only of
-a manager. Streams are passed on message by message, each side slowing down the other.
+As in SwarmKit, the caller's identity is sent in metadata, which is trusted only if it comes from a
+manager. Streams are forwarded one message at a time, with backpressure in both directions.
 """
 
 import asyncio
@@ -23,8 +23,8 @@ _NODE_ID: Final = "forwarded_cert_cn"
 _ROLE: Final = "forwarded_cert_ou"
 _CLUSTER_ID: Final = "forwarded_cert_org"
 _REMOTE_ADDR: Final = "remote_addr"
-# What every manager answers itself: from its own copy of the store, or of itself.
-_ANSWERED_HERE: Final = frozenset(
+# Every manager serves these from its own state or its own copy of the store.
+_LOCAL_SERVICES: Final = frozenset(
     {
         "docker.swarmkit.v1.Health",
         "docker.swarmkit.v1.Watch",
@@ -32,54 +32,54 @@ _ANSWERED_HERE: Final = frozenset(
         "swarmd.v1.Discovery",
     }
 )
-_OURS: Final = "swarmd-"
-FORCE: Final = (f"{_OURS}force", "true")
-"""Goes with a call that is to be done whatever is at stake, where without it that is refused."""
+_METADATA_PREFIX: Final = "swarmd-"
+FORCE: Final = (f"{_METADATA_PREFIX}force", "true")
+"""Metadata that overrides a call's safety checks."""
 _MEET: Final = "swarmd.v1.Quorum.Meet"
-LEADER_TIMEOUT_SECONDS: Final = 8.0  # of a call, while nobody leads: longer than a leader is chosen
+LEADER_TIMEOUT_SECONDS: Final = 8.0  # how long a call waits for a leader; longer than an election
 Metadata = Sequence[tuple[str, Any]]
 
 
 class Leader(Protocol):
-    """Where to find the leader."""
+    """Access to the current leader."""
 
     @property
     def is_local(self) -> bool:
-        """This manager leads, or has no others."""
+        """Whether this manager is the leader or the only manager."""
 
     async def find(self, *, timeout_seconds: float, forwarded: bool) -> aio.Channel | None:
-        """A channel to the leader, after at most `within` seconds; None once this manager leads.
+        """Wait for a leader and return a channel to it, or None if this manager is elected.
 
-        Raises UnavailableError, which says why there is nobody, and at once within no seconds at
-        all; of a call that another manager passed on, NotLeaderError, sooner.
+        Raises UnavailableError with the reason when the timeout expires, immediately if it is 0. A
+        call that was already `forwarded` fails sooner, with NotLeaderError.
         """
 
     async def channel(self) -> aio.Channel:
-        """A channel to the leader, after a short wait for one; raises UnavailableError."""
+        """Wait briefly for a leader and return a channel to it, or raise UnavailableError."""
 
     async def pause(self) -> None:
-        """A moment, before it is asked again."""
+        """Wait briefly before a retry."""
 
 
 def requires_leader(method: MethodDescriptor) -> bool:
-    """Whether only the leader can answer it."""
+    """Return whether only the leader can serve the method."""
     service = method.containing_service.full_name
-    return service not in _ANSWERED_HERE and method.full_name != _MEET
+    return service not in _LOCAL_SERVICES and method.full_name != _MEET
 
 
 def is_read_only(method: MethodDescriptor) -> bool:
-    """Whether it may be asked twice: it changes nothing, and has one answer."""
+    """Return whether the method is a unary read, which is safe to retry."""
     streams = method.client_streaming or method.server_streaming
     return not streams and method.name.startswith(("Get", "List"))
 
 
 def is_forwarded(metadata: Iterable[Any]) -> bool:
-    """Whether a manager passed the call on; it does not go further then."""
+    """Return whether a manager forwarded the call. A call is forwarded at most once."""
     return any(key == _FORWARDED for key, _ in metadata)
 
 
 def encode_caller(caller: Caller) -> Metadata:
-    """The caller's identity as metadata; blank names stand for a caller without a certificate."""
+    """Encode the caller's identity as metadata. Empty values mean an anonymous caller."""
     return (
         (_FORWARDED, "true"),
         (_NODE_ID, caller.node_id),
@@ -90,7 +90,7 @@ def encode_caller(caller: Caller) -> Metadata:
 
 
 def decode_caller(metadata: Metadata) -> Peer | None:
-    """The caller for whom a manager sent the call; None where the manager calls itself."""
+    """Return the original caller of a forwarded call, or None if it was not forwarded."""
     values = dict(metadata)
     if values.get(_FORWARDED) != "true":
         return None
@@ -103,15 +103,16 @@ def decode_caller(metadata: Metadata) -> Peer | None:
 async def forward_call(
     method: MethodDescriptor, channel: aio.Channel, request: Any, context: Any
 ) -> AsyncGenerator[Any, None]:
-    """The leader's answers to the caller here; raises SwarmError as the leader did.
+    """Forward a call, yield the leader's responses and raise its errors as SwarmError.
 
-    UnavailableError when it no longer leads: the call may have done its work, or part of it.
+    Raises UnavailableError if the leader changes. The call may then have taken effect, fully or in
+    part.
     """
-    takes, gives = method.client_streaming, method.server_streaming
-    kind = f"{'stream' if takes else 'unary'}_{'stream' if gives else 'unary'}"
+    streams_in, streams_out = method.client_streaming, method.server_streaming
+    kind = f"{'stream' if streams_in else 'unary'}_{'stream' if streams_out else 'unary'}"
     metadata = (
         *encode_caller(context.caller),
-        *_further(context.invocation_metadata()),
+        *_forwardable_metadata(context.invocation_metadata()),
         NO_RECEIVE_LIMIT,
     )
     request_errors: list[SwarmError] = []
@@ -129,14 +130,14 @@ async def forward_call(
         f"/{method.containing_service.full_name}/{method.name}",
         request_serializer=GetMessageClass(method.input_type).SerializeToString,
         response_deserializer=GetMessageClass(method.output_type).FromString,
-    )(requests() if takes else request, metadata=metadata, timeout=context.time_remaining())
+    )(requests() if streams_in else request, metadata=metadata, timeout=context.time_remaining())
     try:
         with translate_leader_errors():
-            if not gives:
+            if not streams_out:
                 yield await call
                 return
-            async for answer in call:
-                yield answer
+            async for response in call:
+                yield response
     except SwarmError:
         if request_errors:
             raise request_errors.pop() from None
@@ -147,10 +148,10 @@ async def forward_call(
 
 @contextmanager
 def translate_leader_errors() -> Iterator[None]:
-    """Turn each failure of a call on the channel to the leader into a SwarmError.
+    """Convert failures of a call to the leader into SwarmError.
 
-    That channel is closed when the leader changes. grpcio then raises CancelledError in the tasks
-    that wait for an answer, which would end them without a word.
+    The channel is closed when the leader changes. grpcio then raises CancelledError in tasks that
+    are waiting for a response, which would otherwise end them silently.
     """
     try:
         yield
@@ -161,18 +162,18 @@ def translate_leader_errors() -> Iterator[None]:
         if task is not None and task.cancelling():
             raise
         raise UnavailableError(
-            "the leader changed: look whether it happened, and try again"
+            "the leader changed: check whether the change was made, then try again"
         ) from None
 
 
-def _further(metadata: Iterable[Any] | None) -> Iterator[tuple[str, Any]]:
-    """What of the call's own metadata means something to the leader."""
+def _forwardable_metadata(metadata: Iterable[Any] | None) -> Iterator[tuple[str, Any]]:
+    """Yield the caller's metadata entries that are relevant to the leader."""
     for key, value in metadata or ():
-        if key.startswith(_OURS) and key != RECEIVE_LIMIT_KEY:
+        if key.startswith(_METADATA_PREFIX) and key != RECEIVE_LIMIT_KEY:
             yield key, value
 
 
-async def read_single_response(answers: AsyncGenerator[Any, None]) -> Any:
-    """The one answer of a call that has one."""
-    async with aclosing(answers) as stream:
+async def read_single_response(responses: AsyncGenerator[Any, None]) -> Any:
+    """Return the response of a forwarded unary call."""
+    async with aclosing(responses) as stream:
         return await anext(stream)

@@ -1,4 +1,4 @@
-"""One handler for each method of the wire: it authorizes a call, and finds who answers it."""
+"""Authorize each call and route it to a local servicer or to the leader."""
 
 import contextlib
 import importlib
@@ -29,8 +29,8 @@ from swarmd.rpc.limits import ConcurrencyLimit, check_size
 from swarmd.rpc.open_calls import OpenCalls
 from swarmd.security.identity import WORKER
 
-_GENERATED: Final = "swarmd.api.protos."
-_SERVED: Final = (  # the proto files whose services a manager answers for
+_GENERATED_PACKAGE: Final = "swarmd.api.protos."
+_SERVED_PROTOS: Final = (
     *("autolock", "backup", "ca", "condition", "control", "discovery", "dispatcher", "explain"),
     *("governor", "health", "journal", "logbroker", "pages", "quorum", "raft", "resource"),
     "watch",
@@ -41,11 +41,11 @@ _Handler = Callable[[Call], Awaitable[None]]
 
 
 class Handlers:
-    """What the server knows to answer: every method of every service of the protos.
+    """The handlers for all methods of the served protos.
 
-    `servicers` derive generated `…Servicer` classes, one or several each.
-    `leader` is where calls go that this manager, which follows, cannot answer.
-    `closed` makes the error of all other methods, where they are not served for a while only.
+    Each of the `servicers` subclasses one or more generated `…Servicer` classes. A follower
+    forwards calls through `leader`. Methods without a servicer return UNIMPLEMENTED, or the result
+    of `unavailable_error` if they are only temporarily unavailable.
     """
 
     def __init__(
@@ -59,39 +59,41 @@ class Handlers:
         unavailable_error: Callable[[], SwarmError] | None = None,
         leader: Leader | None = None,
     ) -> None:
-        self._closed = unavailable_error
+        self._unavailable_error = unavailable_error
         self._clock = clock
         self._leader = leader
         self._authorizer = authorizer
         self._open_calls = open_calls
         self._accounts = accounts
-        self._crowd = ConcurrencyLimit()
-        owners = dict(_owners(servicers))
+        self._concurrency_limit = ConcurrencyLimit()
+        by_service = dict(_map_servicers(servicers))
         self._handlers = {
-            method_path(method): self._handler(method, owners.get(service.full_name))
+            method_path(method): self._make_handler(method, by_service.get(service.full_name))
             for service in iter_services()
             for method in service.methods
         }
 
     async def dispatch(self, call: Call) -> None:
-        """Serve the call to its end, or raise what its caller is to be told."""
+        """Serve a call to completion, or raise the error to return to the caller."""
         handler = self._handlers.get(call.method)
         if handler is None:
             name = call.method.lstrip("/")
-            raise UnimplementedError(f"{name} is not a method that this manager knows")
+            raise UnimplementedError(f"unknown method {name}")
         await handler(call)
 
-    def _handler(self, method: MethodDescriptor, servicer: object | None) -> _Handler:
-        behaviour = _written(method, servicer) or _not_there(method_path(method), self._closed)
-        rule, kind, takes_many = (
+    def _make_handler(self, method: MethodDescriptor, servicer: object | None) -> _Handler:
+        implementation = _find_implementation(method, servicer) or _make_fallback(
+            method_path(method), self._unavailable_error
+        )
+        rule, request_type, streams_in = (
             get_rule(method),
             GetMessageClass(method.input_type),
             method.client_streaming,
         )
-        gives_many = inspect.isasyncgenfunction(behaviour)
-        is_of_nodes = rule.insecure or WORKER in rule.roles
-        place = contextlib.nullcontext() if is_of_nodes else self._crowd
-        call_kind = CLIENT_STREAMING if takes_many else SERVER_STREAMING if gives_many else UNARY
+        streams_out = inspect.isasyncgenfunction(implementation)
+        is_node_call = rule.insecure or WORKER in rule.roles
+        limit = contextlib.nullcontext() if is_node_call else self._concurrency_limit
+        call_kind = CLIENT_STREAMING if streams_in else SERVER_STREAMING if streams_out else UNARY
         read_only = is_read_only(method)
 
         async def handle(call: Call) -> None:
@@ -101,13 +103,15 @@ class Handlers:
             call.admit(call_kind)
             context = CallContext(call, caller, rule, self._authorizer)
             with self._open_calls.track(context):
-                request = call.requests(kind) if takes_many else await call.request(kind)
-                if gives_many:
-                    await self._stream(method, behaviour, request, context, call)
+                request = (
+                    call.requests(request_type) if streams_in else await call.request(request_type)
+                )
+                if streams_out:
+                    await self._stream(method, implementation, request, context, call)
                     return
-                with place:
+                with limit:
                     reply = (
-                        await self._reply(method, behaviour, request, context)
+                        await self._reply(method, implementation, request, context)
                     ).SerializeToString()
                     check_size(len(reply), call.metadata)
                     if read_only:  # a committed write must not be reported as rejected
@@ -119,97 +123,110 @@ class Handlers:
     async def _stream(
         self,
         method: MethodDescriptor,
-        behaviour: ServicerMethod,
+        implementation: ServicerMethod,
         request: Any,
         context: CallContext,
         call: Call,
     ) -> None:
-        way = await self._way(method, context)
-        answer = behaviour if way is None else partial(forward_call, method, way)
-        async with contextlib.aclosing(answer(request, context)) as replies:
+        leader_channel = await self._route(method, context)
+        respond = (
+            implementation
+            if leader_channel is None
+            else partial(forward_call, method, leader_channel)
+        )
+        async with contextlib.aclosing(respond(request, context)) as replies:
             async for reply in replies:
                 context.check()
                 await call.write(reply.SerializeToString())
         await call.finish()
 
-    async def _way(
-        self, method: MethodDescriptor, context: CallContext, within: float = LEADER_TIMEOUT_SECONDS
+    async def _route(
+        self,
+        method: MethodDescriptor,
+        context: CallContext,
+        timeout_seconds: float = LEADER_TIMEOUT_SECONDS,
     ) -> aio.Channel | None:
-        """The leader's channel, within these seconds; None where this manager is to answer.
+        """Return a channel to the leader, or None if this manager should serve the call.
 
-        Raises as `context.check` where its caller is not one to be answered here.
+        Raises like `context.check` if the caller is not authorized.
         """
-        way = None
+        leader_channel = None
         if self._leader is not None and not self._leader.is_local and requires_leader(method):
-            passed_on = is_forwarded(context.invocation_metadata())
-            way = await self._leader.find(timeout_seconds=within, forwarded=passed_on)
-        context.handled_locally = way is None
+            forwarded = is_forwarded(context.invocation_metadata())
+            leader_channel = await self._leader.find(
+                timeout_seconds=timeout_seconds, forwarded=forwarded
+            )
+        context.handled_locally = leader_channel is None
         context.check()
-        return way
+        return leader_channel
 
     async def _reply(
         self,
         method: MethodDescriptor,
-        behaviour: ServicerMethod,
+        implementation: ServicerMethod,
         request: Any,
         context: CallContext,
     ) -> Any:
-        """This manager's answer or the leader's; asked once more where that can do no harm."""
-        until = self._clock.monotonic() + LEADER_TIMEOUT_SECONDS
+        """Return the response from this manager or the leader, retrying if that is safe."""
+        deadline = self._clock.monotonic() + LEADER_TIMEOUT_SECONDS
         while True:
-            way = await self._way(method, context, until - self._clock.monotonic())
+            leader_channel = await self._route(method, context, deadline - self._clock.monotonic())
             try:
-                if way is None:
-                    return await behaviour(request, context)
-                return await read_single_response(forward_call(method, way, request, context))
+                if leader_channel is None:
+                    return await implementation(request, context)
+                return await read_single_response(
+                    forward_call(method, leader_channel, request, context)
+                )
             except UnavailableError as error:
-                nothing_happened = isinstance(error, NotLeaderError) or is_read_only(method)
-                if self._leader is None or method.client_streaming or not nothing_happened:
+                can_retry = isinstance(error, NotLeaderError) or is_read_only(method)
+                if self._leader is None or method.client_streaming or not can_retry:
                     raise
                 if is_forwarded(context.invocation_metadata()):
-                    raise  # the manager that passed it on asks again
-                if self._clock.monotonic() >= until:
-                    if isinstance(error, NotLeaderError):  # whose sentence names nobody
+                    raise  # the forwarding manager retries
+                if self._clock.monotonic() >= deadline:
+                    if isinstance(error, NotLeaderError):  # raise a more specific error instead
                         await self._leader.find(timeout_seconds=0.0, forwarded=False)
                     raise
             await self._leader.pause()
 
 
 def iter_services() -> Iterator[ServiceDescriptor]:
-    """Every service of the protos."""
-    for name in _SERVED:
-        file = importlib.import_module(f"{_GENERATED}{name}_pb2")
+    """Yield the descriptor of every served service."""
+    for name in _SERVED_PROTOS:
+        file = importlib.import_module(f"{_GENERATED_PACKAGE}{name}_pb2")
         yield from file.DESCRIPTOR.services_by_name.values()
 
 
 def method_path(method: MethodDescriptor) -> str:
-    """A method's name on the wire: /package.Service/Method."""
+    """Return a method's HTTP/2 path: /package.Service/Method."""
     return f"/{method.containing_service.full_name}/{method.name}"
 
 
-def _owners(servicers: Iterable[object]) -> Iterator[tuple[str, object]]:
-    """The full name of each service that each servicer serves."""
+def _map_servicers(servicers: Iterable[object]) -> Iterator[tuple[str, object]]:
+    """Yield a (full service name, servicer) pair for each implemented service."""
     known = {service.name: service.full_name for service in iter_services()}
     for servicer in servicers:
         for base in type(servicer).__mro__:
             name = base.__name__.removesuffix("Servicer")
-            if base.__module__.startswith(_GENERATED) and name in known:
+            if base.__module__.startswith(_GENERATED_PACKAGE) and name in known:
                 yield known[name], servicer
 
 
-def _written(method: MethodDescriptor, servicer: object | None) -> ServicerMethod | None:
-    """The servicer's own method; None where it only has the generated stand-in."""
+def _find_implementation(
+    method: MethodDescriptor, servicer: object | None
+) -> ServicerMethod | None:
+    """Return the servicer's method, or None if it only inherits the generated placeholder."""
     function = getattr(type(servicer), method.name, None)
-    if function is None or function.__module__.startswith(_GENERATED):
+    if function is None or function.__module__.startswith(_GENERATED_PACKAGE):
         return None
-    behaviour: ServicerMethod = getattr(servicer, method.name)
-    return behaviour
+    implementation: ServicerMethod = getattr(servicer, method.name)
+    return implementation
 
 
-def _not_there(name: str, closed: Callable[[], SwarmError] | None) -> ServicerMethod:
-    async def refuse(request: Any, context: Any) -> Any:  # noqa: ARG001
-        if closed:
-            raise closed()
+def _make_fallback(name: str, unavailable_error: Callable[[], SwarmError] | None) -> ServicerMethod:
+    async def reject(request: Any, context: Any) -> Any:  # noqa: ARG001
+        if unavailable_error:
+            raise unavailable_error()
         raise UnimplementedError(f"{name.lstrip('/')} is not implemented by this manager yet")
 
-    return refuse
+    return reject

@@ -1,4 +1,4 @@
-"""What gRPC says in HTTP headers: method, deadline and metadata one way, a status back (pure)."""
+"""Parse gRPC request headers, and encode response headers and trailers."""
 
 import binascii
 import re
@@ -9,31 +9,31 @@ from swarmd.errors import InvalidArgumentError, ResourceExhaustedError, Status
 from swarmd.rpc.http2.frames import header_block
 from swarmd.rpc.http2.stream import Headers
 
-# Well below a connection's own limit: a follower adds to the metadata of a call that it passes on,
-# and one caller must not be able to end the connection that all of them share.
+# This is well below the connection's limit. A follower adds metadata to the calls it forwards, and
+# one caller must not be able to break the connection that they all share.
 MAX_METADATA_BYTES: Final = 16 << 10
-_BYTES_A_HEADER: Final = 32  # as HPACK counts
-_LONGEST_MESSAGE: Final = 7_000  # grpcio's clients may drop trailers of more than 8 KiB
+_HEADER_OVERHEAD: Final = 32  # bytes per header, as defined by HPACK
+_MAX_MESSAGE_BYTES: Final = 7_000  # grpcio's clients may drop trailers of more than 8 KiB
 _UNQUOTED: Final = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
-_SECONDS: Final = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
+_TIMEOUT_UNITS: Final = {b"H": 3600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
 _MAX_NAME_BYTES: Final = 256  # a longer method or encoding is unknown anyway
 _TIMEOUT_DIGITS: Final = 8
-_OF_THE_PROTOCOL: Final = frozenset(
+_RESERVED_HEADERS: Final = frozenset(
     {b":method", b":scheme", b":path", b":authority", b"te", b"content-type", b"user-agent"}
     | {b"grpc-timeout", b"grpc-encoding", b"grpc-accept-encoding"}
 )
 _KEY: Final = re.compile(rb"[0-9a-z_.-]+")
 _TEXT: Final = re.compile(rb"[ -~]*")
-_NO_TABLE: Final = b"\x20"  # HPACK's "table size 0", which satisfies any limit of the client's
+_NO_TABLE: Final = b"\x20"  # sets the HPACK table size to 0, which satisfies any client limit
 _CONTENT_TYPE: Final = re.compile(rb"application/grpc($|[+;])")
 
 
-def _response(status: int, *extra: tuple[str, str]) -> bytes:
+def _encode_response(status: int, *extra: tuple[str, str]) -> bytes:
     fields = [(":status", str(status)), ("content-type", "application/grpc"), *extra]
     return _NO_TABLE + header_block(fields)
 
 
-RESPONSE: Final = _response(200)
+RESPONSE: Final = _encode_response(200)
 OK: Final = header_block([("grpc-status", "0")])
 ACCEPT_ENCODING: Final = header_block([("grpc-accept-encoding", "identity,deflate,gzip")])
 
@@ -42,12 +42,12 @@ class NotGrpcError(InvalidArgumentError):
     """A plain HTTP request. It needs an HTTP error status, as its client ignores grpc-status."""
 
     def __init__(self, http_status: int) -> None:
-        super().__init__("this port speaks gRPC: a call is a POST of application/grpc")
-        self.response = _response(http_status, ("allow", "POST"))
+        super().__init__("this port serves gRPC: expected a POST of application/grpc")
+        self.response = _encode_response(http_status, ("allow", "POST"))
 
 
 class Request(NamedTuple):
-    """The headers of a call. Metadata is text, but bytes under a key that ends in -bin."""
+    """Parsed request headers. Metadata values are bytes if the key ends in -bin, otherwise text."""
 
     method: str
     timeout_seconds: float | None
@@ -57,10 +57,10 @@ class Request(NamedTuple):
 
 
 def parse(headers: Headers) -> Request:
-    """Raises SwarmError for a request that is no gRPC call, or has too much metadata."""
+    """Parse request headers. Raises SwarmError if they are invalid or too large."""
     known, others = {}, []
     for key, value in headers:
-        if key in _OF_THE_PROTOCOL:
+        if key in _RESERVED_HEADERS:
             known[key] = value
         else:
             others.append((key, value))
@@ -71,50 +71,53 @@ def parse(headers: Headers) -> Request:
     timeout = known.get(b"grpc-timeout")
     return Request(
         known.get(b":path", b"")[:_MAX_NAME_BYTES].decode(errors="replace"),
-        None if timeout is None else _seconds(timeout),
+        None if timeout is None else _parse_timeout(timeout),
         known.get(b"grpc-encoding", b"identity")[:_MAX_NAME_BYTES],
-        *_metadata(others),
+        *_parse_metadata(others),
     )
 
 
 def trailers(status: Status, message: str) -> bytes:
-    """The end of a call that failed. A long message loses its middle: advice stands last."""
-    shown, kept = message, min(len(message), _LONGEST_MESSAGE) // 2
-    while len(quoted := quote(shown, _UNQUOTED, errors="replace")) > _LONGEST_MESSAGE:
-        kept //= 2
-        shown = f"{message[:kept]}…{message[-kept:]}"
+    """Encode the trailers of a failed call.
+
+    A long message is shortened in the middle, because the end usually explains the fix.
+    """
+    text, keep = message, min(len(message), _MAX_MESSAGE_BYTES) // 2
+    while len(quoted := quote(text, _UNQUOTED, errors="replace")) > _MAX_MESSAGE_BYTES:
+        keep //= 2
+        text = f"{message[:keep]}…{message[-keep:]}"
     quoted = re.sub("^ | $", "%20", quoted)  # HTTP/2 allows no space at either end of a value
     return header_block([("grpc-status", str(status.value)), ("grpc-message", quoted)])
 
 
-def _seconds(timeout: bytes) -> float:
+def _parse_timeout(timeout: bytes) -> float:
     number, unit = timeout[:-1], timeout[-1:]
-    if not number.isdigit() or len(number) > _TIMEOUT_DIGITS or unit not in _SECONDS:
-        shown = timeout[: 2 * _TIMEOUT_DIGITS].decode(errors="replace")
-        raise InvalidArgumentError(f"invalid grpc-timeout {shown!r}")
-    return int(number) * _SECONDS[unit]
+    if not number.isdigit() or len(number) > _TIMEOUT_DIGITS or unit not in _TIMEOUT_UNITS:
+        text = timeout[: 2 * _TIMEOUT_DIGITS].decode(errors="replace")
+        raise InvalidArgumentError(f"invalid grpc-timeout {text!r}")
+    return int(number) * _TIMEOUT_UNITS[unit]
 
 
-def _metadata(headers: Headers) -> tuple[list[tuple[str, str | bytes]], int]:
-    """Headers that are valid in HTTP and not in gRPC are left out, as gRPC allows."""
-    found: list[tuple[str, str | bytes]] = []
+def _parse_metadata(headers: Headers) -> tuple[list[tuple[str, str | bytes]], int]:
+    """Return the metadata and its size, ignoring headers that are valid in HTTP but not gRPC."""
+    metadata: list[tuple[str, str | bytes]] = []
     size = 0
     for key, value in headers:
         is_binary = key.endswith(b"-bin")
         count = value.count(b",") + 1 if is_binary else 1  # proxies join values with commas
-        size += count * (len(key) + _BYTES_A_HEADER) + len(value)
+        size += count * (len(key) + _HEADER_OVERHEAD) + len(value)
         if size > MAX_METADATA_BYTES:
             raise ResourceExhaustedError(f"the metadata is over {MAX_METADATA_BYTES:,} bytes")
         if _KEY.fullmatch(key) and _TEXT.fullmatch(value):
             name = key.decode()
             if is_binary:
-                found += [(name, _binary(name, part)) for part in value.split(b",")]
+                metadata += [(name, _decode_binary(name, part)) for part in value.split(b",")]
             else:
-                found.append((name, value.decode()))
-    return found, size
+                metadata.append((name, value.decode()))
+    return metadata, size
 
 
-def _binary(name: str, value: bytes) -> bytes:
+def _decode_binary(name: str, value: bytes) -> bytes:
     try:
         return binascii.a2b_base64(value + b"==")  # senders may leave the padding out
     except binascii.Error as error:

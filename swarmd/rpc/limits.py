@@ -1,12 +1,4 @@
-"""How large an answer may be, and how many calls at once are answered at all.
-
-SwarmKit's clients take 4 MiB, and only say so when it is too late. A client that takes more says so
-in the call's metadata: RECEIVES, in bytes, or -1 for any size.
-
-How many connections there is room for.
-
-Some descriptors are kept for the control socket, so that operators can reach a crowded manager.
-"""
+"""Server-wide limits on response size, concurrent calls and file descriptors."""
 
 import resource
 from collections.abc import Iterable
@@ -18,59 +10,66 @@ from swarmd.errors import ResourceExhaustedError
 RECEIVE_LIMIT_KEY: Final = "swarmd-receive-limit"
 NO_RECEIVE_LIMIT: Final = (RECEIVE_LIMIT_KEY, "-1")
 MAX_CONCURRENT_CALLS: Final = 5_000
-_USUAL: Final = 4 << 20
+_DEFAULT_RECEIVE_LIMIT: Final = 4 << 20
 _MEBIBYTE: Final = 1 << 20
 
 
 def check_size(size: int, metadata: Iterable[Any]) -> None:
-    """Raises ResourceExhaustedError for an answer of more bytes than this call's client takes."""
-    if size <= _USUAL:
+    """Raise ResourceExhaustedError if a response is too large for the client.
+
+    SwarmKit clients accept 4 MiB but do not announce that limit. A client that accepts more sets
+    RECEIVE_LIMIT_KEY in its metadata to a number of bytes, or to -1 for no limit.
+    """
+    if size <= _DEFAULT_RECEIVE_LIMIT:
         return
-    limit = _limit(dict(metadata).get(RECEIVE_LIMIT_KEY, ""))
+    limit = _parse_limit(dict(metadata).get(RECEIVE_LIMIT_KEY, ""))
     if 0 <= limit < size:
         raise ResourceExhaustedError(
-            f"the answer has {size / _MEBIBYTE:.1f} MiB, and this client takes"
-            f" {limit / _MEBIBYTE:g} MiB: ask for less, with filters (a service, a node, an id"
-            " prefix), or for pages, with swarmctl or swarmd.v1.Pages; a client that takes more"
-            f" says so in the metadata {RECEIVE_LIMIT_KEY}"
+            f"the response is {size / _MEBIBYTE:.1f} MiB, but this client accepts"
+            f" {limit / _MEBIBYTE:g} MiB: filter by service, node or ID prefix, read it in pages"
+            " with swarmctl or swarmd.v1.Pages, or declare a higher limit in the"
+            f" {RECEIVE_LIMIT_KEY} metadata"
         )
 
 
 class ConcurrencyLimit:
-    """Calls that people and their programs make; what nodes say of themselves is not held up."""
+    """A limit on concurrent user calls. Calls from nodes, such as heartbeats, are exempt."""
 
     def __init__(self, limit: int = MAX_CONCURRENT_CALLS) -> None:
-        self._most = limit
-        self._inside = 0
+        self._max_calls = limit
+        self._active = 0
 
     def __enter__(self) -> None:
-        if self._inside >= self._most:
+        if self._active >= self._max_calls:
             raise ResourceExhaustedError(
-                f"{self._most:,} calls are under way here already: make fewer at once, and try"
-                " again in a moment"
+                f"{self._max_calls:,} calls are already in progress: reduce concurrency and retry"
             )
-        self._inside += 1
+        self._active += 1
 
     def __exit__(self, *_: object) -> None:
-        self._inside -= 1
+        self._active -= 1
 
 
-def _limit(value: Any) -> int:
+def _parse_limit(value: Any) -> int:
     text = value.decode(errors="replace") if isinstance(value, bytes) else value
     try:
         return int(text)
     except ValueError:
-        return _USUAL
+        return _DEFAULT_RECEIVE_LIMIT
 
 
-_KEPT: Final = 128
-_SHARES: Final = 4
+_RESERVED_DESCRIPTORS: Final = 128
+_UNAUTHENTICATED_DIVISOR: Final = 4
 _UNLIMITED: Final = 1 << 20
 
 
 @dataclass(frozen=True, slots=True)
 class DescriptorLimit:
-    """Pure; `descriptors` is how many there may be."""
+    """Connection limits derived from the file descriptor limit.
+
+    Some descriptors are reserved for the control socket, so that operators can reach an overloaded
+    manager.
+    """
 
     descriptors: int
 
@@ -81,9 +80,12 @@ class DescriptorLimit:
 
     @property
     def max_unauthenticated(self) -> int:
-        """How many connections may be in their handshake, and as many without a certificate."""
-        return max(1, self.descriptors // _SHARES)
+        """The maximum number of handshakes, and separately of anonymous connections."""
+        return max(1, self.descriptors // _UNAUTHENTICATED_DIVISOR)
 
     def allows(self, descriptor: int) -> bool:
-        """Whether a remote client may stay that got this descriptor, the lowest that was free."""
-        return descriptor < self.descriptors - min(_KEPT, self.descriptors // 8)
+        """Return whether a remote client may keep this descriptor.
+
+        The kernel allocates the lowest free number, so a high number means that few are left.
+        """
+        return descriptor < self.descriptors - min(_RESERVED_DESCRIPTORS, self.descriptors // 8)

@@ -1,4 +1,4 @@
-"""Lists of any size from a manager's control API, for whoever asks it: swarmctl, the web worker."""
+"""Read paginated lists from the control API, for swarmctl and the web subprocess."""
 
 import time
 from collections.abc import Callable
@@ -8,9 +8,9 @@ from google.protobuf.message import Message
 
 from swarmd import api
 
-_PATIENCE_SECONDS: Final = 4.0
+_RETRY_SECONDS: Final = 4.0
 REPLAY_HISTORY: Final = ("swarmd-all-kept", "1")
-"""Metadata of a watch: it begins with the changes that the manager still has of before."""
+"""Metadata that makes a watch start with the changes still in the manager's history."""
 KINDS: Final[dict[str, tuple[Callable[..., Message], str]]] = {
     "cluster": (api.ListClustersRequest, "clusters"),
     "config": (api.ListConfigsRequest, "configs"),
@@ -21,48 +21,50 @@ KINDS: Final[dict[str, tuple[Callable[..., Message], str]]] = {
     "task": (api.ListTasksRequest, "tasks"),
     "volume": (api.ListVolumesRequest, "volumes"),
 }
-"""By kind, what asks for a list, and the field of the answer that has it."""
+"""The list request type and the response field for each kind of object."""
 
 
 def get_status_name(error: Exception) -> str:
-    """The name of a failed call's status, without gRPC's import; empty for any other error."""
+    """Return a gRPC error's status name, or "" for other errors, without importing grpc."""
     code = getattr(error, "code", None)
     return str(code().name) if callable(code) else ""
 
 
 async def call_with_retry(read: Callable[[Any], Any], request: Any) -> Any:
-    """Ask again for a few seconds while the managers have no leader, or theirs just ended."""
-    until = time.monotonic() + _PATIENCE_SECONDS  # a manager without a quorum is patient itself
+    """Call `read`, retrying for a few seconds if the cluster has no leader."""
+    deadline = time.monotonic() + _RETRY_SECONDS  # includes the manager's own wait for a leader
     try:
         return await read(request)
     except Exception as error:
-        if get_status_name(error) != "UNAVAILABLE" or time.monotonic() > until:
+        if get_status_name(error) != "UNAVAILABLE" or time.monotonic() > deadline:
             raise
-    import asyncio  # noqa: PLC0415  this is seldom, and so are the next two
+    import asyncio  # noqa: PLC0415 - retries are rare, so these imports are deferred
     from random import Random  # noqa: PLC0415
 
     from swarmd.backoff import Backoff  # noqa: PLC0415
 
-    backoff = Backoff(0.1, 1.0, Random())  # noqa: S311  no secret
+    backoff = Backoff(0.1, 1.0, Random())  # noqa: S311 - used only for jitter
     while True:
         await asyncio.sleep(backoff.next())
         try:
             return await read(request)
         except Exception as error:
-            if get_status_name(error) != "UNAVAILABLE" or time.monotonic() > until:
+            if get_status_name(error) != "UNAVAILABLE" or time.monotonic() > deadline:
                 raise
 
 
 async def read_list(pages: Any, kind: str, filters: dict[str, Any]) -> list[Any]:
-    """Every object of that kind that meets them, by the PagesStub.
+    """Return all objects of a kind that match the filters, using a PagesStub.
 
-    SwarmKit's managers have no pages, and answer UNIMPLEMENTED.
+    SwarmKit managers have no Pages service and return UNIMPLEMENTED.
     """
-    make, field = KINDS[kind]
+    request_type, field = KINDS[kind]
     call = getattr(pages, f"List{field.capitalize()}")
 
     async def read(request: Any) -> list[Any]:
-        return [one async for page in call(request) for one in getattr(page, field)]
+        return [obj async for page in call(request) for obj in getattr(page, field)]
 
-    found: list[Any] = await call_with_retry(read, make(filters=filters) if filters else make())
-    return found
+    objects: list[Any] = await call_with_retry(
+        read, request_type(filters=filters) if filters else request_type()
+    )
+    return objects

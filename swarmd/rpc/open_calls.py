@@ -1,4 +1,4 @@
-"""The calls under way of each node, so that what it may not do any more ends at once."""
+"""Track each node's open calls, to cancel them as soon as the node is demoted or removed."""
 
 import asyncio
 import contextlib
@@ -9,59 +9,59 @@ from swarmd.rpc.authorize import CallContext
 
 
 class OpenCalls:
-    """Knows the task of each call that a node's certificate let in."""
+    """The tasks of all calls that were authenticated with a node certificate."""
 
     def __init__(self) -> None:
-        self._of: dict[str, dict[asyncio.Task[object], CallContext]] = {}
-        self._ended: set[asyncio.Task[object]] = set()
+        self._by_node: dict[str, dict[asyncio.Task[object], CallContext]] = {}
+        self._revoked: set[asyncio.Task[object]] = set()
 
     def check(self, node_id: str) -> None:
-        """That node is another than it was: end what it may not have open now, silent or not."""
-        for task, context in list(self._of.get(node_id, {}).items()):
-            if task not in self._ended and not _may_go_on(context):
-                self._ended.add(task)
+        """Cancel the node's calls that are no longer authorized, including idle ones."""
+        for task, context in list(self._by_node.get(node_id, {}).items()):
+            if task not in self._revoked and not _is_authorized(context):
+                self._revoked.add(task)
                 task.cancel()
 
     def check_all(self) -> None:
-        """Any of them may be."""
-        for node_id in list(self._of):
+        """Check the calls of every node."""
+        for node_id in list(self._by_node):
             self.check(node_id)
 
     @contextlib.contextmanager
     def track(self, context: CallContext) -> Iterator[None]:
-        """For as long as the call lasts; raises what `context.check` does once it may not go on."""
+        """Track a call during the block. Raises like `context.check` if access is revoked."""
         caller = context.caller
-        names = {caller.node_id, caller.forwarded_by} - {""}
-        if caller.local or not names:
+        node_ids = {caller.node_id, caller.forwarded_by} - {""}
+        if caller.local or not node_ids:
             yield
             return
         task = asyncio.current_task()
         assert task is not None
-        for name in names:
-            self._of.setdefault(name, {})[task] = context
+        for node_id in node_ids:
+            self._by_node.setdefault(node_id, {})[task] = context
         try:
             yield
         except asyncio.CancelledError:
-            if task not in self._ended:
+            if task not in self._revoked:
                 raise
-            task.uncancel()  # ours: the caller is to hear why
+            task.uncancel()  # cancelled by `check`, so report the reason to the caller
             context.check()
-            raise UnavailableError("the node's role changed meanwhile: try again") from None
+            raise UnavailableError("the node's role changed during the call: try again") from None
         except Exception:
-            context.check()  # what failed may have failed for that
+            context.check()  # a role change may have caused the failure
             raise
         finally:
-            self._ended.discard(task)
-            for name in names:
-                self._forget(name, task)
+            self._revoked.discard(task)
+            for node_id in node_ids:
+                self._remove(node_id, task)
 
-    def _forget(self, name: str, task: asyncio.Task[object]) -> None:
-        del self._of[name][task]
-        if not self._of[name]:
-            del self._of[name]
+    def _remove(self, node_id: str, task: asyncio.Task[object]) -> None:
+        del self._by_node[node_id][task]
+        if not self._by_node[node_id]:
+            del self._by_node[node_id]
 
 
-def _may_go_on(context: CallContext) -> bool:
+def _is_authorized(context: CallContext) -> bool:
     try:
         context.check()
     except SwarmError:

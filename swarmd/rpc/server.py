@@ -1,4 +1,4 @@
-"""The manager's server: every service, behind a remote TLS port and the control socket.
+"""The manager's gRPC server, which listens on a remote TLS port and the control socket.
 
 server = make_server([ControlServer(store), …], authorizer, certificates=…, …)
 server.listen_control(Path("/var/run/swarmd.sock"))
@@ -27,19 +27,19 @@ from swarmd.security.tls import local_context, remote_context
 
 
 class Server:
-    """Made by `make_server`; `run` owns what it holds and gives it back."""
+    """A server created by `make_server`. `run` closes its listeners on exit."""
 
-    def __init__(self, ports: Acceptor, open_calls: OpenCalls) -> None:
+    def __init__(self, acceptor: Acceptor, open_calls: OpenCalls) -> None:
         self.open_calls = open_calls
-        self._ports = ports
+        self._acceptor = acceptor
         self._listeners: list[tuple[socket.socket, Path | None]] = []
 
     def listen_control(self, path: Path, group: str = "") -> None:
-        """Bind the control socket, for its owner and that group; raises CannotBootError."""
+        """Bind the control socket and give `group` access to it. Raises CannotBootError."""
         self._listeners.append((bind_control(path, group), path))
 
     def listen_remote(self, address: str) -> int:
-        """Bind the remote port, and give its number; raises CannotBootError."""
+        """Bind the remote port and return its number. Raises CannotBootError."""
         listener = bind_remote(address)
         self.accept_from(listener)
         return get_port(listener)
@@ -49,29 +49,29 @@ class Server:
         self._listeners.append((listener, None))
 
     def set_certificates(self, certificates: NodeCertificates) -> None:
-        """Show these to clients that come from now on, and trust their root."""
-        self._ports.remote_tls = remote_context(certificates)
-        self._ports.local_tls = local_context(certificates)
+        """Use these certificates and their root CA for new connections."""
+        self._acceptor.remote_tls = remote_context(certificates)
+        self._acceptor.local_tls = local_context(certificates)
 
     async def run(self, grace_seconds: float = 0.5) -> None:
-        """Serve until cancelled; then calls under way have their grace period to end."""
+        """Serve until cancelled, then give running calls `grace_seconds` to finish."""
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._ports.sweep())
+                group.create_task(self._acceptor.sweep())
                 for listener, path in self._listeners:
-                    group.create_task(self._ports.run(listener, local=path is not None))
+                    group.create_task(self._acceptor.run(listener, local=path is not None))
         finally:
             await self.close(grace_seconds)
 
     async def close(self, grace_seconds: float = 0.0) -> None:
-        """Give back what is held; `run` does so itself, a server that never ran is closed here."""
+        """Close listeners and connections. Call this directly only if `run` was never called."""
         for listener, path in self._listeners:
             if path is None:
                 listener.close()
             else:
                 await asyncio.to_thread(remove_control, path, listener)
         self._listeners.clear()
-        await self._ports.close(grace_seconds)
+        await self._acceptor.close(grace_seconds)
 
 
 def make_server(
@@ -85,10 +85,10 @@ def make_server(
     leader: Leader | None = None,
     handover_socket: Path | None = None,
 ) -> Server:
-    """A server of these servicers.
+    """Create a server for the servicers.
 
-    `closed` makes the error of all other calls, where they are not served for a while only.
-    Connections of other managers' etcd are handed over at `door`.
+    If methods without a servicer are only temporarily unavailable, `unavailable_error` builds their
+    error. Connections from etcd peers are passed to `handover_socket`.
     """
     open_calls = OpenCalls()
     accounts = Accounts(authorizer.current_role)
@@ -101,7 +101,7 @@ def make_server(
         unavailable_error=unavailable_error,
         leader=leader,
     )
-    ports = Acceptor(
+    acceptor = Acceptor(
         Calls(handlers.dispatch),
         accounts,
         remote_tls=remote_context(certificates),
@@ -110,4 +110,4 @@ def make_server(
         clock=clock,
         rng=rng,
     )
-    return Server(ports, open_calls)
+    return Server(acceptor, open_calls)

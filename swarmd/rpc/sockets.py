@@ -1,4 +1,4 @@
-"""Bind remote ports and the sockets of this host, or say why not."""
+"""Bind TCP and Unix listeners, and look up local addresses."""
 
 import errno
 import grp
@@ -14,41 +14,41 @@ from typing import Final
 from swarmd.errors import CannotBootError
 
 _BACKLOG: Final = 4096
-_LONGEST_PATH: Final = 107  # bytes; the kernel's sun_path ends with a zero
-_LAST_PORT: Final = 65535  # the resolver would silently take a higher one modulo 65536
-_LIVE_SECONDS: Final = 2.0
+_MAX_PATH_BYTES: Final = 107  # sun_path has 108 bytes, including the terminating NUL
+_MAX_PORT: Final = 65535  # getaddrinfo silently wraps larger values
+_PROBE_TIMEOUT_SECONDS: Final = 2.0
 _OWNER_ONLY: Final = 0o600
 _OWNER_AND_GROUP: Final = 0o660
-_GROUP: Final = "swarmd"
-_PEER: Final = struct.Struct("3i")  # of SO_PEERCRED: process, user and group
+_DEFAULT_GROUP: Final = "swarmd"
+_PEERCRED: Final = struct.Struct("3i")  # PID, UID and GID
 
 
 def bind_remote(address: str) -> socket.socket:
-    """Listen on HOST:PORT ([HOST]:PORT for IPv6); raises CannotBootError naming it."""
+    """Listen on HOST:PORT ([HOST]:PORT for IPv6), or raise CannotBootError."""
     host, colon, port = address.rpartition(":")
-    if not colon or not port.isdecimal() or int(port) > _LAST_PORT:
-        raise CannotBootError(f"{address!r} is not a HOST:PORT to listen on")
+    if not colon or not port.isdecimal() or int(port) > _MAX_PORT:
+        raise CannotBootError(f"invalid listen address {address!r}: expected HOST:PORT")
     try:
-        found = socket.getaddrinfo(
+        addresses = socket.getaddrinfo(
             host.strip("[]") or None, int(port), type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )
-        family, kind, proto, _, name = found[0]
+        family, kind, proto, _, sockaddr = addresses[0]
         listener = socket.socket(family, kind, proto)
     except OSError as error:
         raise CannotBootError(f"cannot listen on {address}: {error}") from error
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    return _listen(listener, name, address)
+    return _listen(listener, sockaddr, address)
 
 
 def get_port(listener: socket.socket) -> int:
-    """The number of a remote port, also where the kernel chose it."""
+    """Return a listener's port number, which the kernel may have chosen."""
     port: int = listener.getsockname()[1]
     return port
 
 
 @dataclass(frozen=True, slots=True)
 class SocketUse:
-    """What a unix socket is for, and the option with its path, as errors name them."""
+    """The purpose of a Unix socket and the flag that sets its path, for error messages."""
 
     name: str
     flag: str
@@ -58,23 +58,23 @@ _CONTROL: Final = SocketUse("control socket", "--listen-control-api")
 
 
 def bind_control(path: Path, group: str = "", use: SocketUse = _CONTROL) -> socket.socket:
-    """Listen on a unix socket that its owner may open, and a group; raises CannotBootError.
+    """Listen on a Unix socket that only its owner and `group` can open.
 
-    Without a group it is the host's own for this, where root listens and there is one. A socket
-    that nobody listens on any more is replaced.
+    If the process runs as root, `group` defaults to `swarmd` if that group exists. A stale socket
+    file is replaced. Raises CannotBootError.
     """
     length = len(os.fsencode(path))
-    if length > _LONGEST_PATH:
+    if length > _MAX_PATH_BYTES:
         raise CannotBootError(
-            f"{use.name} {path} has {length} bytes, and a unix socket's path at most"
-            f" {_LONGEST_PATH}: choose a shorter one with {use.flag}"
+            f"{use.name} {path} is {length} bytes long, but a Unix socket path can be at most"
+            f" {_MAX_PATH_BYTES}: choose a shorter one with {use.flag}"
         )
     _remove_stale(path, use)
     listener = socket.socket(socket.AF_UNIX)
     os.fchmod(listener.fileno(), _OWNER_ONLY)  # bind creates the file with this mode
     _listen(listener, str(path), f"{use.name} {path}")
     try:
-        _let_in(path, group, use)
+        _grant_group_access(path, group, use)
     except CannotBootError:
         listener.close()
         path.unlink(missing_ok=True)
@@ -82,10 +82,12 @@ def bind_control(path: Path, group: str = "", use: SocketUse = _CONTROL) -> sock
     return listener
 
 
-def _let_in(path: Path, group: str, use: SocketUse) -> None:
-    """Let the members of the group open the socket; they can do there whatever its owner can."""
+def _grant_group_access(path: Path, group: str, use: SocketUse) -> None:
+    """Give the group the same access to the socket as its owner."""
     try:
-        found = grp.getgrgid(int(group)) if group.isdecimal() else grp.getgrnam(group or _GROUP)
+        entry = (
+            grp.getgrgid(int(group)) if group.isdecimal() else grp.getgrnam(group or _DEFAULT_GROUP)
+        )
     except KeyError as error:
         if group:
             raise CannotBootError(f"--control-group: this host has no group {group}") from error
@@ -93,43 +95,43 @@ def _let_in(path: Path, group: str, use: SocketUse) -> None:
     if not group and os.getuid():
         return
     try:
-        os.chown(path, -1, found.gr_gid)
+        os.chown(path, -1, entry.gr_gid)
         path.chmod(_OWNER_AND_GROUP)
     except OSError as error:
-        reason = f"{use.name} {path} cannot be given to group {found.gr_name}"
+        reason = f"cannot change the group of {use.name} {path} to {entry.gr_name}"
         raise CannotBootError(f"{reason}: {error.strerror}") from error
 
 
 def remove_control(path: Path, listener: socket.socket) -> None:
-    """Close, and remove the file, unless another program has put its own in its place."""
+    """Close the listener and remove its file, unless another process now listens there."""
     listener.close()
-    if not _answers(path):
+    if not _is_listening(path):
         path.unlink(missing_ok=True)
 
 
 def join_host_port(host: str, port: int) -> str:
-    """HOST:PORT, or [HOST]:PORT for IPv6."""
+    """Format an address as HOST:PORT, or [HOST]:PORT for IPv6."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def split_host_port(address: str) -> tuple[str, str]:
-    """HOST and PORT of HOST:PORT, an IPv6 address without its brackets."""
+    """Split HOST:PORT, removing the brackets from an IPv6 address."""
     host, _, port = address.rpartition(":")
     return host.strip("[]"), port
 
 
 def unmap_ipv4(host: str) -> str:
-    """IPv4 as such: a port for both kinds shows it as ::ffff:10.0.0.1, which not all can dial."""
+    """Convert an IPv4-mapped address (::ffff:10.0.0.1), which not every host can dial, to IPv4."""
     return host.removeprefix("::ffff:") if "." in host else host
 
 
 def default_route_host() -> str:
-    """The address that this host shows to the world; empty where it has no route to it."""
+    """Return the source address of the default route, or "" if there is none."""
     return source_host("192.0.2.1:9") or source_host("[2001:db8::1]:9")
 
 
 def is_local_address(host: str) -> bool:
-    """Whether that is an address, and this host has it now."""
+    """Return whether `host` is an IP address currently assigned to this host."""
     try:
         family = socket.AF_INET6 if ip_address(host).version == 6 else socket.AF_INET  # noqa: PLR2004
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
@@ -140,31 +142,31 @@ def is_local_address(host: str) -> bool:
 
 
 def source_host(address: str) -> str:
-    """The address that this host's packets to HOST:PORT bear; empty where it has no route there.
+    """Return the source address for packets to HOST:PORT, or "" if there is no route.
 
-    Nothing is sent: only the route is looked up, and a name's address, for which this may block.
+    No packet is sent to the destination. Resolving a hostname may block.
     """
     host, port = split_host_port(address)
     try:
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
-        family, kind, proto, _, name = found[0]
+        addresses = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
+        family, kind, proto, _, sockaddr = addresses[0]
         with socket.socket(family, kind, proto) as probe:
-            probe.connect(name)
+            probe.connect(sockaddr)
             source = ip_address(unmap_ipv4(probe.getsockname()[0]))
     except (OSError, ValueError, OverflowError):
         return ""
-    return "" if source.is_unspecified else str(source)  # so it is where there is no address yet
+    return "" if source.is_unspecified else str(source)  # the interface may have no address yet
 
 
-def _listen(listener: socket.socket, name: object, shown: str) -> socket.socket:
+def _listen(listener: socket.socket, sockaddr: object, description: str) -> socket.socket:
     try:
-        listener.bind(name)  # type: ignore[arg-type]
+        listener.bind(sockaddr)  # type: ignore[arg-type]
         listener.listen(_BACKLOG)
         listener.setblocking(False)
     except OSError as error:
         listener.close()
         reason = "it is in use" if error.errno == errno.EADDRINUSE else error.strerror
-        raise CannotBootError(f"cannot listen on {shown}: {reason}") from error
+        raise CannotBootError(f"cannot listen on {description}: {reason}") from error
     return listener
 
 
@@ -172,21 +174,21 @@ def _remove_stale(path: Path, use: SocketUse) -> None:
     try:
         mode = path.lstat().st_mode
     except OSError:
-        return  # nothing there, or bind says what is wrong
+        return  # either the file does not exist, or bind will report the error
     if not stat.S_ISSOCK(mode):
-        raise CannotBootError(f"cannot listen on {use.name} {path}: it is there, and no socket")
-    if _answers(path):
+        raise CannotBootError(f"cannot listen on {use.name} {path}: it exists and is not a socket")
+    if _is_listening(path):
         raise CannotBootError(
-            f"{use.name} {path} is in use: {_listener_of(path)} answers there; stop it, or"
+            f"{use.name} {path} is in use by {_describe_listener(path)}: stop it, or"
             f" choose another path with {use.flag}"
         )
     path.unlink(missing_ok=True)
 
 
-def _answers(path: Path) -> bool:
-    """Whether a program listens; one too busy to take the connection counts."""
+def _is_listening(path: Path) -> bool:
+    """Return whether a process is listening, even if it is too busy to accept a connection."""
     with socket.socket(socket.AF_UNIX) as probe:
-        probe.settimeout(_LIVE_SECONDS)
+        probe.settimeout(_PROBE_TIMEOUT_SECONDS)
         try:
             probe.connect(str(path))
         except (ConnectionRefusedError, FileNotFoundError):
@@ -196,13 +198,13 @@ def _answers(path: Path) -> bool:
         return True
 
 
-def _listener_of(path: Path) -> str:
-    """The program that listens there, with its process id where the kernel reports it."""
+def _describe_listener(path: Path) -> str:
+    """Describe the listening process, with its PID if available."""
     with socket.socket(socket.AF_UNIX) as probe:
-        probe.settimeout(_LIVE_SECONDS)
+        probe.settimeout(_PROBE_TIMEOUT_SECONDS)
         try:
             probe.connect(str(path))
-            credentials = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)
+            credentials = probe.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEERCRED.size)
         except OSError:
-            return "another program"
-    return f"another swarmd or program, pid {_PEER.unpack(credentials)[0]},"
+            return "another process"
+    return f"another process (pid {_PEERCRED.unpack(credentials)[0]})"

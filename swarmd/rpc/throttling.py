@@ -1,7 +1,4 @@
-"""A share of each turn of the event loop, for work that anybody on the network can cause.
-
-A token bucket for rate limits.
-"""
+"""Rate limiting for work that network clients can trigger."""
 
 import asyncio
 import time
@@ -9,11 +6,11 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-_SECONDS_A_TURN: Final = 0.02
+_TIME_SLICE_SECONDS: Final = 0.02
 
 
 class WorkQueue:
-    """Runs work in the order of its arrival, and leaves the rest for the next turn."""
+    """A FIFO queue of callbacks that runs for a limited time in each event loop iteration."""
 
     def __init__(self) -> None:
         self._queue: deque[Callable[[], None]] = deque()
@@ -24,9 +21,9 @@ class WorkQueue:
         self._queue.append(work)
 
     def _run(self) -> None:
-        until = time.monotonic() + _SECONDS_A_TURN
+        deadline = time.monotonic() + _TIME_SLICE_SECONDS
         try:
-            while self._queue and time.monotonic() < until:
+            while self._queue and time.monotonic() < deadline:
                 self._queue.popleft()()
         finally:
             if self._queue:

@@ -1,7 +1,7 @@
-"""One client's socket: the TLS handshake, then plain bytes to and from its HTTP/2 connection.
+"""The TLS layer between a client's socket and its HTTP/2 connection.
 
-A client of the control socket may leave TLS out: permission to open the file is all the proof that
-there is, either way. swarmctl 0.2.0 connects like this.
+TLS is optional on the control socket, because file permissions authenticate its clients. swarmctl
+0.2.0 connects without TLS.
 """
 
 import asyncio
@@ -23,32 +23,32 @@ from swarmd.security.tls import get_peer_expiry, get_peer_identity
 
 log = get_logger(__name__)
 
-# One buffer for all connections: what is read into it is used before the loop runs on.
+# All connections share this buffer. Its contents are consumed before the event loop continues.
 _BUFFER: Final = memoryview(bytearray(256 * 1024))
-_RECORD: Final = 16 * 1024  # the most that TLS puts into one
-_HELLO_LIMIT: Final = 64 * 1024  # more than any handshake with a client's certificate takes
-_HTTP2: Final = b"PRI * HTTP/2.0\r\n"  # begins it, where no TLS is around it
-_LINGER_SECONDS: Final = 5.0  # for a client that does not read what was written before the close
+_MAX_RECORD_BYTES: Final = 16 * 1024  # the plaintext limit of a TLS record
+_MAX_HANDSHAKE_BYTES: Final = 64 * 1024  # ample for a handshake with a client certificate
+_HTTP2_PREFACE: Final = b"PRI * HTTP/2.0\r\n"  # identifies a plaintext client
+_LINGER_SECONDS: Final = 5.0  # how long a closing connection waits for the client to read
 
 
 class SessionOwner(Protocol):
-    """What a session tells its port."""
+    """Callbacks for a session's lifecycle."""
 
     def on_connected(self, session: "TlsSession") -> None:
-        """The handshake may begin."""
+        """Handle a new connection, before its handshake."""
 
     def on_established(self, session: "TlsSession") -> None:
-        """The handshake is done: the session waits for `serve`."""
+        """Handle a completed handshake. This must call `session.serve`."""
 
     def on_etcd_preface(self, session: "TlsSession") -> None:
-        """The client spoke hand_over's preface in the place of TLS."""
+        """Handle a client that sent the etcd preface instead of starting TLS."""
 
     def on_closed(self, session: "TlsSession") -> None:
-        """The connection is over, whatever came before."""
+        """Handle the end of the connection, which can happen in any state."""
 
 
 class TlsSession(asyncio.BufferedProtocol):
-    """The client's side of one connection."""
+    """The asyncio protocol for one accepted connection."""
 
     transport: asyncio.Transport
     _account: Account
@@ -64,20 +64,20 @@ class TlsSession(asyncio.BufferedProtocol):
         self._http2: Connection | None = None
         self._linger: asyncio.TimerHandle | None = None
         self.idle_sweeps = 0
-        """Counted up by the owner, and reset by anything that the client sends."""
-        self.remote_addr = self._reached_host = ""
+        """Incremented by the owner and reset whenever data arrives."""
+        self.remote_addr = self._server_host = ""
 
     def peer(self, now: float) -> Peer:
-        """What the client proved; to be asked after the handshake only."""
+        """Return the authenticated peer. Call this only after the handshake."""
         if isinstance(self._tls, _NoTls):
             return Peer(None, self.remote_addr, self._local)
-        shown = get_peer_identity(self._tls, now)
+        identity = get_peer_identity(self._tls, now)
         return Peer(
-            shown, self.remote_addr, self._local, self._reached_host, get_peer_expiry(self._tls)
+            identity, self.remote_addr, self._local, self._server_host, get_peer_expiry(self._tls)
         )
 
     def serve(self, accept: Callable[[Stream, Headers], None], account: Account) -> None:
-        """Start HTTP/2. Input is processed once the owner's `established` returns."""
+        """Start HTTP/2. Input is processed once the owner's `on_established` returns."""
         self._account = account
         self._http2 = Connection(self._send, accept, account.budget.http2)
 
@@ -105,28 +105,28 @@ class TlsSession(asyncio.BufferedProtocol):
             self._http2.go_away()
 
     def close(self) -> None:
-        """End the connection and its calls; what was written before still goes out."""
+        """Close the connection and cancel its calls. Buffered output is still sent."""
         if self._closed:
             return
-        with contextlib.suppress(ssl.SSLError):  # it wants an answer, which nobody waits for
+        with contextlib.suppress(ssl.SSLError):  # do not wait for the peer's close_notify
             self._tls.unwrap()
         self._flush()
         self.transport.close()
         self._linger = asyncio.get_running_loop().call_later(_LINGER_SECONDS, self.transport.abort)
-        self._end()
+        self._finalize()
 
     def drop(self, reason: str) -> None:
-        """Close, and say why in the debug log."""
+        """Close the connection and log the reason at debug level."""
         event = "handshake failed" if self._http2 is None else "closed a connection"
         log.debug(event, extra=fields(client=self.remote_addr, reason=reason))
         self.close()
 
     def detach(self) -> None:
-        """Close our end without a word: somebody else has the connection now."""
+        """Close this descriptor without sending anything, after handing the connection over."""
         self.transport.abort()
-        self._end()
+        self._finalize()
 
-    # What the event loop calls.
+    # asyncio.BufferedProtocol interface.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport)
@@ -134,22 +134,26 @@ class TlsSession(asyncio.BufferedProtocol):
         address = transport.get_extra_info("peername")
         if isinstance(address, tuple):
             self.remote_addr = f"{unmap_ipv4(address[0])}:{address[1]}"
-        own = transport.get_extra_info("sockname")
-        self._reached_host = unmap_ipv4(own[0]) if isinstance(own, tuple) else ""
+        server_address = transport.get_extra_info("sockname")
+        self._server_host = (
+            unmap_ipv4(server_address[0]) if isinstance(server_address, tuple) else ""
+        )
         self._owner.on_connected(self)
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002
-        return _BUFFER[:_RECORD] if self._http2 is None or self._is_throttled() else _BUFFER
+        return (
+            _BUFFER[:_MAX_RECORD_BYTES] if self._http2 is None or self._is_throttled() else _BUFFER
+        )
 
     def buffer_updated(self, nbytes: int) -> None:
         self.idle_sweeps = 0
         self._incoming.write(_BUFFER[:nbytes])
         if self._http2 is not None:
-            self._arrived()
+            self._process_input()
         elif not self._handshake_bytes and bytes(_BUFFER[:nbytes]) == PREFACE:
             self._owner.on_etcd_preface(self)
         else:
-            if self._local and bytes(_BUFFER[:nbytes]).startswith(_HTTP2):
+            if self._local and bytes(_BUFFER[:nbytes]).startswith(_HTTP2_PREFACE):
                 self._tls = _NoTls(self._incoming, self._outgoing)
             self._handshake(nbytes)
 
@@ -164,9 +168,9 @@ class TlsSession(asyncio.BufferedProtocol):
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002
         if self._linger is not None:
             self._linger.cancel()
-        self._end()
+        self._finalize()
 
-    def _end(self) -> None:
+    def _finalize(self) -> None:
         self._closed = True
         http2, self._http2 = self._http2, None
         if http2 is not None:
@@ -175,48 +179,48 @@ class TlsSession(asyncio.BufferedProtocol):
 
     def _handshake(self, nbytes: int) -> None:
         self._handshake_bytes += nbytes
-        if self._handshake_bytes > _HELLO_LIMIT:
-            self.drop("its handshake is too long")
+        if self._handshake_bytes > _MAX_HANDSHAKE_BYTES:
+            self.drop("the handshake is too large")
             return
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
             self._flush()
         except ssl.SSLError as error:
-            self._flush()  # the alert says to the client what this says to the log
+            self._flush()  # send the TLS alert to the client
             self.drop(error.reason or str(error))
         else:
             self._owner.on_established(self)
-            self._arrived()
+            self._process_input()
 
     def _is_throttled(self) -> bool:
         bucket = self._account.parse_seconds
         return bucket is not None and bucket.tokens <= 0
 
-    def _arrived(self) -> None:
+    def _process_input(self) -> None:
         """Process the input, or queue it once the client has used its share of time."""
         while not self._closed:
             if self._is_throttled():
                 self.transport.pause_reading()
-                self._account.pool.work_queue.add(self._receive_in_turn)
+                self._account.pool.work_queue.add(self._receive_deferred)
                 return
             self._receive()
             if not self._incoming.pending:
                 return
 
-    def _receive_in_turn(self) -> None:
+    def _receive_deferred(self) -> None:
         if not self._closed:
             self.transport.resume_reading()
             self._receive()
             if self._incoming.pending:
-                self._arrived()
+                self._process_input()
 
     def _receive(self) -> None:
         assert self._http2 is not None
         started = time.monotonic()
-        plain, is_last = self._decrypt()
+        plaintext, is_last = self._decrypt()
         try:
-            self._http2.receive(plain)
+            self._http2.receive(plaintext)
         except ProtocolError as error:
             if error.code == ENHANCE_YOUR_CALM:
                 self._account.warn(str(error))
@@ -230,8 +234,8 @@ class TlsSession(asyncio.BufferedProtocol):
         """Return about one full record of plaintext, and whether the TLS session has ended."""
         parts, size, is_last = [], 0, False
         try:
-            while self._incoming.pending and size < _RECORD and not is_last:
-                parts.append(self._tls.read(_RECORD))
+            while self._incoming.pending and size < _MAX_RECORD_BYTES and not is_last:
+                parts.append(self._tls.read(_MAX_RECORD_BYTES))
                 size += len(parts[-1])
                 is_last = not parts[-1]
         except ssl.SSLError as error:
@@ -244,7 +248,7 @@ class TlsSession(asyncio.BufferedProtocol):
         try:
             while data:
                 data = data[self._tls.write(data) :]
-        except ssl.SSLError:  # a bad record of the client's has ended the session
+        except ssl.SSLError:  # an invalid record from the client ended the session
             self.transport.abort()
         self._flush()
 
@@ -254,7 +258,7 @@ class TlsSession(asyncio.BufferedProtocol):
 
 
 class _NoTls:
-    """What a session asks of its TLS, of bytes that stay as they are."""
+    """A pass-through replacement for SSLObject on plaintext connections."""
 
     def __init__(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO) -> None:
         self.read, self.write = incoming.read, outgoing.write

@@ -1,10 +1,10 @@
-"""TLS of our own for a manager whose TLS does not answer ALPN, which grpcio will not do without.
+"""A TLS proxy for managers that do not negotiate ALPN, which grpcio requires.
 
-    gRPC ── plain, a private unix socket ──▶ tunnel ── TLS ──▶ the manager
+    gRPC ── plaintext, private Unix socket ──▶ tunnel ── TLS ──▶ manager
 
-SwarmKit's managers, Docker's too, forget to offer HTTP/2 on new connections once they renewed their
-own certificate; Go's clients of that time did not mind. Certificates are verified as ever. A tunnel
-carries one connection: when either end closes, both do.
+SwarmKit and Docker managers stop offering HTTP/2 through ALPN after they renew their certificate,
+which older Go clients tolerate. The tunnel verifies certificates as usual. It carries a single
+connection, and closes both sides when either one closes.
 """
 
 import asyncio
@@ -24,13 +24,13 @@ from swarmd.security.identity import MANAGER
 from swarmd.security.tls import manager_context
 from swarmd.system.escaping import grpc_target
 
-_CONNECT_SECONDS: Final = 10.0
-_CHUNK: Final = 64 * 1024
+_CONNECT_TIMEOUT_SECONDS: Final = 10.0
+_CHUNK_BYTES: Final = 64 * 1024
 _Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class Tunnels:
-    """Opens channels, and remembers which managers need a tunnel."""
+    """A channel factory that records which managers need a tunnel."""
 
     def __init__(self) -> None:
         self._needed: set[str] = set()
@@ -42,7 +42,7 @@ class Tunnels:
         dial: Callable[[], aio.Channel],
         context: Callable[[], ssl.SSLContext],
     ) -> AsyncIterator[aio.Channel]:
-        """The channel that `dial` makes; after a NoHttp2Error within it, a tunnel the next time."""
+        """Open a channel with `dial`, or a tunnel if an earlier block raised NoHttp2Error."""
         if address not in self._needed:
             try:
                 async with dial() as channel:
@@ -51,32 +51,36 @@ class Tunnels:
                 self._needed.add(address)
                 raise
             return
-        async with _connected(address, context()) as far:
-            if _offers_http2(far[1]):  # restarted meanwhile
+        async with _connect_tls(address, context()) as upstream:
+            if _offers_http2(upstream[1]):  # the manager has restarted
                 self._needed.discard(address)
-            async with _entrance(far) as target, aio.insecure_channel(target, OPTIONS) as channel:
+            async with (
+                _serve_proxy(upstream) as target,
+                aio.insecure_channel(target, OPTIONS) as channel,
+            ):
                 yield channel
 
 
 @contextlib.asynccontextmanager
-async def control_tunnel(path: str, shown_pem: bytes) -> AsyncIterator[aio.Channel]:
-    """A channel to the control socket there, which has to show that certificate again."""
+async def control_tunnel(path: str, certificate_pem: bytes) -> AsyncIterator[aio.Channel]:
+    """Open a tunneled channel to a control socket, which must present this certificate."""
     async with (
-        _connected(path, manager_context(shown_pem)) as far,
-        _entrance(far) as target,
+        _connect_tls(path, manager_context(certificate_pem)) as upstream,
+        _serve_proxy(upstream) as target,
         aio.insecure_channel(target, OPTIONS) as channel,
     ):
         yield channel
 
 
 @contextlib.asynccontextmanager
-async def _connected(address: str, context: ssl.SSLContext) -> AsyncIterator[_Streams]:
-    """TLS to HOST:PORT, or to a socket's path; raises UnavailableError when nobody answers, or
-    none to be trusted.
+async def _connect_tls(address: str, context: ssl.SSLContext) -> AsyncIterator[_Streams]:
+    """Open a TLS connection to HOST:PORT or a socket path.
+
+    Raises UnavailableError if the server is unreachable or untrusted.
     """
     host, _, port = address.rpartition(":")
     try:
-        async with time_limit(_CONNECT_SECONDS):
+        async with time_limit(_CONNECT_TIMEOUT_SECONDS):
             if "/" in address:
                 reader, writer = await asyncio.open_unix_connection(
                     address, ssl=context, server_hostname=MANAGER
@@ -86,8 +90,8 @@ async def _connected(address: str, context: ssl.SSLContext) -> AsyncIterator[_St
                     host.strip("[]"), int(port), ssl=context, server_hostname=MANAGER
                 )
     except (OSError, ValueError) as error:
-        reason = str(error) or "no answer in time"
-        raise UnavailableError(f"no connection to {address}: {reason}") from error
+        reason = str(error) or "timed out"
+        raise UnavailableError(f"cannot connect to {address}: {reason}") from error
     with contextlib.closing(writer):
         yield reader, writer
 
@@ -98,40 +102,40 @@ def _offers_http2(writer: asyncio.StreamWriter) -> bool:
 
 
 @contextlib.asynccontextmanager
-async def _entrance(far: _Streams) -> AsyncIterator[str]:
-    """A gRPC target that leads there; for one connection, as there is one."""
-    unused = [far]
+async def _serve_proxy(upstream: _Streams) -> AsyncIterator[str]:
+    """Yield a gRPC target whose first connection is relayed to `upstream`."""
+    unused = [upstream]
 
-    async def join(*near: *_Streams) -> None:
-        with contextlib.closing(near[1]):
+    async def on_connect(*client: *_Streams) -> None:
+        with contextlib.closing(client[1]):
             if unused:
-                await _carry(near, unused.pop())
+                await _relay(client, unused.pop())
 
-    with tempfile.TemporaryDirectory(prefix="swarmd-") as private:
-        path = Path(private) / "tunnel"
-        server = await asyncio.start_unix_server(join, path)
+    with tempfile.TemporaryDirectory(prefix="swarmd-") as directory:
+        path = Path(directory) / "tunnel"
+        server = await asyncio.start_unix_server(on_connect, path)
         try:
             yield grpc_target(path)
         finally:
             server.close()
 
 
-async def _carry(near: _Streams, far: _Streams) -> None:
-    """Both ways, until one of them ends."""
-    ways = [
-        asyncio.create_task(_copy(near[0], far[1])),
-        asyncio.create_task(_copy(far[0], near[1])),
+async def _relay(client: _Streams, upstream: _Streams) -> None:
+    """Copy data in both directions until either side closes."""
+    tasks = [
+        asyncio.create_task(_copy(client[0], upstream[1])),
+        asyncio.create_task(_copy(upstream[0], client[1])),
     ]
     try:
-        await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        far[1].close()
-        for way in ways:
-            way.cancel()
-        await asyncio.gather(*ways, return_exceptions=True)  # to both sides, an end is an end
+        upstream[1].close()
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)  # treat errors as a normal close
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    while data := await reader.read(_CHUNK):
+    while data := await reader.read(_CHUNK_BYTES):
         writer.write(data)
         await writer.drain()

@@ -1,11 +1,11 @@
-"""HTTP to a unix socket."""
+"""HTTP over a Unix socket."""
 
 import socket
 from http.client import HTTPConnection
 
 
 class UnixConnection(HTTPConnection):
-    """As http.client has it, but for the way there."""
+    """An HTTPConnection that connects to a socket path instead of a host and port."""
 
     def __init__(self, path: str, timeout: float = 30.0) -> None:
         super().__init__("docker", timeout=timeout)

@@ -1,8 +1,8 @@
-"""Let an event loop take all of grpcio's events that are there, and not one in each of its turns.
+"""Process all pending grpcio events in one event loop iteration.
 
-grpcio's own thread queues its events, and writes a byte to a socket pair for each; the loop, when
-it finds the pair readable, takes one byte and one event. So each step of each call waits a whole
-turn of a busy loop: under a burst, calls of a thousand nodes waited ten seconds.
+grpcio's polling thread queues events and writes one byte to a socket pair for each. Its reader
+callback consumes only one byte and one event, so every step of every call waits for a full loop
+iteration. On a busy loop with a thousand nodes, this delays calls by ten seconds.
 """
 
 import asyncio
@@ -13,28 +13,28 @@ from collections.abc import Callable
 from typing import Any, Final
 
 _POLLER: Final = "PollerCompletionQueue"
-_MOST_IN_A_TURN: Final = 256  # let the loop run other callbacks too
+_MAX_BATCH: Final = 256  # let the loop run other callbacks too
 
 
 def batch_grpc_events(loop: asyncio.AbstractEventLoop) -> None:
-    """Have this loop do so; to be called before grpcio meets the loop."""
+    """Patch the loop to batch grpcio events. Call this before grpcio uses the loop."""
     add_reader = loop.add_reader
 
     def add(file: Any, callback: Callable[..., Any], *args: Any) -> Any:
-        method = getattr(callback, "func", callback)  # it comes as a partial
+        method = getattr(callback, "func", callback)  # unwrap functools.partial
         if type(getattr(method, "__self__", None)).__name__ != _POLLER:
             return add_reader(file, callback, *args)
         descriptor = file if isinstance(file, int) else file.fileno()
 
         def wake() -> None:
-            for _ in range(min(max(_bytes_waiting(descriptor), 1), _MOST_IN_A_TURN)):
+            for _ in range(min(max(_count_readable_bytes(descriptor), 1), _MAX_BATCH)):
                 callback(*args)
 
         return add_reader(file, wake)
 
-    setattr(loop, "add_reader", add)  # noqa: B010 - a method of one loop, not of its class
+    setattr(loop, "add_reader", add)  # noqa: B010 - patches this instance, not its class
 
 
-def _bytes_waiting(descriptor: int) -> int:
-    (waiting,) = struct.unpack("i", fcntl.ioctl(descriptor, termios.FIONREAD, b"\0" * 4))
-    return int(waiting)
+def _count_readable_bytes(descriptor: int) -> int:
+    (count,) = struct.unpack("i", fcntl.ioctl(descriptor, termios.FIONREAD, b"\0" * 4))
+    return int(count)

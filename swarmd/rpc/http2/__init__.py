@@ -1,9 +1,4 @@
-"""The server's side of HTTP/2 (RFC 9113), as far as gRPC uses it: no push, no priorities.
+"""The server side of HTTP/2 (RFC 9113), without push or priorities, which gRPC does not use.
 
-    frames       the bytes of a frame, and the protocol's numbers (pure)
-    stream       one request and its response, as a handler reads and writes them
-    validation   detects malformed request headers (pure)
-    connection   frames to streams and back: settings, flow control, limits
-
-Nothing here knows of sockets, TLS or gRPC. Why no library does this: docs/development/dependencies.md.
+This package performs no I/O and is independent of TLS and gRPC.
 """

@@ -1,4 +1,4 @@
-"""HTTP/2's frames and numbers."""
+"""HTTP/2 constants and frame encoding."""
 
 import struct
 from collections.abc import Iterable, Mapping
@@ -6,13 +6,13 @@ from typing import Final
 
 PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 HEADER: Final = struct.Struct(">IBI")
-"""Length and type in one number, flags, stream id."""
+"""The frame header: length and type packed into one integer, flags, and stream ID."""
 SETTING: Final = struct.Struct(">HI")
-MAX_PAYLOAD_BYTES: Final = 1 << 14  # a payload that every peer has to take
+MAX_PAYLOAD_BYTES: Final = 1 << 14  # the size that every peer must accept
 DEFAULT_WINDOW: Final = (1 << 16) - 1
-MAX_UINT31: Final = (1 << 31) - 1  # of windows and stream ids
+MAX_UINT31: Final = (1 << 31) - 1  # the largest window size and stream ID
 
-# Plain numbers: an enum's member takes ten times as long to look up, for every frame.
+# These are used for every frame, and looking up an enum member is ten times slower.
 DATA, HEADERS, PRIORITY, RST_STREAM, SETTINGS = range(5)
 PUSH_PROMISE, PING, GOAWAY, WINDOW_UPDATE, CONTINUATION = range(5, 10)
 # Flags.
@@ -30,7 +30,7 @@ _SEVEN_BITS: Final = 0x7F
 
 
 class ProtocolError(Exception):
-    """The peer broke the protocol or a limit; its connection ends with this code."""
+    """The peer violated the protocol or a limit. The connection is closed with `code`."""
 
     def __init__(self, reason: str, code: int = PROTOCOL_ERROR) -> None:
         super().__init__(reason)
@@ -42,7 +42,7 @@ def frame(kind: int, flags: int, stream_id: int, payload: bytes | memoryview = b
 
 
 def data(stream_id: int, body: bytes | memoryview) -> list[bytes]:
-    """As many DATA frames as the body needs."""
+    """Split a body into DATA frames."""
     starts = range(0, len(body), MAX_PAYLOAD_BYTES)
     return [frame(DATA, 0, stream_id, body[start : start + MAX_PAYLOAD_BYTES]) for start in starts]
 
@@ -60,7 +60,7 @@ def reset(stream_id: int, code: int) -> bytes:
 
 
 def strip_padding(flags: int, payload: bytes) -> bytes:
-    """The payload of DATA or HEADERS without padding and priority; raises ProtocolError."""
+    """Remove padding and priority fields from a DATA or HEADERS payload, or raise ProtocolError."""
     start, end = _PRIORITY_BYTES if flags & HAS_PRIORITY else 0, len(payload)
     if flags & PADDED:
         start, end = start + 1, end - int.from_bytes(payload[:1])
@@ -70,12 +70,14 @@ def strip_padding(flags: int, payload: bytes) -> bytes:
 
 
 def header_block(headers: Iterable[tuple[str, str]]) -> bytes:
-    """ASCII headers as HPACK literals. They use no table, so one block fits every connection."""
-    return b"".join(b"\0" + _literal(name) + _literal(value) for name, value in headers)
+    """Encode ASCII headers as HPACK literals, which any connection can reuse without a table."""
+    return b"".join(
+        b"\0" + _encode_literal(name) + _encode_literal(value) for name, value in headers
+    )
 
 
-def _literal(text: str) -> bytes:
-    """The length in groups of seven bits (RFC 7541, 5.1), then the text."""
+def _encode_literal(text: str) -> bytes:
+    """Encode a string with its length as a 7-bit prefix integer (RFC 7541, section 5.1)."""
     length, rest = [min(len(text), _SEVEN_BITS)], len(text) - _SEVEN_BITS
     while rest > _SEVEN_BITS:
         length.append(0x80 | rest & _SEVEN_BITS)

@@ -1,7 +1,7 @@
-"""One request and its response. Each side slows the other down.
+"""An HTTP/2 stream, with backpressure in both directions.
 
-The client's window is refilled only while a reader waits, so a stream holds at most one window more
-than was asked for. A writer waits in `drain` until the client has room for what was sent.
+The receive window is refilled only while a reader is waiting, so a stream buffers at most one
+window more than was requested. A writer waits in `drain` until flow control lets its data out.
 """
 
 import asyncio
@@ -14,22 +14,22 @@ Headers = Sequence[tuple[bytes, bytes]]
 
 
 class StreamOwner(Protocol):
-    """What a stream asks of its connection."""
+    """The connection methods that a stream uses."""
 
     def schedule(self, stream: "Stream") -> None:
-        """Send what the stream has, as soon as flow control allows."""
+        """Send the stream's pending output as soon as flow control allows."""
 
     def grant(self, stream: "Stream", size: int) -> None:
         """Let the client send `size` more bytes."""
 
     def reset(self, stream: "Stream", code: int) -> None:
-        """End the stream at once."""
+        """Reset the stream with an error code."""
 
 
 class Stream:
-    """For one reader and one writer. Both are cancelled if they wait on a closed stream."""
+    """A stream with one reader and one writer. Waiting on a closed stream raises CancelledError."""
 
-    def __init__(self, carrier: StreamOwner, stream_id: int, *, send_window: int) -> None:
+    def __init__(self, owner: StreamOwner, stream_id: int, *, send_window: int) -> None:
         self.id = stream_id
         self.send_window = send_window
         self.request_ended = self.response_ended = False
@@ -37,7 +37,7 @@ class Stream:
         self.on_data: Callable[[], None] | None = None
         self.remaining_length: int | None = None
         """The bytes still expected, if the request has a content-length."""
-        self._carrier = carrier
+        self._owner = owner
         self.closed = False
         self.read_ahead = self._receive_window = frames.DEFAULT_WINDOW
         """The bytes that the client may send beyond the current read."""
@@ -48,7 +48,7 @@ class Stream:
         self._reader: asyncio.Future[None] | None = None
         self._writer: asyncio.Future[None] | None = None
 
-    # For the handler.
+    # Called by the handler.
 
     @property
     def unread_bytes(self) -> int:
@@ -56,14 +56,14 @@ class Stream:
         return max(0, len(self._received) - self._reading)
 
     async def read(self, size: int) -> bytes:
-        """The request's next `size` bytes; fewer only at its end."""
+        """Read `size` bytes, or fewer at the end of the request."""
         self._reading = size
         while (missing := size - len(self._received)) > 0 and not self.request_ended:
-            self._reader = self._future()
+            self._reader = self._create_waiter()
             if self._receive_window < missing + self.read_ahead // 2:
                 increment = missing + self.read_ahead - self._receive_window
                 self._receive_window += increment
-                self._carrier.grant(self, increment)
+                self._owner.grant(self, increment)
             await self._reader
         if self.closed or self._trailers:  # the rest of the request was discarded
             raise asyncio.CancelledError
@@ -83,37 +83,37 @@ class Stream:
         self._trailers = trailers
         if trailers:
             self._received.clear()
-        self._carrier.schedule(self)
+        self._owner.schedule(self)
 
     async def drain(self) -> None:
-        """Return once the connection has taken the body."""
+        """Wait until the queued body has been passed to the connection."""
         while self._unsent:
-            self._writer = self._future()
+            self._writer = self._create_waiter()
             await self._writer
 
     def cancel(self) -> None:
-        """Drop whatever has not gone out yet."""
+        """Reset the stream and discard unsent output."""
         if not self.closed:
-            self._carrier.reset(self, frames.CANCEL)
+            self._owner.reset(self, frames.CANCEL)
 
-    # For the connection.
+    # Called by the connection.
 
     @property
     def can_send(self) -> bool:
-        """Whether a body waits that the stream's own window has room for."""
+        """Whether there is unsent data and the stream's send window is open."""
         return bool(self._unsent) and self.send_window > 0
 
     def receive(self, data: bytes, size: int, *, last: bool) -> None:
-        """Part of the request; `size` counts its padding too."""
+        """Buffer request data. `size` is the flow-controlled size, including padding."""
         self._receive_window -= size
         if self.remaining_length is not None:
             self.remaining_length -= len(data)
         if self.request_ended:
-            self._carrier.reset(self, frames.STREAM_CLOSED)
+            self._owner.reset(self, frames.STREAM_CLOSED)
         elif self._receive_window < 0:
-            self._carrier.reset(self, frames.FLOW_CONTROL_ERROR)
+            self._owner.reset(self, frames.FLOW_CONTROL_ERROR)
         elif self.remaining_length and (last or self.remaining_length < 0):
-            self._carrier.reset(self, frames.PROTOCOL_ERROR)
+            self._owner.reset(self, frames.PROTOCOL_ERROR)
         elif not self._trailers:
             self._received += data
             self.request_ended = last
@@ -121,23 +121,23 @@ class Stream:
             if self.on_data is not None:
                 self.on_data()
 
-    def pop_frames(self, most: int) -> tuple[list[bytes], int]:
-        """The next frames, and how many bytes of the body are in them."""
-        taken = []
+    def pop_frames(self, max_bytes: int) -> tuple[list[bytes], int]:
+        """Return the next frames to send and the number of body bytes in them."""
+        output = []
         if self._headers:
-            taken.append(frames.frame(frames.HEADERS, frames.END_HEADERS, self.id, self._headers))
+            output.append(frames.frame(frames.HEADERS, frames.END_HEADERS, self.id, self._headers))
             self._headers = b""
-        size = max(0, min(most, self.send_window, len(self._unsent)))
-        taken += frames.data(self.id, self._unsent[:size])
+        size = max(0, min(max_bytes, self.send_window, len(self._unsent)))
+        output += frames.data(self.id, self._unsent[:size])
         self.send_window -= size
         self._unsent = self._unsent[size:] or b""  # an empty view would keep the whole body alive
         if not self._unsent:
             _wake(self._writer)
             if self._trailers:
                 flags = frames.END_HEADERS | frames.END_STREAM
-                taken.append(frames.frame(frames.HEADERS, flags, self.id, self._trailers))
+                output.append(frames.frame(frames.HEADERS, flags, self.id, self._trailers))
                 self.response_ended = True
-        return taken, size
+        return output, size
 
     def close(self) -> None:
         self.closed = True
@@ -149,7 +149,7 @@ class Stream:
             if waiter is not None:
                 waiter.cancel()
 
-    def _future(self) -> asyncio.Future[None]:
+    def _create_waiter(self) -> asyncio.Future[None]:
         if self.closed:
             raise asyncio.CancelledError
         return asyncio.get_running_loop().create_future()
