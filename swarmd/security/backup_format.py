@@ -1,19 +1,21 @@
-"""A file of parts, sealed one by one: read in their order, all of them, or not at all.
+"""The encrypted backup file format: a header followed by separately encrypted parts.
 
-    "swarmd backup\\n" | form 01 | kind | log2 N | salt, 16 bytes | proof, 16 bytes
-    then, for each part:  length, 4 bytes, big-endian | AES-256-GCM of the part, deflated (zlib)
+    header:  "swarmd backup\\n" | version 01 | kind | log2 N | salt, 16 bytes | MAC, 16 bytes
+    part:    length, 4 bytes, big-endian | AES-256-GCM of the zlib-compressed data
 
-The kind says what opens it: a passphrase (01) in NFC and UTF-8, stretched by scrypt to 32 bytes
-with that N, r = 8, p = 1; or a recovery key (02), 32 bytes, with no N. HKDF-SHA256 with the salt
-and the info "swarmd backup parts and proof" makes 64 bytes of it: the parts' key, then the proof's.
-The proof is the first 16 bytes of an HMAC-SHA256 of all that stands before it. It tells a wrong
-passphrase from damage, and lets no file open under two passphrases.
+The kind identifies the secret. A passphrase (01) is normalized to NFC, encoded as UTF-8 and
+stretched to 32 bytes with scrypt (N from the header, r = 8, p = 1). A recovery key (02) is already
+32 bytes, and N is unused. HKDF-SHA256 with the salt and the info "swarmd backup parts and proof"
+expands the secret to 64 bytes: the encryption key, then the MAC key.
 
-A part's nonce is its number from 0, 11 bytes, and 01 where it is the last one, else 00. What stands
-before the proof is authenticated with each part. In a backup a part is a swarmd.v1.BackupPart: the
-first one describes the backup, the others have the objects. The salt is fresh
-for each file, so no key ever sees a nonce twice. So nothing can be cut off, left out, put elsewhere
-or changed without being found.
+The MAC is the first 16 bytes of the HMAC-SHA256 of the preceding header bytes. It distinguishes a
+wrong passphrase from corruption, and ensures that no file decrypts with two different passphrases.
+
+A part's nonce is its zero-based index (11 bytes), followed by 01 for the last part or 00 otherwise.
+Its associated data is the header without the MAC. Truncated, missing, reordered and modified parts
+are therefore all detected. Each file has a new salt, so a nonce is never reused with the same key.
+
+Each part is a swarmd.v1.BackupPart. The first describes the backup; the others contain objects.
 """
 
 import hmac
@@ -34,20 +36,20 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 from swarmd.errors import CannotBootError, CorruptStateError, PermissionDeniedError
 
 _MAGIC: Final = b"swarmd backup\n"
-_FORM: Final = 1
+_FORMAT_VERSION: Final = 1
 _SALT_BYTES: Final = 16
-_PROOF_BYTES: Final = 16
+_MAC_BYTES: Final = 16
 _LENGTH_BYTES: Final = 4
 _COUNT_BYTES: Final = 11
 _KEY_BYTES: Final = 32
 _LOG_N: Final = 17  # 128 MiB and half a second
-_MOST_LOG_N: Final = 20  # what a file may ask of its reader: 1 GiB
-_MOST_PART: Final = 64 << 20
-_DEFLATE: Final = 1  # messages shrink to a sixth of their size as fast as a disk writes
+_MAX_LOG_N: Final = 20  # limits the memory needed to read a file to 1 GiB
+_MAX_PART_BYTES: Final = 64 << 20
+_COMPRESSION_LEVEL: Final = 1  # compresses about 6:1 at disk speed
 
 
 class SecretKind(IntEnum):
-    """What opens a file."""
+    """The kind of secret that decrypts a backup."""
 
     PASSPHRASE = 1
     RECOVERY_KEY = 2
@@ -55,7 +57,7 @@ class SecretKind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class BackupHeader:
-    """How a file begins; `place` is its name, for error messages."""
+    """The header of a backup file. `location` is the file name, for error messages."""
 
     kind: SecretKind
     log_n: int
@@ -69,115 +71,124 @@ class BackupHeader:
         return cls(kind, log_n, os.urandom(_SALT_BYTES))
 
     @classmethod
-    def read(cls, file: BinaryIO, place: str) -> Self:
-        """Raises CorruptStateError for what is no backup, CannotBootError for one of a later form.
+    def read(cls, file: BinaryIO, location: str) -> Self:
+        """Read and validate a header.
 
-        May raise OSError too.
+        Raises CorruptStateError if it is invalid, CannotBootError if its format is too new, or
+        OSError.
         """
         magic = file.read(len(_MAGIC))
-        rest = file.read(3 + _SALT_BYTES + _PROOF_BYTES)
+        rest = file.read(3 + _SALT_BYTES + _MAC_BYTES)
         if magic != _MAGIC:
-            raise CorruptStateError(f"{place} is not a backup of swarmd")
-        if rest and rest[0] > _FORM:
+            raise CorruptStateError(f"{location} is not a swarmd backup")
+        if rest and rest[0] > _FORMAT_VERSION:
             raise CannotBootError(
-                f"{place} was written by a newer swarmd (its form is {rest[0]}, this one knows "
-                f"{_FORM}): use that one"
+                f"{location} was written by a newer swarmd (format {rest[0]}; this version "
+                f"supports {_FORMAT_VERSION}): upgrade swarmd"
             )
         try:
-            form, kind, log_n = rest[0], SecretKind(rest[1]), rest[2]
+            version, kind, log_n = rest[0], SecretKind(rest[1]), rest[2]
         except (IndexError, ValueError) as error:
-            raise corrupt_backup_error(place, "its head is not sound") from error
-        if form != _FORM or log_n > _MOST_LOG_N or len(rest) != 3 + _SALT_BYTES + _PROOF_BYTES:
-            raise corrupt_backup_error(place, "its head is not sound")
-        return cls(kind, log_n, rest[3:-_PROOF_BYTES], rest[-_PROOF_BYTES:], place)
+            raise corrupt_backup_error(location, "invalid header") from error
+        if (
+            version != _FORMAT_VERSION
+            or log_n > _MAX_LOG_N
+            or len(rest) != 3 + _SALT_BYTES + _MAC_BYTES
+        ):
+            raise corrupt_backup_error(location, "invalid header")
+        return cls(kind, log_n, rest[3:-_MAC_BYTES], rest[-_MAC_BYTES:], location)
 
     @property
     def associated_data(self) -> bytes:
-        """What the proof is of."""
-        return _MAGIC + bytes([_FORM, self.kind, self.log_n]) + self.salt
+        """The header bytes that the MAC and every part authenticate."""
+        return _MAGIC + bytes([_FORMAT_VERSION, self.kind, self.log_n]) + self.salt
 
     def derive_keys(self, secret: bytes) -> tuple[AESGCM, bytes]:
-        """What seals the parts, and the proof; takes the time that scrypt takes."""
+        """Return the part cipher and the header MAC. This is slow for a passphrase."""
         if self.kind is SecretKind.PASSPHRASE:
             secret = Scrypt(self.salt, _KEY_BYTES, 1 << self.log_n, 8, 1).derive(secret)
         info = b"swarmd backup parts and proof"
-        both = HKDF(hashes.SHA256(), 2 * _KEY_BYTES, self.salt, info).derive(secret)
-        proof = hmac.digest(both[_KEY_BYTES:], self.associated_data, "sha256")[:_PROOF_BYTES]
-        return AESGCM(both[:_KEY_BYTES]), proof
+        key_material = HKDF(hashes.SHA256(), 2 * _KEY_BYTES, self.salt, info).derive(secret)
+        mac = hmac.digest(key_material[_KEY_BYTES:], self.associated_data, "sha256")[:_MAC_BYTES]
+        return AESGCM(key_material[:_KEY_BYTES]), mac
 
 
 def encode_passphrase(text: str) -> bytes:
-    """One passphrase, however the keyboard spelt its letters."""
+    """Encode a passphrase so that equivalent Unicode spellings give the same bytes."""
     return unicodedata.normalize("NFC", text).encode()
 
 
 class PartWriter:
-    """Writes the head, then part by part; a file without its last part is not a backup."""
+    """A writer for one backup file. The file is invalid until its last part is written."""
 
     def __init__(self, file: BinaryIO, kind: SecretKind, secret: bytes) -> None:
-        head = BackupHeader.generate(kind)
-        self._cipher, proof = head.derive_keys(secret)
-        self._proven = head.associated_data
+        header = BackupHeader.generate(kind)
+        self._cipher, mac = header.derive_keys(secret)
+        self._associated_data = header.associated_data
         self._file = file
         self._count = 0
-        self.size = file.write(head.associated_data + proof)
-        """The bytes that were written."""
+        self.size = file.write(header.associated_data + mac)
+        """The number of bytes written so far."""
 
     def write(self, part: bytes, *, last: bool) -> None:
-        """Raises OSError."""
-        packed = zlib.compress(part, _DEFLATE)
-        sealed = self._cipher.encrypt(_nonce(self._count, last=last), packed, self._proven)
+        """Compress, encrypt and write one part. Raises OSError."""
+        compressed = zlib.compress(part, _COMPRESSION_LEVEL)
+        ciphertext = self._cipher.encrypt(
+            _nonce(self._count, last=last), compressed, self._associated_data
+        )
         self._count += 1
-        self.size += self._file.write(len(sealed).to_bytes(_LENGTH_BYTES, "big") + sealed)
+        self.size += self._file.write(len(ciphertext).to_bytes(_LENGTH_BYTES, "big") + ciphertext)
 
 
-def read_parts(file: BinaryIO, head: BackupHeader, secret: bytes) -> Iterator[bytes]:
-    """The parts behind that head, each once it is known to be sound.
+def read_parts(file: BinaryIO, header: BackupHeader, secret: bytes) -> Iterator[bytes]:
+    """Yield the parts that follow the header, authenticating each one first.
 
-    Raises PermissionDeniedError for a wrong passphrase or key, CorruptStateError for damage; may
-    raise OSError too.
+    Raises PermissionDeniedError for a wrong secret, CorruptStateError for a corrupt file, or
+    OSError.
     """
-    cipher, proof = head.derive_keys(secret)
-    if not hmac.compare_digest(proof, head.mac):
-        name = "passphrase" if head.kind is SecretKind.PASSPHRASE else "recovery key"
-        raise PermissionDeniedError(f"wrong {name} for {head.location}")
-    count, sealed = 0, _next(file, head.location, 0)
-    while sealed:
-        following = _next(file, head.location, count + 1)
-        nonce = _nonce(count, last=not following)
+    cipher, mac = header.derive_keys(secret)
+    if not hmac.compare_digest(mac, header.mac):
+        name = "passphrase" if header.kind is SecretKind.PASSPHRASE else "recovery key"
+        raise PermissionDeniedError(f"wrong {name} for {header.location}")
+    count, ciphertext = 0, _read_part(file, header.location, 0)
+    while ciphertext:
+        next_part = _read_part(file, header.location, count + 1)
+        nonce = _nonce(count, last=not next_part)
         try:
-            packed = cipher.decrypt(nonce, sealed, head.associated_data)
+            compressed = cipher.decrypt(nonce, ciphertext, header.associated_data)
         except InvalidTag as error:
-            cut = not following and _opens(cipher, _nonce(count, last=False), sealed, head)
-            reason = "it is cut short" if cut else f"part {count + 1} was changed"
-            raise corrupt_backup_error(head.location, reason) from error
-        yield zlib.decompress(packed)
-        count, sealed = count + 1, following
+            truncated = not next_part and _can_decrypt(
+                cipher, _nonce(count, last=False), ciphertext, header
+            )
+            reason = "it is truncated" if truncated else f"part {count + 1} was changed"
+            raise corrupt_backup_error(header.location, reason) from error
+        yield zlib.decompress(compressed)
+        count, ciphertext = count + 1, next_part
     if not count:
-        raise corrupt_backup_error(head.location, "it is cut short")
+        raise corrupt_backup_error(header.location, "it is truncated")
 
 
-def corrupt_backup_error(place: str, reason: str) -> CorruptStateError:
-    return CorruptStateError(f"{place} is damaged ({reason}): use another copy of it")
+def corrupt_backup_error(location: str, reason: str) -> CorruptStateError:
+    return CorruptStateError(f"{location} is damaged ({reason}): use another copy of it")
 
 
-def _next(file: BinaryIO, place: str, number: int) -> bytes:
-    """The next part, sealed; nothing at the end of the file."""
-    start = file.read(_LENGTH_BYTES)
-    if not start:
+def _read_part(file: BinaryIO, location: str, number: int) -> bytes:
+    """Read the next encrypted part, or return empty bytes at the end of the file."""
+    prefix = file.read(_LENGTH_BYTES)
+    if not prefix:
         return b""
-    length = int.from_bytes(start, "big")
-    if len(start) == _LENGTH_BYTES and not 0 < length <= _MOST_PART:
-        raise corrupt_backup_error(place, f"part {number + 1} was changed")
-    sealed = file.read(length)
-    if len(start) < _LENGTH_BYTES or len(sealed) < length:
-        raise corrupt_backup_error(place, "it is cut short")
-    return sealed
+    length = int.from_bytes(prefix, "big")
+    if len(prefix) == _LENGTH_BYTES and not 0 < length <= _MAX_PART_BYTES:
+        raise corrupt_backup_error(location, f"part {number + 1} was changed")
+    ciphertext = file.read(length)
+    if len(prefix) < _LENGTH_BYTES or len(ciphertext) < length:
+        raise corrupt_backup_error(location, "it is truncated")
+    return ciphertext
 
 
-def _opens(cipher: AESGCM, nonce: bytes, sealed: bytes, head: BackupHeader) -> bool:
+def _can_decrypt(cipher: AESGCM, nonce: bytes, ciphertext: bytes, header: BackupHeader) -> bool:
     try:
-        cipher.decrypt(nonce, sealed, head.associated_data)
+        cipher.decrypt(nonce, ciphertext, header.associated_data)
     except InvalidTag:
         return False
     return True

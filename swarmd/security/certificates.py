@@ -1,4 +1,4 @@
-"""Keys, requests and certificates: make, read, check; and the three files of a node."""
+"""Create, parse and verify keys, signing requests and node certificates."""
 
 import contextlib
 from collections.abc import Iterator, Sequence
@@ -25,26 +25,26 @@ _NO_NAME: Final = x509.Name([])
 
 
 class BadCertificateError(InvalidArgumentError):
-    """A certificate, request or key that cannot be used; says why."""
+    """A certificate, signing request or key is invalid."""
 
 
 def new_request() -> tuple[bytes, bytes]:
-    """A fresh key and a request to certify it, both PEM: (request, key).
+    """Generate a key and return (signing request, key), both as PEM.
 
-    The subject is empty: the CA fills it in.
+    The subject is empty, because the CA sets it.
     """
     key = ec.generate_private_key(ec.SECP256R1())
     return make_request(key, _NO_NAME), key_pem(key)
 
 
 def make_request(key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey, subject: x509.Name) -> bytes:
-    """A request (PEM) to certify this key, signed with it."""
+    """Create a certificate signing request (PEM) for a key."""
     request = x509.CertificateSigningRequestBuilder().subject_name(subject)
     return request.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
 
 def key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
-    """The key as PKCS#8 PEM, in the clear."""
+    """Encode a key as unencrypted PKCS#8 PEM."""
     return key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,
@@ -53,7 +53,7 @@ def key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
 
 
 def parse_chain(pem: bytes) -> list[x509.Certificate]:
-    """The certificates of a PEM bundle, at least one; raises BadCertificateError."""
+    """Parse a PEM bundle of at least one certificate, or raise BadCertificateError."""
     try:
         return x509.load_pem_x509_certificates(pem)
     except ValueError as error:
@@ -61,40 +61,40 @@ def parse_chain(pem: bytes) -> list[x509.Certificate]:
 
 
 def parse_identity(certificate: x509.Certificate) -> Identity:
-    """The identity in a node certificate; raises BadCertificateError when it names no node."""
+    """Return the node identity in a certificate's subject, or raise BadCertificateError."""
 
-    def one(oid: ObjectIdentifier) -> str:
-        found = certificate.subject.get_attributes_for_oid(oid)
-        return str(found[0].value) if found else ""
+    def get_attribute(oid: ObjectIdentifier) -> str:
+        attributes = certificate.subject.get_attributes_for_oid(oid)
+        return str(attributes[0].value) if attributes else ""
 
-    shown = Identity(
-        node_id=one(NameOID.COMMON_NAME),
-        role=one(NameOID.ORGANIZATIONAL_UNIT_NAME),
-        cluster_id=one(NameOID.ORGANIZATION_NAME),
+    identity = Identity(
+        node_id=get_attribute(NameOID.COMMON_NAME),
+        role=get_attribute(NameOID.ORGANIZATIONAL_UNIT_NAME),
+        cluster_id=get_attribute(NameOID.ORGANIZATION_NAME),
     )
-    if not shown.node_id or not shown.cluster_id or shown.role not in ROLES:
+    if not identity.node_id or not identity.cluster_id or identity.role not in ROLES:
         subject = certificate.subject.rfc4514_string()
-        raise BadCertificateError(f"not a node certificate of a swarm: its subject is {subject!r}")
-    return shown
+        raise BadCertificateError(f"not a swarm node certificate: its subject is {subject!r}")
+    return identity
 
 
 def check_chain(chain: Sequence[x509.Certificate], roots: Sequence[x509.Certificate]) -> None:
-    """Each certificate was signed by the next, until a root; raises BadCertificateError.
+    """Verify the signatures from the leaf to one of the roots, or raise BadCertificateError.
 
-    Behind the one that a root signed may come others: after a change of root, nodes still show the
-    intermediate that leads to the root before. Says nothing about time: an expired certificate of
-    ours still identifies this node.
+    Certificates after the first one signed by a root are ignored, because nodes still present the
+    cross-signed intermediate after a root rotation. Validity periods are not checked: an expired
+    certificate still identifies its node.
     """
     for certificate, issuer in zip_longest(chain, chain[1:]):
-        if any(_signed(certificate, root) for root in roots):
+        if any(_is_signed_by(certificate, root) for root in roots):
             return
-        if issuer is not None and not _signed(certificate, issuer):
+        if issuer is not None and not _is_signed_by(certificate, issuer):
             raise BadCertificateError("the certificates do not form a chain")
     raise BadCertificateError("it was not signed by the cluster's root CA")
 
 
 def check_key(certificate: x509.Certificate, pem: bytes) -> None:
-    """The key belongs to the certificate; raises BadCertificateError."""
+    """Raise BadCertificateError unless the private key matches the certificate."""
     try:
         key = serialization.load_pem_private_key(pem, password=None)
     except (ValueError, TypeError) as error:
@@ -103,7 +103,7 @@ def check_key(certificate: x509.Certificate, pem: bytes) -> None:
         raise BadCertificateError("it does not belong to the node certificate")
 
 
-def _signed(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
+def _is_signed_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
     except (ValueError, TypeError, InvalidSignature):
@@ -113,7 +113,7 @@ def _signed(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class NodeCertificates:
-    """A node's root CA, certificate chain and key (all PEM), which fit together."""
+    """A node's root CA certificate, certificate chain and matching private key, all as PEM."""
 
     root_pem: bytes
     certificate_pem: bytes
@@ -124,64 +124,65 @@ class NodeCertificates:
 
     @classmethod
     def from_pem(cls, root_pem: bytes, certificate_pem: bytes, key: bytes) -> Self:
-        """The three put together; raises BadCertificateError when they do not fit."""
+        """Verify the chain and key, raising BadCertificateError if they do not match."""
         chain = parse_chain(certificate_pem)
         check_chain(chain, parse_chain(root_pem))
         check_key(chain[0], key)
-        return cls._checked(root_pem, certificate_pem, key, chain[0])
+        return cls._from_verified(root_pem, certificate_pem, key, chain[0])
 
     @classmethod
-    def _checked(
-        cls, root_pem: bytes, certificate_pem: bytes, key: bytes, own: x509.Certificate
+    def _from_verified(
+        cls, root_pem: bytes, certificate_pem: bytes, key: bytes, leaf: x509.Certificate
     ) -> Self:
         return cls(
             root_pem,
             certificate_pem,
             key,
-            parse_identity(own),
-            own.not_valid_before_utc,
-            own.not_valid_after_utc,
+            parse_identity(leaf),
+            leaf.not_valid_before_utc,
+            leaf.not_valid_after_utc,
         )
 
     @classmethod
     def load(cls, state_dir: StateDir) -> Self:
-        """What is on disk; raises CorruptStateError, naming the file and what to do.
+        """Load and verify the files, or raise CorruptStateError with recovery advice.
 
-        The dates of a certificate are not checked: an expired one still identifies this node.
+        Validity periods are not checked: an expired certificate still identifies this node.
         """
-        with _unchanged(state_dir.node_key):
+        with _lock_if_present(state_dir.node_key):
             key = key_file.read(state_dir.node_key).pem
             _finish_save(state_dir.node_certificate, key)
             root_pem, certificate_pem = _read(state_dir.root_ca), _read(state_dir.node_certificate)
-        with _blame(state_dir.root_ca):
+        with _report_corruption(state_dir.root_ca):
             roots = parse_chain(root_pem)
-        with _blame(state_dir.node_certificate):
+        with _report_corruption(state_dir.node_certificate):
             chain = parse_chain(certificate_pem)
             parse_identity(chain[0])
             check_chain(chain, roots)
-        with _blame(state_dir.node_key):
+        with _report_corruption(state_dir.node_key):
             check_key(chain[0], key)
-        return cls._checked(root_pem, certificate_pem, key, chain[0])
+        return cls._from_verified(root_pem, certificate_pem, key, chain[0])
 
     def save(self, state_dir: StateDir) -> None:
-        """Put all three on disk; a crash at any moment leaves a pair that `load` accepts.
+        """Write all three files so that `load` succeeds after a crash at any point.
 
-        The certificate waits beside its place until the key is in its own: `load` can tell by the
-        key which of the two certificates is meant. Headers of the key file are kept, and its seal.
+        The new certificate is staged under a temporary name until the key has been replaced, and
+        `load` picks the certificate that matches the key. The key file's headers and encryption are
+        preserved.
         """
         path, key = state_dir.node_certificate, state_dir.node_key
         with key_file.exclusive_lock(key):
-            headers, sealing = key_file.read_headers(key), key_file.get_unlock_key(key)
+            headers, unlock_key = key_file.read_headers(key), key_file.get_unlock_key(key)
             replace_file(state_dir.root_ca, self.root_pem, PUBLIC_FILE)
-            replace_file(_waiting(path), self.certificate_pem, PUBLIC_FILE)
-            key_file.write(key, self.key_pem, headers, sealing)
-            _waiting(path).replace(path)
+            replace_file(_staged_path(path), self.certificate_pem, PUBLIC_FILE)
+            key_file.write(key, self.key_pem, headers, unlock_key)
+            _staged_path(path).replace(path)
 
     def tls_info(self) -> api.NodeTLSInfo:
-        """The root that this node trusts, and its certificate's issuer, as managers want them."""
+        """Return the trust root and certificate issuer to report to managers."""
         chain = parse_chain(self.certificate_pem)
         issuers = [*chain[1:], *parse_chain(self.root_pem)]
-        issuer = next(one for one in issuers if _signed(chain[0], one))
+        issuer = next(candidate for candidate in issuers if _is_signed_by(chain[0], candidate))
         subject, public_key = encode_issuer(issuer)
         return api.NodeTLSInfo(
             trust_root=self.root_pem, cert_issuer_subject=subject, cert_issuer_public_key=public_key
@@ -189,13 +190,13 @@ class NodeCertificates:
 
     @staticmethod
     def exist(state_dir: StateDir) -> bool:
-        """Whether this node was certified already, be it with files that cannot be used."""
+        """Return whether a certificate and key exist, without checking that they are valid."""
         certificate = state_dir.node_certificate
-        some = certificate.exists() or _waiting(certificate).exists()
-        return some and state_dir.node_key.exists()
+        has_certificate = certificate.exists() or _staged_path(certificate).exists()
+        return has_certificate and state_dir.node_key.exists()
 
     def is_valid(self, now: float) -> bool:
-        """Neither expired nor of a time to come, as after a clock was put back."""
+        """Return whether `now` is within the validity period, checking its start as well."""
         return self.not_before <= datetime.fromtimestamp(now, UTC) < self.not_after
 
     def is_expired(self, now: float) -> bool:
@@ -203,7 +204,7 @@ class NodeCertificates:
 
 
 def encode_issuer(authority: x509.Certificate) -> tuple[bytes, bytes]:
-    """What certificates say of an authority that issued them: its subject and public key (DER)."""
+    """Return a CA's subject and public key, both as DER."""
     public_key = authority.public_key().public_bytes(
         serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo
     )
@@ -211,30 +212,30 @@ def encode_issuer(authority: x509.Certificate) -> tuple[bytes, bytes]:
 
 
 @contextlib.contextmanager
-def _unchanged(key: Path) -> Iterator[None]:
-    """Nobody replaces the files within the block; where they are not, the block will say so."""
+def _lock_if_present(key: Path) -> Iterator[None]:
+    """Lock the certificate files. If they are missing, let the block report the error."""
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):
             stack.enter_context(key_file.exclusive_lock(key))
         yield
 
 
-def _waiting(path: Path) -> Path:
-    """Where a certificate waits for its key; SwarmKit's name for it."""
+def _staged_path(path: Path) -> Path:
+    """Return the temporary path of a new certificate. SwarmKit uses the same name."""
     return path.with_name(f".{path.name}")
 
 
 def _finish_save(path: Path, key: bytes) -> None:
-    """Carry out the last step of a `save` that was cut short after its key was written."""
-    waiting = _waiting(path)
+    """Complete a `save` that was interrupted after writing the key."""
+    staged = _staged_path(path)
     with contextlib.suppress(FileNotFoundError, BadCertificateError):
-        check_key(parse_chain(waiting.read_bytes())[0], key)
-        waiting.replace(path)
+        check_key(parse_chain(staged.read_bytes())[0], key)
+        staged.replace(path)
 
 
 @contextlib.contextmanager
-def _blame(path: Path) -> Iterator[None]:
-    """What is wrong within is wrong with that file."""
+def _report_corruption(path: Path) -> Iterator[None]:
+    """Convert a BadCertificateError in the block to a CorruptStateError for `path`."""
     try:
         yield
     except BadCertificateError as error:

@@ -1,14 +1,15 @@
-"""The data key, which seals the store: kept in the headers of the node's key file, as by SwarmKit.
+"""The data key that encrypts the store, kept in the node key's PEM headers as in SwarmKit.
 
-    raft-dek            the key in use: base 64 of a MaybeEncryptedRecord
-    raft-dek-pending    the next one; the store is on its way from one to the other
-    kek-version         the version of the cluster object whose unlock key seals the file
+    raft-dek            the current key, as a base64-encoded MaybeEncryptedRecord
+    raft-dek-pending    the next key, present while the store is being re-encrypted
+    kek-version         the version of the cluster object whose unlock key encrypts the file
 
-Without an unlock key the record is in the clear: the file is worth as much as the store. With one,
-the record is sealed too (Fernet, one of the two forms that SwarmKit reads). A data key that once
-lay on the disk in the clear does not protect a locked manager, so locking brings a new one. Where
-several managers share the key with the store, it is their leader that brings it, and when the store
-is under which one is said in the store itself (swarmd.store.etcd.key_record).
+Without an unlock key, the records are unencrypted and the file is as sensitive as the store. With
+an unlock key, they are encrypted with Fernet, one of the two algorithms that SwarmKit reads.
+
+A data key that was ever on disk unencrypted cannot protect a locked manager, so enabling autolock
+rotates it. If several managers share the store, the leader rotates the key and records its progress
+in etcd (see swarmd.store.etcd.key_record).
 """
 
 import base64
@@ -27,126 +28,133 @@ from swarmd.security.certificates import new_request
 from swarmd.security.encryption import KEY_BYTES, RecordCipher
 from swarmd.security.key_file import KEK_VERSION
 
-_CURRENT: Final = "raft-dek"
-_PENDING: Final = "raft-dek-pending"
+_CURRENT_HEADER: Final = "raft-dek"
+_PENDING_HEADER: Final = "raft-dek-pending"
 _Algorithm = api.MaybeEncryptedRecord.Algorithm
 
 
 @dataclass(frozen=True, slots=True)
 class DataKeys:
-    """The key in use, and the next one while there is one."""
+    """The current data key and, during a rotation, the pending one."""
 
     current: bytes
     pending: bytes = b""
 
     @property
     def all(self) -> tuple[bytes, ...]:
-        """The oldest first."""
+        """All keys, oldest first."""
         return (self.current, self.pending) if self.pending else (self.current,)
 
-    def make_cipher(self, home: Path) -> RecordCipher:
-        """Seals under the newest of them, and opens what either sealed."""
+    def make_cipher(self, key_path: Path) -> RecordCipher:
+        """Return a cipher that encrypts with the newest key and decrypts with either."""
         return RecordCipher(
-            self.pending or self.current, home, [self.current] if self.pending else []
+            self.pending or self.current, key_path, [self.current] if self.pending else []
         )
 
 
 def ensure_data_keys(path: Path) -> DataKeys:
-    """The data keys in this key file; where it has none, or is not there, it has one afterwards.
+    """Return the data keys, creating the key file and a data key if necessary.
 
     Raises LockedError, CorruptStateError or OSError.
     """
     with key_file.exclusive_lock(path):
-        found = key_file.read(path) if path.exists() else key_file.KeyFile(new_request()[1], {})
-        if _CURRENT in found.headers:
-            return _keys(path, found.headers)
+        node_key = key_file.read(path) if path.exists() else key_file.KeyFile(new_request()[1], {})
+        if _CURRENT_HEADER in node_key.headers:
+            return _parse_headers(path, node_key.headers)
         keys = DataKeys(os.urandom(KEY_BYTES))
-        _write(path, found, keys)
+        _write(path, node_key, keys)
         return keys
 
 
 def read_data_keys(path: Path) -> DataKeys | None:
-    """Read the data keys without creating any; None where the file has none."""
-    found = key_file.read(path)
-    return _keys(path, found.headers) if _CURRENT in found.headers else None
+    """Return the data keys, or None if the file has none."""
+    node_key = key_file.read(path)
+    return _parse_headers(path, node_key.headers) if _CURRENT_HEADER in node_key.headers else None
 
 
 def replace_keys(path: Path, keys: Sequence[bytes]) -> DataKeys:
-    """Have exactly these in the file, the oldest first; raises as `open_data_keys`.
+    """Replace the file's data keys with those that the managers share, oldest first.
 
-    They are what the managers share.
+    Raises like `ensure_data_keys`.
     """
     assert [KEY_BYTES] * len(keys) == [len(key) for key in keys]
-    adopted = DataKeys(*keys)
+    new_keys = DataKeys(*keys)
     with key_file.exclusive_lock(path):
-        _write(path, key_file.read(path), adopted)
-    return adopted
+        _write(path, key_file.read(path), new_keys)
+    return new_keys
 
 
 def finish_rotation(path: Path) -> None:
-    """The store is under the pending key now: it becomes the current one."""
+    """Make the pending key current, after the store has been re-encrypted with it."""
     with key_file.exclusive_lock(path):
-        found = key_file.read(path)
-        keys = _keys(path, found.headers)
+        node_key = key_file.read(path)
+        keys = _parse_headers(path, node_key.headers)
         if keys.pending:
-            _write(path, found, DataKeys(keys.pending))
+            _write(path, node_key, DataKeys(keys.pending))
 
 
 def discard(path: Path) -> None:
-    """Leave the file as a worker has it, with no data key, and not sealed; raises as `lock`."""
+    """Remove the data keys and decrypt the file, for a manager that becomes a worker.
+
+    Raises like `ensure_data_keys`.
+    """
     with key_file.exclusive_lock(path):
-        found = key_file.read(path)
-        kept = {k: v for k, v in found.headers.items() if k not in {_CURRENT, _PENDING}}
-        key_file.write(path, found.pem, {**kept, **key_file.DEFAULT_HEADERS})
+        node_key = key_file.read(path)
+        headers = {
+            k: v for k, v in node_key.headers.items() if k not in {_CURRENT_HEADER, _PENDING_HEADER}
+        }
+        key_file.write(path, node_key.pem, {**headers, **key_file.DEFAULT_HEADERS})
 
 
 def set_unlock_key(path: Path, key: bytes, version: int, *, rotate: bool = True) -> DataKeys:
-    """Seal the file under this unlock key (with an empty one, unseal it), as of that version.
+    """Encrypt the file with an unlock key, or decrypt it if `key` is empty.
 
-    What was in the clear until now gets a new, pending data key, where that can be replaced. Does
-    nothing to a file that is so already, or of a later version. Raises LockedError,
-    CorruptStateError or OSError.
+    `version` is the version of the cluster object. Nothing changes if the file already uses this
+    key or is at least that recent. If `rotate` is set, a previously unencrypted file also gets a
+    pending data key. Raises LockedError, CorruptStateError or OSError.
     """
     with key_file.exclusive_lock(path):
-        found = key_file.read(path)
-        keys, was = _keys(path, found.headers), key_file.get_unlock_key(path)
-        if key == was or kek_version(found) >= version:
+        node_key = key_file.read(path)
+        keys, previous_key = _parse_headers(path, node_key.headers), key_file.get_unlock_key(path)
+        if key == previous_key or kek_version(node_key) >= version:
             return keys
-        if rotate and not was and not keys.pending:
+        if rotate and not previous_key and not keys.pending:
             keys = replace(keys, pending=os.urandom(KEY_BYTES))
-        headers = {**found.headers, KEK_VERSION: str(version)}
-        _write(path, key_file.KeyFile(found.pem, headers), keys, key)
+        headers = {**node_key.headers, KEK_VERSION: str(version)}
+        _write(path, key_file.KeyFile(node_key.pem, headers), keys, key)
         return keys
 
 
-def kek_version(found: key_file.KeyFile) -> int:
-    version = found.headers.get(KEK_VERSION, "0")
+def kek_version(node_key: key_file.KeyFile) -> int:
+    version = node_key.headers.get(KEK_VERSION, "0")
     return int(version) if version.isdecimal() else 0
 
 
-def _write(path: Path, found: key_file.KeyFile, keys: DataKeys, key: bytes | None = None) -> None:
-    """Write these data keys, sealed under that unlock key, or under the present one."""
-    sealing = key_file.get_unlock_key(path) if key is None else key
+def _write(
+    path: Path, node_key: key_file.KeyFile, keys: DataKeys, key: bytes | None = None
+) -> None:
+    """Write the data keys, encrypted with `key` or, by default, the current unlock key."""
+    kek = key_file.get_unlock_key(path) if key is None else key
     headers = {
         **key_file.DEFAULT_HEADERS,
-        **found.headers,
-        _CURRENT: _record(keys.current, sealing),
+        **node_key.headers,
+        _CURRENT_HEADER: _encode_header(keys.current, kek),
     }
-    headers.pop(_PENDING, None)
+    headers.pop(_PENDING_HEADER, None)
     if keys.pending:
-        headers[_PENDING] = _record(keys.pending, sealing)
-    key_file.write(path, found.pem, headers, sealing)
+        headers[_PENDING_HEADER] = _encode_header(keys.pending, kek)
+    key_file.write(path, node_key.pem, headers, kek)
 
 
-def _keys(path: Path, headers: key_file.Headers) -> DataKeys:
-    found = [
-        _open(path, name, headers[name]) if name in headers else b""
-        for name in (_CURRENT, _PENDING)
+def _parse_headers(path: Path, headers: key_file.Headers) -> DataKeys:
+    keys = [
+        _decode_header(path, name, headers[name]) if name in headers else b""
+        for name in (_CURRENT_HEADER, _PENDING_HEADER)
     ]
-    return DataKeys(*found)
+    return DataKeys(*keys)
 
 
-def _record(data_key: bytes, key: bytes) -> str:
+def _encode_header(data_key: bytes, key: bytes) -> str:
     record = api.MaybeEncryptedRecord(data=data_key)
     if key:
         record.algorithm = _Algorithm.FERNET_AES_128_CBC
@@ -154,23 +162,23 @@ def _record(data_key: bytes, key: bytes) -> str:
     return base64.b64encode(record.SerializeToString()).decode()
 
 
-def _open(path: Path, name: str, text: str) -> bytes:
+def _decode_header(path: Path, name: str, text: str) -> bytes:
     try:
         record = api.MaybeEncryptedRecord.FromString(base64.b64decode(text, validate=True))
-        opened = _opened(record, unlock_key.get_cached(path))
+        data_key = _decrypt_record(record, unlock_key.get_cached(path))
     except (ValueError, DecodeError, InvalidToken) as error:
         raise key_file.corrupt_file_error(path, f"its header {name} cannot be read") from error
-    if len(opened) != KEY_BYTES:
+    if len(data_key) != KEY_BYTES:
         raise key_file.corrupt_file_error(path, f"its header {name} holds no data key")
-    return opened
+    return data_key
 
 
-def _opened(record: api.MaybeEncryptedRecord, key: bytes) -> bytes:
+def _decrypt_record(record: api.MaybeEncryptedRecord, key: bytes) -> bytes:
     if record.algorithm == _Algorithm.NONE:
         return record.data
     if record.algorithm == _Algorithm.FERNET_AES_128_CBC and key:
         return _fernet(key).decrypt(record.data)
-    raise ValueError(f"sealed by {record.algorithm}, which is not known here")
+    raise ValueError(f"unsupported encryption algorithm {record.algorithm}")
 
 
 def _fernet(key: bytes) -> Fernet:

@@ -1,11 +1,11 @@
-"""An external CA that speaks CFSSL's protocol: a certificate request goes out, a certificate comes.
+"""Client for an external CA that implements the CFSSL signing API.
 
     POST the URL (…/api/v1/cfssl/sign) over TLS, with this manager's certificate
     {"certificate_request": PEM, "subject": …, "hosts": […], "profile": …, "extensions": […]}
     ─▶ 200 {"success": true, "result": {"certificate": PEM}, "errors": []}
     ─▶ 400 {"success": false, "result": null, "errors": [{"code": 1200, "message": "…"}]}
 
-It is trusted where its own certificate is of the root that it signs for.
+The server's TLS certificate must be issued by the root that it signs for.
 """
 
 import http.client
@@ -29,28 +29,28 @@ from swarmd.security.tls import client_context
 
 TIMEOUT_SECONDS: Final = 5.0
 CROSS_SIGN_PROFILE: Final = "CA"
-"""The signing profile that a CFSSL server keeps for intermediates; SwarmKit's name for it."""
-_WORDS: Final = {
+"""The CFSSL signing profile for intermediates. SwarmKit uses the same name."""
+_SUBJECT_KEYS: Final = {
     NameOID.COUNTRY_NAME: "C",
     NameOID.STATE_OR_PROVINCE_NAME: "ST",
     NameOID.LOCALITY_NAME: "L",
     NameOID.ORGANIZATION_NAME: "O",
     NameOID.ORGANIZATIONAL_UNIT_NAME: "OU",
 }
-_LARGEST_REPLY: Final = 256 << 10
-_LONGEST_REASON: Final = 300
-_HTTPS: Final = 443
+_MAX_RESPONSE_BYTES: Final = 256 << 10
+_MAX_REASON_LENGTH: Final = 300
+_HTTPS_PORT: Final = 443
 _SERVER_ERROR: Final = http.client.INTERNAL_SERVER_ERROR
-_LATER: Final = frozenset({http.client.REQUEST_TIMEOUT, http.client.TOO_MANY_REQUESTS})
+_RETRYABLE_STATUSES: Final = frozenset({http.client.REQUEST_TIMEOUT, http.client.TOO_MANY_REQUESTS})
 
 
 class ExternalCAError(UnavailableError):
-    """None of the external CAs signed, and one may yet: to be tried again."""
+    """No external CA signed the request, but a retry may succeed."""
 
 
 @dataclass(frozen=True, slots=True)
 class ExternalCA:
-    """The URLs to try in turn. `roots_pem` is what their certificates have to be of."""
+    """A list of CA servers to try in order. `roots_pem` verifies their TLS certificates."""
 
     urls: Sequence[str]
     roots_pem: bytes
@@ -58,28 +58,31 @@ class ExternalCA:
     intermediates: bytes = b""
 
     def sign(self, request_pem: bytes, node: Identity) -> bytes:
-        """The node's certificate, and what leads from it to the root; blocks.
+        """Request a node certificate and return it with its intermediates. This call blocks.
 
-        Raises ExternalCAError where nobody answers, BadCertificateError where all refuse it.
+        Raises BadCertificateError if every CA rejects the request, or ExternalCAError if none signs
+        and at least one is unavailable.
         """
-        return self._ask(_sign_request(request_pem, node)) + self.intermediates
+        return (
+            self._request_certificate(_build_sign_request(request_pem, node)) + self.intermediates
+        )
 
-    def cross_sign(self, following: RootCA) -> bytes:
-        """The following root as an intermediate of the present one, `roots_pem`; blocks.
+    def cross_sign(self, new_root: RootCA) -> bytes:
+        """Cross-sign `new_root` as an intermediate of the current root. This call blocks.
 
-        Raises ExternalCAError where no CA answers, BadCertificateError for an invalid answer.
+        Raises ExternalCAError if no CA is available, or BadCertificateError for an invalid result.
         """
-        made = normalize_pem(self._ask(_cross_sign_request(following)))
-        check_intermediate(made, self.roots_pem, following.certificate_pem)
-        return made
+        intermediate = normalize_pem(self._request_certificate(_build_cross_sign_request(new_root)))
+        check_intermediate(intermediate, self.roots_pem, new_root.certificate_pem)
+        return intermediate
 
-    def _ask(self, request: dict[str, Any]) -> bytes:
-        """The first CA's certificate: what one CA refuses, another may sign."""
+    def _request_certificate(self, request: dict[str, Any]) -> bytes:
+        """Return the first certificate issued. One CA may sign a request that another rejects."""
         failures, refusals = [], []
         body = json.dumps(request).encode()
         for url in self.urls:
             try:
-                chain = _certificate(*_post(url, body, self._context()))
+                chain = _parse_response(*_post(url, body, self._make_tls_context()))
                 parse_chain(chain)
             except BadCertificateError as error:
                 refusals.append(f"{url}: {error}")
@@ -89,73 +92,81 @@ class ExternalCA:
                 return chain
         if not failures:
             raise BadCertificateError(f"the external CA refused: {'; '.join(refusals)}")
-        raise ExternalCAError(f"no external CA answers: {'; '.join([*failures, *refusals])}")
+        raise ExternalCAError(f"no external CA is available: {'; '.join([*failures, *refusals])}")
 
     def is_reachable(self, url: str) -> bool:
-        """Whether somebody there takes our certificate, and shows one of the right root; blocks."""
+        """Return whether a mutual TLS handshake with the server succeeds. This call blocks."""
         try:
-            parts = _split(url)
-            place = (str(parts.hostname), parts.port or _HTTPS)
+            parts = _parse_url(url)
+            address = (str(parts.hostname), parts.port or _HTTPS_PORT)
             with (
-                socket.create_connection(place, TIMEOUT_SECONDS) as plain,
-                self._context().wrap_socket(plain, server_hostname=parts.hostname),
+                socket.create_connection(address, TIMEOUT_SECONDS) as sock,
+                self._make_tls_context().wrap_socket(sock, server_hostname=parts.hostname),
             ):
                 return True
         except (OSError, ValueError):
             return False
 
-    def _context(self) -> ssl.SSLContext:
+    def _make_tls_context(self) -> ssl.SSLContext:
         return client_context(self.client_certificates, self.roots_pem)
 
 
-def _sign_request(request_pem: bytes, node: Identity) -> dict[str, Any]:
+def _build_sign_request(request_pem: bytes, node: Identity) -> dict[str, Any]:
     names = [node.role, node.node_id, *([CA] if node.role == MANAGER else [])]
     subject = {"CN": node.node_id, "names": [{"OU": node.role, "O": node.cluster_id}]}
     return {"certificate_request": request_pem.decode(), "hosts": names, "subject": subject}
 
 
-def _cross_sign_request(following: RootCA) -> dict[str, Any]:
-    """As SwarmKit's managers ask: CFSSL takes no extension but names from a request by itself."""
-    root = parse_chain(following.certificate_pem)[0]
-    basic = root.extensions.get_extension_for_class(x509.BasicConstraints)
+def _build_cross_sign_request(new_root: RootCA) -> dict[str, Any]:
+    """Build the same request as SwarmKit.
+
+    The basic constraints are passed separately, because CFSSL copies only names from a CSR.
+    """
+    root = parse_chain(new_root.certificate_pem)[0]
+    constraints = root.extensions.get_extension_for_class(x509.BasicConstraints)
     extension = {
-        "id": basic.oid.dotted_string,
-        "critical": basic.critical,
-        "value": basic.value.public_bytes().hex(),
+        "id": constraints.oid.dotted_string,
+        "critical": constraints.critical,
+        "value": constraints.value.public_bytes().hex(),
     }
-    words = {_WORDS[one.oid]: str(one.value) for one in root.subject if one.oid in _WORDS}
-    common = root.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    names = {
+        _SUBJECT_KEYS[attribute.oid]: str(attribute.value)
+        for attribute in root.subject
+        if attribute.oid in _SUBJECT_KEYS
+    }
+    common_names = root.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
     request = x509.CertificateSigningRequestBuilder().subject_name(root.subject)
-    request = request.add_extension(basic.value, basic.critical)
-    signed = request.sign(following.signer().key, hashes.SHA256())
+    request = request.add_extension(constraints.value, constraints.critical)
+    signed = request.sign(new_root.signer().key, hashes.SHA256())
     return {
         "certificate_request": signed.public_bytes(serialization.Encoding.PEM).decode(),
         "hosts": [],
-        "subject": {"CN": str(common[0].value) if common else "", "names": [words]},
+        "subject": {"CN": str(common_names[0].value) if common_names else "", "names": [names]},
         "profile": CROSS_SIGN_PROFILE,
         "extensions": [extension],
     }
 
 
 def _post(url: str, body: bytes, context: ssl.SSLContext) -> tuple[int, bytes]:
-    parts = _split(url)
+    parts = _parse_url(url)
     connection = http.client.HTTPSConnection(
-        str(parts.hostname), parts.port or _HTTPS, timeout=TIMEOUT_SECONDS, context=context
+        str(parts.hostname), parts.port or _HTTPS_PORT, timeout=TIMEOUT_SECONDS, context=context
     )
     try:
         path = parts.path or "/"
         target = f"{path}?{parts.query}" if parts.query else path
         connection.request("POST", target, body, {"Content-Type": "application/json"})
-        answer = connection.getresponse()
-        return answer.status, answer.read(_LARGEST_REPLY)
+        response = connection.getresponse()
+        return response.status, response.read(_MAX_RESPONSE_BYTES)
     finally:
         connection.close()
 
 
-def _certificate(status: int, content: bytes) -> bytes:
-    """The certificate of a reply; raises BadCertificateError for a no, ValueError for no reply.
+def _parse_response(status: int, content: bytes) -> bytes:
+    """Return the certificate in a CFSSL response.
 
-    A server with a trouble of its own (500 and above) may say yes another time.
+    Raises BadCertificateError if the request was rejected. Raises ValueError for a malformed
+    response or a temporary failure, such as a 5xx status.
     """
     try:
         reply = json.loads(content)
@@ -164,28 +175,28 @@ def _certificate(status: int, content: bytes) -> bytes:
     match reply:
         case {"success": True, "result": {"certificate": str(certificate)}}:
             return certificate.encode()
-        case {"success": False} if status < _SERVER_ERROR and status not in _LATER:
-            raise BadCertificateError(_reason(reply))
+        case {"success": False} if status < _SERVER_ERROR and status not in _RETRYABLE_STATUSES:
+            raise BadCertificateError(_format_errors(reply))
         case {"success": False}:
-            raise ValueError(f"it answers with status {status}: {_reason(reply)}")
+            raise ValueError(f"HTTP status {status}: {_format_errors(reply)}")
         case _ if status != http.client.OK:
-            raise ValueError(f"it answers with status {status}")
+            raise ValueError(f"HTTP status {status}")
         case _:
-            raise ValueError("its answer is not of CFSSL's protocol")
+            raise ValueError("invalid CFSSL response")
 
 
-def _reason(reply: dict[str, Any]) -> str:
-    """Its sentences, where it gives them as CFSSL does."""
+def _format_errors(reply: dict[str, Any]) -> str:
+    """Join the error messages of a CFSSL response."""
     match reply.get("errors"):
-        case [*errors] if errors and all(isinstance(one, dict) for one in errors):
-            text = "; ".join(str(one.get("message", one)) for one in errors)
+        case [*errors] if errors and all(isinstance(error, dict) for error in errors):
+            text = "; ".join(str(error.get("message", error)) for error in errors)
         case other:
-            text = str(other or "it gives no reason")
-    return text[:_LONGEST_REASON]
+            text = str(other or "no reason given")
+    return text[:_MAX_REASON_LENGTH]
 
 
-def _split(url: str) -> SplitResult:
+def _parse_url(url: str) -> SplitResult:
     parts = urlsplit(url)
     if parts.scheme != "https" or not parts.hostname:
-        raise ValueError("an external CA has an https:// URL")
+        raise ValueError("an external CA requires an https:// URL")
     return parts

@@ -1,4 +1,4 @@
-"""The identity of a node or a caller: id, role and cluster, from a certificate's subject."""
+"""Identities of nodes and callers, taken from certificate subjects."""
 
 import math
 from dataclasses import dataclass
@@ -6,13 +6,13 @@ from typing import Final
 
 MANAGER: Final = "swarm-manager"
 WORKER: Final = "swarm-worker"
-CA: Final = "swarm-ca"  # no node's role: the root's name, and the name under which managers issue
+CA: Final = "swarm-ca"  # not a role: the root's CN, and a DNS name in manager certificates
 ROLES: Final = frozenset({MANAGER, WORKER})
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A certificate's subject: CN is the node's id, OU its role, O its cluster's id."""
+    """A certificate subject: CN is the node ID, OU the role and O the cluster ID."""
 
     node_id: str
     role: str
@@ -23,8 +23,8 @@ class Identity:
 class Caller:
     """The sender of a call.
 
-    All three names are empty for a caller that showed no certificate that counts. A `local` caller
-    came through the control socket: it may do everything, in the name of this node.
+    The node ID, role and cluster ID are empty if the caller has no accepted certificate. A `local`
+    caller uses the control socket, acts as this node and may call every method.
     """
 
     node_id: str
@@ -33,21 +33,21 @@ class Caller:
     remote_addr: str
     local: bool
     server_host: str = ""
-    """The address of this host by which the caller came; empty on the control socket."""
+    """The local address that the caller connected to; empty on the control socket."""
     forwarded_by: str = ""
-    """The manager that speaks in the caller's name; empty where it came by itself."""
+    """The ID of the manager that forwarded the call; empty for a direct call."""
 
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """The far end of one connection: what it proved in its TLS handshake, if anything."""
+    """The remote end of a connection, with its TLS identity if it has one."""
 
     identity: Identity | None
     remote_addr: str
     local: bool
     server_host: str = ""
     certificate_expiry: float = math.inf
-    """When the certificate ends that it showed, in seconds since the epoch."""
+    """The Unix time at which the peer's certificate expires."""
 
     @property
     def is_anonymous(self) -> bool:

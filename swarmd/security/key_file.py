@@ -1,15 +1,15 @@
-"""The node key on disk: PKCS#8 PEM, with headers, as SwarmKit writes it.
+"""Read and write the node key file: PKCS#8 PEM with headers, in SwarmKit's format.
 
     -----BEGIN PRIVATE KEY-----
     kek-version: 0
 
     MIGHAgEAMBMGByqGSM49…
 
-Headers carry what belongs to the key but is not part of it; a rewrite of the file keeps those that
-it does not know. grpcio and OpenSSL refuse a key with headers, so `read` gives it without.
+Unknown headers are preserved when the file is rewritten. grpcio and OpenSSL reject a key that has
+headers, so `read` returns them separately.
 
-With autolock the key is sealed under the cluster's unlock key (ENCRYPTED PRIVATE KEY). It opens in
-a process that has the unlock key, and code that replaces it there seals it again.
+With autolock, the key is encrypted with the cluster's unlock key (ENCRYPTED PRIVATE KEY). A process
+that has the unlock key can read the file, and encrypts it again when it replaces the key.
 """
 
 import base64
@@ -29,81 +29,85 @@ from swarmd.state.state_dir import PRIVATE_FILE, replace_file
 
 KEK_VERSION: Final = "kek-version"
 DEFAULT_HEADERS: Final = {KEK_VERSION: "0"}
-_BLOCK: Final = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----\n(.*?)-----END \1-----", re.DOTALL)
+_PEM_BLOCK: Final = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----\n(.*?)-----END \1-----", re.DOTALL)
 _COLUMNS: Final = 64
-_PLAIN: Final = "PRIVATE KEY"
-_SEALED: Final = "ENCRYPTED PRIVATE KEY"
+_PLAIN_LABEL: Final = "PRIVATE KEY"
+_ENCRYPTED_LABEL: Final = "ENCRYPTED PRIVATE KEY"
 
 Headers = Mapping[str, str]
 
 
 class LockedError(FailedPreconditionError):
-    """The key is sealed, and the unlock key is not known, or another one.
+    """The key file is encrypted, and the unlock key is missing or wrong.
 
-    A worker that ends with it is started again, with the key if the other worker knows it.
+    A subprocess that exits with this error is restarted, with the unlock key if another subprocess
+    has it.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class KeyFile:
-    """A key without its headers, and the headers."""
+    """A decrypted private key and its PEM headers."""
 
     pem: bytes
     headers: Headers
 
 
 def read(path: Path) -> KeyFile:
-    """The file's key; raises CorruptStateError, or LockedError for a sealed key."""
-    kind, headers, content = _parse(path)
-    if kind != _SEALED:
-        return KeyFile(_block(kind, content), headers)
+    """Read the key file. Raises CorruptStateError, or LockedError if it cannot be decrypted."""
+    label, headers, content = _parse(path)
+    if label != _ENCRYPTED_LABEL:
+        return KeyFile(_encode_pem(label, content), headers)
     key = unlock_key.get_cached(path)
     if not key:
         raise LockedError(f"{path} is locked: unlock this node with `swarmd unlock`")
-    return KeyFile(_block(_PLAIN, _unseal(path, content, key)), headers)
+    return KeyFile(_encode_pem(_PLAIN_LABEL, _decrypt(path, content, key)), headers)
 
 
 def is_encrypted(path: Path) -> bool:
-    """Raises CorruptStateError for a file that holds no key."""
-    return path.exists() and _parse(path)[0] == _SEALED
+    """Return whether the file is encrypted. Raises CorruptStateError if it contains no key."""
+    return path.exists() and _parse(path)[0] == _ENCRYPTED_LABEL
 
 
 def unlock(path: Path, key: bytes) -> None:
-    """Have `read` open the file with this key from now on; raises LockedError where it does not."""
-    kind, _, content = _parse(path)
-    if kind == _SEALED:
-        _unseal(path, content, key)
+    """Cache the unlock key for later reads, or raise LockedError if it is wrong."""
+    label, _, content = _parse(path)
+    if label == _ENCRYPTED_LABEL:
+        _decrypt(path, content, key)
     unlock_key.cache(path, key)
 
 
 def read_headers(path: Path) -> Headers:
-    """The headers to keep when the key is replaced; without a file, those of a first key."""
+    """Return the file's headers, or the defaults if it does not exist."""
     return read(path).headers if path.exists() else DEFAULT_HEADERS
 
 
 def get_unlock_key(path: Path) -> bytes:
-    """The unlock key under which this file is sealed now; empty where it is not."""
+    """Return the unlock key that encrypts the file, or empty bytes if it is unencrypted."""
     return unlock_key.get_cached(path) if is_encrypted(path) else b""
 
 
-def write(path: Path, pem: bytes, with_headers: Headers, key: bytes = b"") -> None:
-    """Replace the file atomically, sealed under `key` if one is given; raises OSError.
+def write(path: Path, pem: bytes, headers: Headers, key: bytes = b"") -> None:
+    """Replace the file atomically, encrypting it with the unlock key `key` if that is set.
 
-    It is readable by its owner alone. This process opens it with that key from now on.
+    Only the owner can read the file. `key` is cached for later reads. Raises OSError.
     """
-    found = _BLOCK.search(pem)
-    assert found is not None
-    kind, (_, content) = found[1].decode(), _split(found[2].decode())
+    match = _PEM_BLOCK.search(pem)
+    assert match is not None
+    label, (_, content) = match[1].decode(), _parse_body(match[2].decode())
     if key:
-        kind, content = _SEALED, pkcs8.encrypt(content, key)
-    lines = "".join(f"{name}: {with_headers[name]}\n" for name in sorted(with_headers))
-    replace_file(path, _block(kind, content, lines and lines + "\n"), PRIVATE_FILE)
+        label, content = _ENCRYPTED_LABEL, pkcs8.encrypt(content, key)
+    lines = "".join(f"{name}: {headers[name]}\n" for name in sorted(headers))
+    replace_file(path, _encode_pem(label, content, lines and lines + "\n"), PRIVATE_FILE)
     unlock_key.cache(path, key)
 
 
 @contextlib.contextmanager
 def exclusive_lock(path: Path) -> Iterator[None]:
-    """Nobody else replaces the file within the block: two workers of a node do. Raises OSError."""
+    """Lock the file's directory, because both the agent and the manager write to it.
+
+    Raises OSError.
+    """
     directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         fcntl.flock(directory, fcntl.LOCK_EX)
@@ -112,54 +116,54 @@ def exclusive_lock(path: Path) -> Iterator[None]:
         os.close(directory)
 
 
-def corrupt_file_error(path: Path, why: str) -> CorruptStateError:
-    """The error for a certificate file that cannot be used, with the ways out."""
+def corrupt_file_error(path: Path, reason: str) -> CorruptStateError:
+    """Build the error for an invalid certificate or key file, with recovery advice."""
     return CorruptStateError(
-        f"{path} cannot be used: {why}. Restore {path.parent} from a backup; or, to give this node"
-        f" a new identity, move the state directory {path.parent.parent} away and start again"
+        f"{path} cannot be used: {reason}. Restore {path.parent} from a backup; or, to give this"
+        f" node a new identity, move the state directory {path.parent.parent} away and start again"
     )
 
 
 def _parse(path: Path) -> tuple[str, dict[str, str], bytes]:
-    """The file's kind, headers and content."""
+    """Return the file's PEM label, headers and decoded content."""
     try:
         text = path.read_bytes()
     except FileNotFoundError as error:
         raise corrupt_file_error(path, "it is missing") from error
     except OSError as error:
         raise CorruptStateError(f"{path} cannot be read: {error.strerror}") from error
-    found = _BLOCK.search(text.replace(b"\r\n", b"\n"))
-    if found is None:
+    match = _PEM_BLOCK.search(text.replace(b"\r\n", b"\n"))
+    if match is None:
         raise corrupt_file_error(path, "it holds no key in PEM form")
-    headers, content = _split(found[2].decode("ascii", "replace"))
+    headers, content = _parse_body(match[2].decode("ascii", "replace"))
     if "DEK-Info" in headers:
-        raise CannotBootError(f"{path} is sealed in the form of OpenSSL, which is not supported")
-    return found[1].decode(), headers, content
+        raise CannotBootError(f"{path} uses legacy OpenSSL encryption, which is not supported")
+    return match[1].decode(), headers, content
 
 
-def _unseal(path: Path, content: bytes, key: bytes) -> bytes:
+def _decrypt(path: Path, content: bytes, key: bytes) -> bytes:
     try:
         return pkcs8.decrypt(content, key)
     except ValueError as error:
-        raise LockedError(f"wrong unlock key: it does not open {path}") from error
+        raise LockedError(f"wrong unlock key: cannot decrypt {path}") from error
 
 
-def _split(body: str) -> tuple[dict[str, str], bytes]:
-    """The headers of a PEM block, and its bytes; a body that is not base64 gives none."""
-    found = {}
+def _parse_body(body: str) -> tuple[dict[str, str], bytes]:
+    """Return a PEM body's headers and content. The content is empty if it is not valid base64."""
+    headers = {}
     encoded = []
     for line in body.splitlines():
         name, colon, value = line.partition(":")
         if colon:
-            found[name.strip()] = value.strip()
+            headers[name.strip()] = value.strip()
         else:
             encoded.append(line.strip())
     try:
-        return found, base64.b64decode("".join(encoded), validate=True)
+        return headers, base64.b64decode("".join(encoded), validate=True)
     except ValueError:
-        return found, b""
+        return headers, b""
 
 
-def _block(kind: str, content: bytes, head: str = "") -> bytes:
+def _encode_pem(label: str, content: bytes, header_text: str = "") -> bytes:
     lines = "\n".join(textwrap.wrap(base64.b64encode(content).decode(), _COLUMNS))
-    return f"-----BEGIN {kind}-----\n{head}{lines}\n-----END {kind}-----\n".encode()
+    return f"-----BEGIN {label}-----\n{header_text}{lines}\n-----END {label}-----\n".encode()

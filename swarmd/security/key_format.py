@@ -1,4 +1,4 @@
-"""A key of 32 bytes as people keep it: a prefix, then base 64 without padding."""
+"""The text format of 32-byte keys: a prefix followed by unpadded base64."""
 
 import base64
 import binascii
@@ -13,17 +13,17 @@ KEY_BYTES: Final = 32
 
 @dataclass(frozen=True, slots=True)
 class KeyFormat:
-    """The printed form of one kind of key; `name` is what error messages call it."""
+    """The text format of one kind of key. `name` is used in error messages."""
 
     prefix: str
     name: str
 
     def encode(self, key: bytes) -> str:
-        """The key as people keep it."""
+        """Format a key for display."""
         return self.prefix + base64.b64encode(key).decode().rstrip("=")
 
     def parse(self, text: str) -> bytes:
-        """The key in this text; raises InvalidArgumentError, without repeating the text."""
+        """Parse a key. Raises InvalidArgumentError, whose message never includes the input."""
         text = bare(text)
         encoded = text.removeprefix(self.prefix)
         try:
@@ -31,5 +31,5 @@ class KeyFormat:
         except (binascii.Error, ValueError):
             key = b""
         if not text.startswith(self.prefix) or len(key) != KEY_BYTES:
-            raise InvalidArgumentError(f"invalid {self.name}: it has the form {self.prefix}…")
+            raise InvalidArgumentError(f"invalid {self.name}: expected the form {self.prefix}…")
         return key

@@ -1,8 +1,8 @@
-"""A private key sealed with an unlock key, byte for byte as SwarmKit seals it.
+"""Encrypt a private key with an unlock key, in exactly the format that SwarmKit uses.
 
-PKCS#8 EncryptedPrivateKeyInfo: PBES2 with PBKDF2 (SHA-1, 2048 rounds) and AES-256-CBC. Libraries
-write a newer variant, which SwarmKit cannot read; so the little DER there is, is written here. The
-few rounds do no harm: the unlock key is 32 random bytes, not a word that could be guessed.
+The format is PKCS#8 EncryptedPrivateKeyInfo: PBES2 with PBKDF2 (SHA-1, 2048 rounds) and
+AES-256-CBC. Libraries write a newer variant that SwarmKit cannot read, so the DER is encoded here.
+The low round count is safe because the unlock key is 32 random bytes, not a password.
 """
 
 import os
@@ -26,25 +26,25 @@ _SHORT_LENGTH: Final = 0x80
 
 
 def encrypt(key_der: bytes, unlock_key: bytes) -> bytes:
-    """An unsealed PKCS#8 key as EncryptedPrivateKeyInfo (DER)."""
+    """Encrypt a PKCS#8 key and return its EncryptedPrivateKeyInfo (DER)."""
     salt, iv = os.urandom(_SALT_BYTES), os.urandom(_BLOCK_BYTES)
     kdf = PBKDF2HMAC(hashes.SHA1(), _KEY_BYTES, salt, _ROUNDS)  # noqa: S303 - SwarmKit's format
     padder = padding.PKCS7(_BLOCK_BYTES * 8).padder()
     encryptor = Cipher(algorithms.AES(kdf.derive(unlock_key)), modes.CBC(iv)).encryptor()
     padded = padder.update(key_der) + padder.finalize()
-    sealed = encryptor.update(padded) + encryptor.finalize()
+    ciphertext = encryptor.update(padded) + encryptor.finalize()
     derivation = _der(_SEQUENCE, _PBKDF2, _der(_SEQUENCE, _der(_OCTETS, salt), _ROUNDS_DER))
     cipher = _der(_SEQUENCE, _AES256_CBC, _der(_OCTETS, iv))
     scheme = _der(_SEQUENCE, _PBES2, _der(_SEQUENCE, derivation, cipher))
-    return _der(_SEQUENCE, scheme, _der(_OCTETS, sealed))
+    return _der(_SEQUENCE, scheme, _der(_OCTETS, ciphertext))
 
 
-def decrypt(sealed_der: bytes, unlock_key: bytes) -> bytes:
-    """The key as unsealed PKCS#8 (DER); raises ValueError for a wrong unlock key."""
+def decrypt(encrypted_der: bytes, unlock_key: bytes) -> bytes:
+    """Return the decrypted PKCS#8 key (DER), or raise ValueError if the unlock key is wrong."""
     try:
-        key = serialization.load_der_private_key(sealed_der, unlock_key)
+        key = serialization.load_der_private_key(encrypted_der, unlock_key)
     except (TypeError, ValueError) as error:
-        raise ValueError("the unlock key does not open it") from error
+        raise ValueError("cannot decrypt with this unlock key") from error
     return key.private_bytes(
         serialization.Encoding.DER,
         serialization.PrivateFormat.PKCS8,

@@ -1,15 +1,15 @@
-"""The recovery key, which opens one backup: SWMBKP-1-<32 bytes, base 64 without padding>."""
+"""The recovery key, which decrypts one backup: SWMBKP-1-<32 bytes, unpadded base64>."""
 
 import os
 from typing import Final
 
 from swarmd.security.key_format import KEY_BYTES, KeyFormat
 
-_PRINTED: Final = KeyFormat("SWMBKP-1-", "recovery key")
-encode = _PRINTED.encode
-parse = _PRINTED.parse
+_FORMAT: Final = KeyFormat("SWMBKP-1-", "recovery key")
+encode = _FORMAT.encode
+parse = _FORMAT.parse
 
 
 def generate() -> bytes:
-    """A new key, from the system's randomness: to guess it would be to have the cluster."""
+    """Generate a key from the system's secure random source, as it protects the whole cluster."""
     return os.urandom(KEY_BYTES)

@@ -1,14 +1,14 @@
-"""A node whose certificate ran out while it was off asks for another, under its own id.
+"""Let a node whose certificate expired while it was offline rejoin with the same ID.
 
-TLS no longer proves its identity. Beside a valid join token, its request does: it names the node,
-and is signed with a key that the root CA certified under that name. That is the key of
+The node can no longer authenticate with TLS. Instead, it sends a valid join token and a signing
+request that contains its ID. The request must be signed with the key of either:
 
-    the newest certificate    as the managers keep it; or of
-    the former certificate    which the node sends along, if it was good still when the newest one
-                              was made: the node asked for that one, and never received it
+- The node's newest certificate, which the managers store.
+- Its previous certificate, which the node includes, if that was still valid when the newest one was
+  issued. This covers a renewal whose result the node never received.
 
-Older keys prove nothing: with one, nobody could have asked for the newest certificate. So a node
-may come back exactly where it could have renewed.
+Older keys are rejected, because they could not have requested the newest certificate. A node can
+therefore rejoin only if it could have renewed.
 """
 
 from collections.abc import Sequence
@@ -29,56 +29,56 @@ from swarmd.security.certificates import (
 )
 
 PREVIOUS_CERTIFICATE_HEADER: Final = "swarmd-former-certificate-bin"
-"""The metadata of IssueNodeCertificate in which the former certificate goes, as PEM."""
+"""IssueNodeCertificate metadata: the previous certificate, as PEM."""
 
 QUORUM_HEADER: Final = "swarmd-quorum"
-"""The metadata of IssueNodeCertificate in which a node says if it can be a manager, or why not."""
+"""IssueNodeCertificate metadata: SUPPORTS_QUORUM, or the reason the node cannot be a manager."""
 SUPPORTS_QUORUM: Final = "yes"
 ETCD_HEADER: Final = "swarmd-etcd"
-"""The metadata of IssueNodeCertificate in which a node tells the version of its etcd."""
+"""IssueNodeCertificate metadata: the node's etcd version."""
 
 
 def make_rejoin_request(node_id: str, pem: bytes) -> bytes:
-    """A request (PEM) of a node whose certificate ran out: names it, signed with the key it had."""
+    """Create a signing request (PEM) with the node's ID, signed with its existing key."""
     key = serialization.load_pem_private_key(pem, password=None)
     assert isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey)
     return make_request(key, x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, node_id)]))
 
 
 def get_requested_node_id(csr: bytes) -> str:
-    """The node id that a request names; empty in a first one, and in what is no request."""
+    """Return the node ID in a signing request, or "" for a first join or an invalid request."""
     try:
-        found = x509.load_pem_x509_csr(csr).subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+        names = x509.load_pem_x509_csr(csr).subject.get_attributes_for_oid(NameOID.COMMON_NAME)
     except ValueError:
         return ""
-    return str(found[0].value) if found else ""
+    return str(names[0].value) if names else ""
 
 
 def verify_rejoin_request(
-    csr: bytes, newest_pem: bytes, former_pem: bytes, roots_pem: bytes
+    csr: bytes, newest_pem: bytes, previous_pem: bytes, roots_pem: bytes
 ) -> bool:
-    """Whether the request comes from the node that it names; `former_pem` may be anything."""
+    """Return whether the request comes from the node it names. `previous_pem` is untrusted."""
     try:
         newest = parse_chain(newest_pem)[0]
-        if _same_key(csr, newest):
+        if _has_same_key(csr, newest):
             return True
-        former = parse_chain(former_pem)
-        return _is_certified(former, get_requested_node_id(csr), parse_chain(roots_pem)) and (
-            _same_key(csr, former[0])
-            and former[0].not_valid_after_utc > newest.not_valid_before_utc
+        previous = parse_chain(previous_pem)
+        return _is_issued_to(previous, get_requested_node_id(csr), parse_chain(roots_pem)) and (
+            _has_same_key(csr, previous[0])
+            and previous[0].not_valid_after_utc > newest.not_valid_before_utc
         )
     except (BadCertificateError, ValueError, UnsupportedAlgorithm):
         return False
 
 
-def _is_certified(
+def _is_issued_to(
     chain: Sequence[x509.Certificate], node_id: str, roots: Sequence[x509.Certificate]
 ) -> bool:
-    """Raises BadCertificateError for another cluster's."""
+    """Check the chain's node ID. Raises BadCertificateError if another cluster issued it."""
     check_chain(chain, roots)
     return parse_identity(chain[0]).node_id == node_id
 
 
-def _same_key(csr: bytes, certificate: x509.Certificate) -> bool:
+def _has_same_key(csr: bytes, certificate: x509.Certificate) -> bool:
     request = x509.load_pem_x509_csr(csr)
     return request.is_signature_valid and request.public_key() == certificate.public_key()

@@ -1,4 +1,4 @@
-"""The cluster's root CA: made once, then signs a certificate for each node."""
+"""The cluster's root CA, which issues node certificates."""
 
 import hashlib
 from dataclasses import dataclass, replace
@@ -28,42 +28,44 @@ DEFAULT_EXPIRY_SECONDS: Final = 2160 * 3600.0  # 90 days
 MIN_EXPIRY_SECONDS: Final = 3600.0
 BACKDATE_SECONDS: Final = 3600.0  # for nodes whose clock is behind
 MIN_ROOT_VALIDITY_SECONDS: Final = 365 * 24 * 3600.0
-_LEAST_RSA_BITS: Final = 2048
+_MIN_RSA_BITS: Final = 2048
 
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
 
 
 @dataclass(frozen=True, slots=True)
 class RootCA:
-    """The root's certificate, and its key, both PEM."""
+    """A root certificate and its private key, both as PEM."""
 
     certificate_pem: bytes
     key_pem: bytes
 
     @classmethod
     def create(cls, now: float) -> Self:
-        """A fresh root. Its key comes from the system's randomness, whatever the caller's is."""
+        """Generate a root CA. The key always comes from the system's secure random source."""
         key = ec.generate_private_key(ec.SECP256R1())
-        # Names are compared byte by byte, and Go's programs, such as CFSSL, write this string type.
+        # Names are compared byte by byte, and Go programs such as CFSSL use this string type.
         name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, CA, _ASN1Type.PrintableString)])
-        end = _years_after(_time(now), ROOT_YEARS)
-        builder = _builder(name, name, key.public_key(), _time(now - BACKDATE_SECONDS), end)
+        end = _years_after(_to_datetime(now), ROOT_YEARS)
+        builder = _make_builder(
+            name, name, key.public_key(), _to_datetime(now - BACKDATE_SECONDS), end
+        )
         builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), True)
-        builder = builder.add_extension(_usage(signs=True), True)
-        builder = builder.add_extension(_fingerprint(key.public_key()), False)
+        builder = builder.add_extension(_key_usage(is_ca=True), True)
+        builder = builder.add_extension(_key_identifier(key.public_key()), False)
         certificate = builder.sign(key, hashes.SHA256())
         return cls(
             certificate.public_bytes(serialization.Encoding.PEM),
             key.private_bytes(
                 serialization.Encoding.PEM,
-                serialization.PrivateFormat.TraditionalOpenSSL,  # the form SwarmKit keeps it in
+                serialization.PrivateFormat.TraditionalOpenSSL,  # the format that SwarmKit stores
                 serialization.NoEncryption(),
             ),
         )
 
     @classmethod
     def from_pem(cls, certificate_pem: bytes, key_pem: bytes, now: float) -> Self:
-        """A root that somebody brings, with its key; raises BadCertificateError."""
+        """Validate a user-supplied root certificate and key, or raise BadCertificateError."""
         root = cls(normalize_pem(certificate_pem), key_pem)
         check_root(root.certificate_pem, now)
         root.signer()
@@ -71,11 +73,11 @@ class RootCA:
 
     @property
     def digest(self) -> str:
-        """What a join token and the cluster object know the root by."""
+        """The digest that identifies this root in join tokens and the cluster object."""
         return digest(self.certificate_pem)
 
     def signer(self) -> "Signer":
-        """Ready to sign; raises BadCertificateError when key and certificate do not fit."""
+        """Parse the key for signing. Raises BadCertificateError if it does not match."""
         certificate = parse_chain(self.certificate_pem)[0]
         check_key(certificate, self.key_pem)
         key = serialization.load_pem_private_key(self.key_pem, password=None)
@@ -86,27 +88,28 @@ class RootCA:
 
 @dataclass(frozen=True, slots=True)
 class Signer:
-    """A root with its key read once, to sign many."""
+    """A CA certificate and key, parsed once to sign many requests."""
 
     certificate: x509.Certificate
     key: ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
     intermediates: bytes = b""
-    """Goes behind each certificate, to lead from it to the root that nodes trust."""
+    """Appended to each issued certificate to complete its chain to the trusted root."""
 
     def sign(self, request_pem: bytes, node: Identity, expiry_seconds: float, now: float) -> bytes:
-        """The node certificate (PEM) for the request's key; raises BadCertificateError.
+        """Issue a node certificate (PEM), or raise BadCertificateError for an invalid request.
 
-        Nothing but the key is taken from the request. An expiry below the least is the default.
+        Only the public key is taken from the request. An expiry below the minimum is replaced by
+        the default.
         """
         public_key = parse_request_key(request_pem)
         if expiry_seconds < MIN_EXPIRY_SECONDS:
             expiry_seconds = DEFAULT_EXPIRY_SECONDS
-        builder = _builder(
-            _subject(node),
+        builder = _make_builder(
+            _make_subject(node),
             self.certificate.subject,
             public_key,
-            _time(now - BACKDATE_SECONDS),
-            _time(now + expiry_seconds),
+            _to_datetime(now - BACKDATE_SECONDS),
+            _to_datetime(now + expiry_seconds),
         )
         for extension, critical in self._extensions(node, public_key):
             builder = builder.add_extension(extension, critical)
@@ -114,12 +117,12 @@ class Signer:
         return leaf.public_bytes(serialization.Encoding.PEM) + self.intermediates
 
     def cross_sign(self, other_pem: bytes) -> bytes:
-        """Another root's certificate as an intermediate of this one: same name, key and life."""
+        """Sign another root as an intermediate with the same subject, key and validity period."""
         other = parse_chain(other_pem)[0]
-        builder = _builder(
+        builder = _make_builder(
             other.subject,
             self.certificate.subject,
-            _usable(other.public_key()),
+            _check_key_type(other.public_key()),
             other.not_valid_before_utc,
             other.not_valid_after_utc,
         )
@@ -131,125 +134,131 @@ class Signer:
         return signed.public_bytes(serialization.Encoding.PEM)
 
     def _issuer_identifier(self) -> x509.AuthorityKeyIdentifier:
-        make = x509.AuthorityKeyIdentifier
+        identifier_type = x509.AuthorityKeyIdentifier
         try:
-            own = self.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
+            extension = self.certificate.extensions.get_extension_for_class(
+                x509.SubjectKeyIdentifier
+            )
         except x509.ExtensionNotFound:
-            return make.from_issuer_public_key(_usable(self.certificate.public_key()))
-        return make.from_issuer_subject_key_identifier(own.value)
+            return identifier_type.from_issuer_public_key(
+                _check_key_type(self.certificate.public_key())
+            )
+        return identifier_type.from_issuer_subject_key_identifier(extension.value)
 
     def _extensions(
         self, node: Identity, public_key: PublicKey
     ) -> list[tuple[x509.ExtensionType, bool]]:
         names = [node.role, node.node_id, *([CA] if node.role == MANAGER else [])]
-        both_sides = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+        usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         return [
-            (_usage(signs=False), True),
-            (x509.ExtendedKeyUsage(both_sides), False),
+            (_key_usage(is_ca=False), True),
+            (x509.ExtendedKeyUsage(usages), False),
             (x509.BasicConstraints(ca=False, path_length=None), True),
-            (_fingerprint(public_key), False),
+            (_key_identifier(public_key), False),
             (self._issuer_identifier(), False),
             (x509.SubjectAlternativeName([x509.DNSName(name) for name in names]), False),
         ]
 
 
 def get_signer(root: api.RootCA) -> Signer:
-    """The CA that signs node certificates now: the root, or its successor during a rotation.
+    """Return the CA that issues node certificates: the root, or the new root during a rotation.
 
-    Raises BadCertificateError where key and certificate do not fit, or there is no key.
+    Raises BadCertificateError if the key is missing or does not match the certificate.
     """
     if not root.HasField("root_rotation"):
         return RootCA(root.ca_cert, root.ca_key).signer()
-    following = root.root_rotation
-    signer = RootCA(following.ca_cert, following.ca_key).signer()
-    return replace(signer, intermediates=following.cross_signed_ca_cert)
+    rotation = root.root_rotation
+    signer = RootCA(rotation.ca_cert, rotation.ca_key).signer()
+    return replace(signer, intermediates=rotation.cross_signed_ca_cert)
 
 
 def issue_node_certificates(
     root: api.RootCA, identity: Identity, expiry_seconds: float, now: float
 ) -> NodeCertificates:
-    """A fresh key for that node, and its certificate; raises as `signer_of`."""
+    """Generate a key and issue a certificate for a node. Raises like `get_signer`."""
     request, key = new_request()
     chain = get_signer(root).sign(request, identity, expiry_seconds, now)
     return NodeCertificates.from_pem(root.ca_cert, chain, key)
 
 
 def check_root(pem: bytes, now: float) -> None:
-    """Fit to be a cluster's root from now on; raises BadCertificateError, which says why not."""
+    """Raise BadCertificateError unless the certificate is suitable as a cluster's root."""
     certificates = parse_chain(pem)
     if len(certificates) != 1:
         raise BadCertificateError("the desired CA certificate cannot contain multiple certificates")
     (root,) = certificates
     check_chain(certificates, certificates)
-    if not _is_authority(root):
-        raise BadCertificateError("the desired CA certificate is not that of a CA")
-    if root.not_valid_before_utc > _time(now):
+    if not _is_ca(root):
+        raise BadCertificateError("the desired CA certificate is not marked as a CA")
+    if root.not_valid_before_utc > _to_datetime(now):
         raise BadCertificateError("CA certificate is not valid yet")
-    if root.not_valid_after_utc < _time(now + MIN_ROOT_VALIDITY_SECONDS):
+    if root.not_valid_after_utc < _to_datetime(now + MIN_ROOT_VALIDITY_SECONDS):
         raise BadCertificateError("CA certificate expires too soon")
-    _usable(root.public_key())
+    _check_key_type(root.public_key())
 
 
-def check_intermediate(pem: bytes, present_pem: bytes, following_pem: bytes) -> None:
-    """Leads from the following root to the present one; raises BadCertificateError."""
-    made, (following,) = parse_chain(pem), parse_chain(following_pem)
-    check_chain(made, parse_chain(present_pem))
-    if not _is_authority(made[0]):
+def check_intermediate(pem: bytes, current_root_pem: bytes, new_root_pem: bytes) -> None:
+    """Raise BadCertificateError unless `pem` is the new root, cross-signed by the current one."""
+    chain, (new_root,) = parse_chain(pem), parse_chain(new_root_pem)
+    check_chain(chain, parse_chain(current_root_pem))
+    if not _is_ca(chain[0]):
         raise BadCertificateError(
-            "the external CA did not certify the next root as a CA: its profile CA needs"
+            'the external CA did not sign the new root as a CA: its "CA" profile needs'
             ' "ca_constraint": {"is_ca": true}'
         )
-    if made[0].public_key() != following.public_key() or made[0].subject != following.subject:
-        raise BadCertificateError("the external CA certified another root than the next one")
-    if made[0].subject.public_bytes() != following.subject.public_bytes():
+    if chain[0].public_key() != new_root.public_key() or chain[0].subject != new_root.subject:
+        raise BadCertificateError("the external CA's certificate does not match the new root")
+    if chain[0].subject.public_bytes() != new_root.subject.public_bytes():
         raise BadCertificateError(
-            "the external CA writes the next root's name with other bytes, so that nobody would"
-            " take them for the same: the name has to be of PrintableStrings"
+            "the external CA changed the encoding of the new root's subject, which breaks the"
+            " chain: the subject must consist of PrintableStrings"
         )
 
 
 def normalize_pem(pem: bytes) -> bytes:
-    """The certificates alone, in one form: digests and comparisons are of bytes."""
-    return b"".join(one.public_bytes(serialization.Encoding.PEM) for one in parse_chain(pem))
+    """Re-encode only the certificates, because digests and comparisons operate on PEM bytes."""
+    return b"".join(
+        certificate.public_bytes(serialization.Encoding.PEM) for certificate in parse_chain(pem)
+    )
 
 
-def _is_authority(certificate: x509.Certificate) -> bool:
+def _is_ca(certificate: x509.Certificate) -> bool:
     try:
-        found = certificate.extensions.get_extension_for_class(x509.BasicConstraints)
+        constraints = certificate.extensions.get_extension_for_class(x509.BasicConstraints)
     except x509.ExtensionNotFound:
         return False
-    return found.value.ca
+    return constraints.value.ca
 
 
-def _usable(key: object) -> PublicKey:
+def _check_key_type(key: object) -> PublicKey:
     if isinstance(key, ec.EllipticCurvePublicKey | rsa.RSAPublicKey):
         return key
     raise BadCertificateError("the root CA's key is neither ECDSA nor RSA")
 
 
 def digest(root_pem: bytes) -> str:
-    """SHA-256 of a root's PEM bytes: sha256:…"""
+    """Return the digest of a root's PEM bytes, in the form sha256:<hex>."""
     return f"sha256:{hashlib.sha256(root_pem).hexdigest()}"
 
 
 def parse_request_key(request_pem: bytes) -> PublicKey:
-    """The key that a request is for; raises BadCertificateError for a request not to be signed."""
+    """Validate a signing request and return its public key, or raise BadCertificateError."""
     try:
         request = x509.load_pem_x509_csr(request_pem)
-        sound = request.is_signature_valid
+        is_valid = request.is_signature_valid
         key = request.public_key()
     except (ValueError, TypeError, InvalidSignature) as error:
         raise BadCertificateError(f"not a certificate request: {error}") from error
-    if not sound:
-        raise BadCertificateError("the request is not signed with the key that it names")
+    if not is_valid:
+        raise BadCertificateError("the request is not signed with its own key")
     if isinstance(key, ec.EllipticCurvePublicKey):
         return key
-    if isinstance(key, rsa.RSAPublicKey) and key.key_size >= _LEAST_RSA_BITS:
+    if isinstance(key, rsa.RSAPublicKey) and key.key_size >= _MIN_RSA_BITS:
         return key
-    raise BadCertificateError("the request's key is neither ECDSA nor RSA of 2048 bits")
+    raise BadCertificateError("the request's key must be ECDSA, or RSA with at least 2048 bits")
 
 
-def _subject(node: Identity) -> x509.Name:
+def _make_subject(node: Identity) -> x509.Name:
     return x509.Name(
         [
             x509.NameAttribute(NameOID.ORGANIZATION_NAME, node.cluster_id),
@@ -259,7 +268,7 @@ def _subject(node: Identity) -> x509.Name:
     )
 
 
-def _builder(
+def _make_builder(
     subject: x509.Name,
     issuer: x509.Name,
     key: PublicKey,
@@ -277,25 +286,25 @@ def _builder(
     )
 
 
-def _usage(*, signs: bool) -> x509.KeyUsage:
+def _key_usage(*, is_ca: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
-        digital_signature=not signs,
+        digital_signature=not is_ca,
         content_commitment=False,
-        key_encipherment=not signs,
+        key_encipherment=not is_ca,
         data_encipherment=False,
         key_agreement=False,
-        key_cert_sign=signs,
-        crl_sign=signs,
+        key_cert_sign=is_ca,
+        crl_sign=is_ca,
         encipher_only=False,
         decipher_only=False,
     )
 
 
-def _fingerprint(key: PublicKey) -> x509.SubjectKeyIdentifier:
+def _key_identifier(key: PublicKey) -> x509.SubjectKeyIdentifier:
     return x509.SubjectKeyIdentifier.from_public_key(key)
 
 
-def _time(seconds: float) -> datetime:
+def _to_datetime(seconds: float) -> datetime:
     return datetime.fromtimestamp(int(seconds), UTC)
 
 

@@ -1,4 +1,4 @@
-"""TLS contexts and channel credentials, made from a node's certificates."""
+"""Build TLS contexts and gRPC credentials from a node's certificates."""
 
 import math
 import os
@@ -13,11 +13,11 @@ from swarmd.system import libc
 
 _CIPHERS: Final = "ECDHE+AESGCM:ECDHE+CHACHA20"
 _ALPN: Final = ["h2"]
-_NO_CHECK_TIME: Final = 0x200000  # OpenSSL's X509_V_FLAG_NO_CHECK_TIME, which ssl does not name
+_NO_CHECK_TIME: Final = 0x200000  # X509_V_FLAG_NO_CHECK_TIME, which the ssl module does not export
 
 
 def remote_context(certificates: NodeCertificates) -> ssl.SSLContext:
-    """For the remote port: a client may show a certificate, which then must be valid."""
+    """Build the remote port's context, in which client certificates are optional but verified."""
     context = _server_context(certificates)
     context.verify_mode = ssl.CERT_OPTIONAL
     context.load_verify_locations(cadata=certificates.root_pem.decode())
@@ -25,52 +25,52 @@ def remote_context(certificates: NodeCertificates) -> ssl.SSLContext:
 
 
 def local_context(certificates: NodeCertificates) -> ssl.SSLContext:
-    """For the control socket: permission to open the file replaces a certificate."""
+    """Build the control socket's context. File permissions replace client certificates."""
     return _server_context(certificates)
 
 
 def client_context(certificates: NodeCertificates, roots_pem: bytes) -> ssl.SSLContext:
-    """For a server that is no node: it has to be of these roots, and bear the name we dial."""
+    """Build a mutual TLS context that verifies an external server's chain and hostname."""
     context = _client_context(roots_pem)
-    _load(context, certificates)
+    _load_cert_chain(context, certificates)
     return context
 
 
 def manager_context(
     root_pem: bytes, certificates: NodeCertificates | None = None
 ) -> ssl.SSLContext:
-    """For a manager: it has to be of this root; verifies as gRPC's own TLS does."""
+    """Build a client context that verifies a manager in the same way as grpcio."""
     context = _client_context(root_pem)
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # a leaf may be the root
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # the trust anchor may be a leaf
     context.set_alpn_protocols(_ALPN)
     if certificates is not None:
-        _load(context, certificates)
+        _load_cert_chain(context, certificates)
     return context
 
 
 def disable_time_checks(context: ssl.SSLContext) -> ssl.SSLContext:
-    """That context, which from now on takes certificates that ran out, or have not begun, too."""
+    """Make the context accept expired and not yet valid certificates, and return it."""
     context.verify_flags |= _NO_CHECK_TIME
     return context
 
 
 def channel_credentials(certificates: NodeCertificates) -> grpc.ChannelCredentials:
-    """For a channel to a manager: mutual TLS."""
+    """Build mutual TLS credentials for a channel to a manager."""
     return grpc.ssl_channel_credentials(
         certificates.root_pem, certificates.key_pem, certificates.certificate_pem
     )
 
 
 def get_peer_identity(tls: ssl.SSLObject, now: float = 0.0) -> Identity | None:
-    """The client's identity after the handshake; None when it showed no certificate.
+    """Return the peer's identity after the handshake, or None without a valid node certificate.
 
-    A session of TLS 1.2 that was resumed was verified before: only its time can be up since. Where
-    time does not matter, `now` is left out.
+    A resumed TLS 1.2 session was verified earlier, but its certificate may have expired since. Omit
+    `now` to skip the expiry check.
     """
-    shown = tls.getpeercert()
-    if not shown or ssl.cert_time_to_seconds(str(shown["notAfter"])) < now:
+    certificate = tls.getpeercert()
+    if not certificate or ssl.cert_time_to_seconds(str(certificate["notAfter"])) < now:
         return None
-    subject: Any = shown["subject"]
+    subject: Any = certificate["subject"]
     names: dict[str, str] = dict(pair for part in subject for pair in part)
     role = names.get("organizationalUnitName", "")
     if role not in ROLES:
@@ -79,9 +79,9 @@ def get_peer_identity(tls: ssl.SSLObject, now: float = 0.0) -> Identity | None:
 
 
 def get_peer_expiry(tls: ssl.SSLObject) -> float:
-    """When the certificate ends that the client showed; never, where it showed none."""
-    shown = tls.getpeercert()
-    return ssl.cert_time_to_seconds(str(shown["notAfter"])) if shown else math.inf
+    """Return the expiry time of the peer's certificate, or infinity if it has none."""
+    certificate = tls.getpeercert()
+    return ssl.cert_time_to_seconds(str(certificate["notAfter"])) if certificate else math.inf
 
 
 def _client_context(roots_pem: bytes) -> ssl.SSLContext:
@@ -99,12 +99,15 @@ def _server_context(certificates: NodeCertificates) -> ssl.SSLContext:
     # OpenSSL does not verify the certificate of a resumed session again, so avoid resumption.
     context.options |= ssl.OP_NO_TICKET | ssl.OP_NO_RENEGOTIATION
     context.num_tickets = 0
-    _load(context, certificates)
+    _load_cert_chain(context, certificates)
     return context
 
 
-def _load(context: ssl.SSLContext, certificates: NodeCertificates) -> None:
-    """Python's ssl reads keys from files only, and OpenSSL no file with headers such as ours."""
+def _load_cert_chain(context: ssl.SSLContext, certificates: NodeCertificates) -> None:
+    """Load the key and certificate through a memfd.
+
+    The ssl module reads keys only from files, and OpenSSL rejects the headers in the node key file.
+    """
     descriptor = libc.memfd_create("swarm-node")
     try:
         os.write(descriptor, certificates.key_pem + certificates.certificate_pem)

@@ -1,7 +1,7 @@
-"""The unlock key, which seals a manager's key file: SWMKEY-1-<32 bytes, base 64 without padding>.
+"""The unlock key, which encrypts a manager's key file: SWMKEY-1-<32 bytes, unpadded base64>.
 
-A process keeps in memory the key with which a file was unlocked, since code that replaces the
-node's certificate has to seal its key again. It is kept for the file, as there is one node a file.
+A process caches the unlock key in memory, because it must encrypt the new node key after each
+certificate renewal. The cache is indexed by key file, which identifies the node.
 """
 
 from pathlib import Path
@@ -10,21 +10,21 @@ from typing import Final
 
 from swarmd.security.key_format import KEY_BYTES, KeyFormat
 
-_PRINTED: Final = KeyFormat("SWMKEY-1-", "unlock key")
-encode = _PRINTED.encode
-parse = _PRINTED.parse
-_known: dict[Path, bytes] = {}
+_FORMAT: Final = KeyFormat("SWMKEY-1-", "unlock key")
+encode = _FORMAT.encode
+parse = _FORMAT.parse
+_keys_by_file: dict[Path, bytes] = {}
 
 
-def generate(random: Random) -> bytes:
-    return random.randbytes(KEY_BYTES)
+def generate(rng: Random) -> bytes:
+    return rng.randbytes(KEY_BYTES)
 
 
 def cache(file: Path, key: bytes) -> None:
-    """This key opens and seals that file; an empty one means that none is known."""
-    _known[file] = key
+    """Cache the unlock key for a key file. An empty key clears the entry."""
+    _keys_by_file[file] = key
 
 
 def get_cached(file: Path) -> bytes:
-    """Empty where none is known."""
-    return _known.get(file, b"")
+    """Return the cached unlock key, or empty bytes if there is none."""
+    return _keys_by_file.get(file, b"")
