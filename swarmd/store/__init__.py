@@ -1,52 +1,32 @@
-"""The one place where components meet: they watch the store and change the store.
+"""The cluster state store. Manager components communicate only by watching and updating it.
 
     def shut_down(tx: WriteTx) -> api.Task:
-        task = tx.tasks.copy(task_id)  # ours to edit; raises NotFoundError
+        task = tx.tasks.copy(task_id)  # a mutable copy; raises NotFoundError
         task.desired_state = api.TaskState.SHUTDOWN
         return tx.tasks.update(task)
 
     task = await store.update(shut_down)
 
-The rules of a transaction:
+Transactions follow these rules:
 
- 1. A message that came out of the store is shared: never change it. `copy` gives one to change;
-    after `create` and `update` it is the store's.
- 2. A change is a plain function of its transaction. It awaits nothing and keeps no transaction.
- 3. It happens whole or not at all; what it raises reaches who asked for it, and nobody else.
- 4. When `update` returns, the change is on disk, then in every view, then with the watchers.
-    Nothing is seen before it is durable.
- 5. `update` of an object that was changed since it was copied raises OutOfSequenceError.
- 6. A transaction has one version, higher than any before it, and every object that it wrote has it
-    as its meta.version.index. Names are unique, without case, where a kind has unique names.
- 7. A view is consistent until the next await. view() and then watch(), with no await between them,
-    lose nothing and show nothing twice.
- 8. A watcher that falls too far behind gets WatchOverflowError, and reads the store again.
-    `store.follow(body, ...)` is that loop.
- 9. Where several managers share a store, one writes: `async with store.lead()` follows until that
-    is this one. The others' stores show what it commits, and refuse changes: NotLeaderError.
+ 1. Objects returned by the store are shared and must not be modified. Use `copy` to get a mutable
+    one. After `create` or `update`, the object belongs to the store.
+ 2. A change is a synchronous function. It must not keep a reference to its transaction.
+ 3. A change is atomic. An exception that it raises reaches only its own caller.
+ 4. By the time `update` returns, the change has been written to disk, applied to all views and
+    queued for watchers, in that order. Nothing is visible before it is durable.
+ 5. Updating an object that was modified after it was copied raises OutOfSequenceError.
+ 6. Each transaction has a higher version than all earlier ones, and sets it as meta.version.index
+    on every object that it writes. Unique names are compared case-insensitively.
+ 7. A view is consistent until the next await. Calling view() and then watch(), with no await in
+    between, neither misses nor repeats a change.
+ 8. A watcher that falls too far behind gets WatchOverflowError and must read the store again.
+    `store.follow(body, ...)` implements that loop.
+ 9. If several managers share a store, only the leader writes. `async with store.lead()` follows the
+    leader until this manager is elected. Followers reject changes with NotLeaderError.
 
-What is in it and how it is asked:
-
-    tables.py, queries.py    each kind's indexes; the questions (`by`) that they answer
-    events.py, watch.py      what a watcher gets, and its queue
-    group.py                 changes that share one commit
-    room.py                  refuses changes where etcd's quota is nearly used up
-
-Where it is kept:
-
-    rows.py                  all rows as they are at rest, also those only a newer swarmd can read
-    backend.py               the protocol; memory.py for tests
-    sqlite.py                one manager, sealed under a data key; sqlite_file.py: the file's form
-    etcd/                    several managers
-
-As a whole:
-
-    snapshot.py              puts a store from elsewhere into an empty one
-    backup.py                the parts of a backup
-    takeover.py              what changes in them for the one manager that goes on
-    restoring.py             makes a state directory of them
-    findings.py              finds what does not fit together
-    redaction.py             hides what people must not see
+All objects are held in memory. A `Backend` persists them: SQLite for a single manager, or etcd for
+several. This package also implements backup, restore and consistency checks.
 """
 
 from swarmd.store import queries as by

@@ -1,7 +1,7 @@
-"""Where the store is kept: the one part that knows about disks and quorums.
+"""The interface between the store and its persistent storage.
 
-A backend keeps rows. It need not know what is in them; the store turns objects to rows and back.
-The lease says which manager may write: with one manager, that one, always.
+A backend stores opaque rows, which the store converts to and from objects. Its lease determines
+which manager may write. A single manager always holds the lease.
 """
 
 import asyncio
@@ -13,57 +13,57 @@ from swarmd.errors import CorruptStateError
 
 
 class Row(NamedTuple):
-    """One object at rest, at the version of the transaction that wrote it."""
+    """A serialized object, with the version of the transaction that wrote it."""
 
     kind: str
     id: str
     version: int
-    data: bytes | None  # None, on its way to the backend: the object is to be deleted
+    data: bytes | None  # None marks a deletion
 
     @property
     def associated_data(self) -> bytes:
-        """What it is tied to where it is sealed: it opens in no other's place, nor as an older."""
+        """The data that binds the row's ciphertext to this object and version."""
         return f"{self.kind}/{self.id}/{self.version}".encode()
 
 
 class Snapshot(NamedTuple):
-    """All that is kept, as of the last committed version."""
+    """All rows as of one committed version."""
 
     version: int
     rows: Sequence[Row]
 
 
 class Change(NamedTuple):
-    """What another manager committed: its rows, up to that version; one without data is deleted."""
+    """The rows that another manager committed, up to `version`."""
 
     version: int
     rows: Sequence[Row]
 
 
-class CompactedError(Exception):  # noqa: N818  a state of the follower, which nobody gets to see
-    """What comes next is no longer kept: load everything again."""
+class CompactedError(Exception):
+    """The next changes are no longer available, so the follower must reload the store."""
 
 
 class Lease(Protocol):
-    """The right to write, which one manager at a time has."""
+    """The right to write, held by one manager at a time."""
 
     @property
     def held(self) -> bool:
-        """Whether this manager has it now."""
+        """Whether this manager currently holds the lease."""
 
     @property
     def lost(self) -> asyncio.Event:
-        """Set when it is lost while held; a new one with each time it is held."""
+        """An event that is set when the lease is lost. Each acquisition creates a new event."""
 
     def step_down(self) -> None:
-        """Give it back soon, and let another have it first."""
+        """Release the lease soon, and give other managers time to acquire it."""
 
     def hold(self) -> AbstractAsyncContextManager[None]:
-        """Wait until it is ours, and give it back at the end of the block."""
+        """Wait to acquire the lease, and release it at the end of the block."""
 
 
 class AlwaysHeld:
-    """The lease of a manager that has no rival."""
+    """The lease of a single manager."""
 
     def __init__(self) -> None:
         self._lost = asyncio.Event()
@@ -77,7 +77,7 @@ class AlwaysHeld:
         return self._lost
 
     def step_down(self) -> None:
-        """There is no other."""
+        """Do nothing, because there is no other manager."""
 
     @asynccontextmanager
     async def hold(self) -> AsyncIterator[None]:
@@ -85,51 +85,51 @@ class AlwaysHeld:
 
 
 class Backend(Protocol):
-    """Called by one store, one call at a time."""
+    """Persistent storage for one store, which makes one call at a time."""
 
     @property
     def location(self) -> str:
-        """Where this is, in a word for people: a file, or a cluster's name."""
+        """A short description of the storage for messages, such as a file path."""
 
     @property
     def lease(self) -> Lease:
         """The lease that the writer holds."""
 
     async def load(self) -> Snapshot:
-        """Open, and read everything, or raise CorruptStateError or CannotBootError."""
+        """Open the storage and read all rows. Raises CorruptStateError or CannotBootError."""
 
     async def commit(self, version: int, rows: Sequence[Row]) -> None:
-        """Make these rows durable, all of them, before this returns.
+        """Write the rows atomically and durably.
 
-        Otherwise raise a SwarmError that says what to do, with none of them kept. A cancelled call
-        may have done either.
+        On failure, write none of them and raise a SwarmError with recovery advice. A cancelled call
+        may or may not have committed.
         """
 
     async def latest_version(self) -> int:
-        """The version of the last transaction that any manager committed."""
+        """Return the version of the last transaction committed by any manager."""
 
     def follow(self) -> AsyncIterator[Change]:
-        """What others commit from here on, in order, until cancelled; raises Behind."""
+        """Yield other managers' commits in order until cancelled. Raises CompactedError."""
 
     async def close(self) -> None:
-        """Give back what `load` opened; does nothing when it did not."""
+        """Release any resources that `load` opened."""
 
 
 class SingleWriterMixin:
-    """The part of a backend that no other manager writes to."""
+    """Replication methods for a backend that no other manager writes to."""
 
     async def latest_version(self) -> int:
-        return 0  # nothing was committed that its store has not seen
+        return 0  # the store has already seen every commit
 
     async def follow(self) -> AsyncIterator[Change]:
         await asyncio.get_running_loop().create_future()
-        yield Change(0, ())  # pragma: no cover  never reached; it makes this an iterator
+        yield Change(0, ())  # pragma: no cover - unreachable, but makes this a generator
 
 
-def corrupt_store_error(place: str, reason: str) -> CorruptStateError:
-    """The error for a store that cannot be trusted: what it is, and the two ways out."""
+def corrupt_store_error(location: str, reason: str) -> CorruptStateError:
+    """Build the error for a corrupt store, with recovery advice."""
     message = (
-        f"{place} is corrupt ({reason}); nothing in it was changed: put back a copy of it, "
-        "or move it away, with the files beside it that begin with its name, to start empty"
+        f"{location} is corrupt ({reason}) and was not modified: restore it from a copy or, to "
+        "start with an empty store, move away all files whose names begin with its name"
     )
     return CorruptStateError(message)

@@ -1,7 +1,7 @@
-"""A whole cluster as the parts of a backup, and back: swarmd.v1's BackupPart, in their order.
+"""Convert a store to and from a sequence of swarmd.v1.BackupPart messages.
 
-The first part says what it is, the others have the objects, of our own kinds too. Versions are kept
-as they are; what a restored cluster does with them is takeover.py's.
+The first part describes the backup. The others contain the objects, including swarmd's own kinds.
+Versions are preserved here, and adjusted on restore by `takeover`.
 """
 
 from collections import Counter
@@ -21,29 +21,29 @@ from swarmd.store.tables import ALL_KINDS
 from swarmd.store.transaction import get_cluster
 
 _PART_BYTES: Final = 256 << 10
-_PART_OBJECTS: Final = 500  # their messages are written within a millisecond or two
+_PART_OBJECTS: Final = 500  # takes one or two milliseconds to serialize
 
 
 class BackupSnapshot(NamedTuple):
-    """One view of a store; what it refers to never changes, so it can be written down later."""
+    """A consistent view of the store. Its objects never change, so they can be written later."""
 
     info: BackupInfo
     objects: dict[str, list[Any]]
-    """By kind."""
+    """Objects by kind."""
     unknown_rows: Sequence[Row] = ()
-    """Of kinds that only a newer swarmd knows, as they are kept."""
+    """Unmodified rows of kinds that only a newer swarmd supports."""
 
 
 def take_snapshot(store: Store, now: float) -> BackupSnapshot:
-    """Everything, as of now; raises FailedPreconditionError for a store without a cluster."""
+    """Snapshot the store. Raises FailedPreconditionError if it has no cluster."""
     tx = store.view()
     cluster = get_cluster(tx)
     if cluster is None:
-        raise FailedPreconditionError("there is no cluster here yet: nothing to back up")
+        raise FailedPreconditionError("the cluster is not initialized: nothing to back up")
     objects = {kind.name: getattr(tx, kind.table).find() for kind in ALL_KINDS}
-    newer = store.unknown_rows
-    counts = {kind: len(some) for kind, some in objects.items()}
-    counts |= Counter(row.kind for row in newer)
+    unknown_rows = store.unknown_rows
+    counts = {kind: len(items) for kind, items in objects.items()}
+    counts |= Counter(row.kind for row in unknown_rows)
     info = BackupInfo(
         cluster_id=cluster.id,
         taken_at=times.timestamp(now),
@@ -51,59 +51,58 @@ def take_snapshot(store: Store, now: float) -> BackupSnapshot:
         swarmd_version=swarmd.__version__,
         counts=counts,
     )
-    return BackupSnapshot(info, objects, newer)
+    return BackupSnapshot(info, objects, unknown_rows)
 
 
-def iter_parts(taken: BackupSnapshot) -> Iterator[BackupPart]:
-    """All of it, a few hundred objects at a time; each takes a moment to make."""
-    part = BackupPart(info=taken.info)
+def iter_parts(snapshot: BackupSnapshot) -> Iterator[BackupPart]:
+    """Serialize the snapshot lazily, a few hundred objects at a time."""
+    part = BackupPart(info=snapshot.info)
     size = 0
-    for one in _objects(taken):
+    for obj in _serialize_objects(snapshot):
         if part.HasField("info") or size >= _PART_BYTES or len(part.objects) >= _PART_OBJECTS:
             yield part
             part, size = BackupPart(), 0
-        size += len(one.data)
-        part.objects.append(one)
+        size += len(obj.data)
+        part.objects.append(obj)
     yield part
 
 
-def _objects(taken: BackupSnapshot) -> Iterator[BackupObject]:
-    for kind, some in taken.objects.items():
-        for one in some:
-            version, data = one.meta.version.index, one.SerializeToString()
-            yield BackupObject(kind=kind, id=one.id, version=version, data=data)
-    for row in taken.unknown_rows:
+def _serialize_objects(snapshot: BackupSnapshot) -> Iterator[BackupObject]:
+    for kind, items in snapshot.objects.items():
+        for obj in items:
+            version, data = obj.meta.version.index, obj.SerializeToString()
+            yield BackupObject(kind=kind, id=obj.id, version=version, data=data)
+    for row in snapshot.unknown_rows:
         yield BackupObject(kind=row.kind, id=row.id, version=row.version, data=row.data or b"")
 
 
 class BackupContents(NamedTuple):
-    """What a backup holds."""
+    """A decoded backup."""
 
     info: BackupInfo
     rows: list[Row]
 
 
-def unpack(texts: Iterable[bytes], place: str) -> BackupContents:
-    """What these parts hold; `place` is their file's name.
+def unpack(encoded_parts: Iterable[bytes], location: str) -> BackupContents:
+    """Decode a backup, including rows of kinds that only a newer swarmd supports.
 
-    Raises CorruptStateError where they are no whole backup. Kinds of object that only a newer
-    swarmd knows are among the rows, as they are in its store.
+    Raises CorruptStateError, naming `location`, if the backup is incomplete or invalid.
     """
-    found = [_part(text, place) for text in texts]
-    if not found or not found[0].HasField("info"):
-        raise corrupt_backup_error(place, "its header is missing")
-    info, counts = found[0].info, dict.fromkeys(found[0].info.counts, 0)
+    parts = [_decode_part(data, location) for data in encoded_parts]
+    if not parts or not parts[0].HasField("info"):
+        raise corrupt_backup_error(location, "its header is missing")
+    info, counts = parts[0].info, dict.fromkeys(parts[0].info.counts, 0)
     rows = []
-    for one in (one for part in found for one in part.objects):
-        counts[one.kind] = counts.get(one.kind, 0) + 1
-        rows.append(Row(one.kind, one.id, one.version, one.data))
+    for obj in (obj for part in parts for obj in part.objects):
+        counts[obj.kind] = counts.get(obj.kind, 0) + 1
+        rows.append(Row(obj.kind, obj.id, obj.version, obj.data))
     if counts != dict(info.counts):
-        raise corrupt_backup_error(place, "it has fewer or more objects than its header says")
+        raise corrupt_backup_error(location, "the object counts do not match its header")
     return BackupContents(info, rows)
 
 
-def _part(text: bytes, place: str) -> BackupPart:
+def _decode_part(data: bytes, location: str) -> BackupPart:
     try:
-        return BackupPart.FromString(text)
+        return BackupPart.FromString(data)
     except DecodeError as error:
-        raise corrupt_backup_error(place, "a part of it cannot be decoded") from error
+        raise corrupt_backup_error(location, "a part of it cannot be decoded") from error

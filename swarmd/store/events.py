@@ -1,4 +1,4 @@
-"""What watchers hear. The events of one transaction come together, then its Committed."""
+"""Watch events. A transaction's events are delivered together, followed by `Committed`."""
 
 from dataclasses import dataclass, field
 from typing import Any, Final, Generic
@@ -13,9 +13,9 @@ class Created(Generic[M]):
 
 @dataclass(frozen=True, slots=True)
 class Updated(Generic[M]):
-    """`old` is the object as it was before, `why` what the maker of the change said of it.
+    """An update, with the previous object and the reason supplied by the writer.
 
-    The reason is only for live watchers: it is not stored.
+    The reason is delivered to watchers but not stored.
     """
 
     object: M
@@ -25,14 +25,14 @@ class Updated(Generic[M]):
 
 @dataclass(frozen=True, slots=True)
 class Deleted(Generic[M]):
-    """`object` is the object as it was last."""
+    """A deletion, with the last state of the object."""
 
     object: M
 
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """The events before this one are all that the transaction of this version has for you."""
+    """The end of a transaction's events."""
 
     version: int
     time: float = field(default=0.0, compare=False)

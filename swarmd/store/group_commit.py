@@ -1,4 +1,4 @@
-"""Changes that go to the backend in one commit; each call gets the outcomes of its own."""
+"""Group commit: changes from several callers share one backend write."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -14,25 +14,25 @@ from swarmd.store.transaction import MAX_BYTES, WriteTx
 from swarmd.store.watch import Transaction
 
 T = TypeVar("T")
-MAX_CHANGES: Final = 200  # SwarmKit's limit of a transaction; the limit of one commit here
-FULL_BYTES: Final = MAX_BYTES * 3 // 4  # no more changes join a group of this size
+MAX_CHANGES: Final = 200  # per commit; the same as SwarmKit's transaction limit
+FULL_BYTES: Final = MAX_BYTES * 3 // 4  # a group of this size accepts no more changes
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """The outcome of a change that raised."""
+    """The outcome of a change that raised an exception."""
 
     error: Exception
 
 
 @dataclass(slots=True, eq=False)
 class WriteRequest(Generic[T]):
-    """One call of update or batch, with an outcome for each of its changes."""
+    """One call to `Store.update` or `Store.batch`, with an outcome for each change."""
 
     changes: Sequence[Callable[[WriteTx], T]]
     future: asyncio.Future[None]
     outcomes: list[T | Failure] = field(default_factory=list)
-    next_index: int = 0  # how many of the changes were run
+    next_index: int = 0  # the first change that has not run yet
 
     def add_outcomes(self, outcomes: list[T | Failure]) -> None:
         self.outcomes += outcomes
@@ -40,7 +40,7 @@ class WriteRequest(Generic[T]):
             self.future.set_result(None)
 
     def reject_remaining(self, error: SwarmError) -> None:
-        """What is not done by now will not be."""
+        """Fail all changes that have no outcome yet."""
         self.add_outcomes([Failure(error)] * (len(self.changes) - len(self.outcomes)))
 
     def fail(self, error: Exception) -> None:
@@ -49,49 +49,49 @@ class WriteRequest(Generic[T]):
 
 
 class CommitGroup:
-    """Changes that go to the backend in one commit."""
+    """The transactions of one backend commit."""
 
     def __init__(
-        self, tables: dict[str, Table[Any]], version: int, now: float, room: QuotaUsage
+        self, tables: dict[str, Table[Any]], version: int, now: float, quota_usage: QuotaUsage
     ) -> None:
-        self.tx = WriteTx(tables, api.Meta(updated_at=times.timestamp(now)), room)
+        self.tx = WriteTx(tables, api.Meta(updated_at=times.timestamp(now)), quota_usage)
         self.version = version
         self._now = now
         self.transactions: list[Transaction] = []
-        self._settled: list[tuple[WriteRequest[Any], list[Any]]] = []
-        self._run = 0
+        self._results: list[tuple[WriteRequest[Any], list[Any]]] = []
+        self._change_count = 0
 
     @property
     def full(self) -> bool:
-        most = max(self._run, self.tx.writes)
-        return most >= MAX_CHANGES or self.tx.size >= FULL_BYTES
+        count = max(self._change_count, self.tx.writes)
+        return count >= MAX_CHANGES or self.tx.size >= FULL_BYTES
 
-    def add(self, call: WriteRequest[Any]) -> None:
-        """Run its changes, as one transaction, until it has no more or the group is full."""
+    def add(self, request: WriteRequest[Any]) -> None:
+        """Run a request's changes as one transaction, stopping early if the group is full."""
         outcomes: list[Any] = []
         size = self.tx.size
         self.tx.begin(self.version + 1)
-        while call.next_index < len(call.changes) and not self.full:
-            outcomes.append(self._outcome(call.changes[call.next_index]))
-            call.next_index += 1
-        self._settled.append((call, outcomes))
+        while request.next_index < len(request.changes) and not self.full:
+            outcomes.append(self._run_change(request.changes[request.next_index]))
+            request.next_index += 1
+        self._results.append((request, outcomes))
         if self.tx.events:
             self.version += 1
             size = self.tx.size - size
             self.transactions.append(Transaction(self.version, self.tx.events, size, self._now))
 
-    def _outcome(self, change: Callable[[WriteTx], Any]) -> Any:
-        self._run += 1
+    def _run_change(self, change: Callable[[WriteTx], Any]) -> Any:
+        self._change_count += 1
         try:
             return self.tx.run(change)
-        except Exception as error:  # noqa: BLE001  it is raised where the change came from
+        except Exception as error:  # noqa: BLE001 - re-raised in the change's caller
             return Failure(error)
 
     def complete(self) -> None:
-        for call, outcomes in self._settled:
-            call.add_outcomes(outcomes)
+        for request, outcomes in self._results:
+            request.add_outcomes(outcomes)
 
     def fail(self, error: Exception) -> None:
-        """Fail every change, also one that raised: it may have seen changes that are lost now."""
-        for call, outcomes in self._settled:
-            call.add_outcomes([Failure(error)] * len(outcomes))
+        """Fail all changes, including those that raised: they may have read uncommitted data."""
+        for request, outcomes in self._results:
+            request.add_outcomes([Failure(error)] * len(outcomes))

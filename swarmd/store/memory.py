@@ -1,4 +1,4 @@
-"""A backend that lasts as long as the object: for tests, simulations and benchmarks."""
+"""An in-memory backend for tests, simulations and benchmarks."""
 
 import asyncio
 from collections.abc import Sequence
@@ -7,7 +7,7 @@ from swarmd.store.backend import AlwaysHeld, Lease, Row, SingleWriterMixin, Snap
 
 
 class MemoryBackend(SingleWriterMixin):
-    """Keeps rows in a dict; a store that opens it later finds what the last one committed."""
+    """A backend that keeps rows in a dict. A new store can reopen it and read them."""
 
     location = "memory"
 
@@ -20,7 +20,7 @@ class MemoryBackend(SingleWriterMixin):
         return Snapshot(self.version, list(self.rows.values()))
 
     async def commit(self, version: int, rows: Sequence[Row]) -> None:
-        await asyncio.sleep(0)  # as any real one: others run between the change and its effect
+        await asyncio.sleep(0)  # let other tasks run during the commit, as real backends do
         for row in rows:
             if row.data is None:
                 self.rows.pop((row.kind, row.id), None)
@@ -29,4 +29,4 @@ class MemoryBackend(SingleWriterMixin):
         self.version = version
 
     async def close(self) -> None:
-        """What was committed stays."""
+        """Do nothing, so that the rows remain available."""

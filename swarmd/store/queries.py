@@ -1,9 +1,9 @@
-"""What `find` can be asked, imported as `by`: tx.tasks.find(by.service(service_id)).
+"""Query builders, imported as `by`: tx.tasks.find(by.service(service_id)).
 
     by.all_of(by.service(service_id), by.desired_state(api.TaskState.RUNNING))
     by.any_of(by.name_prefix("web"), by.id_prefix("4k"))
 
-A query is data; `Finder` answers it from a table, `matches` for one object that is in no table yet.
+A query is plain data. `find_ids` runs it against a table, and `matches` tests a single object.
 """
 
 from collections.abc import Iterable
@@ -15,7 +15,7 @@ from swarmd.store.tables import Key, Kind, M, StoreObject, Table
 
 @dataclass(frozen=True, slots=True)
 class Equals:
-    """Matches objects that have this key in the index."""
+    """A query for objects that have this key in the index."""
 
     index: str
     key: Key
@@ -23,7 +23,7 @@ class Equals:
 
 @dataclass(frozen=True, slots=True)
 class HasPrefix:
-    """Matches objects with a key of that prefix in the index; the index `id` holds the IDs."""
+    """A query for objects with a key that starts with the prefix. The `id` index holds IDs."""
 
     index: str
     prefix: str
@@ -43,12 +43,12 @@ Query = Equals | HasPrefix | AnyOf | AllOf
 
 
 def name(value: str) -> Query:
-    """Compared without case; a node's name is its hostname."""
+    """Match a name, ignoring case. A node's name is its hostname."""
     return Equals("name", value.lower())
 
 
 def name_prefix(value: str) -> Query:
-    """Compared without case."""
+    """Match a name prefix, ignoring case."""
     return HasPrefix("name", value.lower())
 
 
@@ -85,12 +85,12 @@ def membership(value: int) -> Query:
 
 
 def runtime(value: str) -> Query:
-    """container, attachment, or the kind of a generic one in lower case."""
+    """Match "container", "attachment", or the lowercase kind of a generic runtime."""
     return Equals("runtime", value)
 
 
 def kind(value: str) -> Query:
-    """Resources of that extension."""
+    """Match the resources of an extension."""
     return Equals("kind", value)
 
 
@@ -103,52 +103,52 @@ def referenced_config(config_id: str) -> Query:
 
 
 def referenced_network(network_id: str) -> Equals:
-    """Services and tasks that ask for it, nodes that are on it."""
+    """Match services and tasks that reference the network, and nodes attached to it."""
     return Equals("network", network_id)
 
 
 def owner(object_id: str) -> Query:
-    """Pages of the journal that this service, or node, owns."""
+    """Match the journal pages of a service or node."""
     return Equals("owner", object_id)
 
 
 def attached_volume(volume_id: str) -> Query:
-    """Tasks that were given the volume."""
+    """Match tasks that have the volume attached."""
     return Equals("volume", volume_id)
 
 
 def address(network_id: str, value: str) -> Equals:
-    """Holds this address of that network; services, tasks and nodes do."""
+    """Match services, tasks or nodes that were allocated this address."""
     return Equals("address", network_addresses.key(network_id, value))
 
 
 def referenced_vip(network_id: str, value: str) -> Equals:
-    """Tasks that go by this virtual address, whoever has it now."""
+    """Match tasks whose endpoint lists this virtual IP, regardless of its current owner."""
     return Equals("address", network_addresses.reference_key(network_id, value))
 
 
 def group(value: str) -> Query:
-    """Volumes of that group."""
+    """Match the volumes in a group."""
     return Equals("group", value)
 
 
 def driver(value: str) -> Query:
-    """Volumes of that driver."""
+    """Match volumes that use a driver."""
     return Equals("driver", value)
 
 
 def any_of(*queries: Query) -> Query:
-    """Matches one of them at least; of none, nothing."""
+    """Match at least one of the queries. With no queries, match nothing."""
     return AnyOf(queries)
 
 
 def all_of(*queries: Query) -> Query:
-    """Matches every one of them; of none, everything."""
+    """Match all of the queries. With no queries, match everything."""
     return AllOf(queries)
 
 
 def find_ids(table: Table[M], query: Query) -> Iterable[str]:
-    """The ids that match, each once."""
+    """Return the matching IDs without duplicates."""
     match query:
         case Equals(index, key):
             return table.index(index).ids(key)
@@ -157,36 +157,38 @@ def find_ids(table: Table[M], query: Query) -> Iterable[str]:
         case HasPrefix(index, prefix):
             return table.index(index).ids_with_prefix(prefix)
         case AnyOf(queries):
-            return dict.fromkeys(one for part in queries for one in find_ids(table, part))
+            return dict.fromkeys(
+                object_id for part in queries for object_id in find_ids(table, part)
+            )
         case AllOf(queries):
-            return _intersection(table, queries)
+            return _intersect(table, queries)
 
 
-def _intersection(table: Table[M], queries: tuple[Query, ...]) -> Iterable[str]:
+def _intersect(table: Table[M], queries: tuple[Query, ...]) -> Iterable[str]:
     if not queries:
         return table.objects
-    # Prefixes last: their ids are many, and asking an object is cheap.
+    # Start with an exact query: a prefix can match many IDs, and testing one object is cheap.
     first, *rest = sorted(queries, key=lambda query: not isinstance(query, Equals))
-    objects, kind_of = table.objects, table.kind
+    objects, object_kind = table.objects, table.kind
     return [
         object_id
         for object_id in find_ids(table, first)
-        if all(matches(kind_of, query, objects[object_id]) for query in rest)
+        if all(matches(object_kind, query, objects[object_id]) for query in rest)
     ]
 
 
-def matches(kind_of: Kind[M], query: Query, one: M) -> bool:
-    """Whether `find` would give this object."""
+def matches(object_kind: Kind[M], query: Query, obj: M) -> bool:
+    """Return whether an object matches the query."""
     match query:
         case Equals(index, key):
-            return key in _keys(kind_of, index, one)
+            return key in _index_keys(object_kind, index, obj)
         case HasPrefix(index, prefix):
-            return any(str(key).startswith(prefix) for key in _keys(kind_of, index, one))
+            return any(str(key).startswith(prefix) for key in _index_keys(object_kind, index, obj))
         case AnyOf(queries):
-            return any(matches(kind_of, part, one) for part in queries)
+            return any(matches(object_kind, part, obj) for part in queries)
         case AllOf(queries):
-            return all(matches(kind_of, part, one) for part in queries)
+            return all(matches(object_kind, part, obj) for part in queries)
 
 
-def _keys(kind_of: Kind[M], index: str, one: StoreObject) -> tuple[Key, ...]:
-    return (one.id,) if index == "id" else kind_of.indexes[index](one)  # type: ignore[arg-type]
+def _index_keys(object_kind: Kind[M], index: str, obj: StoreObject) -> tuple[Key, ...]:
+    return (obj.id,) if index == "id" else object_kind.indexes[index](obj)  # type: ignore[arg-type]

@@ -1,10 +1,10 @@
-"""Limits what may be written as the store nears its quota (pure).
+"""Restrict writes as the store approaches its quota.
 
-    AMPLE ──90 % in use──▶ SCARCE ──100 %─▶ SPENT        and back, each three percent lower
+At 90% (NEARLY_FULL), user objects cannot be created or grow. At 100% (FULL), tasks cannot be
+created either. Each level ends three percentage points below its threshold.
 
-SCARCE: users' objects must not grow. SPENT: no tasks are created either. Removals are always
-accepted, and so are state changes of existing nodes and tasks: the backend has some room beyond the
-quota for them. Once that is used up too, it accepts nothing at all, not even a removal.
+Deletions and updates to existing nodes and tasks are always allowed, using headroom in the backend
+beyond the quota. If that also runs out, the backend rejects all writes, including deletions.
 """
 
 from collections.abc import Iterable
@@ -25,11 +25,11 @@ class QuotaLevel(IntEnum):
     FULL = 2
 
 
-_BEGINS: Final = {QuotaLevel.NEARLY_FULL: 0.90, QuotaLevel.FULL: 1.00}
-_ENDS_BELOW: Final = 0.03  # below where the level begins, so that it does not flap
-_PRESSED: Final = 0.75
-_BESIDE: Final = 64 << 20
-_OF_USERS: Final = (
+_THRESHOLDS: Final = {QuotaLevel.NEARLY_FULL: 0.90, QuotaLevel.FULL: 1.00}
+_HYSTERESIS: Final = 0.03  # prevents flapping between levels
+_COMPACTION_THRESHOLD: Final = 0.75
+_HEADROOM_BYTES: Final = 64 << 20
+_USER_KINDS: Final = (
     api.Service,
     api.Network,
     api.Secret,
@@ -42,79 +42,85 @@ _OF_USERS: Final = (
 
 @dataclass(frozen=True, slots=True)
 class QuotaUsage:
-    """The last measurement, in bytes; a `quota` of 0 means no limit."""
+    """The last measured usage, in bytes. A `quota` of 0 means no limit."""
 
     used: int = 0
     quota: int = 0
     level: QuotaLevel = QuotaLevel.OK
 
     def with_used(self, used: int) -> Self:
-        """A copy with `used` bytes in use."""
+        """Return a copy with `used` bytes in use and the resulting level."""
         level = QuotaLevel.OK
-        for one, begins in _BEGINS.items():
-            bound = begins - _ENDS_BELOW if one <= self.level else begins
+        for candidate, threshold in _THRESHOLDS.items():
+            bound = threshold - _HYSTERESIS if candidate <= self.level else threshold
             if self.quota and used >= bound * self.quota:
-                level = one
+                level = candidate
         return replace(self, used=used, level=level)
 
     def with_added(self, size: int) -> Self:
-        """A copy with `size` more bytes written than measured, none of them freed yet."""
+        """Return a copy that includes `size` bytes written since the last measurement."""
         return self.with_used(self.used + size) if self.quota else self
 
     @property
     def needs_compaction(self) -> bool:
         """Whether to compact now, before any change has to be refused."""
-        return bool(self.quota) and self.used >= _PRESSED * self.quota
+        return bool(self.quota) and self.used >= _COMPACTION_THRESHOLD * self.quota
 
     @property
     def message(self) -> str:
-        """What is wrong and what to do; empty while nothing is."""
+        """A description of the problem and its fix; empty if the level is OK."""
         if self.level is QuotaLevel.OK:
             return ""
-        used, quota = (humanize.naturalsize(one, binary=True) for one in (self.used, self.quota))
-        what = "larger" if self.level is QuotaLevel.NEARLY_FULL else "larger, not even a task,"
+        used, quota = (humanize.naturalsize(size, binary=True) for size in (self.used, self.quota))
+        rejected = "changes" if self.level is QuotaLevel.NEARLY_FULL else "new tasks and changes"
         return (
-            f"the store is nearly full: {used} of its {quota} are in use, and changes that make "
-            f"it {what} are refused: remove services, configs or secrets that are not needed, or "
+            f"the store is nearly full: {used} of its {quota} are in use, so {rejected} that need "
+            "more space are rejected: remove unused services, configs or secrets, or "
             "start the managers with a larger --quota-backend-bytes"
         )
 
     def check(self, changes: Iterable[AnyChange]) -> None:
-        """Raises ResourceExhaustedError where one of these is not to be."""
-        if self.level is not QuotaLevel.OK and any(self._refuses(one) for one in changes):
+        """Raise ResourceExhaustedError if the current level forbids any of the changes."""
+        if self.level is not QuotaLevel.OK and any(self._rejects(change) for change in changes):
             raise ResourceExhaustedError(self.message)
 
-    def _refuses(self, change: AnyChange) -> bool:
+    def _rejects(self, change: AnyChange) -> bool:
         if isinstance(change, Deleted):
             return False
         old = change.old if isinstance(change, Updated) else None
         if isinstance(change.object, api.Task):
             return old is None and self.level is QuotaLevel.FULL
-        return isinstance(change.object, _OF_USERS) and (old is None or _grows(old, change.object))
+        return isinstance(change.object, _USER_KINDS) and (
+            old is None or _grows(old, change.object)
+        )
 
 
 UNLIMITED: Final = QuotaUsage()
 
 
 def backend_quota_bytes(quota: int) -> int:
-    """What the backend itself is to take: what was replaced has its room for a while longer."""
-    return quota + _BESIDE
+    """Return the backend's quota, with headroom for old revisions that await compaction."""
+    return quota + _HEADROOM_BYTES
 
 
 def _grows(old: Any, new: Any) -> bool:
-    """Whether the user's part of the object grows; managers always have to write theirs.
+    """Return whether the user-defined part of an object grows.
 
-    A service that goes back to what it was gets smaller by what it was to be.
+    Fields that managers maintain must always be writable. A change that shrinks the object overall,
+    such as a service rollback, never counts as growth.
     """
     if new.ByteSize() < old.ByteSize():
         return False
     if isinstance(new, api.Extension | api.Resource):
         return bool(new.ByteSize() > old.ByteSize())
-    return bool(new.spec.ByteSize() > old.spec.ByteSize() or _tasks(new) > _tasks(old))
+    return bool(
+        new.spec.ByteSize() > old.spec.ByteSize()
+        or _count_desired_tasks(new) > _count_desired_tasks(old)
+    )
 
 
-def _tasks(one: Any) -> int:
-    """So many a service wants, as far as it says so."""
-    if not isinstance(one, api.Service):
+def _count_desired_tasks(obj: Any) -> int:
+    """Return the number of tasks that a service spec requests explicitly; 0 for other objects."""
+    if not isinstance(obj, api.Service):
         return 0
-    return max(one.spec.replicated.replicas, one.spec.replicated_job.max_concurrent)
+    return max(obj.spec.replicated.replicas, obj.spec.replicated_job.max_concurrent)

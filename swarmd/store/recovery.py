@@ -1,10 +1,12 @@
-"""A backup becomes the state directory of a manager that goes on alone with its cluster.
+"""Restore a backup into the state directory of a single manager.
 
-    read the file whole ─▶ decide (takeover.py) ─▶ make everything in STATE_DIR/restoring
-        ─▶ move aside what is there, if that was asked for ─▶ certificates, then store, into place
+1. Read the whole backup and adapt it with `take_over`.
+2. Write the store and certificates to STATE_DIR/restoring.
+3. Move any existing state aside, if the user asked to replace it.
+4. Move the certificates into place, then the store.
 
-Until all of it is made, nothing that was there is touched. A crash between the last two steps
-leaves certificates without a store: a manager refuses to start on these, and restoring again helps.
+Existing state is untouched until step 3. A crash during step 4 can leave certificates without a
+store. The manager then refuses to start, and the restore must be repeated.
 """
 
 import os
@@ -32,72 +34,77 @@ from swarmd.store.takeover import Takeover, take_over
 
 
 class RestorePlan(NamedTuple):
-    """A backup that was read, and what becomes of it."""
+    """A decoded backup and the state to create from it."""
 
     info: BackupInfo
     original: Snapshot
     takeover: Takeover
     certificates: NodeCertificates
-    """This host's, of the cluster's own root."""
+    """This host's new certificates, issued by the cluster's root CA."""
 
 
 def read_backup(
-    file: BinaryIO, head: BackupHeader, secret: bytes, now: float, random: Random
+    file: BinaryIO, header: BackupHeader, secret: bytes, now: float, rng: Random
 ) -> RestorePlan:
-    """The backup behind that head, all of it sound.
+    """Read and verify the backup that follows the header.
 
-    Raises PermissionDeniedError for a wrong passphrase, CorruptStateError or CannotBootError for a
-    file that cannot be used; may raise OSError too.
+    Raises PermissionDeniedError for a wrong secret, CorruptStateError or CannotBootError for an
+    unusable file, or OSError.
     """
-    unpacked = unpack(read_parts(file, head, secret), head.location)
-    before = Snapshot(unpacked.info.version, unpacked.rows)
-    takeover = take_over(before, new_id(random), now, head.location)
-    return RestorePlan(unpacked.info, before, takeover, _certified(takeover, head.location, now))
+    contents = unpack(read_parts(file, header, secret), header.location)
+    original = Snapshot(contents.info.version, contents.rows)
+    takeover = take_over(original, new_id(rng), now, header.location)
+    return RestorePlan(
+        contents.info, original, takeover, _issue_certificates(takeover, header.location, now)
+    )
 
 
-async def stage(restored: RestorePlan, place: StateDir) -> StateDir:
-    """Make store, key and certificates, in a directory within that one; raises UnavailableError."""
-    made = StateDir(place.root / "restoring")
+async def stage(plan: RestorePlan, state_dir: StateDir) -> StateDir:
+    """Write the new state to a staging subdirectory and return it. Raises UnavailableError."""
+    staging = StateDir(state_dir.root / "restoring")
     try:
-        shutil.rmtree(made.root, ignore_errors=True)  # of one that was cut short
-        for path in (made.store.parent, made.root_ca.parent):
+        shutil.rmtree(staging.root, ignore_errors=True)  # left by an interrupted restore
+        for path in (staging.store.parent, staging.root_ca.parent):
             path.mkdir(mode=PRIVATE_DIR, parents=True)
-        await _make_store(restored.takeover.store, made)
-        restored.certificates.save(made)
+        await _write_store(plan.takeover.store, staging)
+        plan.certificates.save(staging)
     except BaseException as error:
-        shutil.rmtree(made.root, ignore_errors=True)
+        shutil.rmtree(staging.root, ignore_errors=True)
         if isinstance(error, OSError | SwarmError):
             reason = error.strerror if isinstance(error, OSError) else error
-            raise UnavailableError(f"nothing in {place.root} was changed: {reason}") from error
+            raise UnavailableError(f"nothing in {state_dir.root} was changed: {reason}") from error
         raise
-    return made
+    return staging
 
 
-def install_staged(made: StateDir, place: StateDir) -> Path | None:
-    """Move it into the state directory; returns where the old files went. Raises OSError."""
-    there = place.cluster_state_paths()
-    aside = _move_aside(there, place) if there else None
-    for path in (made.root_ca.parent, made.store.parent):
-        target = place.root / path.name
+def install_staged(staging: StateDir, state_dir: StateDir) -> Path | None:
+    """Move staged files into the state directory.
+
+    Return the directory to which any existing state was moved. Raises OSError.
+    """
+    existing = state_dir.cluster_state_paths()
+    archive = _move_aside(existing, state_dir) if existing else None
+    for path in (staging.root_ca.parent, staging.store.parent):
+        target = state_dir.root / path.name
         if target.is_dir():
-            target.rmdir()  # an empty one
+            target.rmdir()  # it is empty
         path.rename(target)
-    made.root.rmdir()
-    _sync(place.root)
-    return aside
+    staging.root.rmdir()
+    _fsync_directory(state_dir.root)
+    return archive
 
 
-async def _make_store(loaded: Snapshot, made: StateDir) -> None:
-    keys = data_key.ensure_data_keys(made.node_key)
-    backend = SqliteBackend(made.store, keys.make_cipher(made.node_key))
+async def _write_store(snapshot: Snapshot, staging: StateDir) -> None:
+    keys = data_key.ensure_data_keys(staging.node_key)
+    backend = SqliteBackend(staging.store, keys.make_cipher(staging.node_key))
     try:
         await backend.load()
-        await backend.commit(loaded.version, loaded.rows)
+        await backend.commit(snapshot.version, snapshot.rows)
     finally:
         await backend.close()
 
 
-def _certified(takeover: Takeover, place: str, now: float) -> NodeCertificates:
+def _issue_certificates(takeover: Takeover, location: str, now: float) -> NodeCertificates:
     cluster = takeover.cluster
     identity = Identity(takeover.node.id, MANAGER, cluster.id)
     expiry = times.seconds(cluster.spec.ca_config.node_cert_expiry)
@@ -105,22 +112,22 @@ def _certified(takeover: Takeover, place: str, now: float) -> NodeCertificates:
         return issue_node_certificates(cluster.root_ca, identity, expiry, now)
     except BadCertificateError as error:
         raise CannotBootError(
-            f"{place} has no usable key of the cluster's root CA ({error}), as where an external CA"
-            " alone signs: without it no manager can be certified"
+            f"cannot issue a manager certificate: {location} has no usable root CA key ({error});"
+            " this happens if the cluster uses only an external CA"
         ) from error
 
 
-def _move_aside(paths: Iterable[Path], place: StateDir) -> Path:
+def _move_aside(paths: Iterable[Path], state_dir: StateDir) -> Path:
     stamp = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
-    aside = place.root / f"before-restore-{stamp}"
-    aside.mkdir(mode=PRIVATE_DIR)
+    archive = state_dir.root / f"before-restore-{stamp}"
+    archive.mkdir(mode=PRIVATE_DIR)
     for path in paths:
-        path.rename(aside / path.name)
-    _sync(aside)
-    return aside
+        path.rename(archive / path.name)
+    _fsync_directory(archive)
+    return archive
 
 
-def _sync(directory: Path) -> None:
+def _fsync_directory(directory: Path) -> None:
     descriptor = os.open(directory, os.O_RDONLY)
     try:
         os.fsync(descriptor)

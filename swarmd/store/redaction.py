@@ -1,4 +1,4 @@
-"""What is kept back where objects are shown to people (pure): keys, secrets, what may hold some."""
+"""Redact keys, secrets and other sensitive fields before objects are displayed."""
 
 from typing import Any, Final
 
@@ -7,59 +7,59 @@ from swarmd import api
 REDACTED: Final = "REDACTED"
 
 
-def redact(one: Any) -> Any:
-    """The object without them; another object, unless there was nothing to keep back."""
-    keep_back = _KINDS.get(type(one))
-    if keep_back is None:
-        return one
-    own = type(one)()
-    own.CopyFrom(one)
-    keep_back(own)
-    return own
+def redact(obj: Any) -> Any:
+    """Return a redacted copy, or the object itself if its kind has no sensitive fields."""
+    redactor = _REDACTORS.get(type(obj))
+    if redactor is None:
+        return obj
+    copy = type(obj)()
+    copy.CopyFrom(obj)
+    redactor(copy)
+    return copy
 
 
-def _cluster(cluster: api.Cluster) -> None:
-    """Everything that may have a key in it."""
+def _redact_cluster(cluster: api.Cluster) -> None:
+    """Clear every field that can contain a key."""
     for name in ("root_ca", "network_bootstrap_keys", "unlock_keys"):
         cluster.ClearField(name)
     cluster.spec.ClearField("ca_config")
 
 
-def _payload(one: api.Secret | api.Config) -> None:
-    one.spec.data = REDACTED.encode()
+def _redact_payload(obj: api.Secret | api.Config) -> None:
+    obj.spec.data = REDACTED.encode()
 
 
-def _service(service: api.Service) -> None:
-    _container(service.spec.task)
+def _redact_service(service: api.Service) -> None:
+    _redact_container(service.spec.task)
     if service.HasField("previous_spec"):
-        _container(service.previous_spec.task)
+        _redact_container(service.previous_spec.task)
 
 
-def _task(task: api.Task) -> None:
-    _container(task.spec)
+def _redact_task(task: api.Task) -> None:
+    _redact_container(task.spec)
 
 
-def _container(spec: api.TaskSpec) -> None:
+def _redact_container(spec: api.TaskSpec) -> None:
     container = spec.container
     if spec.WhichOneof("runtime") != "container":
         return
     if container.env:
-        container.env[:] = [f"{one.partition('=')[0]}={REDACTED}" for one in container.env]
+        container.env[:] = [f"{entry.partition('=')[0]}={REDACTED}" for entry in container.env]
     if container.pull_options.registry_auth:
         container.pull_options.registry_auth = REDACTED
 
 
-def _volume(volume: api.Volume) -> None:
+def _redact_volume(volume: api.Volume) -> None:
     """Hide the plugin's context, which may hold a password; the volume's secrets are references."""
     for key in volume.volume_info.volume_context:
         volume.volume_info.volume_context[key] = REDACTED
 
 
-_KINDS: Final[dict[type, Any]] = {
-    api.Cluster: _cluster,
-    api.Secret: _payload,
-    api.Config: _payload,
-    api.Service: _service,
-    api.Task: _task,
-    api.Volume: _volume,
+_REDACTORS: Final[dict[type, Any]] = {
+    api.Cluster: _redact_cluster,
+    api.Secret: _redact_payload,
+    api.Config: _redact_payload,
+    api.Service: _redact_service,
+    api.Task: _redact_task,
+    api.Volume: _redact_volume,
 }

@@ -1,4 +1,4 @@
-"""A whole store from elsewhere, as SwarmKit writes it in a snapshot, put into an empty backend."""
+"""Import a SwarmKit store snapshot into an empty backend."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -9,21 +9,21 @@ from swarmd.store.tables import KINDS
 
 
 async def import_snapshot(backend: Backend, objects: api.StoreSnapshot) -> None:
-    """Make them what the backend holds, in one commit, and close it: no store has it open.
+    """Write the objects in one commit and close the backend, which must not be in use.
 
-    Objects keep their versions. The store's own goes on from the highest there is, so that no
-    version is given twice.
+    Objects keep their versions. The store version continues after the highest one, so no version is
+    reused.
     """
     try:
-        loaded = await backend.load()
-        rows = list(_rows(objects))
-        await backend.commit(max([loaded.version, *(row.version for row in rows)]) + 1, rows)
+        existing = await backend.load()
+        rows = list(_to_rows(objects))
+        await backend.commit(max([existing.version, *(row.version for row in rows)]) + 1, rows)
     finally:
         await backend.close()
 
 
-def _rows(objects: api.StoreSnapshot) -> Iterator[Row]:
+def _to_rows(objects: api.StoreSnapshot) -> Iterator[Row]:
     for kind in KINDS:
-        one: Any
-        for one in getattr(objects, kind.table):
-            yield Row(kind.name, one.id, one.meta.version.index, one.SerializeToString())
+        obj: Any
+        for obj in getattr(objects, kind.table):
+            yield Row(kind.name, obj.id, obj.meta.version.index, obj.SerializeToString())

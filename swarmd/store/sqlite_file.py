@@ -1,6 +1,6 @@
-"""The form of the store's SQLite file, and how a whole one comes into its place.
+"""The schema and checksums of the SQLite store, and atomic creation of its file.
 
-Two schemas: in the first the rows' data are the objects themselves, in the second they are sealed.
+Schema 1 stores serialized objects in plaintext. Schema 2 encrypts them.
 """
 
 import contextlib
@@ -37,21 +37,23 @@ PUT: Final = """
 """
 
 StoredRow = tuple[str, str, int, int, bytes]
-"""Kind, id, version, checksum and data."""
+"""Kind, ID, version, checksum and data."""
 
 
 def write_database(path: Path, schema: int, version: int, rows: Iterable[StoredRow]) -> None:
-    """Put a whole file there, made under another name; a crash leaves what was there before.
+    """Write a complete database to a temporary file and rename it to `path` atomically.
 
-    Nobody may have the file open that it replaces, and nothing may be left in that one's log.
-    It gets its log (WAL) last: what a full disk keeps in a log, without a word, would stay behind
-    under the other name.
+    An existing database must be closed and have an empty WAL. WAL mode is enabled last: on a full
+    disk, SQLite would silently leave data in a WAL file that the rename does not move.
     """
-    new = append_suffix(path, ".new")
-    for stale in (new, *(append_suffix(new, end) for end in ("-wal", "-shm", "-journal"))):
+    temp_path = append_suffix(path, ".new")
+    for stale in (
+        temp_path,
+        *(append_suffix(temp_path, suffix) for suffix in ("-wal", "-shm", "-journal")),
+    ):
         stale.unlink(missing_ok=True)
-    os.close(os.open(new, os.O_CREAT | os.O_EXCL | os.O_WRONLY, PRIVATE_FILE))
-    with contextlib.closing(sqlite3.connect(new, isolation_level=None)) as connection:
+    os.close(os.open(temp_path, os.O_CREAT | os.O_EXCL | os.O_WRONLY, PRIVATE_FILE))
+    with contextlib.closing(sqlite3.connect(temp_path, isolation_level=None)) as connection:
         connection.executescript(_SCHEMA)
         connection.execute("BEGIN")
         connection.executemany(PUT, rows)
@@ -59,13 +61,13 @@ def write_database(path: Path, schema: int, version: int, rows: Iterable[StoredR
         connection.execute(f"PRAGMA user_version = {schema}")
         connection.execute("COMMIT")
         connection.execute("PRAGMA journal_mode = WAL")
-    new.rename(path)
-    _sync(path.parent)
+    temp_path.rename(path)
+    _fsync_directory(path.parent)
 
 
-def append_suffix(path: Path, end: str) -> Path:
-    """A file whose name begins with that of this one."""
-    return path.with_name(path.name + end)
+def append_suffix(path: Path, suffix: str) -> Path:
+    """Append a suffix to the file name."""
+    return path.with_name(path.name + suffix)
 
 
 def row_checksum(row: Row) -> int:
@@ -73,7 +75,7 @@ def row_checksum(row: Row) -> int:
 
 
 def checksum(kind: str, object_id: str, version: int, data: bytes) -> int:
-    """The checksum of a row with these parts."""
+    """Compute a row's checksum from its fields."""
     return zlib.crc32(data, zlib.crc32(f"{kind}/{object_id}/{version}".encode()))
 
 
@@ -81,7 +83,7 @@ def version_checksum(version: int) -> int:
     return zlib.crc32(f"version/{version}".encode())
 
 
-def _sync(directory: Path) -> None:
+def _fsync_directory(directory: Path) -> None:
     descriptor = os.open(directory, os.O_RDONLY)
     try:
         os.fsync(descriptor)

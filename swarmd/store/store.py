@@ -1,10 +1,10 @@
-"""The store: every object in memory, each change durable before anyone sees it.
+"""An in-memory object store in which every change is durable before it is visible.
 
-    update(change) ─▶ queue ─▶ writer: run what is queued on an overlay ─▶ backend, one commit
+    update(change) ─▶ queue ─▶ writer runs queued changes on an overlay ─▶ one backend commit
                                  callers ◀── watchers ◀── tables ◀───────────┘
 
-While the backend is busy with one group of changes, the next group gathers. So the more writers
-there are, the more share one write to the disk.
+New changes queue up while the backend commits the previous group, so more of them share each disk
+write as the load increases.
 """
 
 import asyncio
@@ -30,7 +30,7 @@ T = TypeVar("T")
 
 
 class Store:
-    """Open from entering the block to leaving it; one asyncio loop, no locks."""
+    """The store, used as an async context manager from a single event loop."""
 
     def __init__(self, backend: Backend, clock: Clock) -> None:
         self._backend = backend
@@ -44,12 +44,12 @@ class Store:
         self._queue: deque[WriteRequest[Any]] = deque()
         self._queued = asyncio.Event()
         self._writer: asyncio.Task[None] | None = None
-        self._writable = backend.lease.held  # the only manager writes from the start
-        self._reached = asyncio.Event()  # set with each version that came from another manager
-        self._writing = asyncio.Lock()  # a commit is under way, or none may be
-        self._retired = False  # what is kept here is kept elsewhere now
+        self._writable = backend.lease.held  # a single manager can write immediately
+        self._version_advanced = asyncio.Event()  # set after each replicated transaction
+        self._write_lock = asyncio.Lock()  # held during a commit and while writes are paused
+        self._retired = False
         self.quota_usage: QuotaUsage = UNLIMITED
-        """The room that is left, as last measured; changes are checked against it."""
+        """The last measured usage, against which changes are checked."""
 
     @property
     def version(self) -> int:
@@ -58,17 +58,17 @@ class Store:
 
     @property
     def is_writable(self) -> bool:
-        """Whether this manager writes now: it leads, or has no others."""
+        """Whether the store accepts writes: this manager is the leader or the only manager."""
         return self._writable and not self._retired
 
     @property
     def retired(self) -> bool:
-        """What is kept here is, or may be, kept elsewhere now."""
+        """Whether the data has been, or may have been, moved to another backend."""
         return self._retired
 
     @property
     def unknown_rows(self) -> Sequence[Row]:
-        """The rows of kinds that only a newer swarmd knows: no view shows them."""
+        """Rows of kinds that only a newer swarmd supports. Views do not include them."""
         return self._contents.unknown_rows
 
     @property
@@ -78,14 +78,14 @@ class Store:
 
     async def __aenter__(self) -> Self:
         try:
-            loaded = await self._backend.load()
-            await self._contents.fill(loaded, self._backend.location)
+            snapshot = await self._backend.load()
+            await self._contents.fill(snapshot, self._backend.location)
         except BaseException:
             await self._backend.close()
             raise
-        self._version = loaded.version
-        self._history = History(loaded.version)
-        self._writer = asyncio.create_task(self._write(), name="store writer")
+        self._version = snapshot.version
+        self._history = History(snapshot.version)
+        self._writer = asyncio.create_task(self._run_writer(), name="store writer")
         return self
 
     async def __aexit__(
@@ -98,9 +98,9 @@ class Store:
         assert writer is not None
         self._queued.set()
         try:
-            await asyncio.wait([writer])  # it finishes what is queued
+            await asyncio.wait([writer])  # the writer drains its queue first
             if not writer.cancelled():
-                writer.result()  # a broken one ends its owner
+                writer.result()  # propagate a writer failure
         finally:
             writer.cancel()
             self._watchers.close()
@@ -116,9 +116,9 @@ class Store:
 
     @asynccontextmanager
     async def lead(self) -> AsyncIterator[None]:
-        """Follow the leader until the lease is ours and all that it wrote is here; then write.
+        """Follow the leader until this manager is elected and has caught up, then allow writes.
 
-        At the end of the block the store takes no more changes, unless it has one manager alone.
+        After the block, the store rejects writes again, unless this is the only manager.
         """
         async with asyncio.TaskGroup() as group:
             follower = group.create_task(self._follow_leader(), name="store follower")
@@ -126,51 +126,51 @@ class Store:
                 await self._catch_up()
                 follower.cancel()
                 await asyncio.wait([follower])
-                alone, self._writable = self._writable, True
+                was_writable, self._writable = self._writable, True
                 try:
                     yield
                 finally:
-                    self._writable = alone
-                    async with self._writing:
-                        pass  # what is under way ends before another manager's word counts
+                    self._writable = was_writable
+                    async with self._write_lock:
+                        pass  # finish the current commit before following another leader
 
     async def _catch_up(self) -> None:
-        """Wait for all that was committed before the lease was ours, or for the lease to go."""
-        newest = await self._backend.latest_version()
+        """Wait until all earlier leaders' commits are applied, or the lease is lost."""
+        latest = await self._backend.latest_version()
         lost = asyncio.create_task(self.lease.lost.wait())
-        while self._version < newest and not lost.done():
-            self._reached.clear()
-            reached = asyncio.create_task(self._reached.wait())
-            await asyncio.wait((lost, reached), return_when=asyncio.FIRST_COMPLETED)
-            reached.cancel()
+        while self._version < latest and not lost.done():
+            self._version_advanced.clear()
+            advanced = asyncio.create_task(self._version_advanced.wait())
+            await asyncio.wait((lost, advanced), return_when=asyncio.FIRST_COMPLETED)
+            advanced.cancel()
         lost.cancel()
 
     async def _follow_leader(self) -> None:
         while True:
             try:
                 async for change in self._backend.follow():
-                    self._take(change)
+                    self._apply_replicated(change)
             except CompactedError:
                 message = "too far behind to follow: loading everything again"
                 log.warning(message, extra=fields(version=self._version))
-                self._take(self._contents.diff(await self._backend.load()))
+                self._apply_replicated(self._contents.diff(await self._backend.load()))
 
-    def _take(self, change: Change) -> None:
-        """Another manager's transaction: durable already, so it is visible at once."""
-        place = self._backend.location
-        taken = [self._contents.apply(row, place) for row in change.rows]
-        events = [event for event in taken if event is not None]
+    def _apply_replicated(self, change: Change) -> None:
+        """Apply another manager's transaction, which is already durable."""
+        location = self._backend.location
+        results = [self._contents.apply(row, location) for row in change.rows]
+        events = [event for event in results if event is not None]
         size = sum(len(row.data or b"") for row in change.rows)
         self._version = change.version
         transaction = Transaction(change.version, events, size, self._clock.now())
         self._history.add(transaction)
         self._watchers.publish(transaction)
-        self._reached.set()
+        self._version_advanced.set()
 
     def retire(self) -> None:
-        """Take no more changes, for good: what is kept here is kept elsewhere now.
+        """Reject all further writes because the data is moving to another backend.
 
-        To be called in a `frozen` block, before the first moment at which that is so.
+        Call this inside `freeze`, before the other backend can become authoritative.
         """
         self._retired = True
         while self._queue:
@@ -178,27 +178,27 @@ class Store:
 
     @asynccontextmanager
     async def freeze(self) -> AsyncIterator[Snapshot]:
-        """Everything as it is; writes wait until the end of the block."""
+        """Yield a snapshot, and pause writes until the end of the block."""
         async with self.pause_writes():
             yield self._contents.snapshot(self._version)
 
     @asynccontextmanager
     async def pause_writes(self) -> AsyncIterator[None]:
-        """Hold back all writes until the end of the block; raises NotLeaderError once retired."""
-        async with self._writing:
+        """Pause writes until the end of the block. Raises NotLeaderError if retired."""
+        async with self._write_lock:
             if self._retired:
                 raise NotLeaderError
             yield
 
     def view(self) -> ReadTx:
-        """What is committed: consistent until the caller's next await."""
+        """Return the committed state, which is consistent until the caller's next await."""
         return self._view
 
     async def update(self, change: Callable[[WriteTx], T]) -> T:
-        """Run it as one transaction; return what it returns once that is durable and visible.
+        """Run `change` as one transaction and return its result once it is durable and visible.
 
-        Raises what it raises, or the backend's SwarmError, and then nothing of it happened. When
-        the caller is cancelled, it may still happen, whole.
+        If the change or the backend raises, nothing is applied and the exception propagates. If the
+        caller is cancelled, the change may still be committed.
         """
         (outcome,) = await self._submit([change])
         if isinstance(outcome, Failure):
@@ -206,9 +206,9 @@ class Store:
         return outcome
 
     async def batch(self, changes: Sequence[Callable[[WriteTx], T]]) -> list[T | SwarmError]:
-        """Run many in as few transactions as the limits allow; each is atomic by itself.
+        """Run changes in as few transactions as the limits allow. Each change is atomic.
 
-        Returns for each, in order, what it returned or the SwarmError that kept it from happening.
+        Return each change's result, or the SwarmError that prevented it, in order.
         """
         results: list[T | SwarmError] = []
         for outcome in await self._submit(list(changes)) if changes else []:
@@ -222,26 +222,26 @@ class Store:
 
     @property
     def oldest_resumable_version(self) -> int:
-        """A watch can resume from this version at the earliest."""
+        """The earliest version from which a watch can resume."""
         return self._history.start
 
     def watch(self, *selects: Select[Any], resume_from: int | None = None) -> Watcher:
-        """What is committed from here on; use it as `async with`, with no await before it.
+        """Create a watcher for future commits. Enter it with `async with` before any await.
 
-        With `resume_from`, also what was committed after that version; raises SwarmError where
-        that is not kept any more, or never was.
+        With `resume_from`, also replay the commits after that version. Raises SwarmError if the
+        version is in the future or no longer in the history.
         """
-        past: Sequence[Transaction] = ()
+        history: Sequence[Transaction] = ()
         if resume_from is not None:
-            past = self._history.since(resume_from, self._version)
-        return Watcher(self._watchers, selects, past)
+            history = self._history.since(resume_from, self._version)
+        return Watcher(self._watchers, selects, history)
 
     async def follow(
         self, body: Callable[[Watcher], Awaitable[None]], *selects: Select[Any]
     ) -> NoReturn:
-        """Run `body` with a watcher, and again with a new one whenever that was overrun.
+        """Run `body` with a watcher, restarting it with a new one after each overflow.
 
-        So `body` begins with what the store has, and goes on with what the watcher brings.
+        `body` must therefore read the current state before it processes events.
         """
         while True:
             try:
@@ -259,52 +259,52 @@ class Store:
             raise UnavailableError(message)
         if not self.is_writable:
             raise NotLeaderError
-        call = WriteRequest(changes, asyncio.get_running_loop().create_future())
-        self._queue.append(call)
+        request = WriteRequest(changes, asyncio.get_running_loop().create_future())
+        self._queue.append(request)
         self._queued.set()
-        await call.future
-        return call.outcomes
+        await request.future
+        return request.outcomes
 
-    async def _write(self) -> None:
+    async def _run_writer(self) -> None:
         group: CommitGroup | None = None
         try:
             while await self._wait_queued():
-                async with self._writing:
+                async with self._write_lock:
                     if self.lease.held:
-                        group = self._gather()
+                        group = self._build_group()
                         await self._commit(group)
                     else:
-                        self._refuse_queued()
+                        self._reject_queued()
                 group = None
         finally:
-            # Only a cancelled or broken writer comes here with work left.
+            # Requests remain only if the writer was cancelled or failed.
             error = UnavailableError("the store is closed")
             if group is not None:
                 group.fail(error)
-            for call in self._queue:
-                call.fail(error)
+            for request in self._queue:
+                request.fail(error)
 
     async def _wait_queued(self) -> bool:
-        """Whether there is anything to write; not, once the store is closing."""
+        """Wait for a request. Return False once the store is closing and the queue is empty."""
         while not self._queue and self._writer is not None:
             self._queued.clear()
             await self._queued.wait()
         return bool(self._queue)
 
-    def _refuse_queued(self) -> None:
-        """The lead is lost: to try all that waits, in vain, would keep the loop for seconds."""
+    def _reject_queued(self) -> None:
+        """Reject the queue after losing the lease. Running it could block the loop for seconds."""
         while self._queue:
             self._queue.popleft().reject_remaining(NotLeaderError())
 
-    def _gather(self) -> CommitGroup:
+    def _build_group(self) -> CommitGroup:
         group = CommitGroup(self._tables, self._version, self._clock.now(), self.quota_usage)
         while self._queue and not group.full:
-            call = self._queue.popleft()
-            if call.future.cancelled():
+            request = self._queue.popleft()
+            if request.future.cancelled():
                 continue
-            group.add(call)
-            if call.next_index < len(call.changes):
-                self._queue.append(call)  # a long batch lets others in between
+            group.add(request)
+            if request.next_index < len(request.changes):
+                self._queue.append(request)  # a long batch must not starve other requests
         return group
 
     async def _commit(self, group: CommitGroup) -> None:
@@ -323,16 +323,16 @@ class Store:
                 return
             self.quota_usage = self.quota_usage.with_added(group.tx.size)
             self._apply(group)
-        # Callers wake before watchers, so that no answer waits for the components' work.
+        # Wake callers before watchers, so that responses do not wait for other components.
         group.complete()
         for transaction in group.transactions:
             self._history.add(transaction)
             self._watchers.publish(transaction)
 
     def _apply(self, group: CommitGroup) -> None:
-        for (kind, object_id), one in group.tx.objects.items():
-            if one is not None:
-                self._tables[kind].put(one)
-            elif object_id in self._tables[kind].objects:  # not so if it was made in this group
+        for (kind, object_id), obj in group.tx.objects.items():
+            if obj is not None:
+                self._tables[kind].put(obj)
+            elif object_id in self._tables[kind].objects:  # absent if created in this group
                 self._tables[kind].remove(object_id)
         self._version = group.version

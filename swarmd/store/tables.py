@@ -1,8 +1,8 @@
-"""One table a kind, held in memory: its objects, its indexes and its unique names.
+"""In-memory tables and indexes, one table for each kind of object.
 
-What a kind is indexed by is data (`KINDS`): a name of an index, and the function that gives an
-object's keys in it. An index maps a key to the ids of the objects that have it. Reads are answered
-from these tables alone; they change only in `put` and `remove`, after the backend has the change.
+`KINDS` declares each kind's indexes as functions that return an object's keys. An index maps each
+key to the IDs of the objects that have it. All reads are served from these tables. They change only
+in `put` and `remove`, after the backend has committed.
 """
 
 from collections import Counter
@@ -26,7 +26,7 @@ Keys = tuple[Key, ...]
 
 
 class StoreObject(Protocol):
-    """What all kinds of object have in common."""
+    """The interface shared by all stored objects."""
 
     id: str
 
@@ -41,77 +41,75 @@ M = TypeVar("M", bound=StoreObject)
 
 @dataclass(frozen=True, slots=True)
 class Kind(Generic[M]):
-    """One kind of object: `name` as the Watch API calls it, `table` as a transaction does."""
+    """A kind of object. `name` is its Watch API name, and `table` its transaction attribute."""
 
     name: str
     table: str
     message: type[M]
     indexes: Mapping[str, Callable[[M], Keys]]
-    unique: str | None = "name"  # the index in which two objects cannot have one key
-    spec_indexes: AbstractSet[str] = (
-        frozenset()
-    )  # indexes that nothing but the object's spec changes
+    unique: str | None = "name"  # the index whose keys must be unique
+    spec_indexes: AbstractSet[str] = frozenset()  # indexes that depend only on the spec
 
 
 def task_name(task: api.Task) -> str:
-    """The task's own name, else service.slot.id, with the node's ID for a task without a slot."""
-    own: str = task.annotations.name
-    if own:
-        return own
+    """Return the task's explicit name or service.slot.id, using the node ID if it has no slot."""
+    name: str = task.annotations.name
+    if name:
+        return name
     return f"{task.service_annotations.name}.{task.slot or task.node_id}.{task.id}"
 
 
-def _name(annotations: api.Annotations) -> Keys:
+def _name_keys(annotations: api.Annotations) -> Keys:
     return (annotations.name.lower(),) if annotations.name else ()
 
 
-def _runtime(spec: api.TaskSpec) -> Keys:
+def _runtime_keys(spec: api.TaskSpec) -> Keys:
     runtime = spec.WhichOneof("runtime")
     if runtime is None:
         return ()
     return (spec.generic.kind.lower() if runtime == "generic" else runtime,)
 
 
-def _networks(networks: Sequence[api.NetworkAttachmentConfig]) -> Keys:
-    # Each change runs this, and few tasks have any: the check first is faster, here and below.
+def _network_keys(networks: Sequence[api.NetworkAttachmentConfig]) -> Keys:
+    # These functions run on every change, and the lists are usually empty, so test that first.
     return tuple(network.target for network in networks) if networks else ()
 
 
-def _secrets(spec: api.TaskSpec) -> Keys:
+def _secret_keys(spec: api.TaskSpec) -> Keys:
     references = spec.container.secrets
     return tuple(reference.secret_id for reference in references) if references else ()
 
 
-def _configs(spec: api.TaskSpec) -> Keys:
+def _config_keys(spec: api.TaskSpec) -> Keys:
     references = spec.container.configs
     return tuple(reference.config_id for reference in references) if references else ()
 
 
-def _volumes(task: api.Task) -> Keys:
+def _volume_keys(task: api.Task) -> Keys:
     attachments = task.volumes
     return tuple(attachment.id for attachment in attachments) if attachments else ()
 
 
-def _hostname(node: api.Node) -> Keys:
+def _hostname_keys(node: api.Node) -> Keys:
     return (node.description.hostname.lower(),) if node.HasField("description") else ()
 
 
-def _resource_name(resource: api.Resource) -> Keys:
+def _resource_name_keys(resource: api.Resource) -> Keys:
     name = resource.annotations.name.lower()
     return (f"{resource.kind}\0{name}",) if name else ()
 
 
-def _nodes_of_page(page: JournalPage) -> Keys:
-    entries = {entry.node_id for entry in page.entries}
-    entries |= {task.node_id for entry in page.entries for task in entry.tasks}
-    return tuple(sorted(entries - {""}))
+def _page_node_keys(page: JournalPage) -> Keys:
+    node_ids = {entry.node_id for entry in page.entries}
+    node_ids |= {task.node_id for entry in page.entries for task in entry.tasks}
+    return tuple(sorted(node_ids - {""}))
 
 
 _BY_SPEC: Final[Mapping[str, Callable[[Any], Keys]]] = {
-    "name": lambda one: _name(one.spec.annotations),
+    "name": lambda obj: _name_keys(obj.spec.annotations),
 }
 _BY_ANNOTATIONS: Final[Mapping[str, Callable[[Any], Keys]]] = {
-    "name": lambda one: _name(one.annotations),
+    "name": lambda obj: _name_keys(obj.annotations),
 }
 _TASK_INDEXES: Final[Mapping[str, Callable[[api.Task], Keys]]] = {
     "name": lambda task: (task_name(task).lower(),),
@@ -120,14 +118,14 @@ _TASK_INDEXES: Final[Mapping[str, Callable[[api.Task], Keys]]] = {
     "slot": lambda task: ((task.service_id, task.slot),),
     "desired_state": lambda task: (task.desired_state,),
     "task_state": lambda task: (task.status.state,),
-    "runtime": lambda task: _runtime(task.spec),
-    "network": lambda task: _networks(task.spec.networks),
-    "secret": lambda task: _secrets(task.spec),
-    "config": lambda task: _configs(task.spec),
-    "volume": _volumes,
+    "runtime": lambda task: _runtime_keys(task.spec),
+    "network": lambda task: _network_keys(task.spec.networks),
+    "secret": lambda task: _secret_keys(task.spec),
+    "config": lambda task: _config_keys(task.spec),
+    "volume": _volume_keys,
     "address": network_addresses.of_task,
 }
-_OF_TASK_SPEC: Final = frozenset({"runtime", "network", "secret", "config"})
+_TASK_SPEC_INDEXES: Final = frozenset({"runtime", "network", "secret", "config"})
 _VOLUME_INDEXES: Final[Mapping[str, Callable[[api.Volume], Keys]]] = {
     **_BY_SPEC,
     "group": lambda volume: (volume.spec.group,),
@@ -135,34 +133,34 @@ _VOLUME_INDEXES: Final[Mapping[str, Callable[[api.Volume], Keys]]] = {
 }
 _SERVICE_INDEXES: Final[Mapping[str, Callable[[api.Service], Keys]]] = {
     **_BY_SPEC,
-    "runtime": lambda service: _runtime(service.spec.task),
-    "network": lambda service: _networks(service.spec.task.networks or service.spec.networks),
-    "secret": lambda service: _secrets(service.spec.task),
-    "config": lambda service: _configs(service.spec.task),
+    "runtime": lambda service: _runtime_keys(service.spec.task),
+    "network": lambda service: _network_keys(service.spec.task.networks or service.spec.networks),
+    "secret": lambda service: _secret_keys(service.spec.task),
+    "config": lambda service: _config_keys(service.spec.task),
     "address": network_addresses.of_service,
 }
 _NODE_INDEXES: Final[Mapping[str, Callable[[api.Node], Keys]]] = {
-    "name": _hostname,
+    "name": _hostname_keys,
     "role": lambda node: (node.role,),
     "membership": lambda node: (node.spec.membership,),
-    "network": lambda node: tuple(one.network.id for one in node.attachments),
+    "network": lambda node: tuple(attachment.network.id for attachment in node.attachments),
     "address": network_addresses.of_node,
 }
 _RESOURCE_INDEXES: Final[Mapping[str, Callable[[api.Resource], Keys]]] = {
     **_BY_ANNOTATIONS,
     "kind": lambda resource: (resource.kind,),
-    "kind_and_name": _resource_name,
+    "kind_and_name": _resource_name_keys,
 }
 _JOURNAL_INDEXES: Final[Mapping[str, Callable[[JournalPage], Keys]]] = {
     "owner": lambda page: (page.owner_id,),
-    "node": _nodes_of_page,
+    "node": _page_node_keys,
 }
 
 KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("cluster", "clusters", api.Cluster, _BY_SPEC),
     Kind("node", "nodes", api.Node, _NODE_INDEXES, unique=None),
     Kind("service", "services", api.Service, _SERVICE_INDEXES),
-    Kind("task", "tasks", api.Task, _TASK_INDEXES, None, _OF_TASK_SPEC),
+    Kind("task", "tasks", api.Task, _TASK_INDEXES, None, _TASK_SPEC_INDEXES),
     Kind("network", "networks", api.Network, _BY_SPEC),
     Kind("secret", "secrets", api.Secret, _BY_SPEC),
     Kind("config", "configs", api.Config, _BY_SPEC),
@@ -170,7 +168,7 @@ KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("resource", "resources", api.Resource, _RESOURCE_INDEXES, unique="kind_and_name"),
     Kind("volume", "volumes", api.Volume, _VOLUME_INDEXES),
 )
-# Kinds of our own: SwarmKit's clients do not see them, in Watch or in a snapshot.
+# These kinds are hidden from SwarmKit clients, both in Watch and in snapshots.
 SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
     Kind("breaker", "breakers", Breaker, {}, unique=None),
     Kind("journal", "journal", JournalPage, _JOURNAL_INDEXES, unique=None),
@@ -179,18 +177,18 @@ SWARMD_KINDS: Final[tuple[Kind[Any], ...]] = (
 )
 ALL_KINDS: Final = (*KINDS, *SWARMD_KINDS)
 KIND_BY_NAME: Final[Mapping[str, Kind[Any]]] = {kind.name: kind for kind in ALL_KINDS}
-_KEYS_A_TURN: Final = 5_000
+_KEYS_PER_BATCH: Final = 5_000
 
 
 class Index:
-    """Keys to ids. Ids come out in the order in which they went in, so a run can be repeated."""
+    """A map from keys to IDs. IDs are returned in insertion order, so runs are reproducible."""
 
     __slots__ = ("_buckets", "_sorted", "sizes")
 
     def __init__(self, *, with_prefixes: bool, counted: bool = False) -> None:
         self.sizes: Counter[str] | None = Counter() if counted else None
-        """How many keys there are, by their first word."""
-        # Most slots and names have one object only: a dict for each would cost 200 bytes.
+        """The number of keys in each group. A key's group is the text before its first space."""
+        # Most slots and names have a single object, and a dict for each would cost 200 bytes.
         self._buckets: dict[Key, str | dict[str, None]] = {}
         self._sorted = SortedList() if with_prefixes else None
 
@@ -201,7 +199,7 @@ class Index:
             if self._sorted is not None:
                 self._sorted.add(key)
             if self.sizes is not None:
-                self.sizes[_first_word(key)] += 1
+                self.sizes[_key_group(key)] += 1
         elif isinstance(bucket, dict):
             bucket[object_id] = None
         elif bucket != object_id:
@@ -219,10 +217,10 @@ class Index:
         if self._sorted is not None:
             self._sorted.remove(key)
         if self.sizes is not None:
-            word = _first_word(key)
-            self.sizes[word] -= 1
-            if not self.sizes[word]:
-                del self.sizes[word]
+            group = _key_group(key)
+            self.sizes[group] -= 1
+            if not self.sizes[group]:
+                del self.sizes[group]
 
     def ids(self, key: Key) -> Collection[str]:
         bucket = self._buckets.get(key, ())
@@ -234,16 +232,16 @@ class Index:
             yield from self.ids(key)
 
     async def fill(self, pairs: Iterable[tuple[Key, str]]) -> None:
-        """Add many at once to an empty index: sorting once is far cheaper."""
+        """Bulk-load an empty index, sorting the keys only once."""
         ordered, self._sorted = self._sorted, None
-        async for key, object_id in iter_cooperatively(pairs, _KEYS_A_TURN):
+        async for key, object_id in iter_cooperatively(pairs, _KEYS_PER_BATCH):
             self.add(key, object_id)
         if ordered is not None:
             self._sorted = SortedList(self._buckets)
 
 
 class Table(Generic[M]):
-    """The committed objects of one kind. A message in it is shared: nobody changes it."""
+    """The committed objects of one kind. They are shared and must not be modified."""
 
     __slots__ = ("_ids", "_indexes", "kind", "objects")
 
@@ -257,7 +255,7 @@ class Table(Generic[M]):
         }
 
     def index(self, name: str) -> Index:
-        """Raises ValueError where this kind has no such index: our own mistake."""
+        """Return the named index. An unknown name is a programming error and raises ValueError."""
         if name not in self._indexes:
             message = f"{self.kind.table} cannot be found by {name}"
             raise ValueError(message)
@@ -267,22 +265,22 @@ class Table(Generic[M]):
         return _with_prefix(self._ids, prefix)
 
     def put(self, new: M) -> None:
-        """Insert, or replace the one of that id."""
+        """Insert an object, or replace the one with the same ID."""
         old = self.objects.get(new.id)
         self.objects[new.id] = new
         if old is None:
             self._ids.add(new.id)
-        settled = self._settled(new, old)
-        for name, keys_of in self.kind.indexes.items():
-            if name in settled:
+        unchanged = self._unchanged_indexes(new, old)
+        for name, get_keys in self.kind.indexes.items():
+            if name in unchanged:
                 continue
-            before = () if old is None else keys_of(old)
-            after = keys_of(new)
+            before = () if old is None else get_keys(old)
+            after = get_keys(new)
             if before != after:
-                self._move(self._indexes[name], new.id, before, after)
+                self._reindex(self._indexes[name], new.id, before, after)
 
-    def _settled(self, new: Any, old: Any) -> AbstractSet[str]:
-        """The indexes that cannot change now: a task changes often, and its spec never."""
+    def _unchanged_indexes(self, new: Any, old: Any) -> AbstractSet[str]:
+        """Return the indexes to skip. Tasks are updated often, but their specs never change."""
         if old is not None and self.kind.spec_indexes and new.spec == old.spec:
             return self.kind.spec_indexes
         return frozenset()
@@ -290,19 +288,19 @@ class Table(Generic[M]):
     def remove(self, object_id: str) -> None:
         old = self.objects.pop(object_id)
         self._ids.remove(object_id)
-        for name, keys_of in self.kind.indexes.items():
-            self._move(self._indexes[name], object_id, keys_of(old), ())
+        for name, get_keys in self.kind.indexes.items():
+            self._reindex(self._indexes[name], object_id, get_keys(old), ())
 
     async def fill(self, objects: Iterable[M]) -> None:
-        """Put many at once into an empty table, which nobody looks at meanwhile."""
-        self.objects = {one.id: one for one in objects}
+        """Bulk-load an empty table. It must not be read until this returns."""
+        self.objects = {obj.id: obj for obj in objects}
         self._ids = SortedList(self.objects)
-        for name, keys_of in self.kind.indexes.items():
-            pairs = ((key, one.id) for one in self.objects.values() for key in keys_of(one))
+        for name, get_keys in self.kind.indexes.items():
+            pairs = ((key, obj.id) for obj in self.objects.values() for key in get_keys(obj))
             await self._indexes[name].fill(pairs)
 
     @staticmethod
-    def _move(index: Index, object_id: str, before: Keys, after: Keys) -> None:
+    def _reindex(index: Index, object_id: str, before: Keys, after: Keys) -> None:
         for key in before:
             if key not in after:
                 index.discard(key, object_id)
@@ -311,7 +309,7 @@ class Table(Generic[M]):
                 index.add(key, object_id)
 
 
-def _first_word(key: Key) -> str:
+def _key_group(key: Key) -> str:
     return str(key).partition(" ")[0]
 
 

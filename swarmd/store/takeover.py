@@ -1,13 +1,13 @@
-"""What a restored backup changes for the one manager that goes on with the cluster (pure).
+"""Adapt a restored backup so that this host is the cluster's only manager.
 
-    former managers      are removed: their certificates are revoked, their tasks are orphaned, and
-                         the orchestrators replace those
-    this host            is a new node, with the labels and the availability of the former leader
-    nodes being promoted stay workers
-    all other nodes      keep their certificates and their tasks
+- Former managers are removed. Their certificates are revoked and their tasks are orphaned, so the
+  orchestrators replace them.
+- This host becomes a new node with the labels and availability of the former leader.
+- Nodes that were being promoted remain workers.
+- All other nodes keep their certificates and tasks.
 
-The store's version jumps far ahead. Between the backup and the loss the cluster used versions that
-the backup does not know, and no client may see one of them with two meanings.
+The store version jumps far ahead. The cluster kept issuing versions after the backup was taken, and
+clients must never see the same version for two different states.
 """
 
 from collections.abc import Mapping
@@ -27,37 +27,39 @@ ORPHANED_MESSAGE: Final = (
 
 
 class Takeover(NamedTuple):
-    """The store as it is to be, its cluster, and what became of the managers."""
+    """The adapted store and the changes to its nodes."""
 
     store: Snapshot
     cluster: api.Cluster
     node: api.Node
-    """This host's."""
+    """The new node for this host."""
     removed: list[api.Node]
     demoted: list[api.Node]
-    """They were to become managers."""
+    """Nodes whose promotion was cancelled."""
 
 
-def take_over(backed_up: Snapshot, node_id: str, now: float, place: str) -> Takeover:
-    """The store for a manager with that node id; raises CorruptStateError, naming the `place`."""
-    known = filter(is_known, backed_up.rows)
-    objects = {(row.kind, row.id): decode_row(row, place) for row in known}
-    cluster = _cluster(objects, place)
-    nodes = [one for one in objects.values() if isinstance(one, api.Node)]
-    removed = [one for one in nodes if _was_manager(one)]
-    version = max([backed_up.version, *(row.version for row in backed_up.rows)]) + VERSION_GAP
-    change = _Change(objects, version, now)
-    own = change.put("node", _own_node(removed, node_id))
-    demoted = [change.put("node", _as_worker(one)) for one in nodes if _was_to_become(one)]
-    _remove(change, cluster, removed)
-    rows = [row for row in backed_up.rows if (row.kind, row.id) not in change.rows]
-    rows += [row for row in change.rows.values() if row.data is not None]
+def take_over(snapshot: Snapshot, node_id: str, now: float, location: str) -> Takeover:
+    """Make `node_id` the only manager. Raises CorruptStateError, naming `location`."""
+    known = filter(is_known, snapshot.rows)
+    objects = {(row.kind, row.id): decode_row(row, location) for row in known}
+    cluster = _find_cluster(objects, location)
+    nodes = [obj for obj in objects.values() if isinstance(obj, api.Node)]
+    removed = [node for node in nodes if _is_manager(node)]
+    version = max([snapshot.version, *(row.version for row in snapshot.rows)]) + VERSION_GAP
+    tx = _Transaction(objects, version, now)
+    local_node = tx.put("node", _make_local_node(removed, node_id))
+    demoted = [
+        tx.put("node", _cancel_promotion(node)) for node in nodes if _is_being_promoted(node)
+    ]
+    _remove_nodes(tx, cluster, removed)
+    rows = [row for row in snapshot.rows if (row.kind, row.id) not in tx.rows]
+    rows += [row for row in tx.rows.values() if row.data is not None]
     cluster = objects["cluster", cluster.id]
-    return Takeover(Snapshot(version, rows), cluster, own, removed, demoted)
+    return Takeover(Snapshot(version, rows), cluster, local_node, removed, demoted)
 
 
-class _Change:
-    """One transaction over all there is."""
+class _Transaction:
+    """A set of changes to the restored objects, all with the same version."""
 
     def __init__(self, objects: dict[tuple[str, str], Any], version: int, now: float) -> None:
         self.objects = objects
@@ -65,71 +67,74 @@ class _Change:
         self._version = version
         self._now = times.timestamp(now)
 
-    def put(self, kind: str, one: Any) -> Any:
-        if (kind, one.id) not in self.objects:
-            one.meta.created_at.CopyFrom(self._now)
-        one.meta.updated_at.CopyFrom(self._now)
-        one.meta.version.index = self._version
-        self.objects[kind, one.id] = one
-        self.rows[kind, one.id] = Row(kind, one.id, self._version, one.SerializeToString())
-        return one
+    def put(self, kind: str, obj: Any) -> Any:
+        if (kind, obj.id) not in self.objects:
+            obj.meta.created_at.CopyFrom(self._now)
+        obj.meta.updated_at.CopyFrom(self._now)
+        obj.meta.version.index = self._version
+        self.objects[kind, obj.id] = obj
+        self.rows[kind, obj.id] = Row(kind, obj.id, self._version, obj.SerializeToString())
+        return obj
 
     def delete(self, kind: str, object_id: str) -> None:
         del self.objects[kind, object_id]
         self.rows[kind, object_id] = Row(kind, object_id, self._version, None)
 
     def orphan(self, task: api.Task) -> None:
-        own = api.Task()
-        own.CopyFrom(task)
+        updated = api.Task()
+        updated.CopyFrom(task)
         state = api.TaskState.ORPHANED
-        own.status.CopyFrom(
+        updated.status.CopyFrom(
             api.TaskStatus(timestamp=self._now, state=state, message=ORPHANED_MESSAGE)
         )
-        self.put("task", own)
+        self.put("task", updated)
 
 
-def _remove(change: _Change, cluster: api.Cluster, nodes: list[api.Node]) -> None:
-    """Ban these nodes for good: a former manager has the root's key, and could certify itself."""
-    own = api.Cluster()
-    own.CopyFrom(cluster)
-    gone = {one.id for one in nodes}
-    for node_id in sorted(gone):
-        own.blacklisted_certificates[node_id].Clear()
-        change.delete("node", node_id)
-    change.put("cluster", own)
-    tasks = [one for one in change.objects.values() if isinstance(one, api.Task)]
+def _remove_nodes(tx: _Transaction, cluster: api.Cluster, nodes: list[api.Node]) -> None:
+    """Remove the nodes and blacklist them permanently.
+
+    A former manager has the root CA key, so it could issue itself a new certificate.
+    """
+    updated = api.Cluster()
+    updated.CopyFrom(cluster)
+    removed_ids = {node.id for node in nodes}
+    for node_id in sorted(removed_ids):
+        updated.blacklisted_certificates[node_id].Clear()
+        tx.delete("node", node_id)
+    tx.put("cluster", updated)
+    tasks = [obj for obj in tx.objects.values() if isinstance(obj, api.Task)]
     for task in tasks:
-        if task.node_id in gone and task.status.state < api.TaskState.COMPLETE:
-            change.orphan(task)
+        if task.node_id in removed_ids and task.status.state < api.TaskState.COMPLETE:
+            tx.orphan(task)
 
 
-def _cluster(objects: Mapping[tuple[str, str], Any], place: str) -> api.Cluster:
-    for one in objects.values():
-        if isinstance(one, api.Cluster) and one.spec.annotations.name == defaults.CLUSTER_NAME:
-            return one
-    raise CorruptStateError(f"{place} holds no cluster")
+def _find_cluster(objects: Mapping[tuple[str, str], Any], location: str) -> api.Cluster:
+    for obj in objects.values():
+        if isinstance(obj, api.Cluster) and obj.spec.annotations.name == defaults.CLUSTER_NAME:
+            return obj
+    raise CorruptStateError(f"{location} contains no cluster")
 
 
-def _was_manager(node: api.Node) -> bool:
+def _is_manager(node: api.Node) -> bool:
     return node.role == api.NodeRole.MANAGER
 
 
-def _was_to_become(node: api.Node) -> bool:
-    return not _was_manager(node) and node.spec.desired_role == api.NodeRole.MANAGER
+def _is_being_promoted(node: api.Node) -> bool:
+    return not _is_manager(node) and node.spec.desired_role == api.NodeRole.MANAGER
 
 
-def _own_node(managers: list[api.Node], node_id: str) -> api.Node:
-    own = manager_node(node_id)
-    led = next((one for one in managers if one.manager_status.leader), None)
-    led = led or next(iter(managers), None)
-    if led is not None:
-        own.spec.annotations.CopyFrom(led.spec.annotations)
-        own.spec.availability = led.spec.availability
-    return own
+def _make_local_node(managers: list[api.Node], node_id: str) -> api.Node:
+    node = manager_node(node_id)
+    leader = next((manager for manager in managers if manager.manager_status.leader), None)
+    leader = leader or next(iter(managers), None)
+    if leader is not None:
+        node.spec.annotations.CopyFrom(leader.spec.annotations)
+        node.spec.availability = leader.spec.availability
+    return node
 
 
-def _as_worker(node: api.Node) -> api.Node:
-    own = api.Node()
-    own.CopyFrom(node)
-    own.spec.desired_role = api.NodeRole.WORKER
-    return own
+def _cancel_promotion(node: api.Node) -> api.Node:
+    updated = api.Node()
+    updated.CopyFrom(node)
+    updated.spec.desired_role = api.NodeRole.WORKER
+    return updated

@@ -1,8 +1,8 @@
-"""Transactions: ReadTx looks, WriteTx looks and changes.
+"""Read and write transactions.
 
-A WriteTx is an overlay. What it changes lies over the tables, unseen by anyone else, until the
-store has made it durable and puts it below. One overlay serves a whole group of changes that go to
-the backend together: each sees those before it, and a change that raises leaves nothing behind.
+A WriteTx is an overlay on the tables. Its changes are invisible to other readers until the store
+commits and applies them. One overlay serves a whole commit group: each change sees the earlier
+ones, and a change that raises is rolled back.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -30,13 +30,13 @@ from swarmd.store.queries import Equals, Query
 from swarmd.store.quota import UNLIMITED, QuotaUsage
 from swarmd.store.tables import Key, Kind, M, Table
 
-MAX_BYTES: Final = 1_572_864  # 1.5 MiB, SwarmKit's limit of a transaction
+MAX_BYTES: Final = 1_572_864  # 1.5 MiB, SwarmKit's transaction limit
 T = TypeVar("T")
 _ABSENT: Final = object()
 
 
 class ReadTable(Generic[M]):
-    """The objects of one kind. They are shared with everyone: never change one, `copy` it."""
+    """Read access to one kind of object. The objects are shared and must not be modified."""
 
     __slots__ = ("_table",)
 
@@ -47,24 +47,24 @@ class ReadTable(Generic[M]):
         return self._table.objects.get(object_id)
 
     def find(self, query: Query | None = None) -> list[M]:
-        """All that match, in no promised order; without a query, all."""
+        """Return the matching objects in unspecified order, or all objects without a query."""
         objects = self._table.objects
         if query is None:
             return list(objects.values())
-        return [objects[one] for one in queries.find_ids(self._table, query)]
+        return [objects[object_id] for object_id in queries.find_ids(self._table, query)]
 
     def has(self, query: Equals) -> bool:
-        """Whether any matches."""
+        """Return whether any object matches."""
         return any(True for _ in queries.find_ids(self._table, query))
 
-    def count(self, one: Equals, other: Equals) -> int:
-        """How many match both, by what is committed: none of them is looked at."""
-        found = (self._table.index(query.index).ids(query.key) for query in (one, other))
-        fewer, more = sorted(found, key=len)
-        return sum(map(more.__contains__, fewer))
+    def count(self, first: Equals, second: Equals) -> int:
+        """Count the committed objects that match both queries, using only the indexes."""
+        id_sets = (self._table.index(query.index).ids(query.key) for query in (first, second))
+        smaller, larger = sorted(id_sets, key=len)
+        return sum(map(larger.__contains__, smaller))
 
     def count_addresses(self, network_id: str) -> int:
-        """How many of that network they have, by what is committed."""
+        """Count the network's addresses that are allocated to committed objects."""
         sizes = self._table.index("address").sizes
         return sizes[network_id] if sizes else 0
 
@@ -72,8 +72,11 @@ class ReadTable(Generic[M]):
         return len(self._table.objects)
 
 
-class _Written(Generic[M]):
-    """All that a group wrote, also what it took back or wrote over: to be looked at once more."""
+class _WriteLog(Generic[M]):
+    """A lazily indexed log of every object that a commit group wrote.
+
+    It includes overwritten and rolled-back objects, so callers must verify each match.
+    """
 
     __slots__ = ("_indexes", "_kind", "objects")
 
@@ -83,28 +86,28 @@ class _Written(Generic[M]):
         self.objects: list[M] = []
 
     def ids(self, query: Equals) -> Iterable[str]:
-        """The IDs of objects that match, or did at some time."""
-        seen, found = self._indexes.get(query.index, (0, {}))
-        keys_of = self._kind.indexes[query.index]
-        for one in self.objects[seen:]:
-            for key in keys_of(one):
-                found.setdefault(key, {})[one.id] = None
-        self._indexes[query.index] = len(self.objects), found
-        return found.get(query.key, ())
+        """Return the IDs of objects that matched at any point."""
+        indexed, index = self._indexes.get(query.index, (0, {}))
+        get_keys = self._kind.indexes[query.index]
+        for obj in self.objects[indexed:]:
+            for key in get_keys(obj):
+                index.setdefault(key, {})[obj.id] = None
+        self._indexes[query.index] = len(self.objects), index
+        return index.get(query.key, ())
 
 
 class WriteTable(ReadTable[M]):
-    """A `ReadTable` that also sees this transaction's changes, and can make more."""
+    """A table that accepts writes and includes uncommitted changes in reads."""
 
-    __slots__ = ("_changed", "_claimed", "_kind", "_tx", "_written")
+    __slots__ = ("_changed", "_claimed", "_kind", "_tx", "_write_log")
 
     def __init__(self, table: Table[M], tx: "WriteTx") -> None:
         super().__init__(table)
         self._kind: Kind[M] = table.kind
         self._tx = tx
         self._changed: dict[str, M | None] = {}  # None: deleted
-        self._claimed: dict[Key, str | None] = {}  # owners of unique names; None: given up
-        self._written: _Written[M] = _Written(table.kind)
+        self._claimed: dict[Key, str | None] = {}  # owners of unique names; None: released
+        self._write_log: _WriteLog[M] = _WriteLog(table.kind)
 
     def get(self, object_id: str) -> M | None:
         if object_id in self._changed:
@@ -112,108 +115,108 @@ class WriteTable(ReadTable[M]):
         return self._table.objects.get(object_id)
 
     def find(self, query: Query | None = None) -> list[M]:
-        """All that match, in no promised order; without a query, all."""
+        """Return the matching objects in unspecified order, or all objects without a query."""
         changed = self._changed
-        below = super().find(query)
+        committed = super().find(query)
         if not changed:
-            return below
-        mine = [one for one in changed.values() if one is not None]
+            return committed
+        pending = [obj for obj in changed.values() if obj is not None]
         if query is not None:
-            mine = [one for one in mine if queries.matches(self._kind, query, one)]
-        return [one for one in below if one.id not in changed] + mine
+            pending = [obj for obj in pending if queries.matches(self._kind, query, obj)]
+        return [obj for obj in committed if obj.id not in changed] + pending
 
     def has(self, query: Equals) -> bool:
-        """Whether any matches: asked as quickly at the end of a large group as at its start."""
+        """Return whether any object matches, without scanning all pending changes."""
         changed = self._changed
-        if any(one not in changed for one in queries.find_ids(self._table, query)):
+        if any(object_id not in changed for object_id in queries.find_ids(self._table, query)):
             return True
-        mine = (changed.get(one) for one in self._written.ids(query))
-        return any(one is not None and queries.matches(self._kind, query, one) for one in mine)
+        pending = (changed.get(object_id) for object_id in self._write_log.ids(query))
+        return any(obj is not None and queries.matches(self._kind, query, obj) for obj in pending)
 
     def __len__(self) -> int:
         objects = self._table.objects
-        more = (
-            (one is not None) - (object_id in objects) for object_id, one in self._changed.items()
+        deltas = (
+            (obj is not None) - (object_id in objects) for object_id, obj in self._changed.items()
         )
-        return len(objects) + sum(more)
+        return len(objects) + sum(deltas)
 
     def copy(self, object_id: str) -> M:
-        """A copy of one's own to change and hand to `update`; raises NotFoundError."""
-        own = self._kind.message()
-        own.CopyFrom(self._current(object_id))
-        return own
+        """Return a mutable copy to pass to `update`. Raises NotFoundError."""
+        copy = self._kind.message()
+        copy.CopyFrom(self._get_or_raise(object_id))
+        return copy
 
     def create(self, new: M) -> M:
-        """Add it under the id it has; from here on it is the store's, and shared.
+        """Add an object that already has an ID. The caller must not modify it afterwards.
 
-        Raises NameConflictError, AlreadyExistsError where the id is taken, or
-        FailedPreconditionError while a manager is too old to read such an object.
+        Raises NameConflictError, AlreadyExistsError if the ID is in use, or FailedPreconditionError
+        if a manager is too old to read this kind.
         """
-        assert new.id, "an object's id is given by its maker"
+        assert new.id, "the caller must set the object's ID"
         if self.get(new.id) is not None:
             message = f"{self._kind.name} {new.id} already exists"
             raise AlreadyExistsError(message)
         if kinds.is_new(self._kind.name):
             self._tx.check_readable(self._kind.name)
-        self._claim(new, None)
+        self._claim_name(new, None)
         self._tx.stamp(new.meta, created=True)
         self._put(new.id, new, Created(new))
         return new
 
     def update(self, new: M, reason: str = "") -> M:
-        """Replace the one of that id, and tell watchers why; from here on `new` is shared.
+        """Replace an object and pass `reason` to watchers. Do not modify `new` afterwards.
 
-        Raises NotFoundError, OutOfSequenceError where it was changed since `new` was copied from
-        it, or NameConflictError.
+        Raises NotFoundError, NameConflictError, or OutOfSequenceError if the object has changed
+        since it was copied.
         """
-        old = self._current(new.id)
+        old = self._get_or_raise(new.id)
         assert new is not old, "a stored message is never changed in place: copy it first"
         if new.meta.version.index != old.meta.version.index:
             raise OutOfSequenceError
-        self._claim(new, old)
+        self._claim_name(new, old)
         self._tx.stamp(new.meta, created=False)
         self._put(new.id, new, Updated(new, old, reason))
         return new
 
     def delete(self, object_id: str) -> None:
-        """Raises NotFoundError."""
-        old = self._current(object_id)
-        self._release(old)
+        """Delete an object. Raises NotFoundError."""
+        old = self._get_or_raise(object_id)
+        self._release_name(old)
         self._put(object_id, None, Deleted(old))
 
-    def _current(self, object_id: str) -> M:
-        found = self.get(object_id)
-        if found is None:
+    def _get_or_raise(self, object_id: str) -> M:
+        obj = self.get(object_id)
+        if obj is None:
             raise NotFoundError(self._kind.name, object_id)
-        return found
+        return obj
 
     def _put(self, object_id: str, new: M | None, event: AnyChange) -> None:
         if new is not None:
-            self._written.objects.append(new)
+            self._write_log.objects.append(new)
         self._tx.set_with_undo(self._changed, object_id, new)
         self._tx.record_change(self._kind.name, object_id, new, event)
 
-    def _claim(self, new: M, old: M | None) -> None:
+    def _claim_name(self, new: M, old: M | None) -> None:
         if self._kind.unique is None:
             return
-        keys_of = self._kind.indexes[self._kind.unique]
-        before, after = keys_of(old) if old else (), keys_of(new)
+        get_keys = self._kind.indexes[self._kind.unique]
+        before, after = get_keys(old) if old else (), get_keys(new)
         if before == after:
             return
         for key in after:
-            if self._owner(key) not in (None, new.id):
+            if self._find_name_owner(key) not in (None, new.id):
                 raise NameConflictError(self._kind.name, str(key).rpartition("\0")[2])
         for key in before:
             self._tx.set_with_undo(self._claimed, key, None)
         for key in after:
             self._tx.set_with_undo(self._claimed, key, new.id)
 
-    def _release(self, old: M) -> None:
+    def _release_name(self, old: M) -> None:
         if self._kind.unique is not None:
             for key in self._kind.indexes[self._kind.unique](old):
                 self._tx.set_with_undo(self._claimed, key, None)
 
-    def _owner(self, key: Key) -> str | None:
+    def _find_name_owner(self, key: Key) -> str | None:
         if key in self._claimed:
             return self._claimed[key]
         assert self._kind.unique is not None
@@ -221,7 +224,7 @@ class WriteTable(ReadTable[M]):
 
 
 class ReadTx:
-    """The committed state, consistent until its holder's next await."""
+    """The committed state, consistent until the caller's next await."""
 
     clusters: ReadTable[api.Cluster]
     nodes: ReadTable[api.Node]
@@ -240,14 +243,14 @@ class ReadTx:
 
     def __init__(self, tables: Mapping[str, Table[Any]]) -> None:
         for table in tables.values():
-            setattr(self, table.kind.table, self._over(table))
+            setattr(self, table.kind.table, self._wrap_table(table))
 
-    def _over(self, table: Table[Any]) -> ReadTable[Any]:
+    def _wrap_table(self, table: Table[Any]) -> ReadTable[Any]:
         return ReadTable(table)
 
 
 class WriteTx(ReadTx):
-    """What a change is given: good for the length of its call."""
+    """The transaction passed to a change. It is valid only until the change returns."""
 
     clusters: WriteTable[api.Cluster]
     nodes: WriteTable[api.Node]
@@ -265,49 +268,47 @@ class WriteTx(ReadTx):
     pins: WriteTable[Pin]
 
     def __init__(
-        self, tables: Mapping[str, Table[Any]], now: api.Meta, room: QuotaUsage = UNLIMITED
+        self, tables: Mapping[str, Table[Any]], now: api.Meta, quota_usage: QuotaUsage = UNLIMITED
     ) -> None:
         super().__init__(tables)
-        self._now = now  # its updated_at is the time of every change of this overlay
-        self._room = room
+        self._now = now  # updated_at is the timestamp for all changes in this overlay
+        self._quota_usage = quota_usage
         self._running = False
         self._undo: list[tuple[dict[Any, Any], Any, Any]] = []
         self._touched: dict[tuple[str, str], Any] = {}
-        self.version = 0  # of the transaction to which changes belong now
-        self.events: list[AnyChange] = []  # … and what they did
-        self.rows: dict[
-            tuple[str, str], Row
-        ] = {}  # what all changes did, last state of each object
+        self.version = 0  # of the current transaction
+        self.events: list[AnyChange] = []  # of the current transaction
+        self.rows: dict[tuple[str, str], Row] = {}  # the final state of each changed object
         self.objects: dict[tuple[str, str], Any] = {}
         self.size = 0
         self.writes = 0
 
-    def _over(self, table: Table[Any]) -> WriteTable[Any]:
+    def _wrap_table(self, table: Table[Any]) -> WriteTable[Any]:
         return WriteTable(table, self)
 
     def begin(self, version: int) -> None:
-        """The changes from here on are of one transaction with this version."""
+        """Start a new transaction with this version."""
         self.version = version
         self.events = []
 
     def run(self, change: "Callable[[WriteTx], T]") -> T:
-        """Call it; what it raises is raised here, and then it has left no trace."""
-        events = len(self.events)
+        """Run a change. If it raises, roll it back and re-raise."""
+        event_count = len(self.events)
         self._undo.clear()
         self._touched.clear()
         self._running = True
         try:
             result = change(self)
-            assert not isinstance(result, CoroutineType), "a change is a plain function"
-            if self._room.level:
-                self._room.check(self.events[events:])
-            rows = self._rows()
+            assert not isinstance(result, CoroutineType), "a change must be a plain function"
+            if self._quota_usage.level:
+                self._quota_usage.check(self.events[event_count:])
+            rows = self._serialize_changes()
         except BaseException:
-            self._roll_back(events)
+            self._roll_back(event_count)
             raise
         finally:
             self._running = False
-        self._keep(rows)
+        self._merge(rows)
         return result
 
     def stamp(self, meta: api.Meta, *, created: bool) -> None:
@@ -317,19 +318,19 @@ class WriteTx(ReadTx):
             meta.created_at.CopyFrom(self._now.updated_at)
 
     def check_readable(self, kind: str) -> None:
-        """Raises FailedPreconditionError where a manager cannot read that kind yet."""
+        """Raise FailedPreconditionError if any manager is too old to read this kind."""
         managers = self.nodes.find(queries.role(api.NodeRole.MANAGER))
-        unaware = kinds.unaware(kind, managers)
-        if unaware:
-            hosts = ", ".join(sorted(one.description.hostname or one.id for one in unaware))
+        outdated = kinds.unaware(kind, managers)
+        if outdated:
+            hosts = ", ".join(sorted(node.description.hostname or node.id for node in outdated))
             name = kind.replace(".", "'s ")
             raise FailedPreconditionError(
                 f"a {name} needs swarmd {kinds.SINCE[kind]} on every manager: upgrade {hosts}"
             )
 
     def set_with_undo(self, mapping: dict[Any, Any], key: Any, value: Any) -> None:
-        """Set it, so that a roll-back can unset it."""
-        assert self._running, "a transaction ends with its change"
+        """Set a key and record its previous value for rollback."""
+        assert self._running, "the transaction was used after its change returned"
         self._undo.append((mapping, key, mapping.get(key, _ABSENT)))
         mapping[key] = value
 
@@ -337,35 +338,37 @@ class WriteTx(ReadTx):
         self._touched[kind, object_id] = new
         self.events.append(event)
 
-    def _rows(self) -> list[Row]:
+    def _serialize_changes(self) -> list[Row]:
         rows = [
-            Row(kind, object_id, self.version, None if one is None else one.SerializeToString())
-            for (kind, object_id), one in self._touched.items()
+            Row(kind, object_id, self.version, None if obj is None else obj.SerializeToString())
+            for (kind, object_id), obj in self._touched.items()
         ]
         size = sum(len(row.data) for row in rows if row.data is not None)
         if size > MAX_BYTES:
-            message = f"a change of {size} bytes is too large: {MAX_BYTES} is the most there can be"
+            message = f"a change of {size} bytes is too large: the limit is {MAX_BYTES}"
             raise TooLargeError(message)
         return rows
 
-    def _keep(self, rows: list[Row]) -> None:
+    def _merge(self, rows: list[Row]) -> None:
         self.objects.update(self._touched)
         for row in rows:
             self.rows[row.kind, row.id] = row
             self.size += len(row.data or b"")
         self.writes += len(rows)
 
-    def _roll_back(self, events: int) -> None:
+    def _roll_back(self, event_count: int) -> None:
         for mapping, key, value in reversed(self._undo):
             if value is _ABSENT:
                 del mapping[key]
             else:
                 mapping[key] = value
-        del self.events[events:]
+        del self.events[event_count:]
 
 
 def get_cluster(tx: ReadTx) -> api.Cluster | None:
-    """The cluster object; None until the first manager has made it."""
-    # Asked at every call, and there is one: to look at it is quicker than a query.
+    """Return the cluster object, or None if the first manager has not created it yet."""
+    # This runs on every API call. There is only one cluster, so a scan is faster than a query.
     name = defaults.CLUSTER_NAME
-    return next((one for one in tx.clusters.find() if one.spec.annotations.name == name), None)
+    return next(
+        (cluster for cluster in tx.clusters.find() if cluster.spec.annotations.name == name), None
+    )

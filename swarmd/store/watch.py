@@ -1,7 +1,7 @@
-"""Watchers with their bounded queues, and recent changes from which a watch can resume.
+"""Watchers with bounded queues, and the history from which a watch can resume.
 
-Watchers are kept by the kind of object they watch, so that a change of a task costs the watchers
-of nodes nothing. One that falls behind loses its queue and is told so: it reads the store again.
+Watchers are indexed by object kind, so a task change costs node watchers nothing. A watcher that
+falls behind loses its queue, gets WatchOverflowError and must read the store again.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ MAX_HISTORY_BYTES: Final = 32 << 20
 
 
 class WatchOverflowError(SwarmError):
-    """Events were dropped: read the store again, with no await before it, and go on."""
+    """Events were dropped. Read the store again before the next await, then continue."""
 
     status = Status.RESOURCE_EXHAUSTED
 
@@ -33,7 +33,7 @@ class WatchOverflowError(SwarmError):
 
 @dataclass(frozen=True, slots=True)
 class Select(Generic[M]):
-    """The changes of one kind of object; Select(Committed) is the commit of every transaction."""
+    """A filter for changes to one kind of object. Select(Committed) matches every commit."""
 
     kind: type[M] | type[Committed]
     actions: AbstractSet[type] = CHANGES
@@ -45,7 +45,7 @@ class Select(Generic[M]):
 
 @dataclass(frozen=True, slots=True)
 class Transaction:
-    """What one committed transaction did."""
+    """The events of one committed transaction."""
 
     version: int
     events: Sequence[AnyChange]
@@ -54,63 +54,63 @@ class Transaction:
 
 
 class History:
-    """The transactions of late, as many as the bounds let it keep."""
+    """Recent transactions, limited by their number of changes and total size."""
 
     def __init__(self, version: int = 0) -> None:
         self.start = version  # every transaction after this one is kept
-        self._kept: deque[Transaction] = deque()
+        self._transactions: deque[Transaction] = deque()
         self._changes = 0
         self._bytes = 0
 
     def add(self, transaction: Transaction) -> None:
-        self._kept.append(transaction)
-        self._count(transaction, 1)
+        self._transactions.append(transaction)
+        self._adjust_totals(transaction, 1)
         while self._changes > MAX_HISTORY_CHANGES or self._bytes > MAX_HISTORY_BYTES:
-            oldest = self._kept.popleft()
-            self._count(oldest, -1)
+            oldest = self._transactions.popleft()
+            self._adjust_totals(oldest, -1)
             self.start = oldest.version
 
-    def since(self, version: int, newest: int) -> list[Transaction]:
-        """The transactions after that version; raises SwarmError if not all are kept."""
-        if version > newest:
-            message = "versions are out of order"  # SwarmKit's words for it
+    def since(self, version: int, latest: int) -> list[Transaction]:
+        """Return the transactions after `version`, or raise SwarmError if they are unavailable."""
+        if version > latest:
+            message = "versions are out of order"  # the same message as SwarmKit
             raise SwarmError(message)
         if version < self.start:
             message = (
                 f"the changes since version {version} are no longer kept: read the store again"
             )
             raise SwarmError(message)
-        return [one for one in self._kept if one.version > version]
+        return [transaction for transaction in self._transactions if transaction.version > version]
 
-    def _count(self, transaction: Transaction, sign: int) -> None:
+    def _adjust_totals(self, transaction: Transaction, sign: int) -> None:
         self._changes += sign * len(transaction.events)
         self._bytes += sign * transaction.size
 
 
 class Watcher:
-    """One watch of the store, from entering the block to leaving it."""
+    """A subscription to store events, active inside its `async with` block."""
 
     def __init__(
-        self, watchers: "Watchers", selects: Iterable[Select[Any]], past: Sequence[Transaction]
+        self, watchers: "Watchers", selects: Iterable[Select[Any]], replay: Sequence[Transaction]
     ) -> None:
         self._watchers = watchers
-        self._past = past
+        self._replay = replay
         self._selects: dict[type, list[Select[Any]]] = {}
         for select in selects:
             self._selects.setdefault(select.kind, []).append(select)
         self._events: list[Event] = []
-        self._bytes = 0  # what these hold in memory, nearly
+        self._bytes = 0  # the approximate size of the queued events
         self._error: Exception | None = None
-        self._waiting: asyncio.Future[None] | None = None
-        self._reached = 0  # events of the current transaction that were queued
+        self._waiter: asyncio.Future[None] | None = None
+        self._matched = 0  # events of the current transaction that were queued
 
     @property
     def kinds(self) -> Iterable[type]:
         return self._selects
 
     async def __aenter__(self) -> Self:
-        # Nothing here waits: between the caller's view and this, no commit can come.
-        for transaction in self._past:
+        # This must not await, or a commit could occur between the caller's view and the watch.
+        for transaction in self._replay:
             for event in transaction.events:
                 self.offer(event)
             self.commit(transaction)
@@ -127,7 +127,7 @@ class Watcher:
 
     @property
     def has_pending(self) -> bool:
-        """Whether `next` would return, or raise, at once."""
+        """Whether `next` would return or raise without waiting."""
         return bool(self._events) or self._error is not None
 
     def __aiter__(self) -> Self:
@@ -137,13 +137,13 @@ class Watcher:
         return await self.next()
 
     async def next(self) -> list[Event]:
-        """All events queued so far, waiting for one at least.
+        """Wait for at least one event, and return all queued events.
 
-        Raises WatchOverflowError when the queue was overrun; events are queued again from then on.
+        Raises WatchOverflowError if the queue overflowed. Queuing resumes after that.
         """
         while not self.has_pending:
-            self._waiting = asyncio.get_running_loop().create_future()
-            await self._waiting
+            self._waiter = asyncio.get_running_loop().create_future()
+            await self._waiter
         if isinstance(self._error, WatchOverflowError):
             self._error = None
             raise WatchOverflowError
@@ -153,38 +153,38 @@ class Watcher:
         return events
 
     def offer(self, event: AnyChange) -> bool:
-        """Queue it if it is selected; whether it is."""
+        """Queue the event if it matches a filter, and return whether it did."""
         if self._error is not None:
             return False
         try:
             for select in self._selects.get(type(event.object), ()):
                 if select.accepts(event):
                     self._events.append(event)
-                    self._reached += 1
+                    self._matched += 1
                     return True
-        except Exception as error:  # noqa: BLE001  a broken filter is its watcher's fault alone
+        except Exception as error:  # noqa: BLE001 - a broken filter fails only its own watcher
             self.fail(error)
         return False
 
     def commit(self, transaction: Transaction) -> None:
-        """The transaction is over: close its events, if any were ours, and wake the reader."""
-        if self._error is None and (self._reached or Committed in self._selects):
+        """Queue `Committed` and wake the reader if the transaction matched this watcher."""
+        if self._error is None and (self._matched or Committed in self._selects):
             self._events.append(Committed(transaction.version, transaction.time))
-            self._bytes += transaction.size * self._reached // max(1, len(transaction.events))
+            self._bytes += transaction.size * self._matched // max(1, len(transaction.events))
             if len(self._events) > MAX_QUEUE_EVENTS or self._bytes > MAX_QUEUE_BYTES:
                 self.fail(WatchOverflowError())
             self._wake()
-        self._reached = 0
+        self._matched = 0
 
     def fail(self, error: Exception) -> None:
-        """Drop what is queued; `next` raises this."""
+        """Discard queued events and make `next` raise the error."""
         self._events, self._bytes = [], 0
         self._error = error
         self._wake()
 
     def _wake(self) -> None:
-        if self._waiting is not None and not self._waiting.done():
-            self._waiting.set_result(None)
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
 
 
 class Watchers:
@@ -198,27 +198,27 @@ class Watchers:
         for kind in watcher.kinds:
             self._by_kind.setdefault(kind, {})[watcher] = None
         if self._closed:
-            watcher.fail(_closed())
+            watcher.fail(_closed_error())
 
     def discard(self, watcher: Watcher) -> None:
         for kind in watcher.kinds:
             self._by_kind.get(kind, {}).pop(watcher, None)
 
     def publish(self, transaction: Transaction) -> None:
-        reached = dict(self._by_kind.get(Committed, {}))
+        notified = dict(self._by_kind.get(Committed, {}))
         for event in transaction.events:
             for watcher in self._by_kind.get(type(event.object), ()):
                 if watcher.offer(event):
-                    reached[watcher] = None
-        for watcher in reached:
+                    notified[watcher] = None
+        for watcher in notified:
             watcher.commit(transaction)
 
     def close(self) -> None:
-        """Nobody waits for ever: `next` raises UnavailableError from here on."""
+        """Fail all current and future watchers with UnavailableError."""
         self._closed = True
-        for watcher in {one for group in self._by_kind.values() for one in group}:
-            watcher.fail(_closed())
+        for watcher in {watcher for group in self._by_kind.values() for watcher in group}:
+            watcher.fail(_closed_error())
 
 
-def _closed() -> UnavailableError:
+def _closed_error() -> UnavailableError:
     return UnavailableError("the store is closed")

@@ -1,23 +1,16 @@
-"""The backend of a cluster with several managers: etcd keeps it and grants the right to write.
+"""The backend for clusters with several managers. etcd stores the data and elects the leader.
 
-    leader                       the election key: the leader's node id, gone when its lease ends
+    leader                       the election key: the leader's node ID, deleted with its lease
     store/version                the version of the last transaction, in decimal
-    store/data-keys              which data keys the objects are under (key_record.py)
-    store/resealed               written with objects that are what they were, sealed anew
-    held/<etcd's number>         the data keys that this member has on its disk
-    store/objects/<kind>/<id>    that transaction's version, 8 bytes, and the object, sealed
+    store/data-keys              the IDs of the data keys in use (see KeyRecord)
+    store/resealed               marks a transaction that only re-encrypts objects
+    held/<etcd member ID>        the IDs of the data keys on that member's disk
+    store/objects/<kind>/<id>    the object's version (8 bytes), then the encrypted object
 
-A commit is one etcd transaction that writes its rows and the version, on two conditions: the
-election key is the one that this manager made, so that a deposed leader cannot write; and the
-version is the one before it, so that the same commit, sent again because its answer was lost,
-happens once. Followers apply the watch: all that one transaction did has one revision of etcd's.
-
-client.py: the calls, and what their errors mean here. lease.py: campaign, notice loss;
-keeper.py: keep alive.
-shared_keys.py, key_record.py: the data keys, and how one follows on another.
-keys.py: the layout above. backend.py: load, commit, follow.
-transfer.py: a whole store, from elsewhere.
-wal.py: etcd's log on the disk, while it does not run; crc32c.py: the checksum in it.
+A commit is one etcd transaction that writes the rows and the new version. It has two conditions.
+The election key must be the one that this manager created, so a deposed leader cannot write. The
+stored version must be the previous one, so a commit that is retried after a lost response is
+applied only once. Followers watch the keys; all writes of a commit share one etcd revision.
 """
 
 from swarmd.store.etcd.backend import EtcdBackend

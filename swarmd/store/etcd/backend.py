@@ -1,4 +1,4 @@
-"""Load, commit and follow the store as etcd keeps it."""
+"""Load, commit and follow a store in etcd."""
 
 from collections.abc import AsyncIterator, Sequence
 from random import Random
@@ -18,53 +18,53 @@ from swarmd.store.etcd.shared_keys import SharedKeys
 from swarmd.store.etcd.transfer import make_put_request
 
 log = get_logger(__name__)
-_TRIES: Final = 3  # to load
-_FIRST_PAGE: Final = 64  # rows a call; a row may have a megabyte
-_LARGEST_PAGE: Final = 2_000
+_LOAD_ATTEMPTS: Final = 3
+_FIRST_PAGE_ROWS: Final = 64  # start small, because a row can be a megabyte
+_MAX_PAGE_ROWS: Final = 2_000
 _PAGE_BYTES: Final = 4 << 20
-# What was under way when the raft's lead moved can be lost, and etcd never says so. So a write is
-# sent again after some times of what the last one took, and after no less than that.
-_PATIENCE_SECONDS: Final = 0.3
-_PATIENCE: Final = 4.0
+# etcd can silently drop a request when its Raft leader changes. Each write is retried after a
+# multiple of the previous write's duration.
+_MIN_WRITE_TIMEOUT_SECONDS: Final = 0.3
+_WRITE_TIMEOUT_FACTOR: Final = 4.0
 
 
 def next_page_size(rows: int, size: int) -> int:
-    """The size of the next page, from the rows and bytes of the last one (pure)."""
-    return max(1, min(_LARGEST_PAGE, 4 * rows, rows * _PAGE_BYTES // max(1, size)))
+    """Return the row limit for the next page, based on the rows and bytes of the last one."""
+    return max(1, min(_MAX_PAGE_ROWS, 4 * rows, rows * _PAGE_BYTES // max(1, size)))
 
 
 class EtcdBackend:
-    """One store: the manager that holds the lease writes, the others follow."""
+    """A replicated backend. The manager that holds the lease writes, and the others follow."""
 
     def __init__(
         self,
         client: EtcdClient,
         lease: EtcdLease,
-        sealer: RecordCipher,
+        cipher: RecordCipher,
         clock: Clock,
-        random: Random,
+        rng: Random,
     ) -> None:
         self.lease = lease
         self._client = client
-        self.keys = SharedKeys(client, lease, sealer)
+        self.keys = SharedKeys(client, lease, cipher)
         self._clock = clock
-        self._random = random
+        self._rng = rng
         self._version = 0
-        self._revision = 0  # etcd's, of the last transaction that this manager knows of
-        self._patience = _PATIENCE_SECONDS
+        self._revision = 0  # the etcd revision of the last transaction seen
+        self._write_timeout = _MIN_WRITE_TIMEOUT_SECONDS
 
     @property
     def location(self) -> str:
         return f"etcd at {self._client.socket}"
 
     async def load(self) -> Snapshot:
-        """Everything as of one revision, which is not older than the last acknowledged write."""
-        backoff = Backoff(0.1, 1.0, self._random)
-        for left in reversed(range(_TRIES)):
+        """Read all rows at a single revision that includes every acknowledged write."""
+        backoff = Backoff(0.1, 1.0, self._rng)
+        for remaining in reversed(range(_LOAD_ATTEMPTS)):
             try:
                 return await self._load()
-            except UnavailableError as error:  # for instance, that revision has been compacted
-                if not left:
+            except UnavailableError as error:  # for example, the revision was compacted
+                if not remaining:
                     raise
                 delay = backoff.next()
                 log.warning(
@@ -72,60 +72,60 @@ class EtcdBackend:
                     extra=fields(reason=error, retry_seconds=delay),
                 )
                 await self._clock.sleep(delay)
-        raise AssertionError("the last try returns or raises")
+        raise AssertionError("unreachable: the last attempt returns or raises")
 
     async def _load(self) -> Snapshot:
-        found, revision = await self._client.get(keys.VERSION)
+        stored_version, revision = await self._client.get(keys.VERSION)
         rows: list[Row] = []
-        start, limit = keys.OBJECTS, _FIRST_PAGE
+        start, limit = keys.OBJECTS, _FIRST_PAGE_ROWS
         while start:
-            answer = await self._client.get_page(keys.OBJECTS, start, revision, limit)
-            rows += [self._row(one) for one in answer.kvs]
-            start = answer.kvs[-1].key + b"\0" if answer.more else b""
-            limit = next_page_size(limit, sum(len(one.value) for one in answer.kvs))
+            response = await self._client.get_page(keys.OBJECTS, start, revision, limit)
+            rows += [self._decode_row(entry) for entry in response.kvs]
+            start = response.kvs[-1].key + b"\0" if response.more else b""
+            limit = next_page_size(limit, sum(len(entry.value) for entry in response.kvs))
         record = await self._client.get_page(keys.DATA_KEYS, keys.DATA_KEYS, revision, 1)
         if record.kvs:
             self.keys.follow(record.kvs[0])
-        self._version = int(found.value) if found is not None else 0
+        self._version = int(stored_version.value) if stored_version is not None else 0
         self._revision = revision
         return Snapshot(self._version, rows)
 
     async def latest_version(self) -> int:
-        """The version at which this manager took the lease: from then on nobody else writes."""
+        """Return the version at which this manager acquired the lease and became the writer."""
         self.keys.update_record(self.lease.data_keys)
         self.keys.select_active_key()
         return self.lease.version
 
     async def commit(self, version: int, rows: Sequence[Row]) -> None:
-        """Write while the lease is ours; what was sent and not answered is sent again until it is.
+        """Write the rows, retrying after timeouts for as long as the lease is held.
 
-        Raises UnavailableError once another manager leads: it may have happened then, and whoever
-        asked reads again.
+        Raises UnavailableError if leadership is lost. The write may still have been applied, so the
+        caller must read the store to find out.
         """
-        request = self._transaction(version, rows)
-        backoff = Backoff(0.02, 0.2, self._random)
-        began, patience = self._clock.monotonic(), self._patience
-        unanswered = False
-        while left := self.lease.remaining:
+        request = self._build_transaction(version, rows)
+        backoff = Backoff(0.02, 0.2, self._rng)
+        started_at, timeout = self._clock.monotonic(), self._write_timeout
+        outcome_unknown = False
+        while remaining := self.lease.remaining:
             try:
-                happened = await self._send(request, version, min(left, patience))
+                committed = await self._send(request, version, min(remaining, timeout))
             except UnavailableError as error:
                 delay = backoff.next()
-                patience *= 2
-                unanswered = True
+                timeout *= 2
+                outcome_unknown = True
                 log.warning(
                     "cannot write to etcd yet", extra=fields(reason=error, retry_seconds=delay)
                 )
                 await self._clock.sleep(delay)
                 continue
             except ResourceExhaustedError:
-                if unanswered:  # an earlier try may still happen, unless another manager leads
+                if outcome_unknown:  # give up the lease so that an earlier attempt cannot commit
                     break
                 raise
-            if not happened:
+            if not committed:
                 break
-            spent = self._clock.monotonic() - began
-            self._patience = max(_PATIENCE_SECONDS, _PATIENCE * spent)
+            elapsed = self._clock.monotonic() - started_at
+            self._write_timeout = max(_MIN_WRITE_TIMEOUT_SECONDS, _WRITE_TIMEOUT_FACTOR * elapsed)
             return
         self.lease.mark_lost()
         message = (
@@ -134,28 +134,29 @@ class EtcdBackend:
         )
         raise UnavailableError(message)
 
-    async def _send(self, request: etcd.TxnRequest, version: int, seconds: float) -> bool:
-        """Whether it happened, now or in an earlier try; raises ResourceExhaustedError."""
+    async def _send(self, request: etcd.TxnRequest, version: int, timeout_seconds: float) -> bool:
+        """Return whether this or an earlier attempt committed. Raises ResourceExhaustedError."""
         try:
-            answer = await self._client.txn(request, seconds)
-            happened, revision = answer.succeeded, answer.header.revision
-            happened = happened or self._happened(answer, version)
+            response = await self._client.txn(request, timeout_seconds)
+            committed, revision = response.succeeded, response.header.revision
+            committed = committed or self._was_committed(response, version)
         except ResourceExhaustedError:
-            # Of the first one that its quota has no room for, etcd says so and writes it.
-            found, revision = await self._client.get(keys.VERSION)
-            leader, _ = await self._client.get(keys.LEADER)  # after it: it was ours all the time
+            # etcd applies the first write that exceeds its quota, but still returns an error.
+            stored_version, revision = await self._client.get(keys.VERSION)
+            # Read the leader second, to prove that the lease was held during the first read.
+            leader, _ = await self._client.get(keys.LEADER)
             if leader is None or leader.create_revision != self.lease.fence:
                 return False
-            happened = found is not None and int(found.value) == version
-            if not happened:
+            committed = stored_version is not None and int(stored_version.value) == version
+            if not committed:
                 raise
-        if happened:
+        if committed:
             self._version, self._revision = version, revision
-        return happened
+        return committed
 
     async def follow(self) -> AsyncIterator[Change]:
-        """What others commit, in order, from where this manager stands; raises Behind."""
-        backoff = Backoff(0.05, 1.0, self._random)
+        """Yield commits after the last revision seen, in order. Raises CompactedError."""
+        backoff = Backoff(0.05, 1.0, self._rng)
         while True:
             try:
                 async for change in self._watch():
@@ -171,12 +172,12 @@ class EtcdBackend:
 
     async def _watch(self) -> AsyncIterator[Change]:
         start = self._revision + 1
-        async for answer in self._client.watch(keys.STORE, keys.prefix_end(keys.STORE), start):
-            if answer.compact_revision:
+        async for response in self._client.watch(keys.STORE, keys.prefix_end(keys.STORE), start):
+            if response.compact_revision:
                 raise CompactedError
-            if answer.canceled:
-                raise UnavailableError(f"etcd ended the watch: {answer.cancel_reason}")
-            for change, revision in self._changes(answer.events):
+            if response.canceled:
+                raise UnavailableError(f"etcd ended the watch: {response.cancel_reason}")
+            for change, revision in self._group_events(response.events):
                 self._revision = revision
                 if change is not None:
                     self._version = change.version
@@ -185,17 +186,17 @@ class EtcdBackend:
     async def close(self) -> None:
         await self._client.close()
 
-    def _transaction(self, version: int, rows: Sequence[Row]) -> etcd.TxnRequest:
-        ops = [self._op(row) for row in rows]
+    def _build_transaction(self, version: int, rows: Sequence[Row]) -> etcd.TxnRequest:
+        ops = [self._build_op(row) for row in rows]
         put = etcd.PutRequest(key=keys.VERSION, value=str(version).encode())
         ops.append(etcd.RequestOp(request_put=put))
-        look = [
+        reads = [
             etcd.RequestOp(request_range=etcd.RangeRequest(key=key))
             for key in (keys.VERSION, keys.LEADER)
         ]
-        return etcd.TxnRequest(compare=self._conditions(), success=ops, failure=look)
+        return etcd.TxnRequest(compare=self._build_conditions(), success=ops, failure=reads)
 
-    def _conditions(self) -> list[etcd.Compare]:
+    def _build_conditions(self) -> list[etcd.Compare]:
         equal = etcd.Compare.EQUAL
         fence = etcd.Compare(
             result=equal,
@@ -204,52 +205,53 @@ class EtcdBackend:
             create_revision=self.lease.fence,
         )
         if not self._version:
-            before = etcd.Compare(
+            version_unchanged = etcd.Compare(
                 result=equal, target=etcd.Compare.CREATE, key=keys.VERSION, create_revision=0
             )
         else:
-            before = etcd.Compare(
+            version_unchanged = etcd.Compare(
                 result=equal,
                 target=etcd.Compare.VALUE,
                 key=keys.VERSION,
                 value=str(self._version).encode(),
             )
-        return [fence, before]
+        return [fence, version_unchanged]
 
-    def _happened(self, answer: etcd.TxnResponse, version: int) -> bool:
-        """An earlier try of the same commit was carried out, though its answer was lost."""
-        found, leader = (one.response_range.kvs for one in answer.responses)
-        ours = bool(leader) and leader[0].create_revision == self.lease.fence
-        return ours and bool(found) and int(found[0].value) == version
+    def _was_committed(self, response: etcd.TxnResponse, version: int) -> bool:
+        """Return whether an earlier attempt committed although its response was lost."""
+        stored_version, leader = (entry.response_range.kvs for entry in response.responses)
+        is_leader = bool(leader) and leader[0].create_revision == self.lease.fence
+        return is_leader and bool(stored_version) and int(stored_version[0].value) == version
 
-    def _op(self, row: Row) -> etcd.RequestOp:
+    def _build_op(self, row: Row) -> etcd.RequestOp:
         if row.data is None:
             key = keys.object_key(row.kind, row.id)
             return etcd.RequestOp(request_delete_range=etcd.DeleteRangeRequest(key=key))
         return etcd.RequestOp(request_put=make_put_request(row, self.keys.cipher))
 
-    def _row(self, found: etcd.KeyValue) -> Row:
-        kind, object_id = keys.parse_object_key(found.key)
-        version, sealed = keys.unpack_value(found.value)
+    def _decode_row(self, entry: etcd.KeyValue) -> Row:
+        kind, object_id = keys.parse_object_key(entry.key)
+        version, ciphertext = keys.unpack_value(entry.value)
         row = Row(kind, object_id, version, None)
         try:
-            return row._replace(data=self.keys.cipher.decrypt(sealed, row.associated_data))
+            return row._replace(data=self.keys.cipher.decrypt(ciphertext, row.associated_data))
         except DecryptionError as error:
-            raise self._unreadable(row, error) from error
+            raise self._decryption_error(row, error) from error
 
-    def _unreadable(self, row: Row, error: DecryptionError) -> CorruptStateError:
+    def _decryption_error(self, row: Row, error: DecryptionError) -> CorruptStateError:
         if error.wrong_key:
             return CorruptStateError(
-                f"{self.location} is sealed under another data key than the one in "
-                f"{self.keys.cipher.key_path}: this node's state is not of this cluster, or of another "
-                "time"
+                f"{self.location} is encrypted with another data key than the one in "
+                f"{self.keys.cipher.key_path}: this node's state is out of date or belongs to "
+                "another cluster"
             )
         return corrupt_store_error(self.location, f"{row.kind} {row.id}: {error}")
 
-    def _changes(self, events: Sequence[Any]) -> list[tuple[Change | None, int]]:
-        """The transactions of these events: etcd never splits one over two answers.
+    def _group_events(self, events: Sequence[Any]) -> list[tuple[Change | None, int]]:
+        """Group watch events into (change, revision) pairs, one for each transaction.
 
-        None for one that says nothing of objects: of keys, or that some were sealed again.
+        etcd never splits a transaction across responses. The change is None if the transaction only
+        updates the key record or re-encrypts objects.
         """
         changes: list[tuple[Change | None, int]] = []
         rows: list[Row] = []
@@ -265,7 +267,7 @@ class EtcdBackend:
             elif event.type == etcd.Event.DELETE:
                 rows.append(Row(*keys.parse_object_key(event.kv.key), 0, None))
             else:
-                rows.append(self._row(event.kv))
+                rows.append(self._decode_row(event.kv))
         if rows:
             raise SwarmError(
                 f"{self.location} has changes that belong to no transaction: does another program"

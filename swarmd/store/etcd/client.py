@@ -1,6 +1,6 @@
-"""Calls to the etcd of this host, and what its errors mean here.
+"""Client for the etcd member on this host.
 
-It listens on a unix socket only, and whoever can open that socket has full access.
+etcd listens only on a Unix socket. Any process that can open the socket has full access.
 """
 
 from collections.abc import AsyncIterable, Awaitable, Callable
@@ -16,12 +16,12 @@ from swarmd.errors import ResourceExhaustedError, SwarmError, UnavailableError
 from swarmd.store.etcd.keys import prefix_end
 from swarmd.system.escaping import grpc_target
 
-A = TypeVar("A")
+T = TypeVar("T")
 CALL_TIMEOUT_SECONDS: Final = 5.0
 OPTIONS: Final = (
     ("grpc.max_receive_message_length", -1),
     ("grpc.max_send_message_length", -1),
-    # etcd is on this host: when it is back, it is to be found at once.
+    # etcd is local, so reconnect quickly after it restarts.
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.min_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 500),
@@ -30,7 +30,7 @@ OPTIONS: Final = (
 
 
 class EtcdClient:
-    """One channel; its calls raise SwarmErrors: UnavailableError for what may work a moment on."""
+    """A gRPC channel to etcd. Calls raise SwarmError, or UnavailableError if a retry may help."""
 
     def __init__(self, socket: Path) -> None:
         self.socket = socket
@@ -46,41 +46,42 @@ class EtcdClient:
 
     async def call(
         self,
-        method: Callable[..., Awaitable[A]],
+        method: Callable[..., Awaitable[T]],
         request: object,
         timeout_seconds: float = CALL_TIMEOUT_SECONDS,
-    ) -> A:
-        """One call of one of the stubs' methods, with its errors turned into ours."""
+    ) -> T:
+        """Call a stub method and convert its errors to SwarmError."""
         try:
             return await method(request, timeout=timeout_seconds, wait_for_ready=True)
         except aio.AioRpcError as error:
             raise from_etcd_error(error) from error
 
     async def status(self, timeout_seconds: float = CALL_TIMEOUT_SECONDS) -> etcd.StatusResponse:
-        """Of this host's etcd, which answers without a quorum too: its `leader` is 0 then."""
+        """Return the local member's status. Without a quorum, it succeeds and `leader` is 0."""
         return await self.call(self.maintenance.Status, etcd.StatusRequest(), timeout_seconds)
 
     async def get(
         self, key: bytes, timeout_seconds: float = CALL_TIMEOUT_SECONDS
     ) -> tuple[etcd.KeyValue | None, int]:
-        """The key, as of the last acknowledged write of anyone, and the revision of that."""
-        answer = await self.call(self._kv.Range, etcd.RangeRequest(key=key), timeout_seconds)
-        return (answer.kvs[0] if answer.kvs else None), answer.header.revision
+        """Read a key with a linearizable read, and return it with the current revision."""
+        response = await self.call(self._kv.Range, etcd.RangeRequest(key=key), timeout_seconds)
+        return (response.kvs[0] if response.kvs else None), response.header.revision
 
     async def get_local(self, key: bytes) -> tuple[etcd.KeyValue | None, int]:
-        """The key as this host's etcd has it, which may be behind, and the revision that it is at.
+        """Read a key and the revision from the local member, which may be out of date.
 
-        It asks nobody: a question to the member that leads the raft is lost where that has just
-        begun to, and then each later one waits behind it, for seconds.
+        This does not contact the Raft leader. A newly elected leader can drop a linearizable read,
+        which then blocks all later reads for seconds.
         """
         request = etcd.RangeRequest(key=key, serializable=True)
-        answer = await self.call(self._kv.Range, request)
-        return (answer.kvs[0] if answer.kvs else None), answer.header.revision
+        response = await self.call(self._kv.Range, request)
+        return (response.kvs[0] if response.kvs else None), response.header.revision
 
     async def get_page(self, prefix: bytes, start: bytes, revision: int, limit: int) -> Any:
-        """Up to that many keys of a prefix, from `start` on, as of that revision; of 0, as of now.
+        """Read up to `limit` keys with the prefix from `start`, at `revision` (0 for current).
 
-        A revision that `get` gave this host's etcd has: it asks nobody for that.
+        A nonzero revision must come from `get`. The local member then has it, and serves the read
+        without contacting the leader.
         """
         request = etcd.RangeRequest(
             key=start,
@@ -97,12 +98,12 @@ class EtcdClient:
         return await self.call(self._kv.Txn, request, timeout_seconds)
 
     async def compact(self, revision: int) -> None:
-        """Keep nothing that was replaced by then; returns when its room is free."""
+        """Discard history before `revision`, and wait until its space is freed."""
         request = etcd.CompactionRequest(revision=revision, physical=True)
         await self.call(self._kv.Compact, request, timeout_seconds=30)
 
     async def grant(self, ttl: int, timeout_seconds: float = CALL_TIMEOUT_SECONDS) -> int:
-        """A new lease's id; it ends that long after its last keepalive, or a little later."""
+        """Create a lease and return its ID. It lasts at least `ttl` seconds per keepalive."""
         request = etcd.LeaseGrantRequest(TTL=ttl)
         return (await self.call(self._lease.LeaseGrant, request, timeout_seconds)).ID
 
@@ -112,15 +113,15 @@ class EtcdClient:
     async def watch(
         self, key: bytes, range_end: bytes, revision: int
     ) -> AsyncIterable[etcd.WatchResponse]:
-        """What happens to these keys from that revision on, as etcd answers it, until cancelled."""
+        """Yield watch responses for a key range, starting at `revision`, until cancelled."""
         create = etcd.WatchCreateRequest(
             key=key, range_end=range_end, start_revision=revision, progress_notify=True
         )
         stream: Any = self._watch_stub.Watch(wait_for_ready=True)
         try:
             await stream.write(etcd.WatchRequest(create_request=create))
-            async for answer in stream:
-                yield answer
+            async for response in stream:
+                yield response
         except aio.AioRpcError as error:
             raise from_etcd_error(error) from error
         finally:
@@ -130,15 +131,15 @@ class EtcdClient:
 
 
 def from_etcd_error(error: grpc.RpcError) -> SwarmError:
-    """What a failed call means: the quorum's state, in a sentence for the caller."""
+    """Convert an etcd error to a SwarmError with a message for users."""
     details = str(error.details()).removeprefix("etcdserver: ")
     if "space exceeded" in details:
         return ResourceExhaustedError(
-            "the store's quota is used up, and nothing can be written; swarmd makes room where it "
-            "can; else start the managers with a larger --quota-backend-bytes"
+            "the store quota is exceeded and all writes are rejected: if swarmd cannot reclaim "
+            "enough space, start the managers with a larger --quota-backend-bytes"
         )
     if "too large" in details or "too many operations" in details:
-        return ResourceExhaustedError(f"too large for one transaction of the store ({details})")
+        return ResourceExhaustedError(f"the change is too large for one transaction ({details})")
     return UnavailableError(
         f"the managers have no quorum, or etcd is not running ({details}): try again"
     )

@@ -1,6 +1,6 @@
-"""CRC-32C (Castagnoli), which etcd's files have; zlib and the standard library have another one.
+"""CRC-32C (Castagnoli), the checksum in etcd's files. The standard library has only CRC-32.
 
-Two bytes a step, by a table of all pairs: 10 MB/s and more, and a log is rarely longer than that.
+A lookup table processes two bytes per step, at 10 MB/s or more. Logs rarely exceed 10 MB.
 """
 
 import functools
@@ -9,39 +9,39 @@ from array import array
 from collections.abc import Sequence
 from typing import Final
 
-_POLYNOMIAL: Final = 0x82F63B78  # its bits mirrored
-_ALL: Final = 0xFFFFFFFF
+_POLYNOMIAL: Final = 0x82F63B78  # in reversed bit order
+_MASK: Final = 0xFFFFFFFF
 
 
-def _shifted(value: int, bits: int) -> int:
+def _shift(value: int, bits: int) -> int:
     for _ in range(bits):
         value = (value >> 1) ^ (_POLYNOMIAL if value & 1 else 0)
     return value
 
 
-_BYTES: Final = [_shifted(value, 8) for value in range(1 << 8)]
+_BYTE_TABLE: Final = [_shift(value, 8) for value in range(1 << 8)]
 
 
-def _two_bytes(value: int) -> int:
-    half = _BYTES[value & 0xFF] ^ (value >> 8)
-    return _BYTES[half & 0xFF] ^ (half >> 8)
+def _shift_pair(value: int) -> int:
+    half = _BYTE_TABLE[value & 0xFF] ^ (value >> 8)
+    return _BYTE_TABLE[half & 0xFF] ^ (half >> 8)
 
 
 @functools.cache
-def _pairs() -> Sequence[int]:
-    """By two bytes. Made when first needed: it takes longer than a start has to spare."""
-    return [_two_bytes(value) for value in range(1 << 16)]
+def _build_pair_table() -> Sequence[int]:
+    """Build the two-byte table on first use, because it is too slow to build at import."""
+    return [_shift_pair(value) for value in range(1 << 16)]
 
 
 def update(crc: int, data: bytes) -> int:
-    """The checksum of what `crc` is the checksum of (0: nothing) and then this."""
+    """Extend the checksum `crc` with `data`. Start with 0."""
     pairs = array("H", data[: len(data) & ~1])
     if sys.byteorder == "big":
         pairs.byteswap()
-    table = _pairs()
-    crc ^= _ALL
+    table = _build_pair_table()
+    crc ^= _MASK
     for pair in pairs:
         crc = table[(crc ^ pair) & 0xFFFF] ^ (crc >> 16)
     if len(data) & 1:
-        crc = _BYTES[(crc ^ data[-1]) & 0xFF] ^ (crc >> 8)
-    return crc ^ _ALL
+        crc = _BYTE_TABLE[(crc ^ data[-1]) & 0xFF] ^ (crc >> 8)
+    return crc ^ _MASK

@@ -1,7 +1,7 @@
-"""Keepalives for a lease, sent from a thread: a busy event loop does not lose the leadership.
+"""Send lease keepalives from a thread, so that a busy event loop does not lose leadership.
 
-The thread stops with the process, so a stopped or dead manager does lose it. Time is counted from
-before each keepalive was sent, so this manager gives the lease up before etcd does.
+A suspended or dead process stops sending and does lose it. The TTL is counted from the time each
+keepalive was sent, so the manager considers its lease expired before etcd does.
 """
 
 import threading
@@ -19,12 +19,12 @@ from swarmd.store.etcd.client import OPTIONS
 from swarmd.system.escaping import grpc_target
 
 log = get_logger(__name__)
-_SIGNS: Final = 5  # in the time of the lease
-_PATIENCE: Final = 3  # that part of it may one answer take
+_KEEPALIVES_PER_TTL: Final = 5
+_TIMEOUTS_PER_TTL: Final = 3
 
 
 class KeepaliveThread(threading.Thread):
-    """Keeps a lease of `seconds` alive; calls `ended`, once, when it may be over."""
+    """A thread that renews a lease, and calls `on_expired` once if the lease may have expired."""
 
     def __init__(
         self,
@@ -39,16 +39,16 @@ class KeepaliveThread(threading.Thread):
         super().__init__(name="lease", daemon=True)
         self._target = grpc_target(socket.absolute())
         self._lease = lease
-        self._seconds = ttl
-        self._until = granted_at + ttl
+        self._ttl = ttl
+        self._expires_at = granted_at + ttl
         self._clock = clock
-        self._ended = on_expired
+        self._on_expired = on_expired
         self._stopped = threading.Event()
 
     @property
     def remaining(self) -> float:
-        """Seconds, by the clock alone: right also in a process that was stopped and woke up."""
-        return self._until - self._clock.monotonic()
+        """Seconds until expiry. This uses only the clock, so it is correct after a suspension."""
+        return self._expires_at - self._clock.monotonic()
 
     def stop(self) -> None:
         self._stopped.set()
@@ -58,26 +58,24 @@ class KeepaliveThread(threading.Thread):
         with grpc.insecure_channel(self._target, options=OPTIONS) as channel:
             stub = services.LeaseStub(channel)
             while not self._stopped.is_set() and self.remaining > 0:
-                asked = self._clock.monotonic()
-                answered = self._keep_alive(stub, request)
-                if answered == 0:  # etcd says so itself: it is over
-                    self._until = asked
-                elif answered is not None:
-                    self._until = asked + self._seconds
-                self._stopped.wait(max(0.0, min(self._seconds / _SIGNS, self.remaining)))
+                sent_at = self._clock.monotonic()
+                ttl = self._keep_alive(stub, request)
+                if ttl == 0:  # etcd reports that the lease has expired
+                    self._expires_at = sent_at
+                elif ttl is not None:
+                    self._expires_at = sent_at + self._ttl
+                self._stopped.wait(max(0.0, min(self._ttl / _KEEPALIVES_PER_TTL, self.remaining)))
         if not self._stopped.is_set():
-            self._ended()
+            self._on_expired()
 
     def _keep_alive(
         self, stub: services.LeaseStub, request: etcd.LeaseKeepAliveRequest
     ) -> int | None:
-        """The seconds left, by etcd's word; None where it gave none."""
-        patience = max(0.0, min(self._seconds / _PATIENCE, self.remaining))
+        """Send one keepalive and return the TTL that etcd reports, or None on failure."""
+        timeout = max(0.0, min(self._ttl / _TIMEOUTS_PER_TTL, self.remaining))
         try:
-            for answer in stub.LeaseKeepAlive(iter([request]), timeout=patience):
-                return answer.TTL
+            for response in stub.LeaseKeepAlive(iter([request]), timeout=timeout):
+                return response.TTL
         except grpc.RpcError as error:
-            log.warning(
-                "etcd did not answer a lease keepalive", extra=fields(reason=error.details())
-            )
+            log.warning("etcd lease keepalive failed", extra=fields(reason=error.details()))
         return None

@@ -1,12 +1,12 @@
-"""Which data keys encrypt the managers' values, and how far a rotation has come (pure).
+"""The state machine for rotating the data key that managers share.
 
-    settled [K1]  ─the leader makes K2─▶  handed out [K1, K2]  ─every member holds K2─▶
-    resealing [K1, K2]  ─nothing is under K1 any more─▶  settled [K2]
+    stable [K1]  ─the leader generates K2─▶  distributing [K1, K2]  ─every member has K2─▶
+    re-encrypting [K1, K2]  ─no value uses K1─▶  stable [K2]
 
-Handed out: no value uses K2 yet, and another key may still replace it. Resealing: new values use
-K2, and the leader encrypts the old ones again. A manager holds all keys that the record names, and
-drops an old one only when its store has caught up with a record without it. So every member can
-always read every value, whichever manager is lost, at any moment.
+During distribution, no value uses K2, and another key can still replace it. During re-encryption,
+new values use K2 and the leader rewrites the old ones. A manager keeps every key in the record, and
+deletes an old key only after its store has caught up with a record that omits it. Every member can
+therefore read every value, whichever manager fails and whenever it fails.
 """
 
 import json
@@ -18,9 +18,10 @@ from typing import Self
 
 @dataclass(frozen=True, slots=True)
 class KeyRecord:
-    """Ids of keys, the oldest first; what is written is under `seals`, which is one of them.
+    """The rotation state. The field names are stored in etcd as JSON keys.
 
-    `exposed`: the newest of them lay on a disk in the clear, or may have.
+    `ids` lists the key IDs, oldest first. `seals` is the ID of the active key, which encrypts new
+    values. `exposed` is set if the newest key may have been on a disk unencrypted.
     """
 
     ids: tuple[str, ...]
@@ -32,8 +33,8 @@ class KeyRecord:
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
-        found = json.loads(data)
-        return cls(tuple(found["ids"]), found["seals"], found["exposed"])
+        record = json.loads(data)
+        return cls(tuple(record["ids"]), record["seals"], record["exposed"])
 
     @property
     def newest(self) -> str:
@@ -49,15 +50,15 @@ class KeyRecord:
 
     @property
     def ids_in_use(self) -> frozenset[str]:
-        """The keys that values may be under."""
+        """The IDs of the keys that stored values may be encrypted with."""
         return frozenset((self.seals,) if self.is_distributing else self.ids)
 
     def start_rotation(self, key_id: str) -> Self:
-        """A copy with `key_id` as the key that is being distributed."""
+        """Return a copy in which `key_id` is being distributed."""
         return replace(self, ids=(self.seals, key_id), exposed=False)
 
     def abort_rotation(self) -> Self:
-        """What was handed out is not to be used."""
+        """Return a copy without the key that was being distributed."""
         return replace(self, ids=(self.seals,), exposed=True)
 
     def mark_exposed(self) -> Self:
@@ -72,26 +73,30 @@ class KeyRecord:
 
 class Step(Enum):
     NOTHING = "nothing"
-    MARK_EXPOSED = "the newest key is in the clear"
-    DISTRIBUTE = "make a key"
-    ABORT = "give up the key that was handed out"
-    ACTIVATE = "seal under the new key"
-    REENCRYPT = "seal the rest anew"
+    MARK_EXPOSED = "mark the newest key as exposed"
+    DISTRIBUTE = "generate and distribute a key"
+    ABORT = "discard the key being distributed"
+    ACTIVATE = "encrypt with the new key"
+    REENCRYPT = "re-encrypt the remaining values"
 
 
 def next_step(
-    record: KeyRecord, own: Collection[str], held: Mapping[int, Collection[str]], *, locked: bool
+    record: KeyRecord,
+    local_keys: Collection[str],
+    member_keys: Mapping[int, Collection[str]],
+    *,
+    locked: bool,
 ) -> Step:
-    """The leader's.
+    """Choose the leader's next rotation step.
 
-    `own`: the keys in its file. `held`: for each member, by etcd's number, those that it is known
-    to hold. `locked`: the managers' key files are sealed, as the cluster has it.
+    `local_keys` has the key IDs in the leader's key file, and `member_keys` those reported by each
+    etcd member. `locked` is set if the cluster has autolock enabled.
     """
     if record.is_distributing:
-        if not locked or record.newest not in own:  # the leader that made it may be gone with it
+        if not locked or record.newest not in local_keys:  # it may be lost with the old leader
             return Step.ABORT
-        everywhere = all(record.newest in ids for ids in held.values())
-        return Step.ACTIVATE if everywhere else Step.NOTHING
+        is_distributed = all(record.newest in ids for ids in member_keys.values())
+        return Step.ACTIVATE if is_distributed else Step.NOTHING
     if not locked and not record.exposed:
         return Step.MARK_EXPOSED
     if record.is_reencrypting:

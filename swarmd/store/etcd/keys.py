@@ -1,4 +1,4 @@
-"""How the store lies in etcd's flat space of keys."""
+"""The layout of the store's keys and values in etcd."""
 
 from typing import Final
 
@@ -17,13 +17,13 @@ def object_key(kind: str, object_id: str) -> bytes:
 
 
 def parse_object_key(key: bytes) -> tuple[str, str]:
-    """The kind and the id of an object's key."""
+    """Return the kind and ID in an object's key."""
     kind, _, object_id = key.removeprefix(OBJECTS).decode().partition("/")
     return kind, object_id
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """The end of the range of all keys with that prefix, as etcd has it."""
+    """Return the etcd range end that selects all keys with the prefix."""
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
 
@@ -32,7 +32,7 @@ def member_key(member: int) -> bytes:
 
 
 def pack_value(version: int, data: bytes) -> bytes:
-    """A row's value: the version is outside of what is sealed, which is bound to it."""
+    """Prefix encrypted data with its plaintext version, which is needed to authenticate it."""
     return version.to_bytes(_VERSION_BYTES, "big") + data
 
 

@@ -1,7 +1,7 @@
-"""The right to write: a key of etcd's that only one manager can have made, tied to its lease.
+"""Leader election through an etcd key that is attached to the leader's lease.
 
-It ends with the lease: when the manager releases it or it expires, or when the manager's process
-dies. The etcd worker then sees the end of a connection, and releases the lease (lease_guard.py).
+The key is deleted when the lease is revoked or expires. If the manager process dies, the etcd
+subprocess sees its guard connection close and revokes the lease immediately.
 """
 
 import asyncio
@@ -20,42 +20,42 @@ from swarmd.store.etcd.keepalive import KeepaliveThread
 from swarmd.store.etcd.keys import DATA_KEYS, LEADER, VERSION
 
 log = get_logger(__name__)
-GUARD_SOCKET: Final = "will"  # the socket of the etcd worker's LeaseGuard, beside etcd's own
+GUARD_SOCKET: Final = "will"  # file name of the LeaseGuard socket, next to etcd's own socket
 _VACANT: Final = etcd.Compare(
     result=etcd.Compare.EQUAL, target=etcd.Compare.CREATE, key=LEADER, create_revision=0
 )
-_GIVE_BACK_SECONDS: Final = 1.0
-_REST_SECONDS: Final = 2.0
-_LOOK_SECONDS: Final = 5.0  # between two checks of which manager leads
-_TRIES: Final = 5  # of a campaign, in the time of the lease
-_PAUSE_SECONDS: Final = 0.05
-_SLOWEST: Final = 8
+_REVOKE_TIMEOUT_SECONDS: Final = 1.0
+_STEP_DOWN_SECONDS: Final = 2.0
+_LEADER_POLL_SECONDS: Final = 5.0
+_ATTEMPTS_PER_TTL: Final = 5
+_MAX_RETRY_DELAY_SECONDS: Final = 0.05
+_MAX_TTL_FACTOR: Final = 8
 
 
 class EtcdLease:
-    """Campaigns under a node's id; `seconds` is how long a silent leader is one."""
+    """One node's part in the election. An unresponsive leader is replaced after `ttl` seconds."""
 
     def __init__(
-        self, client: EtcdClient, node_id: str, ttl: int, clock: Clock, random: Random
+        self, client: EtcdClient, node_id: str, ttl: int, clock: Clock, rng: Random
     ) -> None:
         self._client = client
         self._node_id = node_id
-        self._seconds = ttl
+        self._ttl = ttl
         self._clock = clock
-        self._random = random
-        self._keeper: KeepaliveThread | None = None
+        self._rng = rng
+        self._keepalive: KeepaliveThread | None = None
         self._lost = asyncio.Event()
-        self._rests = 0.0
-        self._slowness = 1
-        """So many times as long as usual are a lease and the patience with it.
+        self._campaign_delay = 0.0
+        self._ttl_factor = 1
+        """A multiplier for the TTL and request timeouts, doubled after each failed campaign.
 
-        Where two disks are slow, no election would ever be answered in time.
+        Without it, a cluster with slow disks could never complete an election.
         """
         self._leader = ""
         self._changed = asyncio.Event()
-        self.fence = 0  # the revision that made the election key, while it is ours
-        self.version = 0  # of the store, as of that revision
-        self.data_keys: etcd.KeyValue | None = None  # the record of them, as of that revision
+        self.fence = 0  # the revision at which this manager created the election key
+        self.version = 0  # the store version at that revision
+        self.data_keys: etcd.KeyValue | None = None  # the key record at that revision
 
     @property
     def held(self) -> bool:
@@ -63,10 +63,10 @@ class EtcdLease:
 
     @property
     def remaining(self) -> float:
-        """Seconds for which it is surely ours, whatever happens; 0 while it is not."""
-        if self._keeper is None or self._lost.is_set():
+        """Seconds for which the lease is guaranteed to be held; 0 if it is not held."""
+        if self._keepalive is None or self._lost.is_set():
             return 0.0
-        return max(0.0, self._keeper.remaining)
+        return max(0.0, self._keepalive.remaining)
 
     @property
     def lost(self) -> asyncio.Event:
@@ -74,25 +74,25 @@ class EtcdLease:
 
     @property
     def leader(self) -> str:
-        """The node that leads, as far as this campaign saw; empty where none is known."""
+        """The node ID of the last leader seen; empty if unknown."""
         return self._leader
 
     async def wait_changed(self) -> None:
-        """Return once another leads, or none, than when this was asked."""
+        """Wait until `leader` changes."""
         await self._changed.wait()
 
     def step_down(self) -> None:
-        """End the leadership; this manager's next campaign begins a while later."""
-        self._rests = _REST_SECONDS
+        """Give up leadership and delay this manager's next campaign."""
+        self._campaign_delay = _STEP_DOWN_SECONDS
         self._lost.set()
 
     def mark_lost(self) -> None:
-        """Another manager holds the lease: no write of this one counts any more."""
+        """Record that the lease is lost, so that this manager stops writing."""
         self._lost.set()
 
     @contextlib.asynccontextmanager
     async def hold(self) -> AsyncIterator[None]:
-        """Wait until the election key is ours; at the end give it back, so that another has it."""
+        """Wait to be elected, and revoke the lease at the end of the block."""
         lease = await self._campaign()
         guard = asyncio.ensure_future(self._guard(lease))
         try:
@@ -100,23 +100,23 @@ class EtcdLease:
         finally:
             guard.cancel()
             await asyncio.wait([guard])
-            assert self._keeper is not None
-            self._keeper.stop()
-            self._keeper = None
-            self._see("")
-            with contextlib.suppress(SwarmError, TimeoutError):  # it ends by itself, a bit later
-                async with time_limit(_GIVE_BACK_SECONDS):
+            assert self._keepalive is not None
+            self._keepalive.stop()
+            self._keepalive = None
+            self._set_leader("")
+            with contextlib.suppress(SwarmError, TimeoutError):  # the lease expires soon anyway
+                async with time_limit(_REVOKE_TIMEOUT_SECONDS):
                     await self._client.revoke(lease)
 
-    def _see(self, leader: str) -> None:
+    def _set_leader(self, leader: str) -> None:
         if leader != self._leader:
             self._leader = leader
             self._changed.set()
             self._changed = asyncio.Event()
 
     async def _guard(self, lease: int) -> None:
-        """Register the lease, so that it is released if this process ends."""
-        backoff = Backoff(0.1, 5.0, self._random)
+        """Register the lease with the etcd subprocess, which revokes it if this process exits."""
+        backoff = Backoff(0.1, 5.0, self._rng)
         path = self._client.socket.with_name(GUARD_SOCKET)
         while True:
             try:
@@ -124,7 +124,7 @@ class EtcdLease:
                 with contextlib.closing(writer):
                     backoff.reset()
                     writer.write(b"%d\n" % lease)
-                    await reader.read()  # until the etcd worker ends: then tell the next
+                    await reader.read()  # register again when the etcd subprocess restarts
             except OSError as error:
                 log.debug(
                     "cannot register the leader lease for release", extra=fields(reason=error)
@@ -132,20 +132,20 @@ class EtcdLease:
             await self._clock.sleep(backoff.next())
 
     async def _campaign(self) -> int:
-        backoff = Backoff(0.1, 1.0, self._random)
-        rests, self._rests = self._rests, 0.0
-        await self._clock.sleep(rests)
+        backoff = Backoff(0.1, 1.0, self._rng)
+        initial_delay, self._campaign_delay = self._campaign_delay, 0.0
+        await self._clock.sleep(initial_delay)
         while True:
             try:
                 await self._wait_vacant()
-                lease = await self._try()
-                self._slowness = 1
+                lease = await self._try_acquire()
+                self._ttl_factor = 1
                 if lease:
                     return lease
                 backoff.reset()
                 await self._clock.sleep(backoff.next())  # this host's etcd may be behind
             except SwarmError as error:
-                self._slowness = min(2 * self._slowness, _SLOWEST)
+                self._ttl_factor = min(2 * self._ttl_factor, _MAX_TTL_FACTOR)
                 delay = backoff.next()
                 log.warning(
                     "cannot stand for election yet", extra=fields(reason=error, retry_seconds=delay)
@@ -153,82 +153,83 @@ class EtcdLease:
                 await self._clock.sleep(delay)
 
     async def _wait_vacant(self) -> None:
-        """Return once nobody leads, as far as this host's etcd knows."""
+        """Wait until the local etcd member has no election key."""
         while True:
-            found, revision = await self._client.get_local(LEADER)
-            self._see(found.value.decode() if found is not None else "")
-            if found is None:
+            leader, revision = await self._client.get_local(LEADER)
+            self._set_leader(leader.value.decode() if leader is not None else "")
+            if leader is None:
                 return
             with contextlib.suppress(TimeoutError):
-                async with time_limit(_LOOK_SECONDS):
-                    await self._wait_gone(revision)
-                    self._see("")
+                async with time_limit(_LEADER_POLL_SECONDS):
+                    await self._wait_deleted(revision)
+                    self._set_leader("")
                     return
 
-    async def _wait_gone(self, revision: int) -> None:
-        async for answer in self._client.watch(LEADER, b"", revision + 1):
-            gone = any(event.type == etcd.Event.DELETE for event in answer.events)
-            if gone or answer.canceled:  # cancelled where the revision has been compacted
+    async def _wait_deleted(self, revision: int) -> None:
+        async for response in self._client.watch(LEADER, b"", revision + 1):
+            deleted = any(event.type == etcd.Event.DELETE for event in response.events)
+            if deleted or response.canceled:  # canceled if the revision was compacted
                 return
 
-    async def _try(self) -> int:
-        """The lease with which the key became ours; 0 where another was first."""
-        since, seconds = self._clock.monotonic(), self._seconds * self._slowness
-        lease = await self._client.grant(seconds, seconds / 2)
-        found = await self._win(lease, since, seconds)
-        self._see(found.value.decode())
-        if found.lease != lease:
-            return 0  # the lease that nothing is tied to ends by itself
-        self._keep(lease, since, seconds)
-        self.fence = found.create_revision
+    async def _try_acquire(self) -> int:
+        """Try to become leader. Return the lease ID, or 0 if another manager won."""
+        granted_at, ttl = self._clock.monotonic(), self._ttl * self._ttl_factor
+        lease = await self._client.grant(ttl, ttl / 2)
+        leader = await self._claim_election_key(lease, granted_at, ttl)
+        self._set_leader(leader.value.decode())
+        if leader.lease != lease:
+            return 0  # let the unused lease expire
+        self._start_keepalive(lease, granted_at, ttl)
+        self.fence = leader.create_revision
         return lease
 
-    async def _win(self, lease: int, since: float, seconds: int) -> etcd.KeyValue:
-        """The election key, made by us or by who was first; asks until the lease would be over.
+    async def _claim_election_key(self, lease: int, granted_at: float, ttl: int) -> etcd.KeyValue:
+        """Create the election key if it does not exist, and return it either way.
 
-        An answer that does not come says nothing: the key may be ours, and is then found to be.
+        This retries until the lease would expire. A request that timed out may have succeeded, in
+        which case the retry returns the key that it created.
         """
         put = etcd.PutRequest(key=LEADER, value=self._node_id.encode(), lease=lease)
-        look = [
+        reads = [
             etcd.RequestOp(request_range=etcd.RangeRequest(key=key))
             for key in (LEADER, VERSION, DATA_KEYS)
         ]
         request = etcd.TxnRequest(
-            compare=[_VACANT], success=[etcd.RequestOp(request_put=put), *look], failure=look
+            compare=[_VACANT], success=[etcd.RequestOp(request_put=put), *reads], failure=reads
         )
-        patience = seconds / _TRIES
+        timeout = ttl / _ATTEMPTS_PER_TTL
         while True:
             try:
-                answer = await self._client.txn(request, patience)
+                response = await self._client.txn(request, timeout)
             except UnavailableError as error:
-                if self._clock.monotonic() + patience > since + seconds:
+                if self._clock.monotonic() + timeout > granted_at + ttl:
                     raise
                 log.info(
-                    "etcd did not answer the election request: asking again",
+                    "etcd election request failed: retrying",
                     extra=fields(reason=error, asked_again=True),
                 )
-                await self._clock.sleep(self._random.uniform(0, _PAUSE_SECONDS))
+                await self._clock.sleep(self._rng.uniform(0, _MAX_RETRY_DELAY_SECONDS))
             else:
-                found = [one.response_range.kvs for one in answer.responses[-len(look) :]]
-                (leader,), version, data_keys = found
+                values = [result.response_range.kvs for result in response.responses[-len(reads) :]]
+                (leader,), version, data_keys = values
                 self.version = int(version[0].value) if version else 0
                 self.data_keys = data_keys[0] if data_keys else None
                 return leader
 
-    def _keep(self, lease: int, since: float, seconds: int) -> None:
+    def _start_keepalive(self, lease: int, granted_at: float, ttl: int) -> None:
         self._lost = asyncio.Event()
         loop, lost = asyncio.get_running_loop(), self._lost
 
-        def ended() -> None:
-            with contextlib.suppress(RuntimeError):  # the loop is closed: nobody is left to tell
+        def on_expired() -> None:
+            with contextlib.suppress(RuntimeError):  # the event loop is already closed
                 loop.call_soon_threadsafe(lost.set)
 
-        self._keeper = KeepaliveThread(
+        self._keepalive = KeepaliveThread(
             self._client.socket,
             lease,
-            ttl=seconds,
-            granted_at=since,
+            ttl=ttl,
+            granted_at=granted_at,
             clock=self._clock,
-            on_expired=ended,
+            on_expired=on_expired,
         )
-        self._keeper.start()
+        self._keepalive.start()

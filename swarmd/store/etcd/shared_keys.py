@@ -1,4 +1,4 @@
-"""The data keys that the managers share: the record of them in etcd, and this manager's sealer."""
+"""Keep this manager's cipher in sync with the key record in etcd, and re-encrypt objects."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -13,40 +13,40 @@ from swarmd.store.etcd.client import EtcdClient
 from swarmd.store.etcd.key_record import KeyRecord
 from swarmd.store.etcd.lease import EtcdLease
 
-_PAGE: Final = 100
-_MOST_BYTES: Final = 1 << 20  # of one transaction; a single row may have more
+_PAGE_ROWS: Final = 100
+_MAX_BATCH_BYTES: Final = 1 << 20  # a single row can exceed this
 _EQUAL: Final = etcd.Compare.EQUAL
 
 
 class SharedKeys:
-    """`record` is the newest that this manager knows of; None before the first leader."""
+    """The shared data keys. `record` is the latest record seen, or None before there is one."""
 
-    def __init__(self, client: EtcdClient, lease: EtcdLease, sealer: RecordCipher) -> None:
-        self.cipher = sealer
+    def __init__(self, client: EtcdClient, lease: EtcdLease, cipher: RecordCipher) -> None:
+        self.cipher = cipher
         self.record: KeyRecord | None = None
         self._client = client
         self._lease = lease
-        self._revision = 0  # etcd's, of the record
-        self._followed = 0
+        self._revision = 0  # the etcd revision of `record`
+        self._followed_revision = 0
 
-    def update_record(self, found: Any | None) -> None:
-        """The key of etcd's is that now, or was: only a newer one counts."""
-        if found is not None and found.mod_revision > self._revision:
-            self.record, self._revision = KeyRecord.from_bytes(found.value), found.mod_revision
+    def update_record(self, entry: Any | None) -> None:
+        """Adopt a record read from etcd if it is newer than the current one."""
+        if entry is not None and entry.mod_revision > self._revision:
+            self.record, self._revision = KeyRecord.from_bytes(entry.value), entry.mod_revision
 
-    def follow(self, found: Any) -> None:
-        """Like `take`, for a record that was reached after reading everything written before it."""
-        self.update_record(found)
-        self._followed = max(self._followed, found.mod_revision)
+    def follow(self, entry: Any) -> None:
+        """Adopt a record that was reached after reading everything written before it."""
+        self.update_record(entry)
+        self._followed_revision = max(self._followed_revision, entry.mod_revision)
 
     @property
     def is_caught_up(self) -> bool:
         """Whether everything written before the record has been read."""
-        return self._followed >= self._revision
+        return self._followed_revision >= self._revision
 
-    def set_cipher(self, sealer: RecordCipher) -> None:
-        """This manager has other keys from here on: no value may be under one that it lacks."""
-        self.cipher = sealer
+    def set_cipher(self, cipher: RecordCipher) -> None:
+        """Replace the cipher. It must include every key that stored values use."""
+        self.cipher = cipher
         self.select_active_key()
 
     @property
@@ -54,42 +54,42 @@ class SharedKeys:
         return self.record is None or self.cipher.is_active_key(self.record.seals)
 
     def select_active_key(self) -> None:
-        """Seal as the record says; a write that is under way must not be sealed otherwise."""
+        """Encrypt with the record's active key. Do not switch keys during a write."""
         if self.record is None:
             return
         try:
             self.cipher.activate_key(self.record.seals)
         except KeyError as error:
             raise CorruptStateError(
-                f"the data key that the managers use is missing in {self.cipher.key_path}: "
-                "put back a copy of that file, or have this manager leave and join again"
+                f"the managers' shared data key is missing in {self.cipher.key_path}: "
+                "restore that file from a copy, or have this manager leave and join again"
             ) from error
 
-    # What the leader does.
+    # Rotation.
 
     async def read(self) -> None:
-        """Take the record as it is now, whoever wrote it; raises UnavailableError."""
-        found, _ = await self._client.get(keys.DATA_KEYS)
-        self.update_record(found)
+        """Read the current record from etcd. Raises UnavailableError."""
+        entry, _ = await self._client.get(keys.DATA_KEYS)
+        self.update_record(entry)
 
     async def write(self, record: KeyRecord) -> None:
-        """In the place of the one that was read last; raises UnavailableError, then read again."""
-        was = self.record.to_bytes() if self.record is not None else None
-        before = etcd.Compare(result=_EQUAL, key=keys.DATA_KEYS)
-        if was is None:
-            before.target, before.create_revision = etcd.Compare.CREATE, 0
+        """Replace the last record read. After an UnavailableError, call `read` again."""
+        previous = self.record.to_bytes() if self.record is not None else None
+        unchanged = etcd.Compare(result=_EQUAL, key=keys.DATA_KEYS)
+        if previous is None:
+            unchanged.target, unchanged.create_revision = etcd.Compare.CREATE, 0
         else:
-            before.target, before.value = etcd.Compare.VALUE, was
+            unchanged.target, unchanged.value = etcd.Compare.VALUE, previous
         put = etcd.PutRequest(key=keys.DATA_KEYS, value=record.to_bytes())
-        self._revision = await self._carry_out([before], [put])
+        self._revision = await self._write_as_leader([unchanged], [put])
         self.record = record
 
     async def get_member_keys(self) -> Mapping[int, frozenset[str]]:
-        """Which keys each member has said that it holds, by etcd's number."""
-        answer = await self._client.get_page(keys.MEMBER_KEYS, keys.MEMBER_KEYS, 0, 1_000)
+        """Return the key IDs that each member has reported, by etcd member ID."""
+        response = await self._client.get_page(keys.MEMBER_KEYS, keys.MEMBER_KEYS, 0, 1_000)
         return {
-            int(one.key.removeprefix(keys.MEMBER_KEYS), 16): frozenset(json.loads(one.value))
-            for one in answer.kvs
+            int(entry.key.removeprefix(keys.MEMBER_KEYS), 16): frozenset(json.loads(entry.value))
+            for entry in response.kvs
         }
 
     async def publish_member_keys(self, member: int, ids: Sequence[str]) -> None:
@@ -98,54 +98,60 @@ class SharedKeys:
         await self._client.txn(etcd.TxnRequest(success=[etcd.RequestOp(request_put=put)]))
 
     async def reencrypt_page(self, start: bytes) -> tuple[bytes, int]:
-        """Seal anew what is not under the key in use, of some objects from that key of etcd's on.
+        """Re-encrypt the objects that use an old key, in the page that begins at `start`.
 
-        Returns where to go on, empty at the end, and how many were not. One that was written
-        meanwhile is left, as it is under that key now: it has all of these be looked at again.
+        Return the start of the next page (empty after the last) and the number of such objects. A
+        batch is skipped if one of its objects is written concurrently, so the caller must repeat
+        the scan until it finds none.
         """
-        answer = await self._client.get_page(keys.OBJECTS, start, 0, _PAGE)
-        old = [
-            one for one in answer.kvs if not self.cipher.is_current(keys.unpack_value(one.value)[1])
+        response = await self._client.get_page(keys.OBJECTS, start, 0, _PAGE_ROWS)
+        stale = [
+            entry
+            for entry in response.kvs
+            if not self.cipher.is_current(keys.unpack_value(entry.value)[1])
         ]
-        found = len(old)
-        while old:
-            some = [old.pop()]
-            while old and sum(len(one.value) for one in some) < _MOST_BYTES:
-                some.append(old.pop())
-            await self._reseal(some)
-        return (answer.kvs[-1].key + b"\0" if answer.more else b""), found
+        count = len(stale)
+        while stale:
+            batch = [stale.pop()]
+            while stale and sum(len(entry.value) for entry in batch) < _MAX_BATCH_BYTES:
+                batch.append(stale.pop())
+            await self._reencrypt_batch(batch)
+        return (response.kvs[-1].key + b"\0" if response.more else b""), count
 
-    async def _reseal(self, found: Sequence[Any]) -> None:
+    async def _reencrypt_batch(self, entries: Sequence[Any]) -> None:
         unchanged = [
             etcd.Compare(
                 result=_EQUAL,
                 target=etcd.Compare.MOD,
-                key=one.key,
-                mod_revision=one.mod_revision,
+                key=entry.key,
+                mod_revision=entry.mod_revision,
             )
-            for one in found
+            for entry in entries
         ]
-        puts = [etcd.PutRequest(key=one.key, value=self._resealed(one)) for one in found]
-        puts.append(etcd.PutRequest(key=keys.REENCRYPTED, value=b""))  # the last: so followers know
-        await self._carry_out(unchanged, puts, strict=False)
+        puts = [
+            etcd.PutRequest(key=entry.key, value=self._reencrypt_value(entry)) for entry in entries
+        ]
+        puts.append(etcd.PutRequest(key=keys.REENCRYPTED, value=b""))  # followers expect this last
+        await self._write_as_leader(unchanged, puts, strict=False)
 
-    def _resealed(self, found: Any) -> bytes:
-        version, sealed = keys.unpack_value(found.value)
-        bound = Row(*keys.parse_object_key(found.key), version, None).associated_data
+    def _reencrypt_value(self, entry: Any) -> bytes:
+        version, ciphertext = keys.unpack_value(entry.value)
+        associated_data = Row(*keys.parse_object_key(entry.key), version, None).associated_data
         return keys.pack_value(
-            version, self.cipher.encrypt(self.cipher.decrypt(sealed, bound), bound)
+            version,
+            self.cipher.encrypt(self.cipher.decrypt(ciphertext, associated_data), associated_data),
         )
 
-    async def _carry_out(
+    async def _write_as_leader(
         self,
         conditions: Sequence[etcd.Compare],
         puts: Sequence[etcd.PutRequest],
         *,
         strict: bool = True,
     ) -> int:
-        """While this manager leads; etcd's revision then.
+        """Write if this manager is the leader and the conditions hold. Return the revision.
 
-        Raises UnavailableError where it does not, or the conditions do not hold.
+        If `strict` is set, a failed check raises UnavailableError.
         """
         fence = etcd.Compare(
             result=_EQUAL,
@@ -157,7 +163,7 @@ class SharedKeys:
             compare=[fence, *conditions],
             success=[etcd.RequestOp(request_put=put) for put in puts],
         )
-        answer = await self._client.txn(request)
-        if strict and not answer.succeeded:
-            raise UnavailableError("another manager leads now and manages the data keys")
-        return int(answer.header.revision)
+        response = await self._client.txn(request)
+        if strict and not response.succeeded:
+            raise UnavailableError("cannot update the data keys: another manager is the leader")
+        return int(response.header.revision)

@@ -1,4 +1,4 @@
-"""A whole store into an etcd that holds none."""
+"""Copy a complete store into etcd."""
 
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -9,39 +9,40 @@ from swarmd.store.backend import Row, Snapshot
 from swarmd.store.etcd import keys
 from swarmd.store.etcd.client import EtcdClient
 
-_MOST_ROWS: Final = 500
-_MOST_BYTES: Final = 1 << 20
+_MAX_BATCH_ROWS: Final = 500
+_MAX_BATCH_BYTES: Final = 1 << 20
 
 
-async def copy_into(client: EtcdClient, loaded: Snapshot, sealer: RecordCipher) -> None:
-    """Write every row, then the version, without which nothing of it counts.
+async def copy_into(client: EtcdClient, snapshot: Snapshot, cipher: RecordCipher) -> None:
+    """Replace the store in etcd with the snapshot.
 
-    Whatever store was there is gone. Raises UnavailableError, and then it is to be done again.
+    The version is written last and marks the copy as complete. After an UnavailableError, call this
+    again.
     """
-    everything = etcd.DeleteRangeRequest(key=keys.STORE, range_end=keys.prefix_end(keys.STORE))
-    await client.txn(etcd.TxnRequest(success=[etcd.RequestOp(request_delete_range=everything)]))
-    for rows in _slices(loaded.rows):
-        puts = [make_put_request(row, sealer) for row in rows]
-        await client.txn(etcd.TxnRequest(success=[etcd.RequestOp(request_put=one) for one in puts]))
-    version = etcd.PutRequest(key=keys.VERSION, value=str(loaded.version).encode())
+    delete_all = etcd.DeleteRangeRequest(key=keys.STORE, range_end=keys.prefix_end(keys.STORE))
+    await client.txn(etcd.TxnRequest(success=[etcd.RequestOp(request_delete_range=delete_all)]))
+    for rows in _split_batches(snapshot.rows):
+        puts = [make_put_request(row, cipher) for row in rows]
+        await client.txn(etcd.TxnRequest(success=[etcd.RequestOp(request_put=put) for put in puts]))
+    version = etcd.PutRequest(key=keys.VERSION, value=str(snapshot.version).encode())
     await client.txn(etcd.TxnRequest(success=[etcd.RequestOp(request_put=version)]))
 
 
-def make_put_request(row: Row, sealer: RecordCipher) -> etcd.PutRequest:
-    """How a row is kept."""
+def make_put_request(row: Row, cipher: RecordCipher) -> etcd.PutRequest:
+    """Encrypt a row and build the request that stores it."""
     assert row.data is not None
-    value = keys.pack_value(row.version, sealer.encrypt(row.data, row.associated_data))
+    value = keys.pack_value(row.version, cipher.encrypt(row.data, row.associated_data))
     return etcd.PutRequest(key=keys.object_key(row.kind, row.id), value=value)
 
 
-def _slices(rows: Sequence[Row]) -> Iterator[list[Row]]:
-    some: list[Row] = []
+def _split_batches(rows: Sequence[Row]) -> Iterator[list[Row]]:
+    batch: list[Row] = []
     size = 0
     for row in rows:
-        if some and (len(some) >= _MOST_ROWS or size >= _MOST_BYTES):
-            yield some
-            some, size = [], 0
-        some.append(row)
+        if batch and (len(batch) >= _MAX_BATCH_ROWS or size >= _MAX_BATCH_BYTES):
+            yield batch
+            batch, size = [], 0
+        batch.append(row)
         size += len(row.data or b"")
-    if some:
-        yield some
+    if batch:
+        yield batch

@@ -1,15 +1,15 @@
-"""etcd's write-ahead log, read and appended to as etcd does it; only while no etcd has it open.
+"""Read and append to etcd's write-ahead log while etcd is stopped.
 
-A directory of segments, named <sequence>-<first index>.wal in hexadecimal, preallocated with zeros.
-A segment is a run of frames:
+The log is a directory of segments, preallocated with zeros and named <sequence>-<first index>.wal
+in hexadecimal. Each segment is a sequence of frames:
 
-    length, 8 bytes, little-endian    its top byte, where set: 0x80 | bytes of padding
-    record                            type, checksum, data; each in protobuf
-    padding                           so that a length never lies across two sectors
+    length     8 bytes, little-endian; if padded, the top byte is 0x80 | padding size
+    record     a protobuf message with a type, a checksum and data
+    padding    aligns frames so that a length field never spans two sectors
 
-The checksum runs on from record to record, and from segment to segment. A crash leaves a torn last
-record in the last segment: a length beyond the file, or a sector that is still zero. That is
-normal, and the record counts for nothing. Anything else that does not fit is damage.
+The checksum is cumulative across records and segments. A crash can leave a torn record at the end
+of the last segment: its length exceeds the file, or one of its sectors is still zero. Such a record
+is expected and ignored. Any other inconsistency is corruption.
 """
 
 import fcntl
@@ -30,23 +30,23 @@ from swarmd.state.state_dir import replace_file
 from swarmd.store.etcd import crc32c
 
 METADATA, ENTRY, STATE, _CHECKSUM, SNAPSHOT = range(1, 6)
-_NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
+_SEGMENT_NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 _LENGTH_BYTES: Final = 8
-_SECTOR: Final = 512
+_SECTOR_BYTES: Final = 512
 _FLOCK: Final = "hhqqi4x"  # struct flock: type, whence, start, length, pid
 
 
 class CorruptLogError(CorruptStateError):
-    """`place` is the file, and where in it."""
+    """The log is corrupt. `location` names the file and offset."""
 
-    def __init__(self, place: str, why: str) -> None:
-        super().__init__(f"{place} is damaged: {why}")
-        self.location = place
-        self.reason = why
+    def __init__(self, location: str, reason: str) -> None:
+        super().__init__(f"{location} is damaged: {reason}")
+        self.location = location
+        self.reason = reason
 
 
 class Record(NamedTuple):
-    """One record of the log, of a type above; `place` names it in errors."""
+    """A log record. `location` identifies it in error messages."""
 
     type: int
     data: bytes
@@ -55,10 +55,9 @@ class Record(NamedTuple):
 
 @dataclass(slots=True)
 class LogTail:
-    """Where a log ends, once its records were read: there goes the next one.
+    """The position after the last valid record, where the next one is appended.
 
-    `torn` says where a last record was not whole, if it was not, and how much the file has from
-    there on.
+    If the last record is incomplete, `torn_write` describes its location and size.
     """
 
     path: Path = field(default_factory=Path)
@@ -67,109 +66,112 @@ class LogTail:
     torn_write: str = ""
 
 
-class _TornError(Exception):
+class _TornWriteError(Exception):
     pass
 
 
 def find_segments(directory: Path, index: int) -> list[Path]:
-    """The files from the one in which that index is, in order; raises DamagedLogError."""
-    named = {path: _NAME.fullmatch(path.name) for path in sorted(directory.glob("*.wal"))}
-    found = [(path, int(m[1], 16), int(m[2], 16)) for path, m in named.items() if m]
-    first = max((n for n, (_, _, begin) in enumerate(found) if begin <= index), default=None)
+    """Return the segment that contains `index` and all later ones. Raises CorruptLogError."""
+    matches = {path: _SEGMENT_NAME.fullmatch(path.name) for path in sorted(directory.glob("*.wal"))}
+    segments = [(path, int(m[1], 16), int(m[2], 16)) for path, m in matches.items() if m]
+    first = max((n for n, (_, _, begin) in enumerate(segments) if begin <= index), default=None)
     if first is None:
-        raise CorruptLogError(
-            str(directory), f"no file of it has the entries from index {index} on"
-        )
-    needed = found[first:]
-    for (_, number, _), (path, following, _) in pairwise(needed):
-        if following != number + 1:
+        raise CorruptLogError(str(directory), f"no segment contains the entries from index {index}")
+    needed = segments[first:]
+    for (_, number, _), (path, next_number, _) in pairwise(needed):
+        if next_number != number + 1:
             raise CorruptLogError(str(directory), f"files are missing before {path.name}")
     return [path for path, _, _ in needed]
 
 
-def read_records(paths: Sequence[Path], end: LogTail) -> Iterator[Record]:
-    """What is in these segments, all of it verified; raises DamagedLogError."""
+def read_records(paths: Sequence[Path], tail: LogTail) -> Iterator[Record]:
+    """Verify and yield the records in the segments, updating `tail`. Raises CorruptLogError."""
     for path in paths:
-        end.path, end.offset = path, 0
+        tail.path, tail.offset = path, 0
         data = path.read_bytes()
-        while length := int.from_bytes(data[end.offset : end.offset + _LENGTH_BYTES], "little"):
-            place = f"{path}, at offset {end.offset},"
+        while length := int.from_bytes(data[tail.offset : tail.offset + _LENGTH_BYTES], "little"):
+            location = f"{path}, at offset {tail.offset},"
             try:
-                record, behind = _frame(data, end.offset, length)
-                frame = data[end.offset + _LENGTH_BYTES : behind]
-                end.crc = _checked(record, end.crc, frame, end.offset, place)
-            except _TornError as error:
+                record, next_offset = _decode_frame(data, tail.offset, length)
+                frame = data[tail.offset + _LENGTH_BYTES : next_offset]
+                tail.crc = _verify_checksum(record, tail.crc, frame, tail.offset, location)
+            except _TornWriteError as error:
                 if path != paths[-1]:
                     raise CorruptLogError(
-                        place, f"{error}, and it is not the end of the log"
+                        location, f"{error}, and it is not the end of the log"
                     ) from error
-                left = len(data.rstrip(b"\0")) - end.offset
-                end.torn_write = f"{path}, at offset {end.offset} ({left} bytes)"
+                torn_bytes = len(data.rstrip(b"\0")) - tail.offset
+                tail.torn_write = f"{path}, at offset {tail.offset} ({torn_bytes} bytes)"
                 return
             if record.type != _CHECKSUM:
-                yield Record(record.type, record.data, place)
-            end.offset = behind
+                yield Record(record.type, record.data, location)
+            tail.offset = next_offset
 
 
-def append(end: LogTail, wanted: Sequence[tuple[int, bytes]]) -> None:
-    """Write records, by type and data, where the log ends: all of them or, after a crash, none.
+def append(tail: LogTail, records: Sequence[tuple[int, bytes]]) -> None:
+    """Append (type, data) records atomically and durably, replacing any torn record.
 
-    They are on the disk on return; what a crash had left there of a record is gone. Raises
-    BlockingIOError while an etcd has the log open, or another OSError.
+    Raises BlockingIOError if etcd has the log open, or another OSError.
     """
     frames = b""
-    for kind, data in wanted:
-        end.crc = crc32c.update(end.crc, data)
-        frames += encode_frame(LogRecord(type=kind, crc=end.crc, data=data))
-    with end.path.open("r+b") as file:
+    for kind, data in records:
+        tail.crc = crc32c.update(tail.crc, data)
+        frames += encode_frame(LogRecord(type=kind, crc=tail.crc, data=data))
+    with tail.path.open("r+b") as file:
         lock = struct.pack(_FLOCK, fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
-        fcntl.fcntl(file, fcntl.F_OFD_SETLK, lock)  # etcd's own; it goes with the file
+        fcntl.fcntl(file, fcntl.F_OFD_SETLK, lock)  # the lock that etcd uses; released on close
         size = file.seek(0, os.SEEK_END)
         file.seek(0)
-        written = file.read(end.offset) + frames
-        replace_file(end.path, written.ljust(size, b"\0"))
-    end.offset, end.torn_write = end.offset + len(frames), ""
+        content = file.read(tail.offset) + frames
+        replace_file(tail.path, content.ljust(size, b"\0"))
+    tail.offset, tail.torn_write = tail.offset + len(frames), ""
 
 
 def encode_frame(record: LogRecord) -> bytes:
-    """The record as it stands in a segment."""
+    """Add the length field and padding to a record."""
     data = record.SerializeToString()
     padding = -len(data) % _LENGTH_BYTES
     length = len(data) | ((0x80 | padding) << 56 if padding else 0)
     return length.to_bytes(_LENGTH_BYTES, "little") + data + bytes(padding)
 
 
-def _frame(data: bytes, offset: int, length: int) -> tuple[LogRecord, int]:
-    """The record, and where the next frame begins; raises _TornError."""
+def _decode_frame(data: bytes, offset: int, length: int) -> tuple[LogRecord, int]:
+    """Return a record and the offset of the next frame, or raise _TornWriteError."""
     size, top = length & ((1 << 56) - 1), length >> 56
     padding = top & 7 if top & 0x80 else 0
     begin, end = offset + _LENGTH_BYTES, offset + _LENGTH_BYTES + size + padding
     if end > len(data):
-        raise _TornError("a record is longer than its file")
+        raise _TornWriteError("a record is longer than its file")
     try:
         return LogRecord.FromString(data[begin : begin + size]), end
     except DecodeError as error:
         if _has_blank_sector(data[begin:end], begin):
-            raise _TornError("a record is not whole") from error
-        return LogRecord(type=-1), end  # its checksum is wrong, whatever it was
+            raise _TornWriteError("a record is incomplete") from error
+        return LogRecord(type=-1), end  # always fails checksum verification
 
 
-def _checked(record: LogRecord, crc: int, frame: bytes, offset: int, place: str) -> int:
-    """The checksum so far with this record; raises DamagedLogError or _TornError."""
+def _verify_checksum(record: LogRecord, crc: int, frame: bytes, offset: int, location: str) -> int:
+    """Return the updated checksum, or raise CorruptLogError or _TornWriteError."""
     if record.type == _CHECKSUM:
         if crc not in (0, record.crc):
-            raise CorruptLogError(place, "the files do not follow one another")
+            raise CorruptLogError(location, "the segment does not continue the previous one")
         return record.crc
     crc = crc32c.update(crc, record.data)
     if crc == record.crc and record.type >= 0:
         return crc
     if _has_blank_sector(frame, offset + _LENGTH_BYTES):
-        raise _TornError("a record is not whole")
-    raise CorruptLogError(place, "the checksum of a record is wrong")
+        raise _TornWriteError("a record is incomplete")
+    raise CorruptLogError(location, "the checksum of a record is wrong")
 
 
 def _has_blank_sector(frame: bytes, begin: int) -> bool:
-    """Some sector's share of it is zero throughout: it never reached the disk."""
-    cut = _SECTOR - begin % _SECTOR
-    shares = [frame[:cut], *(frame[at : at + _SECTOR] for at in range(cut, len(frame), _SECTOR))]
-    return any(share and not any(share) for share in shares)
+    """Return whether the frame is all zeros in some sector, which indicates a torn write."""
+    boundary = _SECTOR_BYTES - begin % _SECTOR_BYTES
+    chunks = [
+        frame[:boundary],
+        *(
+            frame[start : start + _SECTOR_BYTES]
+            for start in range(boundary, len(frame), _SECTOR_BYTES)
+        ),
+    ]
+    return any(chunk and not any(chunk) for chunk in chunks)
