@@ -1,7 +1,7 @@
-"""Between fork and exec: what a task's process does to itself, in this order.
+"""The setup that a task's process performs between fork and exec.
 
-Runs in a child of supervisord. The signals that supervisord handles are blocked across the fork,
-so that an early stop signal is not lost. The agent has already resolved all names.
+This runs in a child of supervisord. The signals that supervisord handles are blocked across the
+fork, so that an early stop signal is not lost. The agent has already resolved all names.
 """
 
 import os
@@ -19,9 +19,10 @@ from workers.agent.executors.supervisor.plugin.mounts import enter_mounts_of, mo
 
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_NO_NEW_PRIVS: Final = 38
-_MOST_DESCRIPTORS: Final = 1 << 20
+_MAX_DESCRIPTORS: Final = 1 << 20
 _prctl = LIBC.prctl
-HANDLED_SIGNALS: Final = (  # by supervisord and its plugin, in Python: what it catches after a fork is lost
+# supervisord and the plugin handle these in Python, so a forked child would swallow them.
+HANDLED_SIGNALS: Final = (
     signal.SIGTERM,
     signal.SIGINT,
     signal.SIGQUIT,
@@ -35,15 +36,18 @@ _ULIMITS: Final = {
     for name in dir(resource)
     if name.startswith("RLIMIT_") and name != "RLIMIT_OFILE"  # BSD's name for NOFILE
 }
-_IGNORED: Final = (signal.SIGPIPE, signal.SIGXFSZ)  # by Python; exec would keep them so
+_IGNORED_SIGNALS: Final = (
+    signal.SIGPIPE,
+    signal.SIGXFSZ,
+)  # Ignored by Python; exec preserves that.
 
 
 class ChildError(Exception):
-    """The text names the step that did not work."""
+    """A setup step failed. The message identifies the step."""
 
 
 class Descriptors(NamedTuple):
-    """What the child keeps: its three streams, and where it says that it could not exec."""
+    """The descriptors that the child keeps: its standard streams and a pipe for setup errors."""
 
     stdin: int
     stdout: int
@@ -53,47 +57,51 @@ class Descriptors(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Child:
-    """One process to be; everything in it is ready before the fork."""
+    """The description of a process to start, prepared in full before the fork."""
 
     settings: ProgramSettings
-    marks: dict[str, str]
-    join_files: list[str]
+    marks: dict[str, str]  # Extra environment variables that identify the task.
+    join_files: list[str]  # The cgroup.procs files of its cgroups.
     parent: int = 0
-    sees_mounts_of: int = 0  # a health check: the process of its task, which has the volumes
+    sees_mounts_of: int = 0  # For a health check, the PID whose mount namespace it enters.
 
     def to_dict(self) -> dict[str, Any]:
-        others = {one.name: getattr(self, one.name) for one in fields(self)}
-        return others | {"settings": self.settings.to_dict()}
+        values = {field.name: getattr(self, field.name) for field in fields(self)}
+        return values | {"settings": self.settings.to_dict()}
 
     @classmethod
     def from_dict(cls, received: dict[str, Any]) -> Self:
         return cls(**received | {"settings": ProgramSettings.from_dict(received["settings"])})
 
     def run(self, descriptors: Descriptors) -> None:
-        """Become the task's command; never returns. Call `reset_signals` first."""
+        """Set up the process and exec the command, or exit. Call `reset_signals` first."""
         try:
             os.setsid()
-            self._streams(descriptors)
-            self._limits()
+            self._redirect_streams(descriptors)
+            self._apply_limits()
             self._set_priorities()
-            self._mounts()
-            self._identity()
+            self._set_up_mounts()
+            self._switch_user()
             self._exec()
-        except BaseException as error:  # noqa: BLE001 - it must not go on as a second supervisord
+        except BaseException as error:  # noqa: BLE001 - must never return into supervisord's code
             os.write(descriptors.errors, str(error).encode()[:4000])
         finally:
             os._exit(127)
 
-    def _streams(self, keep: Descriptors) -> None:
-        for descriptor, target in ((keep.stdin, 0), (keep.stdout, 1), (keep.stderr, 2)):
+    def _redirect_streams(self, descriptors: Descriptors) -> None:
+        for descriptor, target in (
+            (descriptors.stdin, 0),
+            (descriptors.stdout, 1),
+            (descriptors.stderr, 2),
+        ):
             os.dup2(descriptor, target)
-        os.set_inheritable(keep.errors, False)
-        os.closerange(3, keep.errors)
-        os.closerange(keep.errors + 1, _MOST_DESCRIPTORS)
+        os.set_inheritable(descriptors.errors, False)
+        os.closerange(3, descriptors.errors)
+        os.closerange(descriptors.errors + 1, _MAX_DESCRIPTORS)
 
-    def _limits(self) -> None:
+    def _apply_limits(self) -> None:
         for file in self.join_files:
-            _put(file, b"0")
+            _write_file(file, b"0")
         for number, soft, hard in self.settings.rlimits:
             try:
                 resource.setrlimit(number, (soft, hard))
@@ -104,7 +112,7 @@ class Child:
     def _set_priorities(self) -> None:
         # Write 0 too: tasks must not inherit the node's protection from the OOM killer.
         try:
-            _put("/proc/self/oom_score_adj", b"%d" % self.settings.oom_score_adj)
+            _write_file("/proc/self/oom_score_adj", b"%d" % self.settings.oom_score_adj)
         except ChildError:
             if self.settings.oom_score_adj:  # Lowering an inherited score to 0 needs privileges.
                 raise
@@ -117,66 +125,68 @@ class Child:
                     " requires root"
                 ) from error
 
-    def _mounts(self) -> None:
+    def _set_up_mounts(self) -> None:
         if self.sees_mounts_of:
             enter_mounts_of(self.sees_mounts_of)
         elif self.settings.mounts:
             mount_volumes(self.settings.mounts)
 
-    def _identity(self) -> None:
-        wanted = self.settings
+    def _switch_user(self) -> None:
+        settings = self.settings
         try:
-            capabilities.before_setuid(wanted.capability_add, wanted.capability_drop)
+            capabilities.before_setuid(settings.capability_add, settings.capability_drop)
             if os.getuid() == 0:
-                self._give_streams()
-                os.setgroups(wanted.groups)
-                os.setresgid(wanted.gid, wanted.gid, wanted.gid)
-                os.setresuid(wanted.uid, wanted.uid, wanted.uid)
-            capabilities.after_setuid(wanted.capability_add, wanted.capability_drop)
+                self._chown_streams()
+                os.setgroups(settings.groups)
+                os.setresgid(settings.gid, settings.gid, settings.gid)
+                os.setresuid(settings.uid, settings.uid, settings.uid)
+            capabilities.after_setuid(settings.capability_add, settings.capability_drop)
         except OSError as error:
             raise ChildError(f"cannot set user and capabilities: {error.strerror}") from error
-        if wanted.no_new_privileges and _prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0):
+        if settings.no_new_privileges and _prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0):
             raise ChildError("cannot set no_new_privileges")
-        die_with_parent(self.parent)  # last: a change of user would undo it
+        die_with_parent(self.parent)  # This must come last, because changing the user resets it.
 
-    def _give_streams(self) -> None:
-        """So that its user can open /dev/stdout, which leads to a pipe of supervisord's user."""
+    def _chown_streams(self) -> None:
+        """Make the task's user own its pipes, so that it can open /dev/stdout."""
         for stream in range(3):
             if stat.S_ISFIFO(os.fstat(stream).st_mode):
                 os.fchown(stream, self.settings.uid, self.settings.gid)
 
     def _exec(self) -> None:
-        wanted = self.settings
-        os.umask(wanted.umask)
+        settings = self.settings
+        os.umask(settings.umask)
         try:
-            os.chdir(wanted.directory.encode())
+            os.chdir(settings.directory.encode())
         except OSError as error:
-            raise ChildError(f"cannot enter {wanted.directory}: {error.strerror}") from error
-        argv = [argument.encode() for argument in wanted.argv]
-        every = wanted.environment | self.marks
-        environment = {name.encode(): value.encode() for name, value in every.items()}
+            raise ChildError(f"cannot enter {settings.directory}: {error.strerror}") from error
+        argv = [argument.encode() for argument in settings.argv]
+        variables = settings.environment | self.marks
+        environment = {name.encode(): value.encode() for name, value in variables.items()}
         try:
-            os.execve(wanted.file.encode(), argv, environment)  # noqa: S606 - what a task is
+            os.execve(settings.file.encode(), argv, environment)  # noqa: S606 - the task's command
         except OSError as error:
-            raise ChildError(f"cannot run {wanted.file}: {explain(wanted.file, error)}") from error
+            raise ChildError(
+                f"cannot run {settings.file}: {explain(settings.file, error)}"
+            ) from error
 
 
 def reset_signals() -> None:
     """Restore default signal handling in a forked process, and deliver any pending signal."""
     signal.set_wakeup_fd(-1)
-    for number in (*HANDLED_SIGNALS, *_IGNORED):
+    for number in (*HANDLED_SIGNALS, *_IGNORED_SIGNALS):
         signal.signal(number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
 
 
 def die_with_parent(parent: int) -> None:
-    """SIGKILL for this process when that one ends; raises ChildError where it has already."""
+    """Request SIGKILL when the parent exits. Raise ChildError if it has already exited."""
     _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != parent:
-        raise ChildError("supervisord ended")
+        raise ChildError("supervisord exited")
 
 
-def _put(path: str, data: bytes) -> None:
+def _write_file(path: str, data: bytes) -> None:
     try:
         descriptor = os.open(path, os.O_WRONLY)
         try:

@@ -1,6 +1,6 @@
-"""Why the kernel did not execute a file: its own word is often about another file than that one.
+"""Explain exec failures, whose errno often refers to an interpreter or a parent directory.
 
-Standard library only, and called between fork and exec, as the task's user.
+This runs between fork and exec as the task's user, and must use only the standard library.
 """
 
 import errno
@@ -8,64 +8,64 @@ import os
 import re
 from typing import Final
 
-_BEGINNING: Final = 4096  # bytes: a #! line, or where a program names its loader
+_HEADER_BYTES: Final = 4096  # Enough for a #! line or the path of an ELF loader.
 _BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
 _ELF: Final = b"\x7fELF"
 
 
 def explain(file: str, error: OSError) -> str:
-    """The kernel's word, and what it is about where that is not the file itself."""
-    found = _explain(file, error.errno or 0)
-    return f"{error.strerror}: {found}" if found else str(error.strerror)
+    """Return the error's message, followed by the underlying cause if one can be found."""
+    detail = _diagnose(file, error.errno or 0)
+    return f"{error.strerror}: {detail}" if detail else str(error.strerror)
 
 
-def _explain(file: str, number: int) -> str:
-    beginning = _beginning(file)
-    needed = interpreter(beginning)
-    if number == errno.EACCES:
-        return _closed(file) or _closed(needed)
-    if number == errno.ENOENT and needed and not os.path.exists(needed):  # noqa: PTH110  pathlib is not looked up after a fork
-        if needed.endswith("\r"):
-            return f"its interpreter {needed!r} is not there: the file has Windows line ends"
-        what = "loader" if beginning.startswith(_ELF) else "interpreter"
-        return f"its {what} {needed} is not there"
-    if number == errno.ENOEXEC:
-        return _unknown(beginning)
+def _diagnose(file: str, code: int) -> str:
+    header = _read_header(file)
+    program = interpreter(header)
+    if code == errno.EACCES:
+        return _diagnose_access(file) or _diagnose_access(program)
+    if code == errno.ENOENT and program and not os.path.exists(program):  # noqa: PTH110 - avoids pathlib after fork
+        if program.endswith("\r"):
+            return f"its interpreter {program!r} does not exist: the file has Windows line endings"
+        kind = "loader" if header.startswith(_ELF) else "interpreter"
+        return f"its {kind} {program} does not exist"
+    if code == errno.ENOEXEC:
+        return _diagnose_format(header)
     return ""
 
 
-def interpreter(beginning: bytes) -> str:
-    """The program that a file which begins so needs: by its #! line, or a program's loader."""
-    if beginning.startswith(b"#!"):
-        words = beginning[2:].split(b"\n")[0].strip(b" \t").split(b" ")
-        return os.fsdecode(words[0].split(b"\t")[0])
-    loader = re.search(rb"/[\w./+-]*/ld[\w.+-]*\0", beginning)
-    return os.fsdecode(loader[0][:-1]) if beginning.startswith(_ELF) and loader else ""
+def interpreter(header: bytes) -> str:
+    """Return the #! interpreter or ELF loader named in a file header, or an empty string."""
+    if header.startswith(b"#!"):
+        arguments = header[2:].split(b"\n")[0].strip(b" \t").split(b" ")
+        return os.fsdecode(arguments[0].split(b"\t")[0])
+    loader = re.search(rb"/[\w./+-]*/ld[\w.+-]*\0", header)
+    return os.fsdecode(loader[0][:-1]) if header.startswith(_ELF) and loader else ""
 
 
-def _unknown(beginning: bytes) -> str:
-    if beginning.startswith(_BYTE_ORDER_MARK + b"#!"):
+def _diagnose_format(header: bytes) -> str:
+    if header.startswith(_BYTE_ORDER_MARK + b"#!"):
         return "it begins with a byte-order mark, which hides its #! line"
-    if beginning.startswith(_ELF):
-        return "it is a program for another kind of processor"
-    return "it is neither a program nor a script with a #! line"
+    if header.startswith(_ELF):
+        return "it was built for a different CPU architecture"
+    return "it is neither a binary nor a script with a #! line"
 
 
-def _closed(path: str) -> str:
-    """The directory on the way, or the file, that this user may not enter or run."""
-    for end in [place.end() for place in re.finditer("/[^/]+", path)]:
+def _diagnose_access(path: str) -> str:
+    """Describe the first path component for which this user lacks execute permission."""
+    for end in [component.end() for component in re.finditer("/[^/]+", path)]:
         if not os.access(path[:end], os.X_OK):
-            return f"{path[:end]} is closed to user {os.getuid()}"
+            return f"{path[:end]} is not accessible to user {os.getuid()}"
     return ""
 
 
-def _beginning(file: str) -> bytes:
+def _read_header(file: str) -> bytes:
     try:
         descriptor = os.open(file, os.O_RDONLY | os.O_NONBLOCK)
     except OSError:
         return b""
     try:
-        return os.read(descriptor, _BEGINNING)
+        return os.read(descriptor, _HEADER_BYTES)
     except OSError:
         return b""
     finally:

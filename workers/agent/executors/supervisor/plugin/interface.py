@@ -1,13 +1,14 @@
-"""The `swarmd` namespace of a supervisord: the RPC interface that adds, removes and reports tasks.
+"""The `swarmd` XML-RPC namespace, which adds, controls and reports tasks in supervisord.
 
     [rpcinterface:swarmd]
     supervisor.rpcinterface_factory = workers.agent.executors.supervisor.plugin:make_interface
 
-Each call answers at once, from what is known: starting and stopping go on after it, and the agent
-hears of it by its doorbell. What calls take and give is JSON (messages.py) inside XML-RPC.
+Methods return immediately. Starts and stops complete in the background, and the agent is notified
+of each change. Arguments and results are JSON strings, as defined in `messages`. Agents of other
+releases call these methods, so their names must not change.
 """
 
-# ruff: noqa: N802 - XML-RPC shows the methods under their own names, and supervisor's are in camelCase
+# ruff: noqa: N802 - the names are exposed over XML-RPC and follow Supervisor's camelCase convention
 
 import json
 from collections.abc import Callable
@@ -23,131 +24,131 @@ from workers.agent.executors.supervisor.leftovers import instance_id
 from workers.agent.executors.supervisor.messages import PluginInfo, ProgramSettings
 from workers.agent.executors.supervisor.plugin.tasks import Tasks
 
-_HELD_AS = "swarmd_tasks"
+_TASKS_ATTRIBUTE = "swarmd_tasks"
 
 
 def make_interface(supervisord: Any, **_: Any) -> "SwarmdInterface":
-    """Called by supervisord once for each of its sockets; all of them share the tasks."""
-    tasks = getattr(supervisord, _HELD_AS, None)
+    """Create the interface for one of supervisord's sockets. All sockets share the same tasks."""
+    tasks = getattr(supervisord, _TASKS_ATTRIBUTE, None)
     if tasks is None:
         address = supervisord.options.serverurl or supervisord.options.configfile or ""
         tasks = Tasks(supervisord, instance_id(address))
-        setattr(supervisord, _HELD_AS, tasks)
+        setattr(supervisord, _TASKS_ATTRIBUTE, tasks)
     return SwarmdInterface(supervisord, tasks)
 
 
 class SwarmdInterface:
-    """The calls swarmd.<name>; those for several tasks answer {id: reason} for what failed."""
+    """The `swarmd.*` methods. Batch methods return `{id: reason}` for the tasks that failed."""
 
     def __init__(self, supervisord: Any, tasks: Tasks) -> None:
         self._supervisord = supervisord
         self._tasks = tasks
 
     def getInfo(self) -> str:
-        """What this supervisord can do for tasks
+        """Return information about this supervisord and its cgroup support.
 
         @return string result     JSON
         """
         return json.dumps(self._tasks.info(VERSION).to_dict())
 
     def getPlugin(self) -> str:
-        """The version of swarmd that this plugin is of, and the settings of tasks that it knows
+        """Return the plugin's swarmd version and the task settings that it supports.
 
         @return string result     JSON
         """
         return PluginInfo.current(swarmd.__version__).to_json()
 
     def addTasks(self, settings: str) -> str:
-        """Make programs of tasks; those that are there already stay as they are
+        """Add a program for each task that does not have one yet.
 
         @param string settings    A JSON array of settings
-        @return string result     JSON: id to reason, where one failed
+        @return string result     JSON: failure reasons by task ID
         """
         self._assert_running()
-        return self._each(json.loads(settings), lambda fields: fields["id"], self._add)
+        return self._apply_each(json.loads(settings), lambda fields: fields["id"], self._add)
 
     def startTasks(self, ids: str) -> str:
-        """Start tasks, a few in each turn of the loop
+        """Start tasks, a few per loop iteration.
 
         @param string ids         A JSON array
-        @return string result     JSON: id to reason, where one failed
+        @return string result     JSON: failure reasons by task ID
         """
         self._assert_running()
-        return self._each(json.loads(ids), str, self._tasks.start)
+        return self._apply_each(json.loads(ids), str, self._tasks.start)
 
     def stopTasks(self, ids: str) -> str:
-        """Send tasks their stop signal, and SIGKILL after their grace period
+        """Send tasks their stop signal, and SIGKILL after their grace period.
 
         @param string ids         A JSON array
-        @return string result     JSON: id to reason, where one failed
+        @return string result     JSON: failure reasons by task ID
         """
-        return self._each(json.loads(ids), str, self._tasks.stop)
+        return self._apply_each(json.loads(ids), str, self._tasks.stop)
 
     def killTasks(self, ids: str) -> str:
-        """Kill tasks with all their descendants
+        """Kill tasks and all their descendants.
 
         @param string ids         A JSON array
-        @return string result     JSON: id to reason, where one failed
+        @return string result     JSON: failure reasons by task ID
         """
-        return self._each(json.loads(ids), str, self._tasks.kill)
+        return self._apply_each(json.loads(ids), str, self._tasks.kill)
 
     def removeTasks(self, ids: str) -> str:
-        """Forget tasks; those that run are killed first
+        """Remove tasks, killing them first if they are running.
 
         @param string ids         A JSON array
-        @return string result     JSON: id to reason, where one failed
+        @return string result     JSON: failure reasons by task ID
         """
-        return self._each(json.loads(ids), str, self._tasks.remove)
+        return self._apply_each(json.loads(ids), str, self._tasks.remove)
 
-    def changes(self, boot: str, number: int, doorbell: str) -> str:
-        """The states that changed after a number, and a ring at the next change
+    def changes(self, boot: str, number: int, notify_path: str) -> str:
+        """Return the changes since the previous call, and subscribe to the next change.
 
-        @param string boot        Of the last answer; all tasks are reported where it differs
-        @param int number         Of the last answer
-        @param string doorbell    The path of a datagram socket, or nothing
+        @param string boot        From the previous response; on a mismatch, all tasks are returned
+        @param int number         The sequence number from the previous response
+        @param string notify_path The datagram socket to notify, or an empty string
         @return string result     JSON
         """
-        if doorbell:
-            self._tasks.doorbell.subscribe(doorbell)
+        if notify_path:
+            self._tasks.notifier.subscribe(notify_path)
         return self._tasks.changes(boot, number).to_json()
 
     def stopAllTasks(self) -> Callable[[], Any]:
-        """Stop all tasks, each with its grace period, and forget them; answers when that is done
+        """Stop and remove all tasks gracefully, and respond when they are gone.
 
         @return boolean result    Always true
         """
-        self._tasks.stop_all(forget=True)
+        self._tasks.stop_all(remove=True)
 
-        def all_gone() -> Any:
+        def poll() -> Any:
             return NOT_DONE_YET if self._tasks.processes else True
 
-        all_gone.delay = 0.1  # type: ignore[attr-defined]
-        return all_gone
+        poll.delay = 0.1  # type: ignore[attr-defined]
+        return poll
 
     def endIfIdle(self) -> bool:
-        """End this supervisord, unless it has a program, ended or not
+        """Shut down supervisord unless it has any programs, running or not.
 
-        @return boolean result    Whether it ends
+        @return boolean result    Whether supervisord is shutting down
         """
         if self._tasks.processes or self._supervisord.process_groups:
             return False
-        self._supervisord.options.workload = SupervisorStates.SHUTDOWN
+        self._supervisord.options.mood = SupervisorStates.SHUTDOWN
         return True
 
     def _add(self, fields: dict[str, Any]) -> None:
         self._tasks.add(ProgramSettings.from_dict(fields))
 
     def _assert_running(self) -> None:
-        if self._supervisord.options.workload < SupervisorStates.RUNNING:
+        if self._supervisord.options.mood < SupervisorStates.RUNNING:
             raise RPCError(Faults.SHUTDOWN_STATE)
 
-    def _each(
-        self, items: list[Any], id_of: Callable[[Any], str], act: Callable[[Any], None]
+    def _apply_each(
+        self, items: list[Any], get_id: Callable[[Any], str], action: Callable[[Any], None]
     ) -> str:
         failures = {}
         for item in items:
             try:
-                act(item)
+                action(item)
             except (LookupError, TypeError, ValueError, OSError) as error:
-                failures[id_of(item)] = str(error)
+                failures[get_id(item)] = str(error)
         return json.dumps(failures)

@@ -1,8 +1,9 @@
-"""The cluster volumes of a task, mounted where it alone sees them, between fork and exec.
+"""Mount a task's volumes in a private mount namespace, between fork and exec.
 
-Root mounts them, at a place that the task's user may be able to change. So the way there is gone
-one name at a time, and what was reached is what is mounted over. A link is followed only where root
-alone can have made it: one of the user's own could lead to any directory of the host.
+Root performs the mounts, but the task's user may control part of the target path. The path is
+therefore opened one component at a time, and the mount uses the resulting descriptor. A symlink is
+followed only if no one but root could have created it; otherwise a user could redirect the mount to
+any host directory.
 """
 
 import ctypes
@@ -19,40 +20,48 @@ _MS_REMOUNT: Final = 32
 _MS_BIND: Final = 4096
 _MS_REC: Final = 16384
 _MS_SLAVE: Final = 1 << 19
-_MOST_LINKS: Final = 40  # the kernel's own
+_MAX_SYMLINKS: Final = 40  # The same limit as the kernel's.
 _OTHERS_WRITE: Final = 0o022
 _unshare, _setns, _mount = LIBC.unshare, LIBC.setns, LIBC.mount
 
 
 class MountError(Exception):
-    """The text names the step that did not work."""
+    """A mount step failed. The message identifies the step."""
 
 
 def mount_volumes(mounts: list[tuple[str, str, bool]]) -> None:
-    """Each by source, target and whether it is read-only; this process and its children see them.
+    """Enter a new mount namespace and bind-mount each (source, target, read-only) entry.
 
-    Besides, they see the host's mounts, also later ones. A missing target is made.
+    Missing targets are created. Host mounts, including later ones, remain visible.
     """
-    _call("cannot have mounts of its own", _unshare, _CLONE_NEWNS)
+    _call("cannot create a mount namespace", _unshare, _CLONE_NEWNS)
     private = (b"none", b"/", None, _MS_REC | _MS_SLAVE, None)
-    _call("cannot have mounts of its own", _mount, *private)
+    _call("cannot create a mount namespace", _mount, *private)
     for source, target, readonly in mounts:
-        failure = f"cannot mount its volume at {target}"
+        failure = f"cannot mount volume at {target}"
         try:
-            directory, name = open_parent(target, is_file=not os.path.isdir(source))  # noqa: PTH112  pathlib is not looked up after a fork
-            place = _open(name, directory)
-            _call(failure, _mount, source.encode(), _path(place), None, _MS_BIND | _MS_REC, None)
+            directory, name = open_parent(target, is_file=not os.path.isdir(source))  # noqa: PTH112 - avoids pathlib after fork
+            mount_point = _open(name, directory)
+            _call(
+                failure,
+                _mount,
+                source.encode(),
+                _descriptor_path(mount_point),
+                None,
+                _MS_BIND | _MS_REC,
+                None,
+            )
             if readonly:
                 mounted = _open(name, directory)
-                again = _MS_BIND | _MS_REMOUNT | _MS_RDONLY
-                _call(failure, _mount, None, _path(mounted), None, again, None)
+                flags = _MS_BIND | _MS_REMOUNT | _MS_RDONLY
+                _call(failure, _mount, None, _descriptor_path(mounted), None, flags, None)
         except OSError as error:
             raise MountError(f"{failure}: {error.strerror}") from error
 
 
 def enter_mounts_of(pid: int) -> None:
-    """See what that process sees."""
-    failure = "cannot see the volumes of its task"
+    """Enter the mount namespace of another process."""
+    failure = "cannot enter the task's mount namespace"
     try:
         descriptor = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY)
     except OSError as error:
@@ -62,59 +71,59 @@ def enter_mounts_of(pid: int) -> None:
 
 
 def open_parent(target: str, *, is_file: bool) -> tuple[int, str]:
-    """The directory that the target lies in, as a descriptor, and its name there.
+    """Return a descriptor for the target's parent directory, and the target's name in it.
 
-    What is missing on the way is made, and the target too: an empty file, or a directory.
+    Create any missing parents, and the target itself as an empty file or directory.
     """
-    here, root_alone = _root()
-    names = _names(os.path.normpath(target))
+    directory, is_trusted = _open_root()
+    names = _split_path(os.path.normpath(target))
     links = 0
     while True:
         name = names.pop(0)
         try:
-            found = _open(name, here)
+            entry = _open(name, directory)
         except FileNotFoundError:
-            _make(name, here, is_file=is_file and not names)
-            found = _open(name, here)
-        about = os.fstat(found)
-        if not stat.S_ISLNK(about.st_mode):
+            _create(name, directory, is_file=is_file and not names)
+            entry = _open(name, directory)
+        info = os.fstat(entry)
+        if not stat.S_ISLNK(info.st_mode):
             if not names:
-                return here, name
-            here, root_alone = found, root_alone and _is_roots_alone(about)
+                return directory, name
+            directory, is_trusted = entry, is_trusted and _only_root_can_write(info)
             continue
         links += 1
-        if not root_alone or about.st_uid != 0 or links > _MOST_LINKS:
-            raise MountError(f"cannot mount its volume at {target}: {name} is a link on the way")
-        text = os.readlink("", dir_fd=found)
-        names = _names(text) + names
-        if text.startswith("/"):
-            here, root_alone = _root()
+        if not is_trusted or info.st_uid != 0 or links > _MAX_SYMLINKS:
+            raise MountError(f"cannot mount volume at {target}: {name} is an unsafe symlink")
+        link_target = os.readlink("", dir_fd=entry)
+        names = _split_path(link_target) + names
+        if link_target.startswith("/"):
+            directory, is_trusted = _open_root()
 
 
-def _root() -> tuple[int, bool]:
+def _open_root() -> tuple[int, bool]:
     return os.open("/", os.O_PATH | os.O_DIRECTORY), True
 
 
-def _names(path: str) -> list[str]:
+def _split_path(path: str) -> list[str]:
     return [name for name in path.split("/") if name]
 
 
-def _is_roots_alone(about: os.stat_result) -> bool:
-    return about.st_uid == 0 and not about.st_mode & _OTHERS_WRITE
+def _only_root_can_write(info: os.stat_result) -> bool:
+    return info.st_uid == 0 and not info.st_mode & _OTHERS_WRITE
 
 
 def _open(name: str, directory: int) -> int:
     return os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory)
 
 
-def _make(name: str, directory: int, *, is_file: bool) -> None:
+def _create(name: str, directory: int, *, is_file: bool) -> None:
     if is_file:
         os.close(os.open(name, os.O_CREAT | os.O_EXCL | os.O_WRONLY, 0o600, dir_fd=directory))
     else:
         os.mkdir(name, 0o755, dir_fd=directory)
 
 
-def _path(descriptor: int) -> bytes:
+def _descriptor_path(descriptor: int) -> bytes:
     return f"/proc/self/fd/{descriptor}".encode()
 
 

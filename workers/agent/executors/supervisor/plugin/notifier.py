@@ -1,44 +1,44 @@
-"""Telling agents that something changed, without ever waiting for one.
+"""Notify agents of changes without blocking supervisord.
 
-A datagram says no more than that. One that finds the queue full may be dropped: the agent has one
-there to read, and will read the changes after it. Runs inside supervisord.
+A notification is a datagram that contains no data of interest. It can be dropped if the agent's
+queue is full, because the queued one also makes the agent fetch all changes.
 """
 
 import contextlib
 import socket
 from typing import Final
 
-_MOST: Final = 8  # agents at a time; one is the rule, two while one replaces another
+_MAX_SUBSCRIBERS: Final = 8  # Normally there is one, or two while an agent is being replaced.
 
 
 class ChangeNotifier:
-    """The agents that want to know, each by the path of its datagram socket."""
+    """The subscribed agents, identified by the paths of their datagram sockets."""
 
     def __init__(self) -> None:
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._socket.setblocking(False)
-        self._rung: dict[str, bool] = {}
+        self._notified: dict[str, bool] = {}
 
     def subscribe(self, path: str) -> None:
-        """Ring there at the next change; called again each time that the agent has looked."""
-        self._rung.pop(path, None)
-        while len(self._rung) >= _MOST:
-            del self._rung[next(iter(self._rung))]
-        self._rung[path] = False
+        """Request one notification at the next change. Agents renew this with every fetch."""
+        self._notified.pop(path, None)
+        while len(self._notified) >= _MAX_SUBSCRIBERS:
+            del self._notified[next(iter(self._notified))]
+        self._notified[path] = False
 
     def notify(self) -> None:
-        """Ring where it has not rung since the agent last looked."""
-        for path, rung in list(self._rung.items()):
-            if not rung:
-                self._ring(path)
+        """Notify the agents that have not been notified since their last fetch."""
+        for path, notified in list(self._notified.items()):
+            if not notified:
+                self._send(path)
 
     def abandon(self) -> None:
         self._socket.detach()
 
-    def _ring(self, path: str) -> None:
-        self._rung[path] = True
+    def _send(self, path: str) -> None:
+        self._notified[path] = True
         try:
             with contextlib.suppress(BlockingIOError):
                 self._socket.sendto(b"!", path)
-        except OSError:  # nobody listens there any more
-            del self._rung[path]
+        except OSError:  # The agent is no longer listening.
+            del self._notified[path]

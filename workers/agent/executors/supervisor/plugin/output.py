@@ -1,7 +1,7 @@
-"""What a task prints, into files that supervisor's own logger rotates.
+"""Write task output to files that Supervisor's logger rotates.
 
-They are opened at the first output: most of a thousand tasks say nothing for long, and would each
-hold two descriptors for it. Runs inside supervisord.
+Files are opened on first write. Many tasks stay silent for a long time and would otherwise each
+hold two descriptors.
 """
 
 import os
@@ -15,7 +15,7 @@ from workers.agent.executors.supervisor import line_times
 
 
 class TaskOutput(POutputDispatcher):  # type: ignore[misc]
-    """One stream of a task."""
+    """The dispatcher for a task's stdout or stderr."""
 
     def _init_normallog(self) -> None:
         config = self.process.config
@@ -27,19 +27,19 @@ class TaskOutput(POutputDispatcher):  # type: ignore[misc]
 
 
 class LazyFile(Handler):  # type: ignore[misc]
-    """A rotating log file that comes to be when something is written."""
+    """A rotating log file that is created on first write."""
 
-    def __init__(self, path: str, most_bytes: int, backups: int) -> None:
+    def __init__(self, path: str, max_bytes: int, backups: int) -> None:
         super().__init__()
-        self._path, self._most_bytes, self._backups = path, most_bytes, backups
+        self._path, self._max_bytes, self._backups = path, max_bytes, backups
         self._file: TimedFile | None = None
 
     def emit(self, record: Any) -> None:
         if self._file is None:
             try:
-                self._file = TimedFile(self._path, "ab", self._most_bytes, self._backups)
+                self._file = TimedFile(self._path, "ab", self._max_bytes, self._backups)
             except OSError:
-                self.handleError()  # a full disk: the task goes on, its output does not
+                self.handleError()  # If the disk is full, drop the output but keep the task.
                 return
             self._file.setFormat(self.fmt)
         self._file.emit(record)
@@ -62,16 +62,16 @@ class LazyFile(Handler):  # type: ignore[misc]
 
 
 class TimedFile(RotatingFileHandler):  # type: ignore[misc]
-    """A rotating log file, with marks beside it that tell when what was printed."""
+    """A rotating log file with a timestamp index."""
 
     backupCount: int  # noqa: N815 - supervisor's name
 
     def __init__(self, path: str, *arguments: Any) -> None:
         super().__init__(path, *arguments)
-        self._marks = line_times.IndexWriter(path)
+        self._index = line_times.IndexWriter(path)
 
     def emit(self, record: Any) -> None:
-        self._marks.record(self.stream.tell(), time.time())
+        self._index.record(self.stream.tell(), time.time())
         super().emit(record)
 
     def removeAndRename(self, sfn: str, dfn: str) -> None:  # noqa: N802 - supervisor's name
@@ -81,12 +81,12 @@ class TimedFile(RotatingFileHandler):  # type: ignore[misc]
     def doRollover(self) -> None:  # noqa: N802 - supervisor's name
         if not 0 < self.maxBytes <= self.stream.tell():
             return
-        wanted = self.backupCount
-        # supervisor's own looks for each that there may ever be: a spec can ask for any number.
-        self.backupCount = min(wanted, self._count_backups() + 1)
+        configured = self.backupCount
+        # The base class checks every possible backup file, and a spec can set a huge count.
+        self.backupCount = min(configured, self._count_backups() + 1)
         super().doRollover()
-        self.backupCount = wanted
-        self._marks.restart()
+        self.backupCount = configured
+        self._index.restart()
 
     def _count_backups(self) -> int:
         count = 0
@@ -96,8 +96,8 @@ class TimedFile(RotatingFileHandler):  # type: ignore[misc]
 
     def remove(self) -> None:
         super().remove()
-        self._marks.restart()
+        self._index.restart()
 
     def close(self) -> None:
         super().close()
-        self._marks.close()
+        self._index.close()

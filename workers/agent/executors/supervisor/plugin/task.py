@@ -1,8 +1,8 @@
-"""A task as supervisord sees it: a program, its process, and the group of its service.
+"""The Supervisor subclasses that represent a task: its config, its process and its group.
 
-supervisord's own machinery does what it can: the states, the logs with their rotation, the stop
-signal and the SIGKILL after it. What differs stands here: a task runs once, its process is known to
-run when exec worked, and it has ended when no descendant is left. Runs inside supervisord.
+Supervisor provides the state machine, log rotation, the stop signal and the final SIGKILL. A task
+differs from an ordinary program in three ways: it runs only once, it is running as soon as exec
+succeeds, and it has ended only when all its descendants have exited.
 """
 
 import contextlib
@@ -35,13 +35,17 @@ from workers.agent.executors.supervisor.plugin.zygote import NoZygoteError, Zygo
 
 _SIGNAL_BASE: Final = 128
 _PRIORITY: Final = 999  # supervisor's default
-_MOVING: Final = (ProcessStates.STARTING, ProcessStates.BACKOFF, ProcessStates.STOPPING)
+_TRANSITIONAL_STATES: Final = (
+    ProcessStates.STARTING,
+    ProcessStates.BACKOFF,
+    ProcessStates.STOPPING,
+)
 
 
 class TaskOptions:
-    """supervisord's options, with a fork that is the task's own.
+    """A proxy for supervisord's options with a replaceable `fork`.
 
-    And with a kill that reaches a child before it has a group of its own.
+    Its `kill` also reaches a child that has not created its process group yet.
     """
 
     def __init__(self, options: Any) -> None:
@@ -51,36 +55,36 @@ class TaskOptions:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._options, name)
 
-    def kill(self, pid: int, number: int) -> None:
+    def kill(self, pid: int, signum: int) -> None:
         try:
-            os.kill(pid, number)
+            os.kill(pid, signum)
         except ProcessLookupError:
-            os.kill(abs(pid), number)
+            os.kill(abs(pid), signum)
 
 
 class Owner(Protocol):
-    """The owner of all tasks, as a process sees it."""
+    """The part of the task registry that a process depends on."""
 
     instance: str
     tree: CgroupTree
     zygote: Zygote
     runtime_directories: RuntimeDirectories
 
-    def changed(self, process: "TaskProcess") -> None:
-        """Its state has changed."""
+    def on_change(self, process: "TaskProcess") -> None:
+        """Record that the process's state has changed."""
 
-    def left_others(self, process: "TaskProcess") -> bool:
+    def watch_descendants(self, process: "TaskProcess") -> bool:
         """Return whether the reaped process may have descendants, and watch them if so.
 
-        Its `end` is called when they have exited.
+        The process's `finalize` is called when they have exited.
         """
 
-    def left(self, process: "TaskProcess") -> None:
-        """Its process was reaped, and SIGKILL sent to what it left."""
+    def on_exit(self, process: "TaskProcess") -> None:
+        """Record that the process was reaped and its process group was sent SIGKILL."""
 
 
 class TaskConfig(ProcessConfig):  # type: ignore[misc]
-    """The settings of a task in supervisord's words."""
+    """A task's settings as a Supervisor process configuration."""
 
     def __init__(self, options: Any, settings: ProgramSettings, owner: Owner) -> None:
         self.settings = settings
@@ -122,7 +126,7 @@ class TaskConfig(ProcessConfig):  # type: ignore[misc]
         return process
 
     def make_dispatchers(self, process: "TaskProcess") -> tuple[dict[int, Any], dict[str, Any]]:
-        """Like supervisord's, with /dev/null for stdin, and a pipe that tells when exec worked."""
+        """Create the output dispatchers and a pipe that reports the result of exec."""
         with contextlib.ExitStack() as undo:
             pipes = _open_pipes(undo, self.settings.stdin_open)
             out, err, result = pipes["stdout"], pipes["stderr"], pipes["exec"]
@@ -156,7 +160,7 @@ def _open_pipes(undo: contextlib.ExitStack, stdin_open: bool) -> dict[str, Any]:
 
 
 class ExecDispatcher:
-    """Reads the pipe that exec closes; a text in it says why exec was not reached."""
+    """The reader of the close-on-exec pipe. Any text in the pipe is a startup error."""
 
     def __init__(self, process: "TaskProcess", descriptor: int) -> None:
         self.process = process
@@ -175,7 +179,7 @@ class ExecDispatcher:
         except BlockingIOError:
             return
         self.process.failure += text.decode(errors="replace")
-        self.close()  # the child writes all of it at once, or nothing
+        self.close()  # The child writes at most once.
 
     def handle_error(self) -> None:
         self.close()
@@ -184,14 +188,13 @@ class ExecDispatcher:
         if not self.closed:
             self.closed = True
             os.close(self.descriptor)
-            self.process.dispatchers.pop(
-                self.descriptor, None
-            )  # its descriptor number is soon reused
-            self.process.exec_is_over = True
+            # Unregister now, because the descriptor number will be reused.
+            self.process.dispatchers.pop(self.descriptor, None)
+            self.process.exec_finished = True
 
 
 class TaskProcess(Subprocess):  # type: ignore[misc]
-    """The one run of a task."""
+    """The single run of a task."""
 
     pid: int
     pipes: dict[str, int]
@@ -201,20 +204,20 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         super().__init__(config)
         self.settings = config.settings
         self.cgroup: TaskCgroup | None = None
-        self.number = 0  # of its last change
+        self.sequence = 0  # The sequence number of its latest change.
         self.exec_pipe: ExecDispatcher | None = None
-        self.exec_is_over = False
+        self.exec_finished = False
         self.notify: NotifySocket | None = None
         self.parent = 0
         self.wait_status = 0
         self.is_reaped = False
         self.is_killed = False
         self.failure = ""
-        self.settled = False  # nothing of it is left
+        self.settled = False  # True once all of its processes are gone.
         self.out_of_memory = ""
 
     def spawn(self) -> int | None:
-        """Fork and exec, once; how exec went is known a turn later."""
+        """Fork and exec, at most once. The result of exec arrives in a later loop iteration."""
         if self.laststart or self.settled:
             self.spawnerr = "a task runs only once"
             return None
@@ -233,7 +236,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             self.config.owner.runtime_directories.acquire(self.settings)
             self.cgroup = self.config.owner.tree.create(self.settings.id, self.settings.limits)
         except OSError as error:
-            self._fail(f"cannot prepare its start: {error}")
+            self._fail(f"setup failed: {error}")
             return None
         self.parent = os.getpid()
         self.config.options.fork = self._fork
@@ -252,38 +255,36 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         self.change_state(ProcessStates.BACKOFF)
 
     def get_execv_args(self) -> tuple[str, list[str]]:
-        return (
-            self.settings.file,
-            self.settings.argv,
-        )  # the agent resolved it; exec has the last word
+        # The agent has resolved the file, and exec reports any remaining problem.
+        return self.settings.file, self.settings.argv
 
     def _fork(self) -> int:
         try:
-            pid: int = self.config.owner.zygote.fork(self._child(), self._kept())
+            pid: int = self.config.owner.zygote.fork(self._build_child(), self._child_descriptors())
         except NoZygoteError as error:
-            message = "forking task %(task)s here: %(reason)s"
+            message = "forking task %(task)s without the zygote: %(reason)s"
             self.config.options.logger.debug(message, task=self.settings.id, reason=str(error))
             return os.fork()
         return pid
 
     def _spawn_as_child(self, _file: str, _argv: list[str]) -> None:
         reset_signals()
-        self._child().run(self._kept())
+        self._build_child().run(self._child_descriptors())
 
-    def _child(self) -> Child:
-        marks = {TASK_VARIABLE: self.settings.id, INSTANCE_VARIABLE: self.config.owner.instance}
+    def _build_child(self) -> Child:
+        variables = {TASK_VARIABLE: self.settings.id, INSTANCE_VARIABLE: self.config.owner.instance}
         if self.notify:
-            marks["NOTIFY_SOCKET"] = self.notify.address
-        join = self.cgroup.join_files() if self.cgroup else []
-        return Child(self.settings, marks, join, self.parent)
+            variables["NOTIFY_SOCKET"] = self.notify.address
+        cgroup_files = self.cgroup.join_files() if self.cgroup else []
+        return Child(self.settings, variables, cgroup_files, self.parent)
 
-    def _kept(self) -> Descriptors:
+    def _child_descriptors(self) -> Descriptors:
         names = ("stdin", "stdout", "stderr", "exec")
         return Descriptors(*(self.pipes[f"child_{name}"] for name in names))
 
     def change_state(self, new_state: int, expected: bool = True) -> bool:
         changed: bool = super().change_state(new_state, expected)
-        self.config.owner.changed(self)
+        self.config.owner.on_change(self)
         return changed
 
     def transition(self) -> None:
@@ -293,7 +294,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             if self.notify.has_timed_out():
                 self._fail_unready(f"within the notify timeout ({self.settings.notify_timeout:g}s)")
                 self.stop()
-        elif self.exec_is_over:
+        elif self.exec_finished:
             super().transition()
 
     def is_own_sender(self, pid: int, uid: int) -> bool:
@@ -311,7 +312,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             self.failure = f"the process did not send READY=1 {when}{status}"
 
     def drain(self) -> None:
-        for dispatcher in list(self.dispatchers.values()):  # the exec pipe takes itself out
+        for dispatcher in list(self.dispatchers.values()):  # The exec pipe removes itself.
             if dispatcher.readable():
                 dispatcher.handle_read_event()
 
@@ -321,7 +322,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             if self.cgroup:
                 self.cgroup.kill()
             if self.is_reaped:
-                self.end()
+                self.finalize()
                 return None
         if self.is_reaped:  # The owner signals the remaining processes.
             self.killing = True
@@ -332,15 +333,15 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         return message
 
     def finish(self, _pid: int, sts: int) -> None:
-        """The process was reaped."""
+        """Handle the exit of the main process. supervisord calls this after reaping it."""
         self.wait_status = sts
         self.is_reaped = True
         waits = self.state == ProcessStates.STOPPING or self.settings.wait_for_children
-        if self.is_killed or not waits or not self.config.owner.left_others(self):
-            self.end()
+        if self.is_killed or not waits or not self.config.owner.watch_descendants(self):
+            self.finalize()
 
-    def end(self) -> None:
-        """Take its descendants along; nothing happens if it has ended already."""
+    def finalize(self) -> None:
+        """Kill the remaining process group and record the exit, unless that is already done."""
         if not self.pid:
             return
         with contextlib.suppress(ProcessLookupError, PermissionError):
@@ -349,7 +350,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
         if self.state == ProcessStates.EXITED and not self.wait_status:
             self._fail_unready("before it exited")
         self._close_channels()
-        self.config.owner.left(self)
+        self.config.owner.on_exit(self)
 
     def _close_channels(self) -> None:
         if self.exec_pipe:
@@ -358,8 +359,8 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             self.notify.close()
 
     def status(self) -> ProgramStatus:
-        number = os.WTERMSIG(self.wait_status) if os.WIFSIGNALED(self.wait_status) else 0
-        code = _SIGNAL_BASE + number if number else os.WEXITSTATUS(self.wait_status)
+        signum = os.WTERMSIG(self.wait_status) if os.WIFSIGNALED(self.wait_status) else 0
+        code = _SIGNAL_BASE + signum if signum else os.WEXITSTATUS(self.wait_status)
         return ProgramStatus(
             id=self.settings.id,
             namespec=f"{self.group.config.name}:{self.settings.name}",
@@ -368,7 +369,7 @@ class TaskProcess(Subprocess):  # type: ignore[misc]
             started=bool(self.laststart),
             ended=self.settled,
             exit_code=code,
-            signal=number,
+            signal=signum,
             out_of_memory=self.out_of_memory,
             failure=self.failure,
             started_at=self.laststart,
@@ -382,20 +383,20 @@ class TaskGroup(ProcessGroup):  # type: ignore[misc]
 
     def transition(self) -> None:
         for process in self.processes.values():
-            if process.state in _MOVING:  # most of a thousand are not, in each turn
+            if process.state in _TRANSITIONAL_STATES:  # Skips most tasks in each iteration.
                 process.transition()
 
     def before_remove(self) -> None:
         for process in list(self.processes.values()):
-            self.config.forget(process.settings.id)
+            self.config.on_remove(process.settings.id)
 
 
 class TaskGroupConfig(ProcessGroupConfig):  # type: ignore[misc]
     """A group that starts out empty and is filled at run time."""
 
-    def __init__(self, options: Any, name: str, forget: Callable[[str], None]) -> None:
+    def __init__(self, options: Any, name: str, on_remove: Callable[[str], None]) -> None:
         super().__init__(options, name, _PRIORITY, [])
-        self.forget = forget
+        self.on_remove = on_remove
 
     def make_group(self) -> TaskGroup:
         return TaskGroup(self)

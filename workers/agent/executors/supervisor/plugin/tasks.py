@@ -1,8 +1,7 @@
-"""All tasks of one supervisord: what was asked of them, and what is still to be done about it.
+"""The registry of tasks in one supervisord, and their pending work.
 
-Work that takes time is spread over turns of supervisord's loop, and a turn has a budget: forks are
-slow, and while one batch starts, calls are answered and the dead are counted. Runs inside
-supervisord.
+Slow work is spread over iterations of supervisord's loop. Forking has a time budget per iteration,
+so that RPCs are served and children are reaped while a large batch is starting.
 """
 
 import atexit
@@ -40,21 +39,21 @@ from workers.agent.executors.supervisor.plugin.task import (
 from workers.agent.executors.supervisor.plugin.wakeup import Wakeup
 from workers.agent.executors.supervisor.plugin.zygote import Zygote
 
-_TURN_SECONDS: Final = 0.05  # of forking, before the loop goes round
-_LOOK_AGAIN_SECONDS: Final = 0.01
-_OTHERS_SECONDS: Final = 0.1  # between checks for processes that outlive their main process
-_BACKGROUND_SECONDS: Final = 0.5  # the same for tasks that are not stopping, which can take months
-_SETTLE_SECONDS: Final = 2.0  # SIGKILL works in less, but for a process stuck in the kernel
+_FORK_BUDGET_SECONDS: Final = 0.05  # Per loop iteration.
+_RECHECK_SECONDS: Final = 0.01
+_DESCENDANT_POLL_SECONDS: Final = 0.1  # For processes that outlive a stopping task's main process.
+_BACKGROUND_SECONDS: Final = 0.5  # The same for running tasks, which may continue for months.
+_KILL_TIMEOUT: Final = 2.0  # Only a process that is stuck in the kernel takes longer.
 
 
 class Tasks:
-    """The tasks, by id, in the order they were added."""
+    """All tasks by ID, in the order they were added."""
 
     _current: ClassVar["Tasks | None"] = None
 
     def __init__(self, supervisord: Any, instance: str) -> None:
         if Tasks._current:
-            Tasks._current.abandon()  # supervisord reloads: a new one in the same process
+            Tasks._current.abandon()  # A reload creates a new instance in the same process.
         Tasks._current = self
         self._supervisord = supervisord
         self._log = supervisord.options.logger
@@ -64,25 +63,25 @@ class Tasks:
         self.zygote = Zygote()
         self.runtime_directories = RuntimeDirectories()
         self.processes: dict[str, TaskProcess] = {}
-        self.doorbell = ChangeNotifier()
-        self._number = 0
+        self.notifier = ChangeNotifier()
+        self._sequence = 0
         self._to_start: deque[str] = deque()
-        self._outliving: dict[str, set[int]] = {}  # id, and the pids that know of the stop
-        self._background: dict[str, float] = {}  # id, and when to check its processes next
-        self._settling: dict[str, float] = {}  # id, and when to stop looking
-        self._to_forget: set[str] = set()
+        self._stopping: dict[str, set[int]] = {}  # Task ID -> descendants already signalled.
+        self._background: dict[str, float] = {}  # Task ID -> time of the next check.
+        self._settling: dict[str, float] = {}  # Task ID -> deadline for its processes to die.
+        self._to_remove: set[str] = set()
         self._sweep()
-        self._wakeup = Wakeup(self._turn, self._log)
-        self._keep_out_of_updates()
+        self._wakeup = Wakeup(self._run_pending, self._log)
+        self._exclude_from_updates()
         events.subscribe(events.SupervisorStoppingEvent, self._on_stopping)
         atexit.register(self._clean_up)
 
     def abandon(self) -> None:
-        """Forget the descriptors that supervisord closed: their numbers are in use again."""
+        """Drop the descriptors without closing them: supervisord has closed and reused them."""
         atexit.unregister(self._clean_up)
         self._wakeup.abandon()
         self.zygote.abandon()
-        self.doorbell.abandon()
+        self.notifier.abandon()
 
     def info(self, version: str) -> HostInfo:
         return HostInfo(
@@ -95,11 +94,13 @@ class Tasks:
 
     def changes(self, boot: str, number: int) -> Changes:
         whole = boot != self.boot
-        changed = [p for p in self.processes.values() if whole or p.number > number]
+        changed = [
+            process for process in self.processes.values() if whole or process.sequence > number
+        ]
         statuses = [process.status() for process in changed]
-        return Changes(boot=self.boot, number=self._number, whole=whole, programs=statuses)
+        return Changes(boot=self.boot, number=self._sequence, whole=whole, programs=statuses)
 
-    # What is asked. Each may be asked again.
+    # Requests from the agent. All are idempotent.
 
     def add(self, settings: ProgramSettings) -> None:
         if settings.id in self.processes:
@@ -110,7 +111,7 @@ class Tasks:
         group.config.process_configs.append(config)
         group.processes[settings.name] = process
         self.processes[settings.id] = process
-        self.changed(process)
+        self.on_change(process)
 
     def start(self, task_id: str) -> None:
         process = self._process(task_id)
@@ -122,81 +123,81 @@ class Tasks:
         process = self._process(task_id)
         if process.state in RUNNING_STATES:
             process.stop()
-            self._wakeup.within(process.settings.grace_seconds + _LOOK_AGAIN_SECONDS)
+            self._wakeup.within(process.settings.grace_seconds + _RECHECK_SECONDS)
         elif not process.laststart:
-            self._call_off(process)
+            self._cancel_start(process)
 
     def kill(self, task_id: str) -> None:
         process = self._process(task_id)
         if process.state in (*RUNNING_STATES, ProcessStates.STOPPING):
             process.kill(signal.SIGKILL)
         elif not process.laststart:
-            self._call_off(process)
+            self._cancel_start(process)
 
     def remove(self, task_id: str) -> None:
         with contextlib.suppress(LookupError):
             self.kill(task_id)
-            self._to_forget.add(task_id)
+            self._to_remove.add(task_id)
             self._wakeup.now()
 
-    def stop_all(self, *, forget: bool) -> None:
+    def stop_all(self, *, remove: bool) -> None:
         for task_id in list(self.processes):
             self.stop(task_id)
-        if forget:
-            self._to_forget.update(self.processes)
+        if remove:
+            self._to_remove.update(self.processes)
             self._wakeup.now()
 
-    def forget(self, task_id: str) -> None:
+    def discard(self, task_id: str) -> None:
         self.processes.pop(task_id, None)
-        self._outliving.pop(task_id, None)
+        self._stopping.pop(task_id, None)
         self._background.pop(task_id, None)
         self._settling.pop(task_id, None)
         self.runtime_directories.release(task_id)
-        self._to_forget.discard(task_id)
+        self._to_remove.discard(task_id)
 
-    # What happens.
+    # Process events and background work.
 
-    def changed(self, process: TaskProcess) -> None:
-        self._number += 1
-        process.number = self._number
-        self.doorbell.notify()
+    def on_change(self, process: TaskProcess) -> None:
+        self._sequence += 1
+        process.sequence = self._sequence
+        self.notifier.notify()
         if process.state == ProcessStates.STOPPING and process.settings.id in self._background:
             del self._background[process.settings.id]
-            self._outliving[process.settings.id] = set()
+            self._stopping[process.settings.id] = set()
             self._wakeup.now()
 
-    def left_others(self, process: TaskProcess) -> bool:
+    def watch_descendants(self, process: TaskProcess) -> bool:
         """Watch the processes that outlive the main one, and stop them if the task is stopping."""
         if process.cgroup and process.cgroup.is_empty():
             return False
         if process.state == ProcessStates.STOPPING:
-            self._outliving[process.settings.id] = set()
-        else:  # Not at once: a child's marks are unreadable while it is in exec.
-            self._background[process.settings.id] = time.monotonic() + _OTHERS_SECONDS
+            self._stopping[process.settings.id] = set()
+        else:  # Delay the first check: a child's environment is unreadable during exec.
+            self._background[process.settings.id] = time.monotonic() + _DESCENDANT_POLL_SECONDS
         self._wakeup.now()
         return True
 
-    def left(self, process: TaskProcess) -> None:
-        """Its process is reaped; it has ended when its descendants are gone too."""
+    def on_exit(self, process: TaskProcess) -> None:
+        """Handle a reaped process. Its task ends once the descendants are gone too."""
         self._background.pop(process.settings.id, None)
-        self._settling[process.settings.id] = time.monotonic() + _SETTLE_SECONDS
+        self._settling[process.settings.id] = time.monotonic() + _KILL_TIMEOUT
         if process.cgroup and process.cgroup.is_empty():
             self._settle({process.settings.id})
-        self._wakeup.now()  # in any case: supervisord reaps at most a hundred children in one pass
+        self._wakeup.now()  # Always needed: supervisord reaps at most 100 children per iteration.
 
-    def _turn(self) -> None:
-        deadline = time.monotonic() + _TURN_SECONDS
+    def _run_pending(self) -> None:
+        deadline = time.monotonic() + _FORK_BUDGET_SECONDS
         while self._to_start and time.monotonic() < deadline:
             self._start_one(self._to_start.popleft())
         self._check_background()
-        self._stop_others()
+        self._stop_descendants()
         self._settle(set(self._settling))
-        for task_id in [i for i in self._to_forget if self._may_go(i)]:
+        for task_id in [task_id for task_id in self._to_remove if self._is_removable(task_id)]:
             self._drop(self.processes[task_id])
         if self._to_start:
             self._wakeup.now()
         if self._settling:
-            self._wakeup.within(_LOOK_AGAIN_SECONDS)
+            self._wakeup.within(_RECHECK_SECONDS)
 
     def _start_one(self, task_id: str) -> None:
         process = self.processes.get(task_id)
@@ -205,7 +206,7 @@ class Tasks:
         process.spawn()
         process.transition()
         if process.state == ProcessStates.FATAL:
-            self.left(process)
+            self.on_exit(process)
 
     def _check_background(self) -> None:
         """End the wait-for-children tasks whose last process has exited."""
@@ -213,21 +214,21 @@ class Tasks:
         due = [task_id for task_id, when in self._background.items() if when <= now]
         for process, pids in self._members(due):
             if not pids:
-                process.end()
+                process.finalize()
                 continue
             # Align the checks, so that all tasks share one wake-up.
             next_check = (now // _BACKGROUND_SECONDS + 1) * _BACKGROUND_SECONDS
             self._background[process.settings.id] = next_check
             if process.pid not in pids:  # Report and signal a live PID, never a reused one.
                 process.pid = min(orphans(pids))
-                self.changed(process)
+                self.on_change(process)
         if self._background:
-            self._wakeup.within(max(min(self._background.values()) - now, _LOOK_AGAIN_SECONDS))
+            self._wakeup.within(max(min(self._background.values()) - now, _RECHECK_SECONDS))
 
     def _members(self, task_ids: Iterable[str]) -> Iterator[tuple[TaskProcess, list[int]]]:
         """Yield each task with its PIDs. One scan of /proc serves all tasks without a cgroup."""
         processes = [self.processes[task_id] for task_id in task_ids]
-        marks = (
+        scanned = (
             []
             if all(process.cgroup for process in processes)
             else list(find_processes(self.instance))
@@ -236,33 +237,32 @@ class Tasks:
             if process.cgroup:
                 yield process, process.cgroup.members()
             else:
-                yield process, [pid for pid, task_id in marks if task_id == process.settings.id]
+                yield process, [pid for pid, task_id in scanned if task_id == process.settings.id]
 
-    def _stop_others(self) -> None:
-        """The stop signal goes to those without a parent in their task, as it went to the first.
+    def _stop_descendants(self) -> None:
+        """Send the stop signal to each remaining process that has no parent in its task.
 
-        A parent knows how to stop its own children; they get the signal only when it has gone
-        first.
+        A parent is expected to stop its own children, so they are signalled only after it exits.
         """
-        for process, pids in self._members(self._outliving):
+        for process, pids in self._members(self._stopping):
             task_id = process.settings.id
             if not pids or process.is_killed:
-                del self._outliving[task_id]
-                process.end()
+                del self._stopping[task_id]
+                process.finalize()
             else:
-                self._tell(orphans(pids) - self._outliving[task_id], process)
-        if self._outliving:
-            self._wakeup.within(_OTHERS_SECONDS)
+                self._send_stop_signal(orphans(pids) - self._stopping[task_id], process)
+        if self._stopping:
+            self._wakeup.within(_DESCENDANT_POLL_SECONDS)
 
-    def _tell(self, pids: set[int], process: TaskProcess) -> None:
-        self._outliving[process.settings.id] |= pids
+    def _send_stop_signal(self, pids: set[int], process: TaskProcess) -> None:
+        self._stopping[process.settings.id] |= pids
         for pid in pids:
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.kill(pid, process.settings.stop_signal)
 
     def _settle(self, task_ids: set[str]) -> None:
-        """Kill again what is left of them; those of which nothing is left have ended."""
-        untracked = {i for i in task_ids if self.processes[i].cgroup is None}
+        """Kill the tasks' remaining processes, and mark the tasks that have none as ended."""
+        untracked = {task_id for task_id in task_ids if self.processes[task_id].cgroup is None}
         busy = kill_processes(self.instance, untracked) if untracked else set()
         for task_id in task_ids:
             process = self.processes[task_id]
@@ -271,7 +271,7 @@ class Tasks:
                 if not gone:
                     self._log.warn(f"a process of task {task_id} cannot be killed")
                 del self._settling[task_id]
-                self._end(process)
+                self._mark_ended(process)
 
     def _is_gone(self, process: TaskProcess) -> bool:
         group = process.cgroup
@@ -283,20 +283,20 @@ class Tasks:
         process.out_of_memory = process.out_of_memory or group.out_of_memory()
         return group.remove()
 
-    def _end(self, process: TaskProcess) -> None:
+    def _mark_ended(self, process: TaskProcess) -> None:
         process.settled = True
         self.runtime_directories.release(process.settings.id)
         if process.settings.credentials:
-            remove_tree(Path(process.settings.credentials))  # in memory: this takes no time
-        self.changed(process)
-        if process.settings.id in self._to_forget:
+            remove_tree(Path(process.settings.credentials))  # On a tmpfs, so it does not block.
+        self.on_change(process)
+        if process.settings.id in self._to_remove:
             self._wakeup.now()
 
-    def _call_off(self, process: TaskProcess) -> None:
+    def _cancel_start(self, process: TaskProcess) -> None:
         process.failure = process.failure or "stopped before it started"
-        self._end(process)
+        self._mark_ended(process)
 
-    def _may_go(self, task_id: str) -> bool:
+    def _is_removable(self, task_id: str) -> bool:
         process = self.processes[task_id]
         return process.settled or not process.laststart
 
@@ -304,17 +304,17 @@ class Tasks:
         group = process.group
         group.processes.pop(process.settings.name, None)
         group.config.process_configs.remove(process.config)
-        self.forget(process.settings.id)
+        self.discard(process.settings.id)
         if not group.processes:
             self._supervisord.remove_process_group(group.config.name)
 
     def _on_stopping(self, _event: Any) -> None:
         # All remaining tasks stop together; supervisord would wait for one group after another.
-        stop_node_first(self._supervisord, lambda: self.stop_all(forget=False))
+        stop_node_first(self._supervisord, lambda: self.stop_all(remove=False))
 
     def _sweep(self) -> None:
         if not sweep(self.instance, self.tree):
-            self._log.warn("a process left by an earlier start cannot be killed")
+            self._log.warn("a process left by an earlier run cannot be killed")
 
     def _clean_up(self) -> None:
         self._sweep()
@@ -331,19 +331,23 @@ class Tasks:
     def _group(self, name: str) -> TaskGroup:
         groups = self._supervisord.process_groups
         while name in groups and not isinstance(groups[name], TaskGroup):
-            name += "-tasks"  # a program of the configuration has that name
+            name += "-tasks"  # A program in supervisord's configuration uses this name.
         if name not in groups:
-            config = TaskGroupConfig(self._supervisord.options, name, self.forget)
+            config = TaskGroupConfig(self._supervisord.options, name, self.discard)
             self._supervisord.add_process_group(config)
         group: TaskGroup = groups[name]
         return group
 
-    def _keep_out_of_updates(self) -> None:
-        """`supervisorctl update` removes what its file does not have; our groups are not for it."""
+    def _exclude_from_updates(self) -> None:
+        """Prevent `supervisorctl update` from removing task groups, which are in no config file."""
         compare = self._supervisord.diff_to_active
 
-        def without_ours() -> tuple[list[Any], list[Any], list[Any]]:
+        def diff_without_tasks() -> tuple[list[Any], list[Any], list[Any]]:
             added, changed, removed = compare()
-            return added, changed, [c for c in removed if not isinstance(c, TaskGroupConfig)]
+            return (
+                added,
+                changed,
+                [config for config in removed if not isinstance(config, TaskGroupConfig)],
+            )
 
-        self._supervisord.diff_to_active = without_ours
+        self._supervisord.diff_to_active = diff_without_tasks

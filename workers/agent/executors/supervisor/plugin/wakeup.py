@@ -1,11 +1,10 @@
-"""Turning supervisord's loop at once.
+"""Wake supervisord's loop with a self-pipe.
 
-Its poll returns after a second, or when a descriptor is ready; a signal alone does not end it (PEP
-475). So a child that dies while something else holds its output open would be noticed a second
-late. Here every signal, SIGCHLD among them, makes a descriptor ready, and so does what asks for a
-turn.
+The loop polls with a one-second timeout, and signals do not interrupt it (PEP 475). A child's exit
+would be noticed up to a second late if another process keeps its output open. With this pipe, any
+signal, including SIGCHLD, or an explicit request wakes the loop immediately.
 
-Runs inside supervisord: standard library and supervisor only.
+This module must import only the standard library and Supervisor.
 """
 
 import contextlib
@@ -21,22 +20,22 @@ from supervisor.medusa import asyncore_25 as asyncore
 
 
 class Wakeup:
-    """A descriptor in supervisord's poll; `on_turn` is called in each turn that it caused."""
+    """A dispatcher in supervisord's socket map that runs `callback` on each wake-up."""
 
-    def __init__(self, on_turn: Callable[[], None], log: Any) -> None:
+    def __init__(self, callback: Callable[[], None], log: Any) -> None:
         self._log = log
-        self._on_turn = on_turn
+        self._callback = callback
         self._due = 0.0
         self._reader, self._writer = os.pipe()
         os.set_blocking(self._reader, False)
         os.set_blocking(self._writer, False)
         asyncore.socket_map[self._reader] = self
         signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
-        signal.signal(signal.SIGALRM, _nothing)  # its byte in the pipe is what counts
+        signal.signal(signal.SIGALRM, _ignore_signal)  # Only the byte in the pipe matters.
 
     def now(self) -> None:
         """Wake up right after this pass of the loop."""
-        with contextlib.suppress(BlockingIOError):  # full: a turn is due anyway
+        with contextlib.suppress(BlockingIOError):  # A full pipe already guarantees a wake-up.
             os.write(self._writer, b"\0")
 
     def within(self, seconds: float) -> None:
@@ -51,7 +50,7 @@ class Wakeup:
         if asyncore.socket_map.get(self._reader) is self:
             del asyncore.socket_map[self._reader]
 
-    # What supervisord's loop asks of each entry of its socket map.
+    # The dispatcher interface that supervisord's loop requires.
 
     def readable(self) -> bool:
         return True
@@ -64,15 +63,15 @@ class Wakeup:
             os.read(self._reader, 65536)
         if time.monotonic() >= self._due:
             self._due = 0.0
-        self._on_turn()
+        self._callback()
 
     def handle_write_event(self) -> None:
-        """Never called: it is not writable."""
+        """Do nothing; the dispatcher is never writable."""
 
     def handle_error(self) -> None:
-        """Called when a turn raised: all the tasks are worth more than the turn."""
+        """Log an exception from the callback. Crashing supervisord would kill every task."""
         self._log.critical(traceback.format_exc())
 
 
-def _nothing(_signal: int, _frame: FrameType | None) -> None:
+def _ignore_signal(_signal: int, _frame: FrameType | None) -> None:
     pass

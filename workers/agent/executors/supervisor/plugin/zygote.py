@@ -1,11 +1,11 @@
-"""A small copy of supervisord that forks in its place.
+"""A small fork server that starts tasks on behalf of supervisord.
 
-After a fork, each page that supervisord touches has to be copied: with the state of a thousand
-tasks that is 5 ms of kernel time a task. A copy that touches next to nothing forks in a tenth of
-that. What it forks are children of supervisord (CLONE_PARENT), which reaps them, and whose death
-they share.
+After a fork, every page that supervisord writes must be copied, which costs 5 ms of kernel time per
+task at 1,000 tasks. The zygote touches almost no memory and is ten times faster. It uses
+CLONE_PARENT, so the new processes are children of supervisord: they are reaped by it and die with
+it.
 
-Runs inside supervisord. Where it does not work, supervisord forks by itself, as ever.
+If the zygote is unavailable, supervisord forks directly.
 """
 
 import contextlib
@@ -26,11 +26,11 @@ from workers.agent.executors.supervisor.plugin.child import (
     reset_signals,
 )
 
-_WORKS: Final = platform.machine() in ("x86_64", "aarch64", "riscv64")
+_IS_SUPPORTED: Final = platform.machine() in ("x86_64", "aarch64", "riscv64")
 _CLONE_PARENT: Final = 0x8000
 _SYS_CLONE: Final = 56 if platform.machine() == "x86_64" else 220
-_MOST_BYTES: Final = 64 << 10  # of a request: what fits a socket's buffer for sure
-_ANSWER_SECONDS: Final = 2.0  # it takes a millisecond; a stuck one is given up
+_MAX_REQUEST_BYTES: Final = 64 << 10  # Always fits in the socket buffer.
+_RESPONSE_TIMEOUT: Final = 2.0  # A fork normally takes about a millisecond.
 _DESCRIPTORS: Final = 4
 _syscall = libc.LIBC.syscall
 
@@ -40,83 +40,83 @@ class NoZygoteError(Exception):
 
 
 class Zygote:
-    """Started at its first use, since supervisord becomes a daemon after the plugin was made."""
+    """The zygote's client. It starts lazily, as supervisord daemonizes after loading plugins."""
 
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
-        self._handle = -1  # a pidfd: its pid may be another's by the time it is used
+        self._pidfd = -1  # Unlike a PID, a pidfd cannot come to refer to another process.
 
-    def fork(self, child: Child, keep: Descriptors) -> int:
-        """The pid of a new child of supervisord; raises NoZygoteError, or OSError as os.fork does.
+    def fork(self, child: Child, descriptors: Descriptors) -> int:
+        """Start a child of supervisord and return its PID. Raise NoZygoteError or OSError.
 
-        After an OSError there may be a child nevertheless: the caller makes sure of its end.
+        A child may exist even after an OSError, and the caller must ensure that it is killed.
         """
         request = json.dumps(child.to_dict()).encode()
-        if not _WORKS or len(request) > _MOST_BYTES:
-            raise NoZygoteError("not for this one")
+        if not _IS_SUPPORTED or len(request) > _MAX_REQUEST_BYTES:
+            raise NoZygoteError("unsupported architecture or request too large")
         requests = self._socket or self._start()
         try:
-            socket.send_fds(requests, [request], [*keep])
+            socket.send_fds(requests, [request], [*descriptors])
         except OSError as error:
             self.close()
             raise NoZygoteError(str(error)) from error
-        return self._answer(requests)
+        return self._receive_pid(requests)
 
     def close(self) -> None:
-        """End it; the next use starts another."""
+        """Stop the zygote. The next fork starts a new one."""
         if self._socket is None:
             return
         self._socket.close()
         self._socket = None
         with contextlib.suppress(ProcessLookupError):  # supervisord reaped it already
-            libc.pidfd_send_signal(self._handle, signal.SIGKILL)
-        os.close(self._handle)
+            libc.pidfd_send_signal(self._pidfd, signal.SIGKILL)
+        os.close(self._pidfd)
 
     def abandon(self) -> None:
         if self._socket:
             self._socket.detach()
             self._socket = None
 
-    def _answer(self, requests: socket.socket) -> int:
+    def _receive_pid(self, requests: socket.socket) -> int:
         try:
-            answer = int(requests.recv(64) or -errno.EPIPE)
+            result = int(requests.recv(64) or -errno.EPIPE)
         except OSError:
-            answer = -errno.ETIMEDOUT
-        if answer > 0:
-            return answer
+            result = -errno.ETIMEDOUT
+        if result > 0:
+            return result
         self.close()
-        raise OSError(-answer, os.strerror(-answer))
+        raise OSError(-result, os.strerror(-result))
 
     def _start(self) -> socket.socket:
-        ours, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        ours.settimeout(_ANSWER_SECONDS)
+        parent_end, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        parent_end.settimeout(_RESPONSE_TIMEOUT)
         parent = os.getpid()
         pid = os.fork()
         if pid == 0:
-            _run(its, parent)
-        its.close()
-        self._handle = libc.pidfd_open(pid)
-        self._socket = ours
-        return ours
+            _serve(child_end, parent)
+        child_end.close()
+        self._pidfd = libc.pidfd_open(pid)
+        self._socket = parent_end
+        return parent_end
 
 
-def _run(requests: socket.socket, supervisord: int) -> NoReturn:
+def _serve(requests: socket.socket, supervisord: int) -> NoReturn:
     try:
         os.setsid()
         reset_signals()
-        _keep_only(requests.fileno())
+        _close_all_except(requests.fileno())
         die_with_parent(supervisord)
         while True:
-            request, descriptors, _, _ = socket.recv_fds(requests, _MOST_BYTES, _DESCRIPTORS)
+            request, descriptors, _, _ = socket.recv_fds(requests, _MAX_REQUEST_BYTES, _DESCRIPTORS)
             if not request:
                 break
             requests.send(str(_fork(request, descriptors)).encode())
     finally:
-        os._exit(0)  # whatever happened: this must not go on as a second supervisord
+        os._exit(0)  # Never return into supervisord's code.
 
 
 def _fork(request: bytes, descriptors: list[int]) -> int:
-    """Runs in the copy: returns the pid of the child, or a negative errno."""
+    """Fork in the zygote, and return the child's PID or a negative errno."""
     pid: int = _syscall(_SYS_CLONE, _CLONE_PARENT | signal.SIGCHLD, 0, 0, 0, 0)
     if pid == 0:
         Child.from_dict(json.loads(request)).run(Descriptors(*descriptors))
@@ -125,9 +125,9 @@ def _fork(request: bytes, descriptors: list[int]) -> int:
     return pid if pid > 0 else -ctypes.get_errno()
 
 
-def _keep_only(descriptor: int) -> None:
-    nothing = os.open(os.devnull, os.O_RDWR)
+def _close_all_except(descriptor: int) -> None:
+    devnull = os.open(os.devnull, os.O_RDWR)
     for stream in range(3):
-        os.dup2(nothing, stream)
+        os.dup2(devnull, stream)
     os.closerange(3, descriptor)
     os.closerange(descriptor + 1, 1 << 20)
