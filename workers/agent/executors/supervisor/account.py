@@ -1,4 +1,4 @@
-"""The account of a task: a user, a group and further groups, by name or number."""
+"""Resolve a task's user, group and supplementary groups from names or numeric IDs."""
 
 import grp
 import os
@@ -11,7 +11,7 @@ from workers.agent.executors.errors import RejectedError
 
 @dataclass(frozen=True, slots=True)
 class Account:
-    """One identity, resolved."""
+    """The resolved identity that a task runs as."""
 
     uid: int
     gid: int
@@ -21,54 +21,55 @@ class Account:
 
 
 def resolve(user: str, groups: Sequence[str], supervisor_uid: int) -> Account:
-    """`user` is a user, `user:group` or nothing, which is whom supervisord runs as.
+    """Resolve `user` or `user:group`. An empty value means the user that runs supervisord.
 
-    Raises RejectedError for whom this host does not know, or supervisord may not become.
+    Raise RejectedError if the account does not exist or supervisord cannot switch to it.
     """
-    who, _, group = user.partition(":")
-    who = who or str(supervisor_uid)
-    entry = _user(who)
-    is_own = who == str(supervisor_uid)  # whom a container was given need not be in passwd
-    if entry is None and not (who.isdigit() and (group or is_own)):
-        hint = "; with a number, give the group too, as in 1000:1000" if who.isdigit() else ""
-        raise RejectedError(f"user: there is no user {who} on this host{hint}")
-    uid = entry.pw_uid if entry else int(who)
-    own_gid = entry.pw_gid if entry else os.getgid()
-    gid = _group(group) if group else own_gid
-    own = os.getgrouplist(entry.pw_name, gid) if entry else [gid]
+    username, _, group = user.partition(":")
+    username = username or str(supervisor_uid)
+    entry = _lookup_user(username)
+    # If swarmd runs in a container, its own UID may have no passwd entry.
+    is_supervisor_user = username == str(supervisor_uid)
+    if entry is None and not (username.isdigit() and (group or is_supervisor_user)):
+        hint = "; a numeric ID also requires a group, as in 1000:1000" if username.isdigit() else ""
+        raise RejectedError(f"user: there is no user {username} on this host{hint}")
+    uid = entry.pw_uid if entry else int(username)
+    default_gid = entry.pw_gid if entry else os.getgid()
+    gid = _lookup_group(group) if group else default_gid
+    member_groups = os.getgrouplist(entry.pw_name, gid) if entry else [gid]
     account = Account(
         uid=uid,
         gid=gid,
-        groups=tuple(dict.fromkeys([*own, *(_group(name) for name in groups)])),
-        name=entry.pw_name if entry else who,
+        groups=tuple(dict.fromkeys([*member_groups, *(_lookup_group(name) for name in groups)])),
+        name=entry.pw_name if entry else username,
         home=entry.pw_dir if entry else "/",
     )
-    _check_reachable(account, supervisor_uid, asked=bool(user or groups))
+    _check_permitted(account, supervisor_uid, is_explicit=bool(user or groups))
     if supervisor_uid and group and gid != os.getgid():
         raise RejectedError(f"user: cannot switch to group {group}: the node does not run as root")
     return account
 
 
-def _check_reachable(account: Account, supervisor_uid: int, *, asked: bool) -> None:
-    if supervisor_uid == 0 or not asked:
+def _check_permitted(account: Account, supervisor_uid: int, *, is_explicit: bool) -> None:
+    if supervisor_uid == 0 or not is_explicit:
         return
     if account.uid != supervisor_uid:
         raise RejectedError(
-            f"user: supervisord is user {supervisor_uid}: it cannot run a task as {account.uid}"
+            f"user: supervisord runs as {supervisor_uid} and cannot run a task as {account.uid}"
         )
-    held = {os.getgid(), *os.getgroups()}
-    if not {account.gid, *account.groups} <= held:
-        raise RejectedError("groups: supervisord is not root, so it cannot take on other groups")
+    current_groups = {os.getgid(), *os.getgroups()}
+    if not {account.gid, *account.groups} <= current_groups:
+        raise RejectedError("groups: supervisord is not root, so it cannot change groups")
 
 
-def _user(name: str) -> pwd.struct_passwd | None:
+def _lookup_user(name: str) -> pwd.struct_passwd | None:
     try:
         return pwd.getpwuid(int(name)) if name.isdigit() else pwd.getpwnam(name)
     except KeyError:
         return None
 
 
-def _group(name: str) -> int:
+def _lookup_group(name: str) -> int:
     if name.isdigit():
         return int(name)
     try:

@@ -1,13 +1,13 @@
-"""A small program that runs health checks for the agent, each as its task's own process would be.
+"""A helper process that runs health checks in the same context as their tasks.
 
     python -m workers.agent.executors.supervisor.check_runner
 
-The agent has gRPC's threads, which do not survive a fork; this has none. It forks the `Child` that
-supervisord's plugin makes of a task: in the task's cgroup, with its limits, its privileges and its
-view of the mounts, before anything of the check is executed. It needs no supervisord for that, and
-so it is the same with a plugin of any version.
+The agent cannot fork safely because gRPC starts threads. This single-threaded process forks the
+same `Child` as the plugin, which applies the task's cgroup, limits, privileges and mounts before
+exec. supervisord is not involved, so checks work with any plugin version.
 
-One JSON object a line, in and out. Ends, with the checks that run, when its input does.
+Requests and responses are newline-delimited JSON. When stdin closes, the runner kills the remaining
+checks and exits.
 """
 
 import contextlib
@@ -28,95 +28,95 @@ from workers.agent.executors.supervisor.plugin.child import (
     reset_signals,
 )
 
-MAX_OUTPUT_BYTES: Final = 1024  # bytes of a check's output that are shown
-_PIECE: Final = 1 << 16  # as much as a pipe holds
-_IN: Final = 0
-_OUT: Final = 1
-_LONGEST_PAUSE: Final = 3600.0  # seconds; a selector refuses some weeks
-_ANSWERED: Final = math.inf
+MAX_OUTPUT_BYTES: Final = 1024  # Only the end of a check's output is reported.
+_READ_BYTES: Final = 1 << 16  # The capacity of a pipe.
+_STDIN: Final = 0
+_STDOUT: Final = 1
+_MAX_SELECT_SECONDS: Final = 3600.0  # Selectors reject timeouts of several weeks.
+_NO_DEADLINE: Final = math.inf  # Marks an aborted check, which needs no further response.
 
 
 @dataclass(slots=True)
-class _Running:
-    """One check; `why_not` is the pipe that exec closes."""
+class _RunningCheck:
+    """A running check. `error_pipe` reports setup errors and is closed by a successful exec."""
 
     number: int
     pid: int
     output: int
-    why_not: int
+    error_pipe: int
     deadline: float
-    said: bytes = b""
+    captured: bytes = b""
 
 
 class Runner:
-    """All checks that run, by the pid of each."""
+    """The event loop that starts, times out and reaps checks."""
 
     def __init__(self) -> None:
         self._selector = selectors.DefaultSelector()
-        self._running: dict[int, _Running] = {}
-        self._unread = b""
-        self._signals, waker = os.pipe()  # a signal alone does not end a wait (PEP 475)
+        self._running: dict[int, _RunningCheck] = {}
+        self._buffer = b""
+        self._signals, waker = os.pipe()  # Signals alone do not interrupt select (PEP 475).
         os.set_blocking(self._signals, False)
         os.set_blocking(waker, False)
         signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
 
     def run(self) -> None:
-        """Run until the agent closes our input."""
-        self._selector.register(_IN, selectors.EVENT_READ, self._take_requests)
-        self._selector.register(self._signals, selectors.EVENT_READ, self._take_signals)
-        while _IN in self._selector.get_map():
-            for key, _ in self._selector.select(self._pause()):
+        """Serve requests until the agent closes stdin."""
+        self._selector.register(_STDIN, selectors.EVENT_READ, self._read_requests)
+        self._selector.register(self._signals, selectors.EVENT_READ, self._drain_signals)
+        while _STDIN in self._selector.get_map():
+            for key, _ in self._selector.select(self._select_timeout()):
                 key.data()
             self._reap()
-            for check in self._late():
-                _answer(check.number, is_late=True)
-                self._give_up(check)
+            for check in self._overdue():
+                _respond(check.number, is_late=True)
+                self._abort(check)
         for check in self._running.values():
             _kill(check.pid)
 
-    def _pause(self) -> float:
-        first = min((one.deadline for one in self._running.values()), default=_ANSWERED)
-        return min(max(0.0, first - time.monotonic()), _LONGEST_PAUSE)
+    def _select_timeout(self) -> float:
+        earliest = min((check.deadline for check in self._running.values()), default=_NO_DEADLINE)
+        return min(max(0.0, earliest - time.monotonic()), _MAX_SELECT_SECONDS)
 
-    def _late(self) -> list[_Running]:
+    def _overdue(self) -> list[_RunningCheck]:
         now = time.monotonic()
-        return [one for one in self._running.values() if one.deadline <= now]
+        return [check for check in self._running.values() if check.deadline <= now]
 
-    def _give_up(self, check: _Running) -> None:
-        check.deadline = _ANSWERED
+    def _abort(self, check: _RunningCheck) -> None:
+        check.deadline = _NO_DEADLINE
         _kill(check.pid)
 
-    def _take_signals(self) -> None:
-        os.read(self._signals, _PIECE)
+    def _drain_signals(self) -> None:
+        os.read(self._signals, _READ_BYTES)
 
-    def _take_requests(self) -> None:
-        piece = os.read(_IN, _PIECE)
-        if not piece:
-            self._selector.unregister(_IN)
-        *lines, self._unread = (self._unread + piece).split(b"\n")
+    def _read_requests(self) -> None:
+        chunk = os.read(_STDIN, _READ_BYTES)
+        if not chunk:
+            self._selector.unregister(_STDIN)
+        *lines, self._buffer = (self._buffer + chunk).split(b"\n")
         for line in lines:
-            self._take(json.loads(line))
+            self._handle_request(json.loads(line))
 
-    def _take(self, request: dict[str, Any]) -> None:
-        """A check to run, or the number of an abandoned one."""
+    def _handle_request(self, request: dict[str, Any]) -> None:
+        """Start a check, or cancel one if the request contains only its number."""
         if "child" not in request:
             for check in self._running.values():
                 if check.number == request["number"]:
-                    self._give_up(check)
+                    self._abort(check)
             return
         try:
             check = _start(request)
         except OSError as error:
-            _answer(request["number"], why_not=f"cannot be started: {error.strerror}")
+            _respond(request["number"], why_not=f"cannot be started: {error.strerror}")
             return
         self._running[check.pid] = check
         self._selector.register(check.output, selectors.EVENT_READ, partial(self._read, check))
 
-    def _read(self, check: _Running) -> None:
-        piece = _available(check.output)
-        check.said = (check.said + piece)[-MAX_OUTPUT_BYTES:]
-        if not piece:
+    def _read(self, check: _RunningCheck) -> None:
+        chunk = _read_available(check.output)
+        check.captured = (check.captured + chunk)[-MAX_OUTPUT_BYTES:]
+        if not chunk:
             self._selector.unregister(check.output)
 
     def _reap(self) -> None:
@@ -125,70 +125,70 @@ class Runner:
             if not pid:
                 return
             if check := self._running.pop(pid, None):
-                self._end(check, status)
+                self._finish(check, status)
 
-    def _end(self, check: _Running, status: int) -> None:
-        """The end of its process counts: what it left running may hold its output open."""
+    def _finish(self, check: _RunningCheck, status: int) -> None:
+        """Report a check's result without waiting for EOF, which its children could delay."""
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(check.pid, signal.SIGKILL)
-        said = (check.said + _available(check.output))[-MAX_OUTPUT_BYTES:]
-        why_not = _available(check.why_not)
+        captured = (check.captured + _read_available(check.output))[-MAX_OUTPUT_BYTES:]
+        exec_error = _read_available(check.error_pipe)
         if check.output in self._selector.get_map():
             self._selector.unregister(check.output)
         os.close(check.output)
-        os.close(check.why_not)
-        if check.deadline != _ANSWERED:
-            _answer(
+        os.close(check.error_pipe)
+        if check.deadline != _NO_DEADLINE:
+            _respond(
                 check.number,
                 code=os.waitstatus_to_exitcode(status),
-                said=said.decode(errors="replace").strip(),
-                why_not=why_not.decode(errors="replace"),
+                said=captured.decode(errors="replace").strip(),
+                why_not=exec_error.decode(errors="replace"),
             )
 
 
-def _start(request: dict[str, Any]) -> _Running:
+def _start(request: dict[str, Any]) -> _RunningCheck:
     child = Child.from_dict(request["child"] | {"parent": os.getpid()})
-    with contextlib.ExitStack() as its, contextlib.ExitStack() as ours:
-        output, its_output = _pipe(ours, its)
-        why_not, its_why_not = _pipe(ours, its)
-        nothing = os.open(os.devnull, os.O_RDONLY)
-        its.callback(os.close, nothing)
+    with contextlib.ExitStack() as child_fds, contextlib.ExitStack() as parent_fds:
+        output, child_output = _pipe(parent_fds, child_fds)
+        error_pipe, child_errors = _pipe(parent_fds, child_fds)
+        devnull = os.open(os.devnull, os.O_RDONLY)
+        child_fds.callback(os.close, devnull)
         pid = os.fork()
         if pid == 0:
             reset_signals()
-            child.run(Descriptors(nothing, its_output, its_output, its_why_not))
-        ours.pop_all()
+            child.run(Descriptors(devnull, child_output, child_output, child_errors))
+        parent_fds.pop_all()
     deadline = time.monotonic() + request["timeout"]
-    return _Running(request["number"], pid, output, why_not, deadline)
+    return _RunningCheck(request["number"], pid, output, error_pipe, deadline)
 
 
-def _pipe(ours: contextlib.ExitStack, its: contextlib.ExitStack) -> tuple[int, int]:
+def _pipe(parent_fds: contextlib.ExitStack, child_fds: contextlib.ExitStack) -> tuple[int, int]:
     reader, writer = os.pipe()
-    ours.callback(os.close, reader)
-    its.callback(os.close, writer)
+    parent_fds.callback(os.close, reader)
+    child_fds.callback(os.close, writer)
     os.set_blocking(reader, False)
     return reader, writer
 
 
-def _available(descriptor: int) -> bytes:
+def _read_available(descriptor: int) -> bytes:
     try:
-        return os.read(descriptor, _PIECE)
+        return os.read(descriptor, _READ_BYTES)
     except BlockingIOError:
         return b""
 
 
 def _kill(pid: int) -> None:
-    """A check and its process group; the process alone, before it has one."""
+    """Kill a check's process group, or only the process if it has not created the group yet."""
     try:
         os.killpg(pid, signal.SIGKILL)
     except ProcessLookupError:
         os.kill(pid, signal.SIGKILL)
 
 
-def _answer(number: int, **facts: Any) -> None:
-    answer = json.dumps({"number": number, **facts}).encode() + b"\n"
-    while answer:
-        answer = answer[os.write(_OUT, answer) :]
+def _respond(number: int, **fields: Any) -> None:
+    response = json.dumps({"number": number, **fields}).encode() + b"\n"
+    while response:
+        response = response[os.write(_STDOUT, response) :]
 
 
 if __name__ == "__main__":

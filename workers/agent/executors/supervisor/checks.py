@@ -1,4 +1,4 @@
-"""Runs health checks by way of check_runner, which is started at the first one."""
+"""Run health checks through the `check_runner` process, which starts on first use."""
 
 import asyncio
 import contextlib
@@ -28,16 +28,17 @@ def build_child(
     supervisord: str,
     has_mounts: bool,
 ) -> Child:
-    """A process like the task's own, beside it; raises RejectedError where there is no such file.
+    """Describe a process that runs the check in the task's context.
 
-    `supervisord` is the server URL of the supervisord that runs the task.
+    `supervisord` is the server URL of the task's supervisord. Raise RejectedError if the command is
+    not found.
     """
-    name, search = check.argv[0], task.environment.get("PATH", DEFAULT_PATH)
+    name, search_path = check.argv[0], task.environment.get("PATH", DEFAULT_PATH)
     directory = lookup.working_directory(task.directory, status.pid)
     return Child(
         settings=replace(
             task,
-            file=name if "/" in name else command.find(check.argv, search, directory),
+            file=name if "/" in name else command.find(check.argv, search_path, directory),
             directory=directory,
             argv=list(check.argv),
         ),
@@ -48,62 +49,62 @@ def build_child(
 
 
 class Checks:
-    """The checks of all tasks of one engine."""
+    """The client for the check runner, shared by all tasks of an executor."""
 
     def __init__(self) -> None:
         self._runner: asyncio.subprocess.Process | None = None
-        self._listening: asyncio.Task[None] | None = None
-        self._starting = asyncio.Lock()
+        self._reader: asyncio.Task[None] | None = None
+        self._start_lock = asyncio.Lock()
         self._number = 0
-        self._waiting: dict[int, asyncio.Future[dict[str, Any]]] = {}
+        self._pending: dict[int, asyncio.Future[dict[str, Any]]] = {}
 
     async def run(self, check: HealthCheck, child: Child) -> Result:
-        """Run it once; killed, with its process group, when time is up or nobody waits any more.
+        """Run a check once. Its process group is killed on timeout or cancellation.
 
-        Raises TemporaryError where that says nothing of the task: the runner itself ended.
+        Raise TemporaryError if the runner itself exits, which does not count as a failed check.
         """
-        requests = await self._requests()
+        requests = await self._ensure_runner()
         self._number += 1
         number = self._number
-        answer = self._waiting[number] = asyncio.get_running_loop().create_future()
+        response = self._pending[number] = asyncio.get_running_loop().create_future()
         _send(requests, number=number, timeout=check.timeout, child=child.to_dict())
         try:
-            return _result(check, await answer)
+            return _parse_result(check, await response)
         finally:
-            del self._waiting[number]
-            if answer.cancelled():
+            del self._pending[number]
+            if response.cancelled():
                 _send(requests, number=number)
 
     async def close(self) -> None:
-        """End the runner, and with it the checks that run."""
-        if self._runner is not None and self._listening is not None:
+        """Stop the runner and any running checks."""
+        if self._runner is not None and self._reader is not None:
             assert self._runner.stdin is not None
             self._runner.stdin.close()
-            await asyncio.wait([self._listening])
+            await asyncio.wait([self._reader])
 
-    async def _requests(self) -> asyncio.StreamWriter:
-        async with self._starting:
-            if self._listening is None or self._listening.done():
-                self._runner = await _start()
-                self._listening = asyncio.create_task(self._listen(self._runner))
+    async def _ensure_runner(self) -> asyncio.StreamWriter:
+        async with self._start_lock:
+            if self._reader is None or self._reader.done():
+                self._runner = await _start_runner()
+                self._reader = asyncio.create_task(self._read_responses(self._runner))
         assert self._runner is not None
         assert self._runner.stdin is not None
         return self._runner.stdin
 
-    async def _listen(self, runner: asyncio.subprocess.Process) -> None:
+    async def _read_responses(self, runner: asyncio.subprocess.Process) -> None:
         assert runner.stdout is not None
         while line := await runner.stdout.readline():
-            answer = json.loads(line)
-            waiting = self._waiting.get(answer["number"])
-            if waiting and not waiting.done():
-                waiting.set_result(answer)
+            response = json.loads(line)
+            future = self._pending.get(response["number"])
+            if future and not future.done():
+                future.set_result(response)
         await runner.wait()
-        for waiting in self._waiting.values():
-            if not waiting.done():
-                waiting.set_exception(TemporaryError("the program that runs health checks ended"))
+        for future in self._pending.values():
+            if not future.done():
+                future.set_exception(TemporaryError("the health check runner exited"))
 
 
-async def _start() -> asyncio.subprocess.Process:
+async def _start_runner() -> asyncio.subprocess.Process:
     try:
         return await asyncio.create_subprocess_exec(
             *(sys.executable, "-P", "-m", "workers.agent.executors.supervisor.check_runner"),
@@ -118,13 +119,13 @@ async def _start() -> asyncio.subprocess.Process:
 
 
 def _send(requests: asyncio.StreamWriter, **request: Any) -> None:
-    with contextlib.suppress(ConnectionError):  # the listener tells that it ended
+    with contextlib.suppress(ConnectionError):  # The response reader reports the runner's exit.
         requests.write(json.dumps(request).encode() + b"\n")
 
 
-def _result(check: HealthCheck, answer: dict[str, Any]) -> Result:
-    if answer.get("is_late"):
-        return Result(passed=False, output=f"no answer in {check.timeout:g} s")
-    if why_not := answer["why_not"]:
-        return Result(passed=False, output=why_not)
-    return Result(passed=answer["code"] == 0, output=answer["said"])
+def _parse_result(check: HealthCheck, response: dict[str, Any]) -> Result:
+    if response.get("is_late"):
+        return Result(passed=False, output=f"timed out after {check.timeout:g}s")
+    if exec_error := response["why_not"]:
+        return Result(passed=False, output=exec_error)
+    return Result(passed=response["code"] == 0, output=response["said"])

@@ -1,4 +1,4 @@
-"""Where on this host a task's command is."""
+"""Locate the executable for a task's command."""
 
 import os
 import stat
@@ -8,11 +8,11 @@ from pathlib import Path
 from workers.agent.executors.errors import RejectedError
 
 
-def find(argv: Sequence[str], search: str, directory: str, *, must_exist: bool = True) -> str:
-    """The file that argv[0] names, on the task's own PATH or from its own directory.
+def find(argv: Sequence[str], search_path: str, directory: str, *, must_exist: bool = True) -> str:
+    """Resolve argv[0] against the task's PATH or working directory.
 
-    Raises RejectedError where there is none that can be executed, or if the directory
-    `must_exist` and does not.
+    Raise RejectedError if there is no such executable, or if `must_exist` is set and the directory
+    is missing.
     """
     if not argv:
         raise RejectedError("command: a host process needs a command or args")
@@ -20,33 +20,33 @@ def find(argv: Sequence[str], search: str, directory: str, *, must_exist: bool =
         raise RejectedError(f"dir: {directory} is not a directory on this host")
     name = argv[0]
     if "/" in name:
-        return _checked(os.path.normpath(os.path.join(directory, name)), name)  # noqa: PTH118
-    for place in search.split(":"):
-        file = f"{place}/{name}"
-        if place.startswith("/") and _why_not(file) == "":
+        return _require_executable(os.path.normpath(os.path.join(directory, name)), name)  # noqa: PTH118
+    for entry in search_path.split(":"):
+        file = f"{entry}/{name}"
+        if entry.startswith("/") and _executable_error(file) == "":
             return file
-    raise RejectedError(f"command: {name} is not found in {search}{_one_name(name)}")
+    raise RejectedError(f"command: {name} is not found in {search_path}{_quoting_hint(name)}")
 
 
-def _checked(file: str, name: str) -> str:
-    if reason := _why_not(file):
-        raise RejectedError(f"command: {name} {reason}{_one_name(name)}")
+def _require_executable(file: str, name: str) -> str:
+    if reason := _executable_error(file):
+        raise RejectedError(f"command: {name} {reason}{_quoting_hint(name)}")
     return file
 
 
-def _one_name(name: str) -> str:
-    """A hint for a command written as one line, as in a shell or in supervisord's files."""
+def _quoting_hint(name: str) -> str:
+    """Return a hint if a whole command line appears to have been passed as one argument."""
     if len(name.split()) < 2:  # noqa: PLR2004
         return ""
     return (
-        ": it was taken as one name; write its words apart, after the image and without quotes"
-        f" around them all: host {name}"
+        ": the whole string was treated as the program name; pass the arguments separately"
+        f" after the image, without enclosing quotes: host {name}"
     )
 
 
-def _why_not(file: str) -> str:
+def _executable_error(file: str) -> str:
     try:
-        mode = os.stat(file).st_mode  # noqa: PTH116 - called for each place of a PATH
+        mode = os.stat(file).st_mode  # noqa: PTH116 - avoids a Path object per PATH entry
     except OSError as error:
         return f"cannot be run: {error.strerror}"
     if not stat.S_ISREG(mode):

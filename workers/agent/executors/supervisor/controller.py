@@ -1,4 +1,4 @@
-"""One task as a program of a supervisord."""
+"""The controller that runs a task as a supervisord program."""
 
 import asyncio
 import shutil
@@ -33,8 +33,8 @@ from workers.agent.executors.supervisor.task_network import TaskNetwork
 
 log = get_logger(__name__)
 
-_PRIVATE: Final = 0o700
-_CHECK_AGAIN_SECONDS: Final = 1.0
+_PRIVATE_MODE: Final = 0o700
+_CHECK_RETRY_SECONDS: Final = 1.0
 
 Expand = Callable[[api.Task, int], api.ContainerSpec]
 
@@ -49,7 +49,7 @@ class _Plan:
 
 
 class SupervisorController:
-    """Drives one program; the Controller of executors/__init__.py."""
+    """The `Controller` implementation for a host process."""
 
     def __init__(
         self,
@@ -81,7 +81,7 @@ class SupervisorController:
         self._task = task
 
     async def prepare(self) -> None:
-        """Check the spec against this host, make the task's directory, and add the program."""
+        """Validate the spec against this host, create the task directory, and add the program."""
         try:
             await self._prepare()
         except RejectedError:
@@ -94,7 +94,7 @@ class SupervisorController:
         if self._prepares_at_start:
             await self._prepare()
             self._prepares_at_start = False
-        was_started = (await self._known()).started
+        was_started = (await self._require_status()).started
         service = options.of_task(self._task)
         if not was_started:
             if service.node_env_file and self._plan:
@@ -103,26 +103,26 @@ class SupervisorController:
             await client.start(self._task.id)
         status = await self._link.wait(self._task.id, lambda s: s.ended or s.state == "RUNNING")
         if status.failure or (status.ended and service.notify):
-            await self._raise_for_exit(await self._ended())
+            await self._raise_for_exit(await self._wait_exited())
         if not status.ended:
-            await self._watch(Health(), {HealthState.HEALTHY, HealthState.UNHEALTHY})
+            await self._watch_health(Health(), {HealthState.HEALTHY, HealthState.UNHEALTHY})
         if was_started:
-            raise AlreadyStartedError(f"task {self._task.id} was started before")
+            raise AlreadyStartedError(f"task {self._task.id} was already started")
 
     async def wait(self) -> None:
-        """Return when it ended with status 0; an unhealthy one is stopped and fails."""
-        if not (await self._known()).ended:
-            await self._watch(Health(HealthState.HEALTHY), {HealthState.UNHEALTHY})
-        await self._raise_for_exit(await self._ended())
+        """Wait for the process to exit. Stop it and raise if it becomes unhealthy."""
+        if not (await self._require_status()).ended:
+            await self._watch_health(Health(HealthState.HEALTHY), {HealthState.UNHEALTHY})
+        await self._raise_for_exit(await self._wait_exited())
 
     async def shutdown(self) -> None:
-        """The stop signal, then after its grace period SIGKILL; returns when nothing is left."""
+        """Send the stop signal, then SIGKILL after the grace period; wait for all processes."""
         client = await self._link.wait_connected()
-        await self._end(client.stop)
+        await self._stop(client.stop)
 
     async def terminate(self) -> None:
         client = await self._link.wait_connected()
-        await self._end(client.kill)
+        await self._stop(client.kill)
 
     async def reset(self) -> None:
         """Discard the last run so that the task can run again, with the same logs and port."""
@@ -139,7 +139,7 @@ class SupervisorController:
         self._network.release()
 
     async def close(self) -> None:
-        """Nothing is held."""
+        """Do nothing; the controller holds no resources."""
 
     async def container_status(self) -> api.ContainerStatus:
         status = await self._link.status(self._task.id)
@@ -156,7 +156,7 @@ class SupervisorController:
         context = api.LogContext(
             service_id=self._task.service_id, node_id=self._task.node_id, task_id=self._task.id
         )
-        async for line in output.read(self._directory, options, self._clock, self._has_ended):
+        async for line in output.read(self._directory, options, self._clock, self._has_exited):
             yield api.LogMessage(
                 context=context,
                 timestamp=times.timestamp(line.time),
@@ -237,47 +237,52 @@ class SupervisorController:
         """Raise unless the process finished successfully. An interrupted process never has."""
         was_interrupted = status.state == "STOPPED" and not self._stop_requested
         if was_interrupted and await self._link.is_shutting_down():
-            raise _gone(self._task.id)
+            raise _gone_error(self._task.id)
         if error := exit_error(status, options.of_task(self._task).exit_codes):
             raise error
         if was_interrupted:
             raise ExitError(status.exit_code, "task: stopped through supervisord")
 
-    async def _watch(self, known: Health, verdicts: set[HealthState]) -> None:
-        """Return at one of the verdicts, or raise how it ended; stop it where it is unhealthy."""
+    async def _watch_health(self, initial: Health, states: set[HealthState]) -> None:
+        """Run health checks until the task reaches one of `states` or exits.
+
+        Raise if it fails or becomes unhealthy. An unhealthy task is stopped first.
+        """
         check = health.parse(self._task.spec.container.healthcheck)
         if check is None:
             return
-        judging = asyncio.create_task(self._judge(check, known, verdicts))
-        ending = asyncio.create_task(self._ended())
+        health_waiter = asyncio.create_task(self._wait_health(check, initial, states))
+        exit_waiter = asyncio.create_task(self._wait_exited())
         try:
-            await asyncio.wait({judging, ending}, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait({health_waiter, exit_waiter}, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            for waiting in (judging, ending):
-                waiting.cancel()
-            await asyncio.gather(judging, ending, return_exceptions=True)
-        if not ending.cancelled():
-            await self._raise_for_exit(ending.result())
+            for waiter in (health_waiter, exit_waiter):
+                waiter.cancel()
+            await asyncio.gather(health_waiter, exit_waiter, return_exceptions=True)
+        if not exit_waiter.cancelled():
+            await self._raise_for_exit(exit_waiter.result())
             return
-        found = judging.result()
-        if found.state is HealthState.UNHEALTHY:
+        current = health_waiter.result()
+        if current.state is HealthState.UNHEALTHY:
             await self.shutdown()
-            raise ExecutorError(_unhealthy(found))
+            raise ExecutorError(_unhealthy_message(current))
 
-    async def _judge(self, check: HealthCheck, known: Health, verdicts: set[HealthState]) -> Health:
+    async def _wait_health(
+        self, check: HealthCheck, initial: Health, states: set[HealthState]
+    ) -> Health:
         status = await self._link.wait(self._task.id, lambda s: s.started)
         probe = partial(self._probe, check)
         async with aclosing(
-            health.monitor(known, check, probe, self._clock, status.started_at)
-        ) as course:
-            async for found in course:
-                if found.state in verdicts:
-                    return found
-        return known
+            health.monitor(initial, check, probe, self._clock, status.started_at)
+        ) as updates:
+            async for current in updates:
+                if current.state in states:
+                    return current
+        return initial
 
     async def _probe(self, check: HealthCheck) -> health.Result:
         while True:
-            status, client = await self._known(), await self._link.wait_connected()
+            status, client = await self._require_status(), await self._link.wait_connected()
             try:
                 if self._plan is None:
                     host = await self._host()
@@ -290,36 +295,36 @@ class SupervisorController:
                 return await self._checks.run(check, child)
             except RejectedError as error:
                 return health.Result(passed=False, output=str(error))
-            except TemporaryError as error:  # which says nothing of the task
+            except TemporaryError as error:  # Not the task's fault, so it is not a failed check.
                 log.warning("cannot run a health check", extra=fields(reason=str(error)))
-                await self._clock.sleep(_CHECK_AGAIN_SECONDS)
+                await self._clock.sleep(_CHECK_RETRY_SECONDS)
 
     def _make_directory(self, started_mark: str) -> None:
         if Path(started_mark).exists():
-            raise _gone(self._task.id)  # a task runs once, also after supervisord was replaced
-        self._directory.mkdir(mode=_PRIVATE, parents=True, exist_ok=True)
+            raise _gone_error(self._task.id)  # Never run twice, even on a new supervisord.
+        self._directory.mkdir(mode=_PRIVATE_MODE, parents=True, exist_ok=True)
 
-    async def _end(self, ask: Callable[[str], Coroutine[Any, Any, None]]) -> None:
+    async def _stop(self, request_stop: Callable[[str], Coroutine[Any, Any, None]]) -> None:
         status = await self._link.status(self._task.id)
         if status is None or status.ended:
             await self._credentials.discard()
             return
         self._stop_requested = True
         try:
-            await ask(self._task.id)
-            await self._ended()
+            await request_stop(self._task.id)
+            await self._wait_exited()
         except GoneError:
-            return  # supervisord ended meanwhile, and took it along
+            return  # supervisord exited in the meantime, which stopped the task.
 
-    async def _known(self) -> ProgramStatus:
+    async def _require_status(self) -> ProgramStatus:
         status = await self._link.status(self._task.id)
         if status is None:
             await self._credentials.discard()
-            raise _gone(self._task.id)
+            raise _gone_error(self._task.id)
         return status
 
-    async def _ended(self) -> ProgramStatus:
-        """Its last status; what only the running task was to see is gone by then."""
+    async def _wait_exited(self) -> ProgramStatus:
+        """Wait for the program to exit, delete its credentials, and return its final status."""
         try:
             status = await self._link.wait(self._task.id, lambda status: status.ended)
         except GoneError:
@@ -328,7 +333,7 @@ class SupervisorController:
         await self._credentials.discard()
         return status
 
-    async def _has_ended(self) -> bool:
+    async def _has_exited(self) -> bool:
         status = await self._link.status(self._task.id)
         return status is None or status.ended
 
@@ -346,16 +351,16 @@ def _waits_for_dependencies(task: api.Task) -> bool:
 
 
 def exit_error(status: ProgramStatus, codes: Collection[int]) -> ExecutorError | None:
-    """The error of an exited program; None where its exit code is one of those expected."""
+    """Return the error for an exited program, or None if its exit code is in `codes`."""
     if status.failure:
         return ExecutorError(f"task: cannot start: {status.failure}")
     if not status.signal and status.exit_code in codes:
         return None
     if not status.exit_code:
-        return ExitError(0, "task: exit (0), which its exit codes do not name")
+        return ExitError(0, "task: exit (0), which is not an expected exit code")
     reason = f"task: non-zero exit ({status.exit_code})"
     if status.out_of_memory == "host":
-        reason += ": out of memory: this host's ran out, not the task's own limit"
+        reason += ": out of memory: the host ran out of memory"
     elif status.out_of_memory:
         reason += ": out of memory: it reached its memory limit"
     elif status.signal:
@@ -370,10 +375,10 @@ def _signal_name(number: int) -> str:
         return f"signal {number}"
 
 
-def _unhealthy(found: Health) -> str:
-    said = f": {found.output}" if found.output else ""
-    return f"task: unhealthy: {found.failures} health checks failed in a row{said}"
+def _unhealthy_message(current: Health) -> str:
+    detail = f": {current.output}" if current.output else ""
+    return f"task: unhealthy: {current.failures} health checks failed in a row{detail}"
 
 
-def _gone(task_id: str) -> GoneError:
+def _gone_error(task_id: str) -> GoneError:
     return GoneError(tasks.engine_lost_message(task_id))

@@ -1,11 +1,11 @@
-"""Secrets and configs of host processes: files below the directory CREDENTIALS_DIRECTORY names.
+"""Provide secrets and configs to host processes as files in $CREDENTIALS_DIRECTORY.
 
-As systemd does it: in memory, never on a disk, for the task's user alone, and gone with the task:
-the plugin in supervisord removes them when it ends, whether an agent runs or not.
+As with systemd credentials, the files are stored only in memory and are private to the task's user.
+The supervisord plugin removes them when the task exits, even if no agent is running.
 
-    /run/swarmd-<node>/            ours; may be passed through, not listed
-        <task id>/                 0500, the task's user's
-            <target>               the mode of the reference, 0400 where it says none
+    /run/swarmd-<node>/    0711, owned by the agent's user
+        <task id>/         0500, owned by the task's user
+            <target>       the mode of the reference, or 0400 by default
 """
 
 import asyncio
@@ -26,17 +26,17 @@ from workers.agent.executors.supervisor.leftovers import remove_tree
 from workers.agent.executors.supervisor.program import CREDENTIALS
 from workers.agent.tasks.payloads import Payloads
 
-_PLACES: Final = ("/run", f"/run/user/{os.getuid()}", "/dev/shm")  # noqa: S108 - memory is meant
-_PASS_THROUGH: Final = 0o711
-_OWNER_ONLY: Final = 0o500
-_OWNER_WRITES: Final = 0o700
-_READ_BY_OWNER: Final = 0o400
+_TMPFS_PATHS: Final = ("/run", f"/run/user/{os.getuid()}", "/dev/shm")  # noqa: S108 - needs a tmpfs
+_TRAVERSE_MODE: Final = 0o711
+_READ_ONLY_DIR_MODE: Final = 0o500
+_WRITABLE_DIR_MODE: Final = 0o700
+_DEFAULT_FILE_MODE: Final = 0o400
 _PERMISSIONS: Final = 0o777
 
 
 @dataclass(frozen=True, slots=True)
 class Credential:
-    """One file to be; what is in it is never shown."""
+    """A file to write. Its data is excluded from repr() to keep it out of logs."""
 
     target: str
     data: bytes = field(repr=False)
@@ -46,129 +46,134 @@ class Credential:
 
 
 def are_required(container: api.ContainerSpec) -> bool:
-    """Whether the task is to find any files."""
-    return bool(container.secrets) or any(one.HasField("file") for one in container.configs)
+    """Return whether the task has any secret or config files."""
+    return bool(container.secrets) or any(
+        reference.HasField("file") for reference in container.configs
+    )
 
 
 def plan(container: api.ContainerSpec, payloads: Payloads, account: Account) -> list[Credential]:
-    """The files of a task; raises RejectedError for what cannot be had, naming the target."""
-    found = [
-        _credential("secrets", one.file, payloads.secret(one.secret_id), account)
-        for one in container.secrets
+    """Return the files to write for a task. Raise RejectedError if a reference is invalid."""
+    files = [
+        _credential("secrets", reference.file, payloads.secret(reference.secret_id), account)
+        for reference in container.secrets
     ]
-    found += [
-        _credential("configs", one.file, payloads.config(one.config_id), account)
-        for one in container.configs
-        if one.HasField("file")
+    files += [
+        _credential("configs", reference.file, payloads.config(reference.config_id), account)
+        for reference in container.configs
+        if reference.HasField("file")
     ]
-    _check_apart([one.target for one in found])
-    return found
+    _check_conflicts([file.target for file in files])
+    return files
 
 
 def _credential(field: str, file: api.FileTarget, data: bytes, account: Account) -> Credential:
     _check_target(field, file.name)
-    uid = _owner(field, file.name, file.uid, account.uid, os.getuid())
-    gid = _owner(field, file.name, file.gid, account.gid, os.getgid())
-    return Credential(file.name, data, file.mode & _PERMISSIONS or _READ_BY_OWNER, uid, gid)
+    uid = _resolve_owner(field, file.name, file.uid, account.uid, os.getuid())
+    gid = _resolve_owner(field, file.name, file.gid, account.gid, os.getgid())
+    return Credential(file.name, data, file.mode & _PERMISSIONS or _DEFAULT_FILE_MODE, uid, gid)
 
 
 def _check_target(field: str, target: str) -> None:
-    """A name, or a path of names below the directory."""
+    """Require a relative path that stays inside the credentials directory."""
     if target.startswith("/"):
         raise RejectedError(
-            f"{field}: target {target}: a host process finds its files below ${CREDENTIALS}, so a"
-            " target is a relative path"
+            f"{field}: target {target}: must be a relative path, because a host process reads its"
+            f" files from ${CREDENTIALS}"
         )
     if "\0" in target or any(part in ("", ".", "..") for part in target.split("/")):
-        raise RejectedError(f"{field}: target {target!r} is not a name of a file")
+        raise RejectedError(f"{field}: target {target!r} is not a valid file name")
 
 
-def _check_apart(targets: Sequence[str]) -> None:
-    """No target is there twice, and none is a directory of another."""
-    taken = set(targets)
-    if len(taken) < len(targets):
-        double = next(one for one in targets if targets.count(one) > 1)
-        raise RejectedError(f"secrets and configs: target {double} is given twice")
+def _check_conflicts(targets: Sequence[str]) -> None:
+    """Reject duplicate targets, and targets that are a parent directory of another."""
+    unique = set(targets)
+    if len(unique) < len(targets):
+        duplicate = next(target for target in targets if targets.count(target) > 1)
+        raise RejectedError(f"secrets and configs: duplicate target {duplicate}")
     for target in targets:
         for parent in list(Path(target).parents)[:-1]:
-            if str(parent) in taken:
-                raise RejectedError(f"secrets and configs: target {parent} is a directory too")
+            if str(parent) in unique:
+                raise RejectedError(f"secrets and configs: target {parent} is also a directory")
 
 
-def _owner(field: str, target: str, asked: str, own: int, agent: int) -> int:
-    """Clients fill in 0 where nobody asked: an agent that is not root takes it for the task's."""
-    if asked and not asked.isdecimal():
-        raise RejectedError(f"{field}: target {target}: owner {asked} is not a number")
-    if agent == 0:
-        return int(asked) if asked else own
-    if asked not in ("", "0", str(own)):
-        raise RejectedError(f"{field}: target {target}: only root can give a file to {asked}")
-    return own
+def _resolve_owner(
+    field: str, target: str, requested: str, task_owner: int, agent_owner: int
+) -> int:
+    """Return the UID or GID for a file.
+
+    Clients send 0 by default, so an agent that is not root treats 0 as the task's own ID.
+    """
+    if requested and not requested.isdecimal():
+        raise RejectedError(f"{field}: target {target}: owner {requested} is not a number")
+    if agent_owner == 0:
+        return int(requested) if requested else task_owner
+    if requested not in ("", "0", str(task_owner)):
+        raise RejectedError(f"{field}: target {target}: only root can set the owner to {requested}")
+    return task_owner
 
 
 class CredentialStore:
-    """The credentials of all tasks of one engine. Every call blocks a little."""
+    """The credential files of all tasks of an executor. All methods block briefly."""
 
-    def __init__(self, state_dir: Path, places: Sequence[str] = _PLACES) -> None:
+    def __init__(self, state_dir: Path, parents: Sequence[str] = _TMPFS_PATHS) -> None:
         name = hashlib.sha256(os.fsencode(state_dir.absolute())).hexdigest()[:12]
-        self._memory = MemoryDirectory(name, [Path(place) for place in places])
-        self._awaited: set[str] = set()  # tasks whose directory is announced, but not made yet
-        self._kept: set[str] = set()
+        self._memory = MemoryDirectory(name, [Path(parent) for parent in parents])
+        self._reserved: set[str] = set()  # Tasks whose directory is chosen but not yet created.
+        self._written: set[str] = set()
         self._lock = threading.Lock()  # calls come from several threads, and share the directory
 
     def directory(self, task_id: str) -> Path:
-        """Where a task's files are, or will be; raises RejectedError where they may not be."""
+        """Return a task's current or future directory. Raise RejectedError without a tmpfs."""
         with self._lock:
             try:
                 return self._directory(task_id)
             except (NoTmpfsError, OSError) as error:
-                raise RejectedError(
-                    f"secrets: this host has no memory to keep them in: {error}"
-                ) from error
+                raise RejectedError(f"secrets: no usable tmpfs on this host: {error}") from error
 
     def _directory(self, task_id: str) -> Path:
         for base in self._memory.existing():
             if (base / task_id).exists():
                 return base / task_id
-        self._awaited.add(task_id)
+        self._reserved.add(task_id)
         return self._memory.create() / task_id
 
     def write(self, task_id: str, files: Iterable[Credential], account: Account) -> None:
-        """Write a task's files, replacing earlier ones; raises RejectedError."""
+        """Write a task's files, replacing any existing ones. Raise RejectedError on failure."""
         directory = self.directory(task_id)
         with self._lock:
-            self._kept.add(task_id)
+            self._written.add(task_id)
             try:
-                _fill(directory, files, account)
+                _populate(directory, files, account)
             except OSError as error:
                 remove_tree(directory)
                 reason = f"{directory.parent}: {error.strerror or type(error).__name__}"
-                raise RejectedError(f"secrets: cannot be kept in {reason}") from None
+                raise RejectedError(f"secrets: cannot write to {reason}") from None
             finally:
-                self._awaited.discard(task_id)
+                self._reserved.discard(task_id)
 
     def discard(self, task_id: str) -> None:
         """Remove a task's files, if there are any."""
         with self._lock:
-            self._awaited.discard(task_id)
+            self._reserved.discard(task_id)
             for base in self._memory.existing():
                 remove_tree(base / task_id)
-            if not self._awaited:
-                self._memory.close()  # with the last task, the directory goes too
+            if not self._reserved:
+                self._memory.close()  # Removes the parent directory after the last task.
 
     def task_ids(self) -> set[str]:
-        """The tasks that have files, now."""
+        """Return the IDs of the tasks that have files."""
         return {path.name for base in self._memory.existing() for path in _entries(base)}
 
     def sweep(self, task_ids: Iterable[str]) -> None:
-        """Discard what an earlier agent kept for these tasks; what we have kept since stays."""
+        """Remove the files of these tasks, unless the current agent process wrote them."""
         for task_id in task_ids:
-            if task_id not in self._kept:
+            if task_id not in self._written:
                 self.discard(task_id)
 
 
 class TaskCredentials:
-    """The credentials of one task, in the store of its engine."""
+    """One task's view of the credential store."""
 
     def __init__(
         self,
@@ -179,48 +184,48 @@ class TaskCredentials:
         self._store = store
         self._task_id = task.id
         self._payloads = payloads
-        self._are_wanted = are_required(task.spec.container)
+        self._required = are_required(task.spec.container)
 
     def directory(self) -> str:
-        """Where its files are, or would be; empty where it has none. Raises RejectedError."""
-        return str(self._store.directory(self._task_id)) if self._are_wanted else ""
+        """Return the directory, or an empty string if none is needed. May raise RejectedError."""
+        return str(self._store.directory(self._task_id)) if self._required else ""
 
     async def write(self, container: api.ContainerSpec, account: Account) -> None:
-        """Write its files, for this account; raises RejectedError."""
-        if self._are_wanted:
+        """Write the task's files for the account. Raise RejectedError on failure."""
+        if self._required:
             files = plan(container, self._payloads(container), account)
             await asyncio.to_thread(self._store.write, self._task_id, files, account)
 
     async def discard(self) -> None:
-        """The task has ended, or never will begin: nothing of them stays."""
-        if self._are_wanted:
+        """Remove the files of a task that has exited or will never start."""
+        if self._required:
             await asyncio.to_thread(self._store.discard, self._task_id)
 
 
-def _fill(directory: Path, files: Iterable[Credential], account: Account) -> None:
-    directory.parent.chmod(_PASS_THROUGH)
+def _populate(directory: Path, files: Iterable[Credential], account: Account) -> None:
+    directory.parent.chmod(_TRAVERSE_MODE)
     remove_tree(directory)
-    directory.mkdir(mode=_OWNER_WRITES)
+    directory.mkdir(mode=_WRITABLE_DIR_MODE)
     for file in files:
         _write(directory, file)
-    _give(directory, account)
+    _transfer_ownership(directory, account)
 
 
 def _write(directory: Path, file: Credential) -> None:
     path = directory / file.target
-    path.parent.mkdir(mode=_OWNER_WRITES, parents=True, exist_ok=True)
+    path.parent.mkdir(mode=_WRITABLE_DIR_MODE, parents=True, exist_ok=True)
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
-    with os.fdopen(os.open(path, flags, _READ_BY_OWNER), "wb") as out:
+    with os.fdopen(os.open(path, flags, _DEFAULT_FILE_MODE), "wb") as out:
         os.fchown(out.fileno(), file.uid, file.gid)
         os.fchmod(out.fileno(), file.mode)
         out.write(file.data)
 
 
-def _give(directory: Path, account: Account) -> None:
-    """From here on the task's user can read it; what is deepest goes first."""
-    for below, _, _ in os.walk(directory, topdown=False):
-        os.chown(below, account.uid, account.gid)
-        Path(below).chmod(_OWNER_ONLY)
+def _transfer_ownership(directory: Path, account: Account) -> None:
+    """Make the directories readable by the task's user, deepest first."""
+    for path, _, _ in os.walk(directory, topdown=False):
+        os.chown(path, account.uid, account.gid)
+        Path(path).chmod(_READ_ONLY_DIR_MODE)
 
 
 def _entries(base: Path) -> Iterator[Path]:

@@ -1,4 +1,4 @@
-"""The engine for host processes: which supervisord it is, and a controller for each task."""
+"""The host process executor: selects a supervisord and creates task controllers."""
 
 import asyncio
 import os
@@ -38,47 +38,48 @@ from workers.agent.tasks.templates import expand_spec
 
 log = get_logger(__name__)
 
-_END_SECONDS: Final = 1.0
+_SHUTDOWN_TIMEOUT: Final = 1.0
 _SCHEME: Final = "supervisor://"
-_PARENT_URL: Final = "SUPERVISOR_SERVER_URL"  # supervisord tells it to its children
+_PARENT_URL: Final = "SUPERVISOR_SERVER_URL"  # Set by supervisord for its children.
 
 
 class SupervisorExecutor:
-    """One supervisord, by `supervisor:///path/to.sock`; by `supervisor://`, the one at hand.
+    """The `Executor` for `supervisor:///path/to.sock` or `supervisor://`.
 
-    That is the supervisord that runs swarmd, if it has our plugin; otherwise the agent starts one.
+    Without a path, it uses the supervisord that runs swarmd if that has the plugin, and otherwise
+    starts a private one.
     """
 
-    def __init__(self, address: str, state_dir: StateDir, clock: Clock, random: Random) -> None:
-        """Raises CannotBootError for an invalid address, or a path too long for a socket."""
+    def __init__(self, address: str, state_dir: StateDir, clock: Clock, rng: Random) -> None:
+        """Initialize the executor. Raise CannotBootError if the address is invalid or too long."""
         self.address = address
-        self._named = _socket_url(address)
-        self._chosen = self._named
-        self._own = state_dir.supervisor
+        self._configured_url = _socket_url(address)
+        self._url = self._configured_url
+        self._private_dir = state_dir.supervisor
         self._credentials = CredentialStore(state_dir.root)
         self._checks = Checks()
-        self._tasks = state_dir.tasks
-        self._ports = PortAllocator(state_dir.tasks, random)
-        self._askers = DnsClients(state_dir.dns_clients)
-        self._noted = DynamicPorts(state_dir.dynamic_ports)
+        self._tasks_dir = state_dir.tasks
+        self._ports = PortAllocator(state_dir.tasks, rng)
+        self._dns_clients = DnsClients(state_dir.dns_clients)
+        self._dynamic_ports = DynamicPorts(state_dir.dynamic_ports)
         self._clock = clock
         self._node = api.Node()
-        doorbell = make_socket_directory(self._own).with_name("agent.sock")
-        self._link = Link(self._connect, doorbell, clock, random)
+        notify_path = make_socket_directory(self._private_dir).with_name("agent.sock")
+        self._link = Link(self._connect, notify_path, clock, rng)
 
     async def run(self) -> None:
-        left = await asyncio.to_thread(self._credentials.task_ids)
+        leftover_ids = await asyncio.to_thread(self._credentials.task_ids)
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._link.run())
-                group.create_task(self._sweep(left))
-                group.create_task(maintain_resolvers(self._link, self._tasks, self._clock))
+                group.create_task(self._sweep(leftover_ids))
+                group.create_task(maintain_resolvers(self._link, self._tasks_dir, self._clock))
         finally:
             await self._checks.close()
-            await self._end_own_if_idle()
+            await self._stop_private_if_idle()
 
     async def describe(self, description: api.NodeDescription) -> None:
-        """Name the engine, where it answers: a node without one gets no host processes."""
+        """Advertise the engine if it is reachable, so that host processes are scheduled here."""
         try:
             await self._link.wait_connected()
         except TemporaryError as error:
@@ -111,17 +112,19 @@ class SupervisorExecutor:
             expand=self._expand,
             credentials=TaskCredentials(self._credentials, task, payloads),
             checks=self._checks,
-            network=TaskNetwork(task, directory, self._ports, self._askers, self._noted),
+            network=TaskNetwork(
+                task, directory, self._ports, self._dns_clients, self._dynamic_ports
+            ),
             volumes=dependencies.volumes,
         )
 
-    async def _end_own_if_idle(self) -> None:
-        """Leave no supervisord of our own behind that has no task to keep."""
-        if self._chosen != self._own_url():
+    async def _stop_private_if_idle(self) -> None:
+        """Shut down the private supervisord if it has no tasks."""
+        if self._url != self._private_url():
             return
-        client = SupervisorClient(self._chosen)
+        client = SupervisorClient(self._url)
         try:
-            async with time_limit(_END_SECONDS):
+            async with time_limit(_SHUTDOWN_TIMEOUT):
                 await client.call("swarmd.endIfIdle")
         except (ExecutorError, TimeoutError) as error:
             log.debug("did not stop the tasks' supervisord", extra=fields(reason=str(error)))
@@ -129,42 +132,42 @@ class SupervisorExecutor:
             client.close()
 
     async def _sweep(self, task_ids: set[str]) -> None:
-        """Discard the credentials of tasks that ended while no agent was there to see it."""
-        ended: set[str] = set()
+        """Remove the credentials of tasks that exited while no agent was running."""
+        exited: set[str] = set()
         for task_id in task_ids:
             status = await self._status(task_id)
             if status is None or status.ended:
-                ended.add(task_id)
-        await asyncio.to_thread(self._credentials.sweep, ended)
+                exited.add(task_id)
+        await asyncio.to_thread(self._credentials.sweep, exited)
 
     async def _status(self, task_id: str) -> ProgramStatus | None:
         while True:
             try:
                 return await self._link.status(task_id)
             except TemporaryError:
-                continue  # the link has waited already: ask again
+                continue  # The link has already waited, so retry without a delay.
 
     def _expand(self, task: api.Task, port: int) -> api.ContainerSpec:
         return expand_spec(task, self._node, port)
 
     async def _connect(self) -> SupervisorClient:
-        if not self._chosen:
-            self._chosen = await self._parent_url() or self._own_url()
-        client = SupervisorClient(self._chosen)
+        if not self._url:
+            self._url = await self._parent_url() or self._private_url()
+        client = SupervisorClient(self._url)
         try:
             await client.info()
         except UnreachableError:
-            if self._chosen != self._own_url():
+            if self._url != self._private_url():
                 client.close()
                 raise
-            await private_supervisord.start(self._own)
+            await private_supervisord.start(self._private_dir)
         except BaseException:
             client.close()
             raise
         return client
 
     async def _parent_url(self) -> str:
-        """The supervisord that runs us, if it has the plugin."""
+        """Return the URL of the parent supervisord if it has the plugin, or an empty string."""
         url = os.environ.get(_PARENT_URL, "")
         if not url:
             return ""
@@ -178,17 +181,18 @@ class SupervisorExecutor:
             client.close()
         return url
 
-    def _own_url(self) -> str:
-        return f"unix://{supervisord_socket(self._own)}"
+    def _private_url(self) -> str:
+        return f"unix://{supervisord_socket(self._private_dir)}"
 
 
 def _socket_url(address: str) -> str:
-    """The server URL of a named supervisord, or nothing for the one at hand."""
+    """Convert an engine address to a server URL, or an empty string if it has no path."""
     path = address.removeprefix(_SCHEME)
     if not address.startswith(_SCHEME) or (path and not path.startswith("/")):
         raise CannotBootError(f"engine address {address} is not supervisor:///path/to.sock")
     if len(os.fsencode(path)) > MAX_SOCKET_PATH_BYTES:
         raise CannotBootError(
-            f"engine address {address}: a unix socket's path has at most {MAX_SOCKET_PATH_BYTES} bytes"
+            f"engine address {address}: the socket path must be at most"
+            f" {MAX_SOCKET_PATH_BYTES} bytes"
         )
     return f"unix://{path}" if path else ""

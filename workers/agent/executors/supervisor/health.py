@@ -1,7 +1,7 @@
-"""Health checks of host processes, with Docker's rules and defaults.
+"""Health checks for host processes, with Docker's rules and defaults.
 
-A task is healthy from its first check that passes, and unhealthy after a number of failures in a
-row. A failure in the start period counts only once a check has passed.
+A task becomes healthy when a check passes, and unhealthy after `retries` consecutive failures.
+Failures during the start period count only after a check has passed.
 """
 
 import enum
@@ -14,36 +14,36 @@ from swarmd.api import times
 from swarmd.clock import Clock
 from workers.agent.executors.supervisor.program import health_command
 
-_INTERVAL: Final = 30.0
-_TIMEOUT: Final = 30.0
-_RETRIES: Final = 3
-_START_INTERVAL: Final = 5.0
+_DEFAULT_INTERVAL: Final = 30.0
+_DEFAULT_TIMEOUT: Final = 30.0
+_DEFAULT_RETRIES: Final = 3
+_DEFAULT_START_INTERVAL: Final = 5.0
 
 
 @dataclass(frozen=True, slots=True)
 class HealthCheck:
-    """What to run, and how often; all times in seconds."""
+    """A health check command and its schedule. All times are in seconds."""
 
     argv: tuple[str, ...]
-    interval: float = _INTERVAL
-    timeout: float = _TIMEOUT
-    retries: int = _RETRIES
+    interval: float = _DEFAULT_INTERVAL
+    timeout: float = _DEFAULT_TIMEOUT
+    retries: int = _DEFAULT_RETRIES
     start_period: float = 0.0
-    start_interval: float = _START_INTERVAL
+    start_interval: float = _DEFAULT_START_INTERVAL
 
 
 def parse(config: api.HealthConfig) -> HealthCheck | None:
-    """The check, if any; raises RejectedError for a test that is not one."""
+    """Return the configured check, if any. Raise RejectedError if its test is invalid."""
     command = health_command(config)
     if not command:
         return None
     return HealthCheck(
         argv=command,
-        interval=times.seconds(config.interval) or _INTERVAL,
-        timeout=times.seconds(config.timeout) or _TIMEOUT,
-        retries=config.retries or _RETRIES,
+        interval=times.seconds(config.interval) or _DEFAULT_INTERVAL,
+        timeout=times.seconds(config.timeout) or _DEFAULT_TIMEOUT,
+        retries=config.retries or _DEFAULT_RETRIES,
         start_period=times.seconds(config.start_period),
-        start_interval=times.seconds(config.start_interval) or _START_INTERVAL,
+        start_interval=times.seconds(config.start_interval) or _DEFAULT_START_INTERVAL,
     )
 
 
@@ -55,36 +55,36 @@ class HealthState(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """Where a task stands."""
+    """The current health of a task."""
 
     state: HealthState = HealthState.STARTING
-    failures: int = 0  # in a row
-    output: str = ""  # the end of what the last failed check printed
+    failures: int = 0  # Consecutive failures.
+    output: str = ""  # The end of the last failed check's output.
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """How one check went."""
+    """The outcome of one check."""
 
     passed: bool
     output: str = ""
 
 
 def apply_result(health: Health, check: HealthCheck, result: Result, age: float) -> Health:
-    """The health after one more check, which began when the task was `age` seconds old."""
+    """Return the health after a check that started when the task was `age` seconds old."""
     if result.passed:
         return Health(HealthState.HEALTHY)
     if health.state is HealthState.STARTING and age < check.start_period:
         return replace(health, output=result.output)
     failures = health.failures + 1
-    verdict = HealthState.UNHEALTHY if failures >= check.retries else health.state
-    return Health(verdict, failures, result.output)
+    state = HealthState.UNHEALTHY if failures >= check.retries else health.state
+    return Health(state, failures, result.output)
 
 
 def next_delay(health: Health, check: HealthCheck, age: float) -> float:
-    """Seconds until the next check."""
-    early = health.state is HealthState.STARTING and age < check.start_period
-    return check.start_interval if early else check.interval
+    """Return the number of seconds until the next check."""
+    in_start_period = health.state is HealthState.STARTING and age < check.start_period
+    return check.start_interval if in_start_period else check.interval
 
 
 class Probe(Protocol):
@@ -95,7 +95,7 @@ class Probe(Protocol):
 async def monitor(
     health: Health, check: HealthCheck, probe: Probe, clock: Clock, started_at: float
 ) -> AsyncGenerator[Health, None]:
-    """The health after each check, until the caller has seen enough; `started_at` is wall time."""
+    """Run checks indefinitely and yield the health after each. `started_at` is a Unix time."""
     while True:
         await clock.sleep(next_delay(health, check, clock.now() - started_at))
         age = clock.now() - started_at

@@ -1,7 +1,8 @@
-"""When a task printed what stands in its log: marks in a file beside it, `stdout.log.times`.
+"""A timestamp index stored next to each log file, such as `stdout.log.times`.
 
-A mark is an offset in the log and the time at which what stands from there on was printed. The log
-itself stays what the task wrote. Standard library only: the marks are made inside supervisord.
+Each entry holds an offset in the log and the time at which the data from that offset was written.
+The log itself contains only the task's output. The index is written inside supervisord, so this
+module must use only the standard library.
 """
 
 import contextlib
@@ -10,13 +11,13 @@ import struct
 from pathlib import Path
 from typing import BinaryIO, Final
 
-_MARK: Final = struct.Struct("<Qd")
-_FINEST_SECONDS: Final = 0.001
-_SPARE_BYTES: Final = 64 << 10  # beyond these, marks take no more room than the log itself
+_ENTRY: Final = struct.Struct("<Qd")
+_RESOLUTION_SECONDS: Final = 0.001
+_SPARE_BYTES: Final = 64 << 10  # The index may exceed the size of its log by this much.
 
 
 class IndexWriter:
-    """The marks of a log that is being written. Trouble with them is no trouble for the log."""
+    """The writer of a log's index. It ignores I/O errors so that they never affect logging."""
 
     def __init__(self, log: str) -> None:
         self._log = log
@@ -25,21 +26,21 @@ class IndexWriter:
         self._last = 0.0
 
     def record(self, offset: int, now: float) -> None:
-        """What is written at this offset is printed now."""
-        if abs(now - self._last) < _FINEST_SECONDS or self._bytes > offset + _SPARE_BYTES:
+        """Record the time of the data at `offset`."""
+        if abs(now - self._last) < _RESOLUTION_SECONDS or self._bytes > offset + _SPARE_BYTES:
             return
         with contextlib.suppress(OSError):
             if self._file < 0:
                 flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
                 self._file = os.open(path(self._log), flags, 0o644)
-            self._bytes += os.write(self._file, _MARK.pack(offset, now))
+            self._bytes += os.write(self._file, _ENTRY.pack(offset, now))
             self._last = now
 
     def restart(self) -> None:
-        """The log starts over; its marks were rotated with it, or are void."""
+        """Start a new index after the log was rotated or truncated."""
         self.close()
         with contextlib.suppress(OSError):
-            os.unlink(path(self._log))  # noqa: PTH108 - no Path is made in supervisord's loop
+            os.unlink(path(self._log))  # noqa: PTH108 - avoids Path overhead in supervisord's loop
         self._bytes, self._last = 0, 0.0
 
     def close(self) -> None:
@@ -48,17 +49,17 @@ class IndexWriter:
             self._file = -1
 
 
-def move(log: str, to: str) -> None:
-    """A log was rotated: so are its marks. Those in their place go, as its log did."""
+def move(log: str, destination: str) -> None:
+    """Move a rotated log's index. If that fails, delete the stale index at the destination."""
     try:
-        os.replace(path(log), path(to))  # noqa: PTH105
+        os.replace(path(log), path(destination))  # noqa: PTH105
     except OSError:
         with contextlib.suppress(OSError):
-            os.unlink(path(to))  # noqa: PTH108
+            os.unlink(path(destination))  # noqa: PTH108
 
 
 class IndexReader:
-    """The marks of a log that is read from its beginning to its end."""
+    """A sequential reader of a log's index."""
 
     def __init__(self, log: Path) -> None:
         self._path = path(str(log))
@@ -67,15 +68,15 @@ class IndexReader:
         self._time = 0.0
 
     def refresh(self) -> None:
-        """Look for what was not there yet."""
+        """Open the index if it has been created since the last call."""
         if self._file is None:
             with contextlib.suppress(OSError):
                 self._file = Path(self._path).open("rb")  # noqa: SIM115 - closed by close()
 
     def time_at(self, offset: int) -> float:
-        """When this was printed; 0 where nothing tells. Each call asks for a later offset."""
-        while (mark := self._peek()) and mark[0] <= offset:
-            self._time = mark[1]
+        """Return the time of the data at `offset`, or 0 if unknown. Offsets must not decrease."""
+        while (entry := self._peek()) and entry[0] <= offset:
+            self._time = entry[1]
             self._next = None
         return self._time
 
@@ -86,14 +87,14 @@ class IndexReader:
 
     def _peek(self) -> tuple[int, float] | None:
         if self._next is None and self._file is not None:
-            data = self._file.read(_MARK.size)
-            if len(data) == _MARK.size:
-                self._next = _MARK.unpack(data)
+            data = self._file.read(_ENTRY.size)
+            if len(data) == _ENTRY.size:
+                self._next = _ENTRY.unpack(data)
             elif data:
-                self._file.seek(-len(data), os.SEEK_CUR)  # half written: the rest comes soon
+                self._file.seek(-len(data), os.SEEK_CUR)  # Partial entry; read it again later.
         return self._next
 
 
 def path(log: str) -> str:
-    """Where the marks of a log are."""
+    """Return the path of a log's index."""
     return f"{log}.times"

@@ -1,7 +1,7 @@
-"""What the agent knows of the programs in supervisord, kept fresh.
+"""The agent's cache of the program states in supervisord.
 
-The plugin rings when something changed; then, and now and then without, all that changed since the
-last look is read. So a lost ring costs seconds and never a task.
+The agent fetches changes whenever the plugin sends a notification. It also polls, so a lost
+notification only delays an update by a few seconds.
 """
 
 import asyncio
@@ -31,10 +31,10 @@ from workers.agent.executors.supervisor.rpc import SupervisorClient, Unreachable
 
 log = get_logger(__name__)
 
-_LOOK_SECONDS: Final = 5.0
-_CONNECT_SECONDS: Final = 20.0
-_FIRST_RETRY: Final = 0.1
-_LONGEST_RETRY: Final = 5.0
+_POLL_SECONDS: Final = 5.0
+_CONNECT_TIMEOUT: Final = 20.0
+_MIN_RETRY_SECONDS: Final = 0.1
+_MAX_RETRY_SECONDS: Final = 5.0
 
 
 class Link:
@@ -43,41 +43,41 @@ class Link:
     def __init__(
         self,
         connect: Callable[[], Awaitable[SupervisorClient]],
-        doorbell: Path,
+        notify_path: Path,
         clock: Clock,
-        random: Random,
+        rng: Random,
     ) -> None:
         self._connect = connect
-        self._doorbell = doorbell
+        self._notify_path = notify_path
         self._clock = clock
-        self._backoff = Backoff(_FIRST_RETRY, _LONGEST_RETRY, random)
+        self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
         self._client: SupervisorClient | None = None
         self._connected = asyncio.Event()
-        self._rung = asyncio.Event()
+        self._changed = asyncio.Event()
         self._boot = ""
-        self._number = 0
+        self._sequence = 0
         self._programs: dict[str, ProgramStatus] = {}
         self._waiters: dict[str, set[asyncio.Future[None]]] = {}
         self.info: HostInfo | None = None
         self.plugin = FIRST_PLUGIN
 
     async def run(self) -> None:
-        """Connect, follow, and connect again, for ever."""
+        """Keep the cache up to date until cancelled, reconnecting as needed."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._look_now_and_then())
-            with _listen(self._doorbell, self._rung):
+            group.create_task(self._poll_periodically())
+            with _listen(self._notify_path, self._changed):
                 while True:
                     try:
-                        await self._follow()
+                        await self._run_connection()
                     except TemporaryError as error:
                         self._connected.clear()
                         log.warning(
-                            "supervisord for tasks does not answer", extra=fields(reason=str(error))
+                            "supervisord for tasks is unreachable", extra=fields(reason=str(error))
                         )
                     await self._clock.sleep(self._backoff.next())
 
     async def wait_connected(self) -> SupervisorClient:
-        """The client, as soon as there is one; raises TemporaryError after a while without."""
+        """Wait for a connection and return its client. Raise TemporaryError on timeout."""
         if not self._connected.is_set():
             await self._wait_connected()
         assert self._client is not None
@@ -85,22 +85,22 @@ class Link:
 
     async def _wait_connected(self) -> None:
         try:
-            async with time_limit(_CONNECT_SECONDS):
+            async with time_limit(_CONNECT_TIMEOUT):
                 await self._connected.wait()
         except TimeoutError as error:
-            raise TemporaryError("no supervisord for tasks answers") from error
+            raise TemporaryError("timed out connecting to the supervisord for tasks") from error
 
     async def add(self, settings: ProgramSettings) -> None:
-        """Make the program; an existing one stays as it is.
+        """Add a program unless it already exists.
 
-        Raises RejectedError for what this supervisord's plugin is too old for.
+        Raise RejectedError if the running plugin is too old for its settings.
         """
         client = await self.wait_connected()
         settings = adapt_settings(settings, self.plugin)
         await client.add(settings)
         namespec = f"{settings.group}:{settings.name}"
-        fresh = ProgramStatus(id=settings.id, namespec=namespec, state="STOPPED")
-        self._programs.setdefault(settings.id, fresh)
+        initial = ProgramStatus(id=settings.id, namespec=namespec, state="STOPPED")
+        self._programs.setdefault(settings.id, initial)
 
     async def remove(self, task_id: str) -> None:
         client = await self.wait_connected()
@@ -123,17 +123,17 @@ class Link:
             return True
 
     async def status(self, task_id: str) -> ProgramStatus | None:
-        """What is known of it; none where supervisord has no such task."""
+        """Return the task's cached status, or None if supervisord does not have the task."""
         await self.wait_connected()
         return self._programs.get(task_id)
 
     async def running(self) -> list[ProgramStatus]:
-        """The programs that have a process; raises TemporaryError where nobody knows."""
+        """Return the programs that have a process. Raise TemporaryError if disconnected."""
         await self.wait_connected()
         return [status for status in self._programs.values() if status.pid and not status.ended]
 
     async def wait(self, task_id: str, until: Callable[[ProgramStatus], bool]) -> ProgramStatus:
-        """Its status, as soon as that is so; raises GoneError when supervisord no longer has it."""
+        """Return the task's status once it satisfies `until`. Raise GoneError if it vanishes."""
         while True:
             status = await self.status(task_id)
             if status is None:
@@ -142,32 +142,32 @@ class Link:
                 return status
             await self._next_change(task_id)
 
-    async def _follow(self) -> None:
+    async def _run_connection(self) -> None:
         self._client = client = await self._connect()
         try:
             self.info, self.plugin = await client.info(), await client.plugin()
-            with _notice_end(self.info.pid, self._rung):
-                await self._keep_fresh(client)
+            with _watch_exit(self.info.pid, self._changed):
+                await self._sync(client)
         finally:
             client.close()
 
-    async def _keep_fresh(self, client: SupervisorClient) -> None:
+    async def _sync(self, client: SupervisorClient) -> None:
         while True:
-            self._rung.clear()
-            self._apply(await client.changes(self._boot, self._number, str(self._doorbell)))
+            self._changed.clear()
+            self._apply(await client.changes(self._boot, self._sequence, str(self._notify_path)))
             if not self._connected.is_set():
-                about = fields(url=client.url, plugin=self.plugin.version)
-                log.info("connected to supervisord", extra=about)
+                extra = fields(url=client.url, plugin=self.plugin.version)
+                log.info("connected to supervisord", extra=extra)
             self._connected.set()
             self._backoff.reset()
-            await self._rung.wait()
+            await self._changed.wait()
 
     def _apply(self, changes: Changes) -> None:
         touched = [status.id for status in changes.programs]
         if changes.whole:
             touched += list(self._waiters)
             self._programs.clear()
-        self._boot, self._number = changes.boot, changes.number
+        self._boot, self._sequence = changes.boot, changes.number
         self._programs |= {status.id: status for status in changes.programs}
         for task_id in touched:
             for waiter in self._waiters.get(task_id, ()):
@@ -185,27 +185,27 @@ class Link:
             if not waiters:
                 self._waiters.pop(task_id, None)
 
-    async def _look_now_and_then(self) -> None:
+    async def _poll_periodically(self) -> None:
         while True:
-            await self._clock.sleep(_LOOK_SECONDS)
-            self._rung.set()
+            await self._clock.sleep(_POLL_SECONDS)
+            self._changed.set()
 
 
 @contextlib.contextmanager
-def _notice_end(pid: int, rung: asyncio.Event) -> Iterator[None]:
-    """Look at once when supervisord ends, as it cannot report its own end."""
+def _watch_exit(pid: int, changed: asyncio.Event) -> Iterator[None]:
+    """Set the event when supervisord exits, which it cannot report itself."""
     try:
         descriptor = libc.pidfd_open(pid)
-    except OSError:  # it ended already, or this kernel has none: the next look will tell
+    except OSError:  # Already exited, or the kernel lacks pidfds. The next poll detects the exit.
         yield
         return
     loop = asyncio.get_running_loop()
 
-    def ended() -> None:
+    def on_exit() -> None:
         loop.remove_reader(descriptor)
-        rung.set()
+        changed.set()
 
-    loop.add_reader(descriptor, ended)
+    loop.add_reader(descriptor, on_exit)
     try:
         yield
     finally:
@@ -214,7 +214,7 @@ def _notice_end(pid: int, rung: asyncio.Event) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _listen(path: Path, rung: asyncio.Event) -> Iterator[None]:
+def _listen(path: Path, changed: asyncio.Event) -> Iterator[None]:
     """Set the event whenever a datagram arrives at the path."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     path.unlink(missing_ok=True)
@@ -222,15 +222,15 @@ def _listen(path: Path, rung: asyncio.Event) -> Iterator[None]:
         receiver.bind(str(path))
         receiver.setblocking(False)
         loop = asyncio.get_running_loop()
-        loop.add_reader(receiver, _take_rings, receiver, rung)
+        loop.add_reader(receiver, _drain_notifications, receiver, changed)
         try:
             yield
         finally:
-            loop.remove_reader(receiver)  # the path stays: by now it may be the next agent's
+            loop.remove_reader(receiver)  # Do not unlink: the next agent may have bound the path.
 
 
-def _take_rings(receiver: socket.socket, rung: asyncio.Event) -> None:
+def _drain_notifications(receiver: socket.socket, changed: asyncio.Event) -> None:
     with contextlib.suppress(BlockingIOError):
         while True:
             receiver.recv(16)
-            rung.set()
+            changed.set()

@@ -1,15 +1,15 @@
-"""What the agent and the plugin in supervisord tell each other, as JSON.
+"""The JSON messages between the agent and the supervisord plugin.
 
-supervisord keeps the plugin of the day it started, for weeks, while agents come and go. So either
-side may be the older one:
+supervisord keeps the plugin it started with across upgrades and downgrades, so either side may be
+the older one. Field names must never change, and these rules apply:
 
-- Settings are sent only where they differ from their default; the agent asks `getPlugin` for those
-  that a plugin knows, and sends no task there that needs more.
-- What a reader does not know, it passes over.
-- Agents of 0.1.0 refuse a field that is new to them. The answers of `getInfo` and `changes`
-  therefore get no further fields: new facts come by new calls, like `getPlugin`.
+- Settings are sent only if they differ from the default. The agent rejects a task that needs a
+  setting that `getPlugin` does not list.
+- Readers ignore unknown fields.
+- 0.1.0 agents reject unknown fields, so the `getInfo` and `changes` responses cannot be extended.
+  New information requires a new method, such as `getPlugin`.
 
-Standard library only: supervisord imports it too.
+supervisord imports this module, so it must use only the standard library.
 """
 
 import functools
@@ -21,21 +21,21 @@ from typing import Any, Final, Self
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """What a cgroup holds a task to; nought is no limit."""
+    """The cgroup limits of a task. Zero means unlimited."""
 
     cpus: float = 0.0
     memory_bytes: int = 0
     pids: int = 0
 
     def controllers(self) -> list[str]:
-        """The cgroup controllers that these limits need."""
-        wanted = {"cpu": self.cpus, "memory": self.memory_bytes, "pids": self.pids}
-        return [name for name, limit in wanted.items() if limit]
+        """Return the cgroup controllers that these limits require."""
+        limits = {"cpu": self.cpus, "memory": self.memory_bytes, "pids": self.pids}
+        return [name for name, limit in limits.items() if limit]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProgramSettings:
-    """All that the plugin must know to run a task; everything in it is resolved."""
+    """The fully resolved settings that the plugin needs to run a task."""
 
     id: str
     group: str
@@ -49,13 +49,13 @@ class ProgramSettings:
     groups: list[int]
     stdout: str
     stderr: str
-    started_mark: str  # a file made just before the only start
+    started_mark: str  # a file created just before the start, to prevent a second one
     log_bytes: int
     log_backups: int
     stop_signal: int
     grace_seconds: float
-    stop_as_group: bool = False  # the stop signal; else the main process, then those it leaves
-    credentials: str = ""  # the directory of its secrets and configs; goes when it ends
+    stop_as_group: bool = False  # signal the process group instead of the main process first
+    credentials: str = ""  # the directory of secrets and configs; deleted on exit
     stdin_open: bool = False
     no_new_privileges: bool = False
     oom_score_adj: int = 0
@@ -73,54 +73,54 @@ class ProgramSettings:
     wait_for_children: bool = False
 
     def to_dict(self) -> dict[str, Any]:
-        """What differs from the defaults; `limits` always, without which 0.1.0 refuses them."""
-        return _changed(self) | {"limits": _changed(self.limits)}
+        """Return the non-default fields, plus `limits`, which the 0.1.0 plugin requires."""
+        return _non_default_fields(self) | {"limits": _non_default_fields(self.limits)}
 
     @classmethod
     def from_dict(cls, received: Mapping[str, Any]) -> Self:
-        """Raises TypeError for a field that is missing."""
-        limits = Limits(**_known(Limits, received.get("limits", {})))
-        return cls(**_known(cls, received) | {"limits": limits})
+        """Build settings from a message. Raise TypeError if a required field is missing."""
+        limits = Limits(**_known_fields(Limits, received.get("limits", {})))
+        return cls(**_known_fields(cls, received) | {"limits": limits})
 
     def unsupported_fields(self, known: frozenset[str]) -> list[str]:
-        """The settings that this task needs, and a plugin that knows only those does not have."""
-        return [name for name in _changed(self) if name not in known]
+        """Return the names of the non-default settings that are not in `known`."""
+        return [name for name in _non_default_fields(self) if name not in known]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProgramStatus:
-    """What became of a program. `ended` is said once nothing of it is left, and only then."""
+    """The state of a program. `ended` is set only after all of its processes have exited."""
 
     id: str
     namespec: str
-    state: str  # in supervisord's words
+    state: str  # supervisord's state name
     pid: int = 0
     started: bool = False
     ended: bool = False
-    exit_code: int = 0  # 128 + signal where a signal ended it
+    exit_code: int = 0  # 128 + the signal number if it was killed by a signal
     signal: int = 0
     out_of_memory: bool | str = False  # "own" limit or "host"; True from a plugin of 0.1.0
     failure: str = ""  # why it could not start
     started_at: float = 0.0
     ended_at: float = 0.0
-    cgroups: list[str] = field(default_factory=list)  # the files that take a pid into its cgroups
+    cgroups: list[str] = field(default_factory=list)  # paths of its cgroup.procs files
 
     def to_dict(self) -> dict[str, Any]:
         return _fields(self)
 
     @classmethod
     def from_dict(cls, received: Mapping[str, Any]) -> Self:
-        return cls(**_known(cls, received))
+        return cls(**_known_fields(cls, received))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostInfo:
-    """What a supervisord says of itself."""
+    """Information about a running supervisord."""
 
     version: str
     pid: int
     uid: int
-    boot: str  # differs after each of its starts: what it ran before is gone
+    boot: str  # changes on every restart of supervisord, which discards all programs
     unavailable: dict[str, str]  # cgroup controllers that cannot be used, and why
 
     def to_dict(self) -> dict[str, Any]:
@@ -128,19 +128,19 @@ class HostInfo:
 
     @classmethod
     def from_json(cls, text: str) -> Self:
-        return cls(**_known(cls, json.loads(text)))
+        return cls(**_known_fields(cls, json.loads(text)))
 
 
 @dataclass(frozen=True, slots=True)
 class PluginInfo:
-    """The plugin's swarmd version, and the settings that it knows."""
+    """The plugin's swarmd version and the settings that it supports."""
 
     version: str
     settings: frozenset[str]
 
     @classmethod
     def current(cls, version: str) -> Self:
-        return cls(version, frozenset(one.name for one in fields(ProgramSettings)))
+        return cls(version, frozenset(entry.name for entry in fields(ProgramSettings)))
 
     def to_json(self) -> str:
         return json.dumps({"version": self.version, "settings": sorted(self.settings)})
@@ -151,20 +151,20 @@ class PluginInfo:
         return cls(received["version"], frozenset(received["settings"]))
 
 
-_LATER: Final = frozenset(  # the settings that came after 0.1.0
+_ADDED_SETTINGS: Final = frozenset(  # Settings introduced after 0.1.0.
     {
         *("stop_as_group", "umask", "nice", "capability_add", "capability_drop", "notify"),
         *("notify_timeout", "runtime_directories", "runtime_directory_mode", "wait_for_children"),
     }
 )
-FIRST_PLUGIN: Final = PluginInfo(  # it has no `getPlugin`
-    "0.1.0", PluginInfo.current("").settings - _LATER
+FIRST_PLUGIN: Final = PluginInfo(  # This version has no `getPlugin` method.
+    "0.1.0", PluginInfo.current("").settings - _ADDED_SETTINGS
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Changes:
-    """The programs that changed after a number, or all of them where `boot` is another."""
+    """The programs that changed since a sequence number, or all of them if `whole` is set."""
 
     boot: str
     number: int
@@ -179,7 +179,7 @@ class Changes:
     def from_json(cls, text: str) -> Self:
         received = json.loads(text)
         programs = [ProgramStatus.from_dict(status) for status in received["programs"]]
-        return cls(**_known(cls, received) | {"programs": programs})
+        return cls(**_known_fields(cls, received) | {"programs": programs})
 
 
 @functools.cache
@@ -192,11 +192,11 @@ def _defaults(kind: Any) -> dict[str, Any]:
 
 
 def _fields(message: Any) -> dict[str, Any]:
-    # dataclasses.asdict copies deeply: a third of what an agent does to start a thousand tasks.
+    # The deep copy in dataclasses.asdict would take a third of the time to start 1,000 tasks.
     return {name: getattr(message, name) for name in _defaults(message.__class__)}
 
 
-def _changed(message: Any) -> dict[str, Any]:
+def _non_default_fields(message: Any) -> dict[str, Any]:
     """Return the fields that differ from their default or have none."""
     return {
         name: value
@@ -205,7 +205,7 @@ def _changed(message: Any) -> dict[str, Any]:
     }
 
 
-def _known(kind: Any, received: Mapping[str, Any]) -> dict[str, Any]:
-    """The received fields that this version has."""
+def _known_fields(kind: Any, received: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the received fields that this version defines."""
     known = _defaults(kind)
     return {name: value for name, value in received.items() if name in known}

@@ -1,7 +1,7 @@
-"""Tasks for a supervisord that outlived an upgrade, and whose plugin is older than the agent.
+"""Adapt task settings for a supervisord that still runs the plugin of an older release.
 
-What it has no setting for is left out where it does no harm; else the task is rejected, with the
-command that brings today's plugin.
+An unsupported setting is omitted if that is harmless. Otherwise the task is rejected, with
+instructions for loading the current plugin.
 """
 
 from dataclasses import replace
@@ -15,30 +15,32 @@ _OTHERS_WRITE: Final = 0o022
 
 
 def adapt_settings(settings: ProgramSettings, plugin: PluginInfo) -> ProgramSettings:
-    """The settings as that plugin can have them; raises RejectedError where it cannot."""
+    """Return settings that the plugin supports, or raise RejectedError."""
     if "stop_as_group" not in plugin.settings:
-        settings = replace(settings, stop_as_group=False)  # it knows no other way
+        settings = replace(settings, stop_as_group=False)  # That plugin always signals the group.
     if missing := settings.unsupported_fields(plugin.settings):
-        raise _too_old(f"{', '.join(missing)}: not known to", plugin)
-    if plugin == FIRST_PLUGIN:  # it follows any link
+        raise _outdated_plugin_error(f"{', '.join(missing)}: not supported by", plugin)
+    if plugin == FIRST_PLUGIN:  # This version follows symlinks unsafely.
         for _, target, _ in settings.mounts:
             if _others_can_change(Path(target)):
-                raise _too_old(f"mounts: {target}: not only root's, so not for", plugin)
+                problem = f"mounts: {target}: a path that non-root users can modify is unsafe with"
+                raise _outdated_plugin_error(problem, plugin)
     return settings
 
 
 def _others_can_change(target: Path) -> bool:
-    """Whether others than root can put a link in its place, or on the way to it."""
+    """Return whether a non-root user could replace any part of the path with a symlink."""
     for directory in target.parents:
         if directory.exists():
-            about = directory.stat()
-            if about.st_uid != 0 or about.st_mode & _OTHERS_WRITE:
+            info = directory.stat()
+            if info.st_uid != 0 or info.st_mode & _OTHERS_WRITE:
                 return True
     return False
 
 
-def _too_old(what: str, plugin: PluginInfo) -> RejectedError:
+def _outdated_plugin_error(problem: str, plugin: PluginInfo) -> RejectedError:
     return RejectedError(
-        f"{what} this node's supervisord, which still runs the plugin of swarmd {plugin.version};"
-        " `swarmd stop --tasks` and then `swarmd start` renew it, and restart the node's tasks"
+        f"{problem} this node's supervisord, which still runs the plugin of swarmd"
+        f" {plugin.version}; run `swarmd stop --tasks` and then `swarmd start` to update it"
+        " (this restarts the node's tasks)"
     )

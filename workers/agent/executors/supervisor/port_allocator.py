@@ -1,8 +1,8 @@
-"""Ports that this node chooses for its host processes (`swarmd.port=auto`): a free one for each.
+"""Allocate free ports for host processes with `swarmd.port=auto`.
 
-They are below those that the kernel gives to outgoing connections, and below those that managers
-choose for services. A task's port is noted in its own directory, so an agent that comes later knows
-it too; it is another's once that directory is gone.
+The range is below both the kernel's ephemeral ports and the ports that managers assign to services.
+Each port is recorded in its task's directory, so the allocation survives agent restarts and ends
+when the directory is removed.
 """
 
 import contextlib
@@ -17,65 +17,65 @@ from swarmd.state.state_dir import PRIVATE_DIR
 from workers.agent.executors.errors import TemporaryError
 
 PORT_RANGE: Final = range(20_000, 30_000)
-_NOTE: Final = "port"
-_TRIES: Final = 200
+_PORT_FILE: Final = "port"
+_MAX_ATTEMPTS: Final = 200
 
 
 class PortAllocator:
-    """Those of the tasks whose directories are below one; every call may read from the disk."""
+    """The ports of the tasks under `tasks_dir`. Methods may block on disk I/O."""
 
-    def __init__(self, tasks: Path, random: Random, numbers: range = PORT_RANGE) -> None:
-        self._tasks = tasks
-        self._random = random
-        self._numbers = numbers
+    def __init__(self, tasks_dir: Path, rng: Random, ports: range = PORT_RANGE) -> None:
+        self._tasks_dir = tasks_dir
+        self._rng = rng
+        self._ports = ports
         self._lock = threading.Lock()
-        self._taken: dict[str, int] | None = None
+        self._allocated: dict[str, int] | None = None
 
     def get(self, directory: Path) -> int:
-        """The port of the task that has this directory; 0 where it was given none."""
+        """Return the port recorded in a task directory, or 0 if there is none."""
         with contextlib.suppress(OSError, ValueError):
-            return int((directory / _NOTE).read_text())
+            return int((directory / _PORT_FILE).read_text())
         return 0
 
     def allocate(self, directory: Path) -> int:
-        """The same each time; raises TemporaryError where no port is free."""
+        """Return or allocate the task's port. Raise TemporaryError if none is free."""
         with self._lock:
-            if known := self.get(directory):
-                return known
-            taken = self._still_taken()
-            for _ in range(_TRIES):
-                number = self._random.choice(self._numbers)
-                if number not in taken and is_free(number):
+            if existing := self.get(directory):
+                return existing
+            allocated = self._allocated_ports()
+            for _ in range(_MAX_ATTEMPTS):
+                port = self._rng.choice(self._ports)
+                if port not in allocated and is_free(port):
                     directory.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
-                    (directory / _NOTE).write_text(str(number))
-                    assert self._taken is not None
-                    self._taken[directory.name] = number
-                    return number
+                    (directory / _PORT_FILE).write_text(str(port))
+                    assert self._allocated is not None
+                    self._allocated[directory.name] = port
+                    return port
         raise TemporaryError(
-            f"ports: none of {self._numbers[0]} to {self._numbers[-1]} is free on this node"
+            f"ports: no free port in the range {self._ports[0]}-{self._ports[-1]} on this node"
         )
 
-    def _still_taken(self) -> Iterable[int]:
-        if self._taken is None:
-            notes = self._tasks.glob(f"*/{_NOTE}")
-            self._taken = {note.parent.name: self.get(note.parent) for note in notes}
-        return set(self._taken.values())
+    def _allocated_ports(self) -> Iterable[int]:
+        if self._allocated is None:
+            files = self._tasks_dir.glob(f"*/{_PORT_FILE}")
+            self._allocated = {file.parent.name: self.get(file.parent) for file in files}
+        return set(self._allocated.values())
 
     def release(self, directory: Path) -> None:
-        """The task is gone."""
+        """Release the port of a removed task."""
         with self._lock:
-            if self._taken:
-                self._taken.pop(directory.name, None)
+            if self._allocated:
+                self._allocated.pop(directory.name, None)
 
 
-def is_free(number: int) -> bool:
-    """Nobody listens there, by TCP or UDP."""
+def is_free(port: int) -> bool:
+    """Return whether the port can be bound for both TCP and UDP."""
     for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-        with socket.socket(socket.AF_INET, kind) as trial:
-            if kind == socket.SOCK_STREAM:  # one that was closed a moment ago is free too
-                trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        with socket.socket(socket.AF_INET, kind) as probe:
+            if kind == socket.SOCK_STREAM:  # Treat a port in TIME_WAIT as free.
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             try:
-                trial.bind(("", number))
+                probe.bind(("", port))
             except OSError:
                 return False
     return True

@@ -1,4 +1,4 @@
-"""A task's spec as the settings of a program; pure: what the host knows comes in as arguments."""
+"""Convert a task's spec to program settings. Host information is passed in, so there is no I/O."""
 
 import errno
 import os
@@ -16,60 +16,63 @@ from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.supervisor.lookup import TaskContext
 from workers.agent.executors.supervisor.messages import Limits, ProgramSettings
 
-CREDENTIALS: Final = "CREDENTIALS_DIRECTORY"  # systemd's name for it
+CREDENTIALS: Final = "CREDENTIALS_DIRECTORY"  # The same variable as in systemd.
 DEFAULT_PATH: Final = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 STARTED_MARKER: Final = "started"
 _HOST: Final = api.PortConfig.PublishMode.HOST
-_OWN_NETWORK: Final = "host"
+_HOST_NETWORK: Final = "host"
 _NANO: Final = 1_000_000_000
-_LONGEST_GRACE: Final = 1e8  # seconds, three years: longer ones overflow timers
+_MAX_GRACE_SECONDS: Final = 1e8  # About three years. Larger values overflow timers.
 _T = TypeVar("_T")
 _P = ParamSpec("_P")
 
 
-def _rejecting(ask: Callable[_P, _T]) -> Callable[_P, _T]:
-    """The control API refuses the same before a service is made; older services may have it."""
+def _reject_invalid(function: Callable[_P, _T]) -> Callable[_P, _T]:
+    """Wrap a validator so that it raises RejectedError.
 
-    def asked(*args: _P.args, **kwargs: _P.kwargs) -> _T:
+    The control API runs the same validators, but older services may predate them.
+    """
+
+    def wrapper(*args: _P.args, **kwargs: _P.kwargs) -> _T:
         try:
-            return ask(*args, **kwargs)
+            return function(*args, **kwargs)
         except InvalidArgumentError as error:
             raise RejectedError(str(error)) from error
 
-    return asked
+    return wrapper
 
 
-stop_signal = _rejecting(host_tasks.stop_signal)
-rlimits = _rejecting(host_tasks.rlimits)
-rotation = _rejecting(host_tasks.rotation)
-health_command = _rejecting(host_tasks.health_command)
+stop_signal = _reject_invalid(host_tasks.stop_signal)
+rlimits = _reject_invalid(host_tasks.rlimits)
+rotation = _reject_invalid(host_tasks.rotation)
+health_command = _reject_invalid(host_tasks.health_command)
 
 
 def accepts(task: api.Task) -> bool:
-    """Whether a task is a host process."""
+    """Return whether the task is a host process."""
     return engine_of(task) is EngineKind.SUPERVISOR
 
 
 def check(task: api.Task, container: api.ContainerSpec) -> None:
-    """Raises RejectedError for what no host process can have, naming the field and the reason."""
-    for network in (one.network for one in task.networks):
+    """Raise RejectedError if the spec uses a setting that host processes do not support."""
+    for network in (attachment.network for attachment in task.networks):
         name = network.spec.annotations.name
-        if network.driver_state.name != networks.NODES and name != _OWN_NETWORK:
+        if network.driver_state.name != networks.NODES and name != _HOST_NETWORK:
             raise RejectedError(
-                f"networks: {name}: a host process can be on its host's own, and on those that"
-                " swarmd's nodes carry"
+                f"networks: {name}: a host process can use only the host network and swarmd"
+                " overlay networks"
             )
-    _rejecting(host_tasks.check)(task.spec, container, log_driver(task))
-    _rejecting(options.check_task)(task)
+    _reject_invalid(host_tasks.check)(task.spec, container, log_driver(task))
+    _reject_invalid(options.check_task)(task)
 
 
 def argv(container: api.ContainerSpec) -> list[str]:
-    """Command and args; args alone are a command too."""
+    """Return the command followed by the args. Either may be empty."""
     return [*container.command, *container.args]
 
 
 def names(task: api.Task) -> tuple[str, str]:
-    """The program's group and its name in it, which supervisorctl shows as group:name."""
+    """Return the program's group and name, which supervisorctl shows as `group:name`."""
     service = task.service_annotations.name or task.service_id or "tasks"
     return re.sub(r"[^\w.-]", "_", service), f"{task.slot or task.node_id or 0}.{task.id}"
 
@@ -83,44 +86,44 @@ def environment(
 ) -> dict[str, str]:
     """Return the environment: defaults, generic resources, the spec's env, then env files."""
     account = context.account
-    found = {
+    variables = {
         "PATH": DEFAULT_PATH,
         "HOME": account.home,
         "USER": account.name,
         "LOGNAME": account.name,
     }
     if credentials:
-        found[CREDENTIALS] = credentials
+        variables[CREDENTIALS] = credentials
     if context.runtime_directories:
-        found["RUNTIME_DIRECTORY"] = ":".join(context.runtime_directories)
-    found |= resources.environment(task.assigned_generic_resources, "DOCKER_RESOURCE")
+        variables["RUNTIME_DIRECTORY"] = ":".join(context.runtime_directories)
+    variables |= resources.environment(task.assigned_generic_resources, "DOCKER_RESOURCE")
     for entry in container.env:
         name, equals, value = entry.partition("=")
         if equals and name:
-            found[name] = value
+            variables[name] = value
         else:
-            found.pop(name, None)  # a name alone takes a variable away, as in Docker
-    found |= context.file_variables
-    if port:  # also where the spec has one: it was written for a single task a node
-        found["PORT"] = str(port)
-    return found
+            variables.pop(name, None)  # As in Docker, a name without a value unsets the variable.
+    variables |= context.file_variables
+    if port:  # Overrides the spec's PORT, which would allow only one task per node.
+        variables["PORT"] = str(port)
+    return variables
 
 
 def limits(task: api.Task, container: api.ContainerSpec, unavailable: Mapping[str, str]) -> Limits:
-    """The limits of its cgroup; raises RejectedError where this host cannot enforce them."""
-    asked = task.spec.resources.limits
-    found = Limits(
-        cpus=max(0, asked.nano_cpus) / _NANO,
-        memory_bytes=max(0, asked.memory_bytes),
+    """Return the cgroup limits. Raise RejectedError if this host cannot enforce them."""
+    requested = task.spec.resources.limits
+    result = Limits(
+        cpus=max(0, requested.nano_cpus) / _NANO,
+        memory_bytes=max(0, requested.memory_bytes),
         pids=max(0, container.pidsLimit),
     )
-    for controller in found.controllers():
+    for controller in result.controllers():
         if controller in unavailable:
-            why = unavailable[controller]
-            if os.strerror(errno.EACCES) in why:
-                why = f"only a node that runs as root can set one ({why})"
-            raise RejectedError(f"{controller} limit: {why}")
-    return found
+            reason = unavailable[controller]
+            if os.strerror(errno.EACCES) in reason:
+                reason = f"requires a node that runs as root ({reason})"
+            raise RejectedError(f"{controller} limit: {reason}")
+    return result
 
 
 def has_volumes(container: api.ContainerSpec) -> bool:
@@ -130,35 +133,36 @@ def has_volumes(container: api.ContainerSpec) -> bool:
 def mounts(
     container: api.ContainerSpec, volumes: Sequence[MountedVolume], uid: int
 ) -> list[tuple[str, str, bool]]:
-    """Each cluster volume as source, target, and whether it is read-only.
+    """Return (source, target, read-only) for each cluster volume.
 
-    `uid` is the user of the supervisord, which mounts them.
+    `uid` is the user of the supervisord that performs the mounts.
     """
-    wanted = [mount for mount in container.mounts if mount.type == api.Mount.CLUSTER]
-    if len(wanted) != len(volumes):
-        raise RejectedError(f"mounts: {wanted[-1].target}: the task was given no volume for it")
-    for mount in wanted:
+    cluster_mounts = [mount for mount in container.mounts if mount.type == api.Mount.CLUSTER]
+    if len(cluster_mounts) != len(volumes):
+        target = cluster_mounts[-1].target
+        raise RejectedError(f"mounts: {target}: no volume is assigned to this mount")
+    for mount in cluster_mounts:
         if not mount.target.startswith("/") or not mount.target.strip("/"):
             raise RejectedError(f"mounts: {mount.target}: the target is not an absolute path")
         if uid:
             raise RejectedError(
-                f"mounts: {mount.target}: root alone can mount it for a process, and this node's"
+                f"mounts: {mount.target}: mounting a volume requires root, but this node's"
                 f" supervisord runs as user {uid}"
             )
-    pairs = zip(wanted, volumes, strict=True)
+    pairs = zip(cluster_mounts, volumes, strict=True)
     return [(volume.path, mount.target, mount.readonly) for mount, volume in pairs]
 
 
 def port_status(task: api.Task, port: int) -> api.PortStatus | None:
-    """Where others find its ports, if its node chose one for it."""
+    """Return the port status for a task with an allocated port, or None if it has none."""
     if not port:
         return None
-    found = api.PortStatus()
-    own = {(one.target_port, one.protocol): one for one in task.endpoint.ports}
-    for published in own.values():  # several of the cluster's may lead to one
-        found.ports.add().CopyFrom(published)
-        found.ports[-1].published_port, found.ports[-1].publish_mode = port, _HOST
-    return found
+    status = api.PortStatus()
+    by_target = {(config.target_port, config.protocol): config for config in task.endpoint.ports}
+    for published in by_target.values():  # Several published ports may share a target.
+        status.ports.add().CopyFrom(published)
+        status.ports[-1].published_port, status.ports[-1].publish_mode = port, _HOST
+    return status
 
 
 def log_driver(task: api.Task) -> api.Driver:
@@ -176,14 +180,14 @@ def settings(
     unavailable: Mapping[str, str],
     port: int = 0,
 ) -> ProgramSettings:
-    """All of it; `file` is what was found for argv[0], `directory` the task's own.
+    """Build the complete program settings.
 
-    `credentials` is where its secrets and configs are, or nothing where it has none; so is `port`,
-    which its node chose for it.
+    `file` is the resolved executable and `directory` is the task's state directory. `credentials`
+    is the directory of its secrets and configs, and `port` is its allocated port, if any.
     """
     group, name = names(task)
     account, service = context.account, options.of_task(task)
-    kept = log_driver(task).name != "none"
+    keeps_logs = log_driver(task).name != "none"
     log_bytes, log_backups = rotation(log_driver(task))
     return ProgramSettings(
         id=task.id,
@@ -196,13 +200,13 @@ def settings(
         uid=account.uid,
         gid=account.gid,
         groups=list(account.groups),
-        stdout=str(directory / "stdout.log") if kept else "",
-        stderr=str(directory / "stderr.log") if kept else "",
+        stdout=str(directory / "stdout.log") if keeps_logs else "",
+        stderr=str(directory / "stderr.log") if keeps_logs else "",
         started_mark=str(directory / STARTED_MARKER),
         log_bytes=log_bytes,
         log_backups=log_backups,
         stop_signal=stop_signal(container.stop_signal),
-        grace_seconds=min(max(0.0, defaults.stop_grace(task.spec)), _LONGEST_GRACE),
+        grace_seconds=min(max(0.0, defaults.stop_grace(task.spec)), _MAX_GRACE_SECONDS),
         stop_as_group=service.stop_as_group,
         credentials=credentials,
         stdin_open=container.open_stdin,

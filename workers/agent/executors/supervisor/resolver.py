@@ -1,7 +1,7 @@
-"""A task's own /etc/resolv.conf, which leads to the names of services; the host's stays as it is.
+"""Give a task a private /etc/resolv.conf that resolves service names.
 
-Tasks on networks alone get one, mounted where nobody else sees it. When a host puts a new file in
-place of its own, the kernel takes the mount away; then it is mounted again.
+Only tasks on overlay networks get one. It is mounted in the task's mount namespace, so the host's
+file is unchanged. If the host replaces its file, the kernel drops the mount and it is restored.
 
 glibc bypasses resolv.conf if it delegates lookups to systemd-resolved or nscd, so these tasks also
 get an nsswitch.conf that queries DNS first and an environment that bypasses nscd.
@@ -17,15 +17,15 @@ NSSWITCH_CONF: Final = Path("/etc/nsswitch.conf")
 _NSCD_SOCKET: Final = Path("/var/run/nscd/socket")
 _HOSTS_LINE: Final = re.compile(r"^[ \t]*hosts[ \t]*:([^#\n]*)", re.MULTILINE)
 _SOURCE: Final = re.compile(r"(?P<name>[\w-]+)(?:\s*\[[^]]*\])*")  # with its actions
-_KEPT: Final = ("search", "domain", "options", "sortlist")
-_OURS: Final = "options ndots:0 timeout:2 attempts:5"
-"""A name without a dot is asked as it is, and a server that restarts is waited for."""
+_INHERITED_KEYWORDS: Final = ("search", "domain", "options", "sortlist")
+_OPTIONS: Final = "options ndots:0 timeout:2 attempts:5"
+"""Query short names before applying the search list, and retry while the DNS server restarts."""
 
 
-def render(address: str, of_host: str) -> str:
-    """For a task that asks at that address, on a host with that file (pure)."""
-    kept = [line for line in of_host.splitlines() if line.startswith(_KEPT)]
-    return "\n".join([f"nameserver {address}", *kept, _OURS, ""])
+def render(address: str, host_config: str) -> str:
+    """Return a resolv.conf with the given nameserver and the host's search list and options."""
+    inherited = [line for line in host_config.splitlines() if line.startswith(_INHERITED_KEYWORDS)]
+    return "\n".join([f"nameserver {address}", *inherited, _OPTIONS, ""])
 
 
 def prefer_dns(nsswitch: str) -> str:
@@ -76,8 +76,8 @@ def remount_commands(directory: Path, pid: int) -> list[Sequence[str]]:
     commands: list[Sequence[str]] = []
     for target in (RESOLV_CONF, NSSWITCH_CONF):
         source = directory / target.name
-        own, seen = _inode(source), _inode(Path(f"/proc/{pid}/root{target}"))
-        if own and seen and own != seen:
+        expected, actual = _inode(source), _inode(Path(f"/proc/{pid}/root{target}"))
+        if expected and actual and expected != actual:
             mount = ("mount", "--bind", str(source), str(target))
             commands.append(("nsenter", f"--mount=/proc/{pid}/ns/mnt", "--", *mount))
     return commands

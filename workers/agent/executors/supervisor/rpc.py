@@ -1,7 +1,7 @@
-"""Our end of the plugin's interface: XML-RPC over supervisord's socket.
+"""The XML-RPC client for the supervisord plugin.
 
-Calls go out from one thread, one after another, as supervisord answers them. What many tasks ask at
-the same time goes out as one call: while one is under way, the next gathers.
+Calls are made sequentially from one thread, because supervisord serves them sequentially. Requests
+that arrive during a call are combined into the next one.
 """
 
 import asyncio
@@ -23,18 +23,18 @@ from workers.agent.executors.supervisor.messages import (
     ProgramSettings,
 )
 
-_TIMEOUT: Final = 30.0  # seconds; supervisord answers in milliseconds, or is stopped or stuck
-_MOST_IN_A_CALL: Final = 200  # tasks: a few milliseconds of supervisord's only thread
+_TIMEOUT: Final = 30.0  # Seconds. A healthy supervisord responds in milliseconds.
+_MAX_BATCH_SIZE: Final = 200  # Occupies supervisord's only thread for a few milliseconds.
 _UNKNOWN_METHOD: Final = 1
 _SHUTDOWN_STATE: Final = 6
 
 
 class UnreachableError(TemporaryError):
-    """No supervisord answers there."""
+    """supervisord is not responding."""
 
 
 class NoPluginError(TemporaryError):
-    """A supervisord answers, but it has no `swarmd` namespace."""
+    """supervisord is running but has no `swarmd` namespace."""
 
 
 class ShuttingDownError(TemporaryError):
@@ -42,37 +42,39 @@ class ShuttingDownError(TemporaryError):
 
 
 class SupervisorClient:
-    """One supervisord, by its server URL: unix:///path or http://host:port."""
+    """A client for the supervisord at a server URL: unix:///path or http://host:port."""
 
     def __init__(self, url: str) -> None:
         self.url = url
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="supervisord")
         self._proxy = _proxy(url)
         self._is_closed = False
-        self._add = _Batch(partial(self._plural, "addTasks"))
+        self._add = _Batch(partial(self._call_batch, "addTasks"))
         self._by_id = {
-            method: _Batch(partial(self._plural, method))
+            method: _Batch(partial(self._call_batch, method))
             for method in ("startTasks", "stopTasks", "killTasks", "removeTasks")
         }
 
     async def info(self) -> HostInfo:
-        """Facts about the supervisord; raises UnreachableError or NoPluginError."""
+        """Return information about supervisord. Raise UnreachableError or NoPluginError."""
         return HostInfo.from_json(await self.call("swarmd.getInfo"))
 
     async def plugin(self) -> PluginInfo:
-        """The plugin's version: often an older one, as supervisord outlives upgrades."""
+        """Return the plugin's version and settings, which may be older than the agent's."""
         try:
             return PluginInfo.from_json(await self.call("swarmd.getPlugin"))
         except NoPluginError:
             return FIRST_PLUGIN
 
-    async def changes(self, boot: str, number: int, doorbell: str) -> Changes:
-        return Changes.from_json(await self.call("swarmd.changes", boot, number, doorbell))
+    async def changes(self, boot: str, number: int, notify_path: str) -> Changes:
+        return Changes.from_json(await self.call("swarmd.changes", boot, number, notify_path))
 
     async def is_shutting_down(self, boot: str) -> bool:
         """Return whether the given run of supervisord is shutting down or has been replaced."""
         try:
-            await self._plural("startTasks", [])  # Every plugin version refuses it during shutdown.
+            await self._call_batch(
+                "startTasks", []
+            )  # Every plugin version refuses it during shutdown.
         except ShuttingDownError:
             return True
         return (await self.info()).boot != boot
@@ -81,7 +83,7 @@ class SupervisorClient:
         await self._add.submit(settings.to_dict())
 
     async def start(self, task_id: str) -> None:
-        """Raises GoneError where it has no such task; so do the next two."""
+        """Start a task. Like `stop` and `kill`, raise GoneError if the task is unknown."""
         await self._by_id["startTasks"].submit(task_id)
 
     async def stop(self, task_id: str) -> None:
@@ -94,7 +96,7 @@ class SupervisorClient:
         await self._by_id["removeTasks"].submit(task_id)
 
     async def call(self, method: str, *params: Any) -> Any:
-        """Any method of any namespace; raises ExecutorErrors alone."""
+        """Call a method in any namespace. All failures are raised as ExecutorError."""
         if self._is_closed:
             raise UnreachableError(f"the connection to supervisord at {self.url} was closed")
         loop = asyncio.get_running_loop()
@@ -105,7 +107,7 @@ class SupervisorClient:
         self._thread.submit(self._proxy("close"))
         self._thread.shutdown(wait=False)
 
-    async def _plural(self, method: str, items: list[Any]) -> dict[str, str]:
+    async def _call_batch(self, method: str, items: list[Any]) -> dict[str, str]:
         failed: dict[str, str] = json.loads(await self.call(f"swarmd.{method}", json.dumps(items)))
         return failed
 
@@ -113,52 +115,52 @@ class SupervisorClient:
         try:
             return getattr(self._proxy, method)(*params)
         except xmlrpc.client.Fault as fault:
-            _raise(fault, self.url)
+            _raise_for_fault(fault, self.url)
         except (OSError, http.client.HTTPException, xmlrpc.client.ProtocolError) as error:
             self._proxy("close")()
-            raise UnreachableError(f"supervisord at {self.url} does not answer: {error}") from error
+            raise UnreachableError(f"cannot reach supervisord at {self.url}: {error}") from error
 
 
 class _Batch:
-    """Gathers single requests into batches; the first waiting caller sends for all."""
+    """A queue that combines requests. The first waiting caller sends the batch for all."""
 
     def __init__(self, send: Callable[[list[Any]], Awaitable[dict[str, str]]]) -> None:
         self._send = send
-        self._sending = asyncio.Lock()
-        self._waiting: list[tuple[Any, asyncio.Future[None]]] = []
+        self._send_lock = asyncio.Lock()
+        self._pending: list[tuple[Any, asyncio.Future[None]]] = []
 
     async def submit(self, item: Any) -> None:
-        answered: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiting.append((item, answered))
-        async with self._sending:
-            while not answered.done():
-                await self._send_some()
-        answered.result()
+        future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._pending.append((item, future))
+        async with self._send_lock:
+            while not future.done():
+                await self._send_batch()
+        future.result()
 
-    async def _send_some(self) -> None:
-        batch = self._waiting[:_MOST_IN_A_CALL]
-        del self._waiting[:_MOST_IN_A_CALL]
+    async def _send_batch(self) -> None:
+        batch = self._pending[:_MAX_BATCH_SIZE]
+        del self._pending[:_MAX_BATCH_SIZE]
         try:
             failed = await self._send([item for item, _ in batch])
         except ExecutorError as error:
-            for _, answered in batch:
-                answered.set_exception(type(error)(str(error)))
+            for _, future in batch:
+                future.set_exception(type(error)(str(error)))
         except BaseException:
-            self._waiting[:0] = batch  # cancelled: the next in line sends them, again
+            self._pending[:0] = batch  # Cancelled, so the next caller resends the batch.
             raise
         else:
-            for item, answered in batch:
-                _answer(answered, failed.get(item if isinstance(item, str) else item["id"]))
+            for item, future in batch:
+                _complete(future, failed.get(item if isinstance(item, str) else item["id"]))
 
 
-def _answer(answered: asyncio.Future[None], failure: str | None) -> None:
+def _complete(future: asyncio.Future[None], failure: str | None) -> None:
     if failure is None:
-        answered.set_result(None)
+        future.set_result(None)
     else:
-        answered.set_exception(GoneError(f"supervisord: {failure}"))
+        future.set_exception(GoneError(f"supervisord: {failure}"))
 
 
-def _raise(fault: xmlrpc.client.Fault, url: str) -> NoReturn:
+def _raise_for_fault(fault: xmlrpc.client.Fault, url: str) -> NoReturn:
     if fault.faultCode == _UNKNOWN_METHOD:
         raise NoPluginError(f"the supervisord at {url} has no [rpcinterface:swarmd]") from fault
     if fault.faultCode == _SHUTDOWN_STATE:
@@ -174,15 +176,15 @@ def _proxy(url: str) -> xmlrpc.client.ServerProxy:
 
 
 class _UnixTransport(xmlrpc.client.Transport):
-    # supervisor.xmlrpc has one too; importing it costs the agent 4 MiB, and it knows no timeout.
+    # The equivalent in supervisor.xmlrpc has no timeout, and importing it costs 4 MiB.
 
     def __init__(self, path: str) -> None:
         super().__init__()
         self._path = path
 
     def make_connection(self, _host: Any) -> http.client.HTTPConnection:
-        held = self._connection[1]
-        connection = _UnixConnection(self._path) if held is None else held
+        cached = self._connection[1]
+        connection = _UnixConnection(self._path) if cached is None else cached
         self._connection = "localhost", connection
         return connection
 

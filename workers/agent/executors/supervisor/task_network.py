@@ -1,4 +1,4 @@
-"""What of its host's network a task has to itself: a chosen port, and the names of services."""
+"""Per-task networking for host processes: an allocated port and service name resolution."""
 
 import asyncio
 import contextlib
@@ -19,55 +19,55 @@ from workers.agent.executors.supervisor.port_allocator import PortAllocator
 from workers.agent.networks.dns_scope import dns_client_for
 
 log = get_logger(__name__)
-_LOOK_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 5.0
 
 
 class TaskNetwork:
-    """Of one task, in its directory; what is not a property blocks."""
+    """The network state of one task, stored in its directory. Methods block on I/O."""
 
     def __init__(
         self,
         task: api.Task,
         directory: Path,
         ports: PortAllocator,
-        askers: DnsClients,
-        noted: DynamicPorts,
+        dns_clients: DnsClients,
+        dynamic_ports: DynamicPorts,
     ) -> None:
         self._task = task
         self._directory = directory
         self._ports = ports
-        self._askers = askers
-        self._noted = noted
-        self._asker = dns_client_for(task)
+        self._dns_clients = dns_clients
+        self._dynamic_ports = dynamic_ports
+        self._dns_client = dns_client_for(task)
 
     @cached_property
     def port(self) -> int:
-        """0 where it was given none."""
+        """The allocated port, or 0 if there is none."""
         return self._ports.get(self._directory) if host_tasks.has_chosen_port(self._task) else 0
 
     @property
     def uses_service_dns(self) -> bool:
-        return self._asker is not None
+        return self._dns_client is not None
 
     def allocate_port(self) -> None:
-        """Raises TemporaryError where none is free."""
+        """Allocate a port if the task requests one. Raise TemporaryError if none is free."""
         if host_tasks.has_chosen_port(self._task):
             self.port = self._ports.allocate(self._directory)
-            self._note(self.port)
+            self._record_port(self.port)
 
     def mounts(self, supervisor_uid: int) -> list[tuple[str, str, bool]]:
-        """Its resolv.conf. A task that cannot have one runs without, and the log says why."""
-        if self._asker is None:
+        """Return the resolver mounts. If they are unavailable, log a warning and return none."""
+        if self._dns_client is None:
             return []
-        reason: object = "root alone can mount it, and the tasks' supervisord is not root"
+        reason: object = "mounting resolv.conf requires supervisord to run as root"
         if not supervisor_uid:
             try:
-                address = self._askers.register_process(self._directory, self._asker)
+                address = self._dns_clients.register_process(self._directory, self._dns_client)
                 return resolver.write(self._directory, address)
             except OSError as error:
                 reason = error
-        about = fields(task=self._task.id, reason=reason)
-        log.warning("a host process starts without the names of services", extra=about)
+        extra = fields(task=self._task.id, reason=reason)
+        log.warning("starting a host process without service name resolution", extra=extra)
         return []
 
     def environment(self) -> dict[str, str]:
@@ -75,36 +75,42 @@ class TaskNetwork:
         return resolver.environment() if self.uses_service_dns else {}
 
     def release(self) -> None:
-        """The task is gone, with its directory."""
+        """Release the port after the task and its directory have been removed."""
         self._ports.release(self._directory)
         if host_tasks.has_chosen_port(self._task):
             with contextlib.suppress(OSError):
-                self._noted.remove(self._task.id)
+                self._dynamic_ports.remove(self._task.id)
 
-    def _note(self, port: int) -> None:
-        own = [each.partition("/")[0] for one in self._task.networks for each in one.addresses]
-        asked = [one.target_port for one in self._task.endpoint.ports]
+    def _record_port(self, port: int) -> None:
+        mappings = {
+            (address.partition("/")[0], config.target_port): port
+            for attachment in self._task.networks
+            for address in attachment.addresses
+            for config in self._task.endpoint.ports
+        }
         try:
-            self._noted.record(self._task.id, {(one, at): port for one in own for at in asked})
+            self._dynamic_ports.record(self._task.id, mappings)
         except OSError as error:
-            about = fields(task=self._task.id, reason=error)
-            log.warning("cannot note a port: who asks first by name may be refused", extra=about)
+            extra = fields(task=self._task.id, reason=error)
+            log.warning("failed to record a port; early connections may be refused", extra=extra)
 
 
-async def maintain_resolvers(link: Link, tasks: Path, clock: Clock) -> None:
-    """Mount the tasks' files again after the host got another resolv.conf; until cancelled."""
-    seen: object = None
+async def maintain_resolvers(link: Link, tasks_dir: Path, clock: Clock) -> None:
+    """Restore the tasks' resolver mounts whenever the host replaces its files, until cancelled."""
+    applied: object = None
     while True:
-        now = resolver.version()
-        if now != seen:
-            with contextlib.suppress(TemporaryError):  # no supervisord answers: the next look tells
+        current = resolver.version()
+        if current != applied:
+            with contextlib.suppress(
+                TemporaryError
+            ):  # supervisord is down; retry on the next poll.
                 for status in await link.running():
-                    await _mount_again(tasks / status.id, status.pid)
-                seen = now
-        await clock.sleep(_LOOK_SECONDS)
+                    await _remount(tasks_dir / status.id, status.pid)
+                applied = current
+        await clock.sleep(_POLL_SECONDS)
 
 
-async def _mount_again(directory: Path, pid: int) -> None:
+async def _remount(directory: Path, pid: int) -> None:
     for command in await asyncio.to_thread(resolver.remount_commands, directory, pid):
         await _run(*command)
 
@@ -117,8 +123,8 @@ async def _run(*command: str) -> None:
     except OSError as error:
         reason: object = error
     else:
-        _, complaint = await process.communicate()
+        _, stderr = await process.communicate()
         if not process.returncode:
             return
-        reason = complaint.decode(errors="replace").strip()
-    log.warning("a host process lost the names of services", extra=fields(reason=reason))
+        reason = stderr.decode(errors="replace").strip()
+    log.warning("failed to restore DNS settings for a host process", extra=fields(reason=reason))
