@@ -1,6 +1,6 @@
-"""A task's spec as the container that an engine creates (pure).
+"""Convert a task to a Docker container configuration.
 
-Names and labels are Docker Engine's own, so that `docker ps` on a node reads as people know it.
+Names and labels match Docker Swarm's, so `docker ps` on a node shows familiar output.
 """
 
 import math
@@ -23,21 +23,21 @@ TASK_ID_LABEL: Final = "com.docker.swarm.task.id"
 _IMAGE_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
 _DRIVERS: Final = {"host": "host", "null": "none", "bridge": "bridge"}
 _NANO: Final = 1_000_000_000
-_LEAST_RESERVATION: Final = 6 << 20  # engines refuse less
+_MIN_RESERVATION_BYTES: Final = 6 << 20  # Docker Engine rejects smaller values.
 
 
 def name(task: api.Task) -> str:
-    """service.slot.task, or service.node.task for a global one."""
+    """Return the container name: service.slot.task, or service.node.task if global."""
     return tasks.name(task)
 
 
 def is_image_id(image: str) -> bool:
-    """It names one image of this host, which no registry knows."""
+    """Return whether the reference is a local image ID, which cannot be pulled."""
     return _IMAGE_ID.fullmatch(image) is not None
 
 
 def full_name(image: str) -> str:
-    """With its tag: latest where it has neither tag nor digest."""
+    """Return the image reference, adding `:latest` if it has no tag or digest."""
     if is_image_id(image) or parse_repository_tag(image)[1]:
         return image
     return f"{image}:latest"
@@ -52,13 +52,13 @@ def config(
     *,
     overlays: Sequence[AttachedNetwork] = (),
 ) -> dict[str, Any]:
-    """All of it, in the words of the engine's API; `files` are further mounts.
+    """Build the body of a container create request. `files` are additional mounts.
 
-    It begins on the first of the networks that it `joined`: older engines take one.
+    Only the first overlay network is included, because older engines accept only one.
     """
     host = _host_config(task, spec, volumes, overlays)
     host["Mounts"] = [*host["Mounts"], *files]
-    found: dict[str, Any] = {
+    body: dict[str, Any] = {
         "Image": full_name(spec.image),
         "Labels": labels(task, spec, owner),
         "Hostname": spec.hostname,
@@ -71,23 +71,23 @@ def config(
         "ExposedPorts": {port: {} for port in host["PortBindings"]},
         "HostConfig": host,
     }
-    for one in overlays[:1]:
-        place = {"IPAMConfig": {"IPv4Address": one.address}}
-        found["NetworkingConfig"] = {"EndpointsConfig": {network_name(one): place}}
+    for overlay in overlays[:1]:
+        endpoint = {"IPAMConfig": {"IPv4Address": overlay.address}}
+        body["NetworkingConfig"] = {"EndpointsConfig": {network_name(overlay): endpoint}}
     if spec.command:
-        found["Entrypoint"] = list(spec.command)
+        body["Entrypoint"] = list(spec.command)
     if spec.args:
-        found["Cmd"] = list(spec.args)
+        body["Cmd"] = list(spec.args)
     if spec.stop_signal:
-        found["StopSignal"] = spec.stop_signal
+        body["StopSignal"] = spec.stop_signal
     if spec.HasField("healthcheck"):
-        found["Healthcheck"] = _health_check(spec.healthcheck)
-    return found
+        body["Healthcheck"] = _health_check(spec.healthcheck)
+    return body
 
 
 def labels(task: api.Task, spec: api.ContainerSpec, owner: str) -> dict[str, str]:
-    """The labels of the spec, the task and Docker, and one for the state directory that owns it."""
-    of_task = {
+    """Merge the spec's and task's labels with the Swarm labels and the ownership label."""
+    system_labels = {
         TASK_LABEL: "",
         TASK_ID_LABEL: task.id,
         "com.docker.swarm.task.name": name(task),
@@ -96,48 +96,52 @@ def labels(task: api.Task, spec: api.ContainerSpec, owner: str) -> dict[str, str
         "com.docker.swarm.service.name": task.service_annotations.name,
         OWNER_LABEL: owner,
     }
-    return {**spec.labels, **task.annotations.labels, **of_task}
+    return {**spec.labels, **task.annotations.labels, **system_labels}
 
 
 def environment(task: api.Task, spec: api.ContainerSpec) -> list[str]:
-    """The spec's, then the generic resources that the task was given."""
-    given = resources.environment(task.assigned_generic_resources, "DOCKER_RESOURCE")
-    return [*spec.env, *(f"{name}={value}" for name, value in given.items())]
+    """Return the spec's environment followed by variables for assigned generic resources."""
+    variables = resources.environment(task.assigned_generic_resources, "DOCKER_RESOURCE")
+    return [*spec.env, *(f"{name}={value}" for name, value in variables.items())]
 
 
 def network_name(network: AttachedNetwork) -> str:
-    """As `docker network ls` on this host shows it: no other network has that name."""
+    """Return the unique name under which `docker network ls` lists an overlay network."""
     return f"{network.name}.{network.id[:8]}"
 
 
-def network(task: api.Task, joined: Sequence[AttachedNetwork] = ()) -> str:
-    """host, bridge, none, the engine's default, or the first of those that it joined.
+def network(task: api.Task, overlays: Sequence[AttachedNetwork] = ()) -> str:
+    """Return the network mode: host, bridge, none, default or the first overlay network.
 
-    Raises RejectedError for any other.
+    Raise RejectedError if the task requires any other network.
     """
-    between = {one.id for one in joined}
-    modes = [_mode(one.network) for one in task.networks if one.network.id not in between]
-    if joined:
-        modes.append(network_name(joined[0]))
+    overlay_ids = {overlay.id for overlay in overlays}
+    modes = [
+        _network_mode(attachment.network)
+        for attachment in task.networks
+        if attachment.network.id not in overlay_ids
+    ]
+    if overlays:
+        modes.append(network_name(overlays[0]))
     if len(modes) > 1:
         raise RejectedError(f"networks: {' and '.join(modes)} cannot be combined")
     if not modes and task.spec.networks:
-        targets = ", ".join(each.target for each in task.spec.networks)
+        targets = ", ".join(attachment.target for attachment in task.spec.networks)
         raise RejectedError(f"networks: {targets}: not attached to this node")
     return modes[0] if modes else "default"
 
 
-def _mode(network: api.Network) -> str:
-    title = network.spec.annotations.name
+def _network_mode(network: api.Network) -> str:
+    name = network.spec.annotations.name
     driver = network.driver_state.name or network.spec.driver_config.name
-    if (networks.is_predefined(network) or title == driver) and title in _DRIVERS.values():
-        return title
+    if (networks.is_predefined(network) or name == driver) and name in _DRIVERS.values():
+        return name
     if driver in ("host", "null"):
         return _DRIVERS[driver]
     kind = f" ({driver})" if driver else ""
     raise RejectedError(
-        f"networks: {title}{kind}: containers have only the networks host, bridge and none here,"
-        " and those that swarmd's nodes carry"
+        f"networks: {name}{kind}: containers on this node support only host, bridge, none"
+        " and swarmd overlay networks"
     )
 
 
@@ -145,11 +149,11 @@ def _host_config(
     task: api.Task,
     spec: api.ContainerSpec,
     volumes: Sequence[MountedVolume],
-    joined: Sequence[AttachedNetwork],
+    overlays: Sequence[AttachedNetwork],
 ) -> dict[str, Any]:
-    mode = network(task, joined)
+    mode = network(task, overlays)
     binds, devices = mounts.mounts(spec, volumes)
-    found: dict[str, Any] = {
+    options: dict[str, Any] = {
         "NetworkMode": mode,
         "PortBindings": ports.bindings(task, mode),
         "Mounts": binds,
@@ -160,38 +164,38 @@ def _host_config(
         "CapAdd": list(spec.capability_add),
         "CapDrop": list(spec.capability_drop),
         "OomScoreAdj": spec.oom_score_adj,
-        "ExtraHosts": list(_hosts(spec)),
-        "SecurityOpt": list(_security(spec.privileges)),
+        "ExtraHosts": list(_extra_hosts(spec)),
+        "SecurityOpt": list(_security_options(spec.privileges)),
         "Ulimits": [
             {"Name": limit.name, "Soft": limit.soft, "Hard": limit.hard} for limit in spec.ulimits
         ],
     }
     if spec.HasField("init"):
-        found["Init"] = spec.init.value
+        options["Init"] = spec.init.value
     if spec.isolation:
         isolation = enum_name(api.ContainerSpec.Isolation, spec.isolation)
-        found["Isolation"] = isolation.removeprefix("ISOLATION_").lower()
-    return {**found, **_dns(spec, joined), **_log_config(task), **_limits(task, spec)}
+        options["Isolation"] = isolation.removeprefix("ISOLATION_").lower()
+    return {**options, **_dns(spec, overlays), **_log_config(task), **_limits(task, spec)}
 
 
-def _dns(spec: api.ContainerSpec, joined: Sequence[AttachedNetwork]) -> dict[str, list[str]]:
-    """This node answers for the names of services, unless the spec has servers of its own."""
+def _dns(spec: api.ContainerSpec, overlays: Sequence[AttachedNetwork]) -> dict[str, list[str]]:
+    """Return the DNS settings. On an overlay network, the default server is this node."""
     dns = spec.dns_config
     return {
-        "Dns": list(dns.nameservers) or [one.gateway for one in joined[:1]],
+        "Dns": list(dns.nameservers) or [overlay.gateway for overlay in overlays[:1]],
         "DnsSearch": list(dns.search),
         "DnsOptions": list(dns.options),
     }
 
 
-def _hosts(spec: api.ContainerSpec) -> Iterator[str]:
-    """Entries of /etc/hosts: an address, a name, further names."""
+def _extra_hosts(spec: api.ContainerSpec) -> Iterator[str]:
+    """Convert entries in /etc/hosts format to `hostname:address`."""
     for entry in spec.hosts:
         address, *names = entry.split() or [""]
         if not names:
-            raise RejectedError(f"hosts: {entry!r} is not an address and its names")
-        for each in names:
-            yield f"{each}:{address}"
+            raise RejectedError(f"hosts: {entry!r} must be an IP address followed by hostnames")
+        for hostname in names:
+            yield f"{hostname}:{address}"
 
 
 def _log_config(task: api.Task) -> dict[str, Any]:
@@ -202,37 +206,37 @@ def _log_config(task: api.Task) -> dict[str, Any]:
 
 
 def _limits(task: api.Task, spec: api.ContainerSpec) -> dict[str, Any]:
-    asked = task.spec.resources
-    found: dict[str, Any] = {}
+    requested = task.spec.resources
+    options: dict[str, Any] = {}
     if spec.pidsLimit > 0:
-        found["PidsLimit"] = spec.pidsLimit
-    if asked.limits.nano_cpus > 0:
-        found["NanoCpus"] = asked.limits.nano_cpus
-    if asked.limits.memory_bytes > 0:
-        found["Memory"] = asked.limits.memory_bytes
-    if asked.HasField("swap_bytes"):
-        found["MemorySwap"] = _memory_and_swap(asked)
-    if asked.HasField("memory_swappiness"):
-        found["MemorySwappiness"] = asked.memory_swappiness.value
-    reserved = asked.reservations.memory_bytes
-    if reserved >= _LEAST_RESERVATION and reserved <= found.get("Memory", math.inf):
-        found["MemoryReservation"] = reserved
-    return found
+        options["PidsLimit"] = spec.pidsLimit
+    if requested.limits.nano_cpus > 0:
+        options["NanoCpus"] = requested.limits.nano_cpus
+    if requested.limits.memory_bytes > 0:
+        options["Memory"] = requested.limits.memory_bytes
+    if requested.HasField("swap_bytes"):
+        options["MemorySwap"] = _memory_and_swap(requested)
+    if requested.HasField("memory_swappiness"):
+        options["MemorySwappiness"] = requested.memory_swappiness.value
+    reserved = requested.reservations.memory_bytes
+    if reserved >= _MIN_RESERVATION_BYTES and reserved <= options.get("Memory", math.inf):
+        options["MemoryReservation"] = reserved
+    return options
 
 
-def _memory_and_swap(asked: api.ResourceRequirements) -> int:
-    """The engine's figure is the sum of both; -1 is unlimited."""
-    if asked.limits.memory_bytes <= 0:
-        raise RejectedError("resources.swap_bytes: needs a memory limit too")
-    if asked.swap_bytes.value < -1:
+def _memory_and_swap(requested: api.ResourceRequirements) -> int:
+    """Return the MemorySwap value: memory plus swap, or -1 for unlimited."""
+    if requested.limits.memory_bytes <= 0:
+        raise RejectedError("resources.swap_bytes: requires a memory limit")
+    if requested.swap_bytes.value < -1:
         raise RejectedError("resources.swap_bytes: must be -1 (unlimited), 0 or more")
-    if asked.swap_bytes.value == -1:
+    if requested.swap_bytes.value == -1:
         return -1
-    return asked.limits.memory_bytes + asked.swap_bytes.value
+    return requested.limits.memory_bytes + requested.swap_bytes.value
 
 
 def _health_check(check: api.HealthConfig) -> dict[str, Any]:
-    found: dict[str, Any] = {
+    options: dict[str, Any] = {
         "Test": list(check.test),
         "Retries": check.retries,
         "Interval": _nanoseconds(times.seconds(check.interval)),
@@ -240,15 +244,15 @@ def _health_check(check: api.HealthConfig) -> dict[str, Any]:
         "StartPeriod": _nanoseconds(times.seconds(check.start_period)),
     }
     if check.start_interval.ByteSize():
-        found["StartInterval"] = _nanoseconds(times.seconds(check.start_interval))
-    return found
+        options["StartInterval"] = _nanoseconds(times.seconds(check.start_interval))
+    return options
 
 
 def _nanoseconds(seconds: float) -> int:
     return round(seconds * _NANO)
 
 
-def _security(privileges: api.Privileges) -> Iterator[str]:
+def _security_options(privileges: api.Privileges) -> Iterator[str]:
     context = privileges.selinux_context
     if context.disable:
         yield "label=disable"

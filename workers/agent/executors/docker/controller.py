@@ -1,4 +1,4 @@
-"""One task as a container of a Docker engine."""
+"""The controller that runs a task as a Docker container."""
 
 import asyncio
 import shutil
@@ -35,13 +35,13 @@ from workers.agent.tasks.templates import expand_spec
 
 log = get_logger(__name__)
 
-_STOP_SIGNAL: Final = "SIGTERM"
-_RESTARTS_WITHIN: Final = 3.0  # seconds
+_DEFAULT_STOP_SIGNAL: Final = "SIGTERM"
+_RESTART_TIMEOUT: Final = 3.0  # seconds
 
 
 @dataclass(frozen=True, slots=True)
 class ControllerContext:
-    """What all controllers of one engine share."""
+    """State shared by all controllers of one engine."""
 
     engine: Engine
     files: TaskFiles
@@ -52,83 +52,87 @@ class ControllerContext:
     node: Callable[[], api.Node]
     features: Callable[[], EngineFeatures]
     on_exit: Callable[[str], None]
-    """Called with the id of a task that ended: its container stays, but is not to run."""
+    """Called with the ID of an exited task, whose container is kept but must not run."""
     on_reset: Callable[[str], None]
     """Called with the ID of an exited task whose container may run again."""
     on_remove: Callable[[str], None]
-    """Called with the id of a task of which nothing is left."""
+    """Called with the ID of a task that has been removed completely."""
 
 
 class DockerController:
-    """Drives one container; the Controller of executors/__init__.py."""
+    """The `Controller` implementation for a container."""
 
     def __init__(
-        self, task: api.Task, dependencies: Dependencies, directory: Path, around: ControllerContext
+        self,
+        task: api.Task,
+        dependencies: Dependencies,
+        directory: Path,
+        context: ControllerContext,
     ) -> None:
         self._task = task
         self._dependencies = dependencies
         self._directory = directory
-        self._around = around
-        self._engine = around.engine
+        self._context = context
+        self._engine = context.engine
         self._name = container.name(task)
 
     async def update(self, task: api.Task) -> None:
         self._task = task
 
     async def prepare(self) -> None:
-        """Check the spec against this engine, bring the image, and create the container."""
+        """Validate the spec against the engine, pull the image, and create the container."""
         await self._engine.wait_connected()
-        spec = expand_spec(self._task, self._around.node())
-        requirements.check(self._task, spec, self._around.features())
-        self._config(spec)  # raises before anything is done
+        spec = expand_spec(self._task, self._context.node())
+        requirements.check(self._task, spec, self._context.features())
+        self._config(spec)  # Reject an invalid spec before any side effects.
         if not (await self._exists() and await self._reuse_container(spec)):
             await images.ensure(self._engine, spec)
-            with self._around.networks.reserve(self._dependencies.networks):
-                for one in self._dependencies.networks:
-                    await self._around.networks.ensure(one)
+            with self._context.networks.reserve(self._dependencies.networks):
+                for network in self._dependencies.networks:
+                    await self._context.networks.ensure(network)
                 await self._create(spec)
         if self._dependencies.networks:
-            await self._around.networks.connect(self._name, self._dependencies.networks)
+            await self._context.networks.connect(self._name, self._dependencies.networks)
 
     async def start(self) -> None:
-        """Start it, and return once it is healthy."""
-        found = await self._state()
-        if found.is_created or await self._is_marked(RunMarker.DISCARDED, found):
+        """Start the container and wait until it is healthy."""
+        current = await self._state()
+        if current.is_created or await self._is_marked(RunMarker.DISCARDED, current):
             await self._start()
-        elif found.has_exited or found.health != "starting":
-            raise AlreadyStartedError(f"task {self._task.id} was started before")
-        found = await self._wait(lambda s: s.has_exited or s.health != "starting")
-        if found.has_health_check:
-            await self._judge(found)
+        elif current.has_exited or current.health != "starting":
+            raise AlreadyStartedError(f"task {self._task.id} was already started")
+        current = await self._wait(lambda s: s.has_exited or s.health != "starting")
+        if current.has_health_check:
+            await self._raise_if_failed(current)
 
     async def wait(self) -> None:
-        """Return when it ended with status 0; an unhealthy one is stopped and fails."""
+        """Wait for the container to exit. Stop it and raise if it becomes unhealthy."""
         try:
-            found = await self._wait(lambda s: s.has_exited or s.health == "unhealthy")
-            while found.has_exited and await self._is_restarted():
-                found = await self._wait(lambda s: s.has_exited or s.health == "unhealthy")
-        except GoneError:  # it may go on under another name
-            await self._note_end()
+            current = await self._wait(lambda s: s.has_exited or s.health == "unhealthy")
+            while current.has_exited and await self._is_restarted():
+                current = await self._wait(lambda s: s.has_exited or s.health == "unhealthy")
+        except GoneError:  # A renamed container may still be running.
+            await self._mark_exited()
             raise
-        await self._judge(found)
-        await self._note_end()
+        await self._raise_if_failed(current)
+        await self._mark_exited()
 
     async def shutdown(self) -> None:
-        """The stop signal, then after its grace period SIGKILL; returns when it ended."""
+        """Send the stop signal, then SIGKILL after the grace period, and wait for the exit."""
         try:
-            found = await self._state()
-            await self._stop(found)
+            current = await self._state()
+            await self._stop(current)
         except GoneError:
             log.debug("nothing to shut down", extra=fields(task=self._name))
-        await self._note_end()
+        await self._mark_exited()
 
     async def terminate(self) -> None:
         try:
             await self._kill("SIGKILL")
-            await self._wait_ended()
+            await self._wait_exited()
         except GoneError:
             log.debug("nothing to terminate", extra=fields(task=self._name))
-        await self._note_end()
+        await self._mark_exited()
 
     async def reset(self) -> None:
         """Allow the same container to start again, which preserves its logs."""
@@ -137,19 +141,19 @@ class DockerController:
             await asyncio.to_thread(RunMarker.DISCARDED.write, self._directory, await self._state())
         except GoneError:
             log.debug("no container to reset", extra=fields(task=self._name))
-        self._around.on_reset(self._task.id)
+        self._context.on_reset(self._task.id)
 
     async def remove(self) -> None:
-        """The container, its anonymous volumes and its files."""
+        """Remove the container, its anonymous volumes and its files."""
         await self._remove_container()
-        await self._note_end()
+        await self._mark_exited()
         await asyncio.to_thread(shutil.rmtree, self._directory, ignore_errors=True)
-        self._around.on_remove(self._task.id)
+        self._context.on_remove(self._task.id)
         if self._task.networks:
-            await self._around.networks.prune()
+            await self._context.networks.prune()
 
     async def close(self) -> None:
-        """Nothing is held."""
+        """Do nothing; the controller holds no resources."""
 
     async def container_status(self) -> api.ContainerStatus:
         try:
@@ -158,15 +162,15 @@ class DockerController:
             return api.ContainerStatus()
 
     async def port_status(self) -> api.PortStatus:
-        """Where its host-mode ports are now."""
+        """Return the container's current host-mode port bindings."""
         try:
-            found = await self._engine.inspect(self._name)
+            inspected = await self._engine.inspect(self._name)
         except GoneError:
             return api.PortStatus()
-        return ports.to_status(self._task, found["NetworkSettings"].get("Ports") or {})
+        return ports.to_status(self._task, inspected["NetworkSettings"].get("Ports") or {})
 
     async def logs(self, options: api.LogSubscriptionOptions) -> AsyncIterator[api.LogMessage]:
-        """Its output; to follow it is to wait for its start first."""
+        """Stream the container's output. With `follow`, wait for it to start first."""
         if options.follow:
             await self._wait_started()
         context = api.LogContext(
@@ -180,12 +184,12 @@ class DockerController:
                 yield message
 
     async def _exists(self) -> bool:
-        """Whether this task has its container; raises RejectedError where another has its name."""
+        """Return whether the container exists. Raise RejectedError on a name conflict."""
         try:
-            found = await self._engine.inspect(self._name)
+            inspected = await self._engine.inspect(self._name)
         except GoneError:
             return False
-        if found["Config"]["Labels"].get(container.TASK_ID_LABEL) != self._task.id:
+        if inspected["Config"]["Labels"].get(container.TASK_ID_LABEL) != self._task.id:
             raise RejectedError(f"the container name {self._name} is taken by another container")
         return True
 
@@ -223,19 +227,19 @@ class DockerController:
         files = await asyncio.to_thread(self._write_files, spec)
         config = self._config(spec, files)
         try:
-            made = await self._engine.call(
+            response = await self._engine.call(
                 lambda client: client.create_container_from_config(config, self._name)  # type: ignore[no-untyped-call]
             )
         except ConflictError:
             if not await self._exists():
                 raise
         except TemporaryError:
-            raise  # the container may exist all the same, and use these files
+            raise  # The container may have been created anyway, so keep its files.
         except ExecutorError:
-            await self._note_end()
+            await self._mark_exited()
             raise
         else:
-            for warning in made.get("Warnings") or ():
+            for warning in response.get("Warnings") or ():
                 log.warning(
                     "warning from the Docker engine", extra=fields(task=self._name, reason=warning)
                 )
@@ -244,18 +248,18 @@ class DockerController:
         self, spec: api.ContainerSpec, files: Sequence[Mapping[str, object]] = ()
     ) -> dict[str, Any]:
         volumes = self._dependencies.volumes
-        joined = self._dependencies.networks
+        overlays = self._dependencies.networks
         return container.config(
-            self._task, spec, self._around.owner, volumes, files, overlays=joined
+            self._task, spec, self._context.owner, volumes, files, overlays=overlays
         )
 
     def _write_files(self, spec: api.ContainerSpec) -> list[dict[str, object]]:
-        if asker := dns_client_for(self._task):
-            own = [one.address for one in self._dependencies.networks]
-            self._around.dns_clients.register(self._directory, asker, own)
-        payloads = Payloads(self._task, spec, self._around.node(), self._dependencies)
-        root = self._around.features().root
-        return self._around.files.write(self._task.id, spec, payloads, root)
+        if dns_client := dns_client_for(self._task):
+            addresses = [network.address for network in self._dependencies.networks]
+            self._context.dns_clients.register(self._directory, dns_client, addresses)
+        payloads = Payloads(self._task, spec, self._context.node(), self._dependencies)
+        root = self._context.features().root
+        return self._context.files.write(self._task.id, spec, payloads, root)
 
     async def _start(self) -> None:
         try:
@@ -263,45 +267,45 @@ class DockerController:
         except (TemporaryError, GoneError):
             raise
         except ExecutorError as error:
-            await self._note_end()
+            await self._mark_exited()
             raise ExecutorError(f"starting container failed: {error}") from error
 
     async def _is_restarted(self) -> bool:
-        """Whether it is started again within a moment, as `docker restart` does."""
+        """Return whether a signalled container starts again soon, as after `docker restart`."""
         if not self._engine.was_signalled(self._task.id):
             return False
         try:
-            async with time_limit(_RESTARTS_WITHIN):
+            async with time_limit(_RESTART_TIMEOUT):
                 await self._wait(lambda s: not s.has_exited)
         except TimeoutError:
             return False
-        log.info("container was restarted by hand", extra=fields(task=self._name))
+        log.info("container was restarted manually", extra=fields(task=self._name))
         return True
 
-    async def _judge(self, found: ContainerState) -> None:
-        """Raise how it ended, or stop it where it is unhealthy."""
-        if found.has_exited and (
-            await self._is_marked(RunMarker.INTERRUPTED, found)
-            or await self._engine.was_stopped_by_engine(found)
+    async def _raise_if_failed(self, current: ContainerState) -> None:
+        """Raise if the container failed or is unhealthy. Stop an unhealthy container first."""
+        if current.has_exited and (
+            await self._is_marked(RunMarker.INTERRUPTED, current)
+            or await self._engine.was_stopped_by_engine(current)
         ):
-            await self._note_end()
+            await self._mark_exited()
             raise ExecutorError(tasks.engine_lost_message(self._task.id, "Docker Engine"))
-        is_unhealthy = not found.has_exited and found.health == "unhealthy"
+        is_unhealthy = not current.has_exited and current.health == "unhealthy"
         if is_unhealthy:
             log.info("stopping an unhealthy container", extra=fields(task=self._name))
             await self.shutdown()
-            found = replace(await self._state(), health_output=found.health_output)
-        if found.has_exited and (error := state.exit_error(found, is_unhealthy=is_unhealthy)):
-            await self._note_end()
+            current = replace(await self._state(), health_output=current.health_output)
+        if current.has_exited and (error := state.exit_error(current, is_unhealthy=is_unhealthy)):
+            await self._mark_exited()
             raise error
 
-    async def _stop(self, found: ContainerState) -> None:
-        if found.has_exited or found.is_created:
+    async def _stop(self, current: ContainerState) -> None:
+        if current.has_exited or current.is_created:
             return
-        await self._kill(found.stop_signal or _STOP_SIGNAL)
-        if not await self._ends_within(defaults.stop_grace(self._task.spec)):
+        await self._kill(current.stop_signal or _DEFAULT_STOP_SIGNAL)
+        if not await self._exits_within(defaults.stop_grace(self._task.spec)):
             await self._kill("SIGKILL")
-            await self._wait_ended()
+            await self._wait_exited()
 
     async def _kill(self, signal: str) -> None:
         try:
@@ -309,17 +313,17 @@ class DockerController:
         except ConflictError:
             log.debug("container is not running", extra=fields(task=self._name))
 
-    async def _ends_within(self, seconds: float) -> bool:
-        ending = asyncio.ensure_future(self._wait_ended())
-        timing = asyncio.ensure_future(self._around.clock.sleep(seconds))
+    async def _exits_within(self, seconds: float) -> bool:
+        exited = asyncio.ensure_future(self._wait_exited())
+        timer = asyncio.ensure_future(self._context.clock.sleep(seconds))
         try:
-            await asyncio.wait({ending, timing}, return_when=asyncio.FIRST_COMPLETED)
-            if ending.done():
-                await ending
-            return ending.done()
+            await asyncio.wait({exited, timer}, return_when=asyncio.FIRST_COMPLETED)
+            if exited.done():
+                await exited
+            return exited.done()
         finally:
-            ending.cancel()
-            timing.cancel()
+            exited.cancel()
+            timer.cancel()
 
     async def _wait_started(self) -> None:
         with self._engine.watch(self._task.id) as changed:
@@ -332,7 +336,7 @@ class DockerController:
                     log.debug("no container to follow yet", extra=fields(task=self._name))
                 await changed.wait()
 
-    async def _wait_ended(self) -> ContainerState:
+    async def _wait_exited(self) -> ContainerState:
         return await self._wait(lambda s: s.has_exited or s.is_created)
 
     async def _wait(self, until: Callable[[ContainerState], bool]) -> ContainerState:
@@ -341,7 +345,7 @@ class DockerController:
     async def _state(self) -> ContainerState:
         return await self._engine.state(self._name)
 
-    async def _note_end(self) -> None:
-        """It ended, or never began."""
-        self._around.on_exit(self._task.id)
-        await asyncio.to_thread(self._around.files.remove, self._task.id)
+    async def _mark_exited(self) -> None:
+        """Record that the container must not run again, and delete its secrets and configs."""
+        self._context.on_exit(self._task.id)
+        await asyncio.to_thread(self._context.files.remove, self._task.id)

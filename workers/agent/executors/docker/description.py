@@ -1,4 +1,4 @@
-"""What an engine adds to its node's description (pure)."""
+"""Convert Docker Engine information to a node description."""
 
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
@@ -6,49 +6,49 @@ from typing import Any, Final
 from swarmd import api
 
 ENGINE: Final = ("Engine", "docker")
-"""The plugin by which schedulers know that containers can run here."""
-_KINDS: Final = ("Volume", "Authorization", "Log")
+"""The plugin entry that shows the scheduler that this node can run containers."""
+_PLUGIN_TYPES: Final = ("Volume", "Authorization", "Log")
 _CAPABILITIES: Final = {"volumedriver": "Volume", "networkdriver": "Network", "logdriver": "Log"}
-_NETWORKS: Final = frozenset({"bridge", "host", "null"})
-"""The drivers whose networks containers here can have: others would draw tasks that are refused."""
+_NETWORK_DRIVERS: Final = frozenset({"bridge", "host", "null"})
+"""The supported drivers. Advertising others would attract tasks that are then rejected."""
 
 
 def from_info(
     info: Mapping[str, Any], managed: Iterable[Mapping[str, Any]] = ()
 ) -> api.NodeDescription:
-    """Its version, labels, plugins and generic resources; `managed` are its own plugins."""
-    found = api.NodeDescription()
-    found.engine.engine_version = info.get("ServerVersion", "")
+    """Describe an engine from its /info response and its list of managed plugins."""
+    description = api.NodeDescription()
+    description.engine.engine_version = info.get("ServerVersion", "")
     for label in info.get("Labels") or ():
         key, equals, value = label.partition("=")
         if equals:
-            found.engine.labels[key] = value
-    for kind, name in sorted({ENGINE, *_plugins(info), *_managed(managed)}):
-        found.engine.plugins.add(type=kind, name=name)
-    found.resources.generic.extend(_generic(info.get("GenericResources") or ()))
-    return found
+            description.engine.labels[key] = value
+    for kind, name in sorted({ENGINE, *_builtin_plugins(info), *_managed_plugins(managed)}):
+        description.engine.plugins.add(type=kind, name=name)
+    description.resources.generic.extend(_generic_resources(info.get("GenericResources") or ()))
+    return description
 
 
-def describe(description: api.NodeDescription, found: api.NodeDescription) -> None:
+def describe(description: api.NodeDescription, addition: api.NodeDescription) -> None:
     """Add the engine's description; the node's own options take precedence."""
-    description.engine.MergeFrom(found.engine)
+    description.engine.MergeFrom(addition.engine)
     known = {_kind(resource) for resource in description.resources.generic}
     description.resources.generic.extend(
-        resource for resource in found.resources.generic if _kind(resource) not in known
+        resource for resource in addition.resources.generic if _kind(resource) not in known
     )
 
 
-def _plugins(info: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
+def _builtin_plugins(info: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
     plugins = info.get("Plugins") or {}
-    for kind in _KINDS:
+    for kind in _PLUGIN_TYPES:
         for name in plugins.get(kind) or ():
             yield kind, name
     for name in plugins.get("Network") or ():
-        if name in _NETWORKS:
+        if name in _NETWORK_DRIVERS:
             yield "Network", name
 
 
-def _managed(plugins: Iterable[Mapping[str, Any]]) -> Iterable[tuple[str, str]]:
+def _managed_plugins(plugins: Iterable[Mapping[str, Any]]) -> Iterable[tuple[str, str]]:
     for plugin in plugins:
         for kind in plugin["Config"]["Interface"].get("Types") or ():
             prefix, _, rest = str(kind).partition(".")  # docker.volumedriver/1.0
@@ -57,13 +57,13 @@ def _managed(plugins: Iterable[Mapping[str, Any]]) -> Iterable[tuple[str, str]]:
                 yield _CAPABILITIES.get(capability, capability), plugin["Name"]
 
 
-def _generic(found: Iterable[Mapping[str, Any]]) -> Iterable[api.GenericResource]:
-    for each in found:
-        if named := each.get("NamedResourceSpec"):
+def _generic_resources(resources: Iterable[Mapping[str, Any]]) -> Iterable[api.GenericResource]:
+    for resource in resources:
+        if named := resource.get("NamedResourceSpec"):
             spec = api.NamedGenericResource(kind=named["Kind"], value=named["Value"])
             yield api.GenericResource(named_resource_spec=spec)
         else:
-            discrete = each["DiscreteResourceSpec"]
+            discrete = resource["DiscreteResourceSpec"]
             number = api.DiscreteGenericResource(kind=discrete["Kind"], value=discrete["Value"])
             yield api.GenericResource(discrete_resource_spec=number)
 

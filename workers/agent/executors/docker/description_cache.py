@@ -1,8 +1,8 @@
-"""An engine's last description of itself, for the time in which it does not answer.
+"""Cache an engine's description for use while the engine is unreachable.
 
-A node that left out its GPUs and labels while its engine restarts would lose the tasks that need
-them, though they go on. So they stay reported, even after a restart of the agent. New tasks are
-another matter: after a minute without an answer the node offers no engine, and they go elsewhere.
+If a node stopped reporting its GPUs and labels during an engine restart, it would lose the running
+tasks that require them. They are therefore cached, even across agent restarts. Plugins are dropped
+after a minute without a response, so that new tasks are scheduled elsewhere.
 """
 
 import contextlib
@@ -16,49 +16,55 @@ from swarmd import api
 from swarmd.clock import Clock
 from swarmd.state.state_dir import replace_file
 
-_OFFERED_SECONDS: Final = 60.0
+_PLUGIN_TTL_SECONDS: Final = 60.0
 
 
 class DescriptionCache:
-    """The last description of one engine; all engines share the file, by address."""
+    """The last description of one engine. All engines share one file, keyed by address."""
 
     def __init__(self, path: Path, address: str, clock: Clock) -> None:
         self._path = path
         self._address = address
         self._clock = clock
-        self._told = self._read()
-        self._told_at = clock.monotonic()
+        self._description = self._read()
+        self._updated_at = clock.monotonic()
 
-    def save(self, answer: api.NodeDescription) -> None:
-        """It answered."""
-        self._told_at = self._clock.monotonic()
-        if answer != self._told:
-            self._told = answer
-            everyone = {**_load(self._path), self._address: json_format.MessageToDict(answer)}
+    def save(self, description: api.NodeDescription) -> None:
+        """Store a description that the engine has just returned."""
+        self._updated_at = self._clock.monotonic()
+        if description != self._description:
+            self._description = description
+            entries = {
+                **_read_entries(self._path),
+                self._address: json_format.MessageToDict(description),
+            }
             with contextlib.suppress(OSError):  # a full disk is reported elsewhere
-                replace_file(self._path, json.dumps(everyone).encode())
+                replace_file(self._path, json.dumps(entries).encode())
 
     def load(self) -> api.NodeDescription | None:
-        """Its last description; None where it never answered."""
-        if self._told is None or self._clock.monotonic() - self._told_at < _OFFERED_SECONDS:
-            return self._told
-        found = api.NodeDescription()
-        found.CopyFrom(self._told)
-        del found.engine.plugins[:]
-        return found
+        """Return the cached description, or None if the engine has never responded."""
+        if (
+            self._description is None
+            or self._clock.monotonic() - self._updated_at < _PLUGIN_TTL_SECONDS
+        ):
+            return self._description
+        stale = api.NodeDescription()
+        stale.CopyFrom(self._description)
+        del stale.engine.plugins[:]
+        return stale
 
     def _read(self) -> api.NodeDescription | None:
-        found = _load(self._path).get(self._address)
+        entry = _read_entries(self._path).get(self._address)
         try:
-            return None if found is None else json_format.ParseDict(found, api.NodeDescription())
-        except (json_format.ParseError, TypeError):  # of another version
+            return None if entry is None else json_format.ParseDict(entry, api.NodeDescription())
+        except (json_format.ParseError, TypeError):  # Written by a different version.
             return None
 
 
-def _load(path: Path) -> dict[str, Any]:
-    """The file is only a cache: a damaged one counts as missing."""
+def _read_entries(path: Path) -> dict[str, Any]:
+    """Read the cache file, treating a corrupt file as empty."""
     try:
-        found = json.loads(path.read_text())
+        entries = json.loads(path.read_text())
     except (OSError, ValueError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return entries if isinstance(entries, dict) else {}

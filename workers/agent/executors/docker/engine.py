@@ -1,10 +1,10 @@
-"""The connection to one Docker engine: calls in threads, and the waits for its containers.
+"""An asynchronous connection to Docker Engine.
 
-Whatever an engine answers, errors and nonsense too, is reported and tried again: it never ends the
-agent.
+SDK calls run in a thread pool. Errors and malformed responses are reported and retried; they never
+crash the agent.
 
-Events say that something changed, never what: each waiting task looks again. So do all after the
-engine was away, and a look at all containers now and then finds what no event reported.
+An event wakes the task's waiters, which inspect the container again. All waiters wake after a
+reconnect, and a periodic poll detects changes that no event reported.
 """
 
 import asyncio
@@ -44,128 +44,132 @@ log = get_logger(__name__)
 _T = TypeVar("_T")
 
 _THREADS: Final = 16
-_CALL_SECONDS: Final = 60
-_KNOCK_SECONDS: Final = 5.0
-_CONNECT_SECONDS: Final = 20.0
-_LOOK_SECONDS: Final = 15.0
-_FIRST_RETRY: Final = 0.1
-_LONGEST_RETRY: Final = 5.0
+_CALL_TIMEOUT: Final = 60
+_PROBE_TIMEOUT: Final = 5.0
+_CONNECT_TIMEOUT: Final = 20.0
+_POLL_SECONDS: Final = 15.0
+_MIN_RETRY_SECONDS: Final = 0.1
+_MAX_RETRY_SECONDS: Final = 5.0
 _EVENTS: Final = ("start", "die", "destroy", "health_status", "oom", "pause", "unpause", "kill")
 _HEALTH: Final = re.compile(r"\((healthy|unhealthy|health: starting)\)")
 
 
 class Engine:
-    """One engine. `run` keeps the connection; other calls fail while it is down."""
+    """A Docker Engine client. Calls fail unless `run` has established a connection."""
 
-    def __init__(self, address: str, clock: Clock, random: Random) -> None:
+    def __init__(self, address: str, clock: Clock, rng: Random) -> None:
         self.address = address
         self.info: Mapping[str, Any] = {}
         self.api_version = ""
         self._clock = clock
-        self._backoff = Backoff(_FIRST_RETRY, _LONGEST_RETRY, random)
+        self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
         self._pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="docker")
         self._client: APIClient | None = None
-        self._tried = asyncio.Event()
-        self._reason = "not asked yet"
+        self._attempted = asyncio.Event()
+        self._reason = "not connected yet"
         self._watchers: dict[str, set[asyncio.Event]] = {}
-        self._seen: dict[str, str] = {}
+        self._snapshot: dict[str, str] = {}
         self._signalled: set[str] = set()
         self._on_connect: list[Callable[[], None]] = []
         self._on_change: list[Callable[[str], None]] = []
 
-    def on_connect(self, do: Callable[[], None]) -> None:
-        """Call it after each time that the engine was found."""
-        self._on_connect.append(do)
+    def on_connect(self, callback: Callable[[], None]) -> None:
+        """Register a callback that runs after each successful connection."""
+        self._on_connect.append(callback)
 
-    def on_change(self, do: Callable[[str], None]) -> None:
-        """Call it with a task's id whenever its container may have changed."""
-        self._on_change.append(do)
+    def on_change(self, callback: Callable[[str], None]) -> None:
+        """Register a callback that receives the ID of a task whose container may have changed."""
+        self._on_change.append(callback)
 
     async def run(self) -> None:
-        """Connect, follow, and connect again, until cancelled."""
+        """Monitor the engine until cancelled, reconnecting as needed."""
         try:
             while True:
                 try:
-                    await self._follow()
+                    await self._run_connection()
                 except ExecutorError as error:
-                    self._lose(error)
+                    self._handle_disconnect(error)
                 except PARSE_ERRORS as error:
-                    self._lose(TemporaryError(describe_invalid_response(error)))
+                    self._handle_disconnect(TemporaryError(describe_invalid_response(error)))
                 await self._clock.sleep(self._backoff.next())
         finally:
             self._pool.shutdown(wait=False, cancel_futures=True)
 
     async def wait_connected(self) -> None:
-        """Return when the engine answers; raises TemporaryError when it does not."""
+        """Wait for the first connection attempt. Raise TemporaryError if not connected."""
         try:
-            async with time_limit(_CONNECT_SECONDS):
-                await self._tried.wait()
+            async with time_limit(_CONNECT_TIMEOUT):
+                await self._attempted.wait()
         except TimeoutError:
-            self._reason = "no answer in time"
+            self._reason = "timed out"
         self._connection()
 
-    async def call(self, do: Callable[[APIClient], _T]) -> _T:
-        """What the engine answers; raises the errors of ../errors.py."""
+    async def call(self, operation: Callable[[APIClient], _T]) -> _T:
+        """Run an SDK operation in a thread, converting its errors to ExecutorError."""
         await self.wait_connected()
-        with self._named():
-            return await self._in_thread(partial(do, self._connection()))
+        with self._annotate_errors():
+            return await self._in_thread(partial(operation, self._connection()))
 
     async def stream(
         self, method: str, path: str, params: Mapping[str, Any], headers: Mapping[str, str] | None
     ) -> AsyncGenerator[bytes, None]:
-        """A body that comes in pieces; raises as `call` does."""
+        """Yield the chunks of a streaming response. Errors are converted as in `call`."""
         await self.wait_connected()
-        body = stream.read_chunks(partial(_open, self._connection(), method, path, params, headers))
-        with self._named():
+        body = stream.read_chunks(
+            partial(_open_stream, self._connection(), method, path, params, headers)
+        )
+        with self._annotate_errors():
             try:
                 async with contextlib.aclosing(body):
-                    async for piece in body:
-                        yield piece
+                    async for chunk in body:
+                        yield chunk
             except ENGINE_ERRORS as error:
                 raise translate(error) from error
 
     async def inspect(self, name: str) -> dict[str, Any]:
-        """All that the engine knows of a container; raises GoneError where it has none."""
+        """Inspect a container. Raise GoneError if it does not exist."""
         return dict(await self.call(lambda client: client.inspect_container(name)))
 
     async def state(self, name: str) -> ContainerState:
-        """The container's state; raises GoneError where it does not exist."""
-        found = await self.inspect(name)
+        """Return a container's state. Raise GoneError if it does not exist."""
+        inspected = await self.inspect(name)
         try:
-            return state.read(found)
+            return state.read(inspected)
         except PARSE_ERRORS as error:
             raise TemporaryError(describe_invalid_response(error)) from error
 
     def was_signalled(self, task_id: str) -> bool:
-        """Whether its container was sent a signal since this was asked last; then forget that."""
-        was = task_id in self._signalled
+        """Return whether the task's container was sent a signal, and clear the flag."""
+        signalled = task_id in self._signalled
         self._signalled.discard(task_id)
-        return was
+        return signalled
 
-    async def was_stopped_by_engine(self, ended: ContainerState) -> bool:
-        """Whether its engine ended it, by stopping itself; raises TemporaryError while it stops.
+    async def was_stopped_by_engine(self, container: ContainerState) -> bool:
+        """Return whether an exited container was stopped by an engine shutdown.
 
-        On connections that stand an engine answers to the last, but it takes no new one: so a new
-        one is asked, and answers from the engine's next life.
+        A stopping engine still serves existing connections but accepts no new ones. This check
+        opens a new connection, so it raises TemporaryError until the engine has restarted.
         """
-        began = await self._in_thread(partial(_began, self.address, self.info, self.api_version))
-        return began is not None and ended.started < began
+        engine_start = await self._in_thread(
+            partial(_fetch_start_time, self.address, self.info, self.api_version)
+        )
+        return engine_start is not None and container.started < engine_start
 
     async def wait(
         self, name: str, task_id: str, until: Callable[[ContainerState], bool]
     ) -> ContainerState:
-        """Its state, as soon as that is so; raises GoneError when it is not there any more."""
+        """Return the container's state once it satisfies `until`, or raise GoneError."""
         with self.watch(task_id) as changed:
             while True:
                 changed.clear()
-                found = await self.state(name)
-                if until(found):
-                    return found
+                current = await self.state(name)
+                if until(current):
+                    return current
                 await changed.wait()
 
     @contextlib.contextmanager
     def watch(self, task_id: str) -> Iterator[asyncio.Event]:
-        """An event that is set whenever the task's container may have changed."""
+        """Yield an event that is set whenever the task's container may have changed."""
         changed = asyncio.Event()
         watchers = self._watchers.setdefault(task_id, set())
         watchers.add(changed)
@@ -178,77 +182,77 @@ class Engine:
 
     def _connection(self) -> APIClient:
         if self._client is None:
-            raise self._no_answer(self._reason)
+            raise self._unreachable_error(self._reason)
         return self._client
 
     @contextlib.contextmanager
-    def _named(self) -> Iterator[None]:
-        """Say which engine is gone, where a call notices it first."""
+    def _annotate_errors(self) -> Iterator[None]:
+        """Add the engine's address to connection errors raised in the block."""
         try:
             yield
         except EngineUnreachableError as error:
-            raise self._no_answer(str(error)) from error
+            raise self._unreachable_error(str(error)) from error
 
-    def _no_answer(self, reason: str) -> TemporaryError:
-        return TemporaryError(f"no answer from the Docker engine {self.address}: {reason}")
+    def _unreachable_error(self, reason: str) -> TemporaryError:
+        return TemporaryError(f"cannot reach Docker Engine at {self.address}: {reason}")
 
-    async def _in_thread(self, do: Callable[[], _T]) -> _T:
+    async def _in_thread(self, operation: Callable[[], _T]) -> _T:
         try:
-            return await asyncio.get_running_loop().run_in_executor(self._pool, do)
+            return await asyncio.get_running_loop().run_in_executor(self._pool, operation)
         except ENGINE_ERRORS as error:
             raise translate(error) from error
 
-    async def _follow(self) -> None:
-        """Connect, and tell of all changes until the connection is lost; raises TemporaryError."""
+    async def _run_connection(self) -> None:
+        """Connect and monitor containers. Raise TemporaryError when the connection is lost."""
         client = await self._in_thread(partial(connect, self.address))
         try:
             self.info = await self._in_thread(client.info)
             self.api_version = client.api_version
-            await self._keep_fresh(client)
+            await self._monitor(client)
         except BaseExceptionGroup as errors:
-            raise _first(errors) from errors
+            raise _first_error(errors) from errors
         finally:
             self._client = None
             client.close()
 
-    async def _keep_fresh(self, client: APIClient) -> None:
+    async def _monitor(self, client: APIClient) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._follow_events(client))
-            self._seen = await self._look(client) or {}
-            self._find(client)
+            self._snapshot = await self._poll(client) or {}
+            self._handle_connect(client)
             while True:
-                await self._clock.sleep(_LOOK_SECONDS)
-                self._compare(await self._look(client))
+                await self._clock.sleep(_POLL_SECONDS)
+                self._wake_changed(await self._poll(client))
 
-    def _find(self, client: APIClient) -> None:
+    def _handle_connect(self, client: APIClient) -> None:
         log.info(
-            "connected to a Docker engine",
+            "connected to Docker Engine",
             extra=fields(engine=self.address, version=self.info.get("ServerVersion", "")),
         )
         self._client = client
-        self._tried.set()
+        self._attempted.set()
         self._backoff.reset()
         self._wake_all()
-        for do in self._on_connect:
-            do()
+        for callback in self._on_connect:
+            callback()
 
-    def _lose(self, error: ExecutorError) -> None:
-        if self._client is not None or not self._tried.is_set() or self._reason != str(error):
+    def _handle_disconnect(self, error: ExecutorError) -> None:
+        if self._client is not None or not self._attempted.is_set() or self._reason != str(error):
             log.warning(
-                "Docker engine does not answer", extra=fields(engine=self.address, reason=error)
+                "Docker Engine is unreachable", extra=fields(engine=self.address, reason=error)
             )
         self._reason = str(error)
-        self._tried.set()
+        self._attempted.set()
 
     async def _follow_events(self, client: APIClient) -> None:
-        """A little of the past comes with them: what happened while we were on our way here."""
+        """Process events, starting slightly in the past to cover the time spent connecting."""
         params = {
             "since": str(int(self._clock.now()) - 2),
             "filters": json.dumps(
                 {"type": ["container"], "label": [TASK_LABEL], "event": list(_EVENTS)}
             ),
         }
-        body = stream.read_chunks(partial(_open, client, "GET", "/events", params, None))
+        body = stream.read_chunks(partial(_open_stream, client, "GET", "/events", params, None))
         try:
             async for event in stream.json_lines(body):
                 task_id = event["Actor"]["Attributes"].get(TASK_ID_LABEL, "")
@@ -257,101 +261,102 @@ class Engine:
                 self._wake(task_id)
         except ENGINE_ERRORS as error:
             raise translate(error) from error
-        raise TemporaryError("it closed the connection")
+        raise TemporaryError("the engine closed the connection")
 
-    async def _look(self, client: APIClient) -> dict[str, str] | None:
-        """Every task's container in a word or two, by the task's id.
+    async def _poll(self, client: APIClient) -> dict[str, str] | None:
+        """Return the state and health of each task's container, by task ID.
 
-        None where the engine cannot tell: one broken container is enough for that, and each of the
-        others can still be asked for.
+        Return None if the listing fails. A single corrupt container can cause that, while the
+        others can still be inspected individually.
         """
         try:
-            found = await self._in_thread(
+            containers = await self._in_thread(
                 partial(client.containers, all=True, filters={"label": [TASK_LABEL]})
             )
         except TemporaryError:
             raise
         except ExecutorError as error:
             log.warning(
-                "Docker engine cannot list its containers",
+                "failed to list containers",
                 extra=fields(engine=self.address, reason=error),
             )
             return None
         return {
-            each["Labels"].get(TASK_ID_LABEL, ""): f"{each['State']} {_health(each['Status'])}"
-            for each in found
+            container["Labels"].get(
+                TASK_ID_LABEL, ""
+            ): f"{container['State']} {_parse_health(container['Status'])}"
+            for container in containers
         }
 
-    def _compare(self, seen: dict[str, str] | None) -> None:
-        if seen is None:
+    def _wake_changed(self, snapshot: dict[str, str] | None) -> None:
+        if snapshot is None:
             self._wake_all()
             return
-        before, self._seen = self._seen, seen
-        for task_id in before.keys() | seen.keys():
-            if before.get(task_id) != seen.get(task_id):
+        previous, self._snapshot = self._snapshot, snapshot
+        for task_id in previous.keys() | snapshot.keys():
+            if previous.get(task_id) != snapshot.get(task_id):
                 self._wake(task_id)
 
     def _wake(self, task_id: str) -> None:
         for changed in self._watchers.get(task_id, ()):
             changed.set()
-        for do in self._on_change:
-            do(task_id)
+        for callback in self._on_change:
+            callback(task_id)
 
     def _wake_all(self) -> None:
         for task_id in self._watchers:
             self._wake(task_id)
 
 
-def connect(address: str, timeout: int = _CALL_SECONDS, version: str = "") -> APIClient:
-    """In a thread: it asks the engine for its version, where that is not given.
+def connect(address: str, timeout: int = _CALL_TIMEOUT, version: str = "") -> APIClient:
+    """Create an SDK client whose calls time out after `timeout` seconds. This call blocks.
 
-    `timeout` is that of a call, in seconds.
-
-    A proxy is for registries, not for the engine. The SDK's clients can only be set so once they
-    are made, and one made with the version `auto` has asked by then: so it is asked here.
+    Proxy settings must not apply to the engine, but they can only be disabled on an existing
+    client. The SDK's `auto` version would send a request before that, so this function queries the
+    API version itself if `version` is empty.
     """
     if address.startswith("unix://"):
-        _knock(address.removeprefix("unix://"))
+        _probe_socket(address.removeprefix("unix://"))
     tls = kwargs_from_env().get("tls") if address.startswith("tcp://") else None
-    make = partial(
+    make_client = partial(
         APIClient, base_url=address, timeout=timeout, tls=tls or False, max_pool_size=_THREADS * 2
     )
     if not version:
-        with contextlib.closing(make(version=DEFAULT_DOCKER_API_VERSION)) as asking:
-            asking.trust_env = False
-            version = asking.version(api_version=False)["ApiVersion"]
-    client = make(version=version)
+        with contextlib.closing(make_client(version=DEFAULT_DOCKER_API_VERSION)) as probe:
+            probe.trust_env = False
+            version = probe.version(api_version=False)["ApiVersion"]
+    client = make_client(version=version)
     client.trust_env = False
     return client
 
 
-def _began(address: str, info: Mapping[str, Any], version: str) -> Timestamp | None:
+def _fetch_start_time(address: str, info: Mapping[str, Any], version: str) -> Timestamp | None:
     with contextlib.closing(connect(address, version=version)) as client:
         return lifetime.start_time(client, address, info)
 
 
-def _knock(path: str) -> None:
-    """Whether anyone listens there, in plain words: the SDK wraps them, and leaks its socket."""
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as visitor:
-        visitor.settimeout(_KNOCK_SECONDS)
-        visitor.connect(path)
+def _probe_socket(path: str) -> None:
+    """Raise OSError if nothing is listening. The SDK would wrap the error and leak a socket."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as sock:
+        sock.settimeout(_PROBE_TIMEOUT)
+        sock.connect(path)
 
 
-def _open(
+def _open_stream(
     client: APIClient,
     method: str,
     path: str,
     params: Mapping[str, Any],
     headers: Mapping[str, str] | None,
 ) -> Response:
-    """Start a request whose body has no end. Blocks."""
+    """Send a streaming request that has no read timeout. This call blocks."""
     response = client.request(
         method,
         f"{client.base_url}/v{client.api_version}{path}",
         params=dict(params),
         headers=dict(headers or {}),
         stream=True,
-        timeout=(_CALL_SECONDS, None),
+        timeout=(_CALL_TIMEOUT, None),
     )
     try:
         response.raise_for_status()
@@ -360,14 +365,14 @@ def _open(
     return response
 
 
-def _health(status: str) -> str:
-    found = _HEALTH.search(status)
-    return found[1] if found else ""
+def _parse_health(status: str) -> str:
+    match = _HEALTH.search(status)
+    return match[1] if match else ""
 
 
-def _first(errors: BaseExceptionGroup) -> BaseException:
-    """The first that says what happened."""
-    found: BaseException = errors
-    while isinstance(found, BaseExceptionGroup):
-        found = found.exceptions[0]
-    return found
+def _first_error(errors: BaseExceptionGroup) -> BaseException:
+    """Return the first exception in a possibly nested group."""
+    error: BaseException = errors
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return error

@@ -1,6 +1,6 @@
-"""What an engine answers, as an executor's errors.
+"""Convert Docker SDK errors to executor errors.
 
-The engine's own sentence is kept: it is what `docker` would have shown.
+The engine's message is preserved, so users see the same text as with the Docker CLI.
 """
 
 from typing import Final
@@ -12,50 +12,50 @@ from docker.errors import APIError, DockerException, NotFound
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
 
 ENGINE_ERRORS: Final = (DockerException, urllib3.exceptions.HTTPError, OSError)
-"""All that the SDK raises; those of requests are OSErrors."""
+"""Everything the SDK raises. Exceptions from `requests` are subclasses of OSError."""
 
 PARSE_ERRORS: Final = (LookupError, TypeError, ValueError, AttributeError)
-"""What comes of reading an answer that no Docker engine gives: another program listens there."""
+"""Errors from parsing a malformed response, for example from a server that is not Docker."""
 
 _CONFLICT: Final = 409
 _UNAVAILABLE: Final = 503
 
 
 class ConflictError(ExecutorError):
-    """The name is taken, or the container is in a state in which that cannot be done."""
+    """The name is in use, or the container's state does not allow the operation."""
 
 
 class EngineUnreachableError(TemporaryError):
-    """It was not reached, or ended before it answered."""
+    """The connection failed or was closed before the engine responded."""
 
 
 def translate(error: Exception) -> ExecutorError:
-    """The executor's error for an error of the SDK."""
+    """Return the executor error that corresponds to an SDK error."""
     if not isinstance(error, APIError):
         return EngineUnreachableError(reason(error))
-    sentence = str(error.explanation or error)
+    message = str(error.explanation or error)
     if isinstance(error, NotFound):
-        return GoneError(sentence)
+        return GoneError(message)
     if error.status_code == _CONFLICT:
-        return ConflictError(sentence)
+        return ConflictError(message)
     if error.status_code == _UNAVAILABLE:
-        return TemporaryError(sentence)
-    return ExecutorError(sentence)
+        return TemporaryError(message)
+    return ExecutorError(message)
 
 
 def describe_invalid_response(error: Exception) -> str:
-    """The error message for such an answer."""
-    return f"its answer is not a Docker engine's ({type(error).__name__}: {error})"
+    """Return the message for one of the `PARSE_ERRORS`."""
+    return f"invalid Docker Engine response ({type(error).__name__}: {error})"
 
 
 def reason(error: BaseException) -> str:
-    """Why an engine could not be asked, in few words: the SDK wraps it three times."""
+    """Return the root cause of a connection failure, which the SDK wraps several times."""
     if isinstance(error, requests.Timeout | urllib3.exceptions.TimeoutError):
-        return "no answer in time"
-    found: BaseException | None = error
-    sentence = str(error)
-    while found is not None:
-        if isinstance(found, OSError) and found.strerror:
-            sentence = found.strerror
-        found = found.__cause__ or found.__context__
-    return sentence or type(error).__name__
+        return "timed out"
+    cause: BaseException | None = error
+    message = str(error)
+    while cause is not None:
+        if isinstance(cause, OSError) and cause.strerror:
+            message = cause.strerror
+        cause = cause.__cause__ or cause.__context__
+    return message or type(error).__name__

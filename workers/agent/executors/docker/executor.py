@@ -1,4 +1,4 @@
-"""The engine for containers: describe it, hand out controllers, sweep up what no task has."""
+"""The Docker executor: describes the engine, creates controllers and removes orphans."""
 
 import asyncio
 import ipaddress
@@ -31,25 +31,25 @@ log = get_logger(__name__)
 
 
 class DockerExecutor:
-    """One Docker engine, by `unix:///var/run/docker.sock` or `tcp://host:2375`."""
+    """The `Executor` for an address such as `unix:///var/run/docker.sock` or `tcp://host:2375`."""
 
-    def __init__(self, address: str, state_dir: StateDir, clock: Clock, random: Random) -> None:
-        """Raises CannotBootError for an invalid address."""
+    def __init__(self, address: str, state_dir: StateDir, clock: Clock, rng: Random) -> None:
+        """Initialize the executor. Raise CannotBootError if the address is invalid."""
         self.address = address
         self._is_local = _is_local(address)
-        self._owner = ownership.ensure_owner(state_dir, random)
+        self._owner = ownership.ensure_owner(state_dir, rng)
         ownership.record_engine(state_dir, address)
         self._files = TaskFiles(self._owner)
-        self._seen = DescriptionCache(state_dir.container_engines_seen, address, clock)
+        self._description_cache = DescriptionCache(state_dir.container_engines_seen, address, clock)
         self._node = api.Node()
         self._known: set[str] = set()
         self._may_sweep = asyncio.Event()
-        self._found = asyncio.Event()
-        self._engine = Engine(address, clock, random)
-        self._engine.on_connect(self._found.set)
-        self._ended = RestartGuard(self._engine)
+        self._connected = asyncio.Event()
+        self._engine = Engine(address, clock, rng)
+        self._engine.on_connect(self._connected.set)
+        self._restart_guard = RestartGuard(self._engine)
         self._networks = BridgeNetworks(self._engine, self._owner)
-        self._around = ControllerContext(
+        self._context = ControllerContext(
             engine=self._engine,
             files=self._files,
             networks=self._networks,
@@ -57,39 +57,39 @@ class DockerExecutor:
             owner=self._owner,
             clock=clock,
             node=lambda: self._node,
-            features=self._facts,
-            on_exit=self._ended.add,
-            on_reset=self._reset,
-            on_remove=self._forget,
+            features=self._features,
+            on_exit=self._restart_guard.add,
+            on_reset=self._on_reset,
+            on_remove=self._on_remove,
         )
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._engine.run())
-            group.create_task(self._keep_swept())
-            group.create_task(self._ended.run())
+            group.create_task(self._sweep_on_connect())
+            group.create_task(self._restart_guard.run())
 
     async def describe(self, description_: api.NodeDescription) -> None:
-        """Add the engine's description, or its last one; raises TemporaryError without either."""
+        """Add the current or cached description. Raise TemporaryError if neither is available."""
         try:
             await self._engine.wait_connected()
             info = await self._engine.call(lambda client: client.info())
-            found = description.from_info(info, await self._managed_plugins())
+            addition = description.from_info(info, await self._managed_plugins())
         except ExecutorError:
-            if (last := self._seen.load()) is None:
+            if (cached := self._description_cache.load()) is None:
                 raise
-            found = last
+            addition = cached
         except PARSE_ERRORS as error:
             raise TemporaryError(describe_invalid_response(error)) from error
         else:
-            await asyncio.to_thread(self._seen.save, found)
-        description.describe(description_, found)
+            await asyncio.to_thread(self._description_cache.save, addition)
+        description.describe(description_, addition)
 
     async def configure(self, node: api.Node) -> None:
         self._node = node
 
     def accepts(self, task: api.Task) -> bool:
-        """Containers; network attachments too, to be refused with the reason."""
+        """Accept containers, and network attachments so that they get a specific rejection."""
         return engine_of(task) is EngineKind.DOCKER
 
     def controller(
@@ -97,55 +97,55 @@ class DockerExecutor:
     ) -> DockerController:
         if task.spec.HasField("attachment"):
             raise RejectedError(
-                "network attachments: containers of one's own join networks of Docker Engines alone"
+                "network attachments: standalone containers can attach only on Docker Swarm nodes"
             )
         self._known.add(task.id)
-        return DockerController(task, dependencies, directory, self._around)
+        return DockerController(task, dependencies, directory, self._context)
 
     def adopt(self, task_ids: Iterable[str]) -> None:
-        """These are all earlier tasks: any other container of this node is an orphan."""
+        """Declare all existing tasks. Any other container of this node is an orphan."""
         self._known.update(task_ids)
         self._may_sweep.set()
 
-    def _forget(self, task_id: str) -> None:
+    def _on_remove(self, task_id: str) -> None:
         self._known.discard(task_id)
-        self._reset(task_id)
+        self._on_reset(task_id)
 
-    def _reset(self, task_id: str) -> None:
-        self._ended.discard(task_id)
+    def _on_reset(self, task_id: str) -> None:
+        self._restart_guard.discard(task_id)
         self._engine.was_signalled(task_id)
 
-    def _facts(self) -> EngineFeatures:
+    def _features(self) -> EngineFeatures:
         return requirements.parse_features(
             self._engine.info, self._engine.api_version, is_local=self._is_local
         )
 
-    async def _keep_swept(self) -> None:
-        """After each time that the engine was found."""
+    async def _sweep_on_connect(self) -> None:
+        """Remove orphans each time the engine connects."""
         await self._may_sweep.wait()
         while True:
-            await self._found.wait()
-            self._found.clear()
+            await self._connected.wait()
+            self._connected.clear()
             try:
                 await self._sweep()
             except (ExecutorError, *PARSE_ERRORS) as error:
-                log.warning("cannot look for orphaned containers", extra=fields(reason=error))
+                log.warning("failed to check for orphaned containers", extra=fields(reason=error))
 
     async def _sweep(self) -> None:
-        """Remove our containers and files that no task has.
+        """Remove this node's containers and files that belong to no known task.
 
-        First what there is, then what is known: a task that comes meanwhile is then
-        known, or not found.
+        They are listed before the known tasks are checked, so a task that is created concurrently
+        is either known or not listed.
         """
         label = f"{container.OWNER_LABEL}={self._owner}"
-        found = await self._engine.call(
+        containers = await self._engine.call(
             lambda client: client.containers(all=True, filters={"label": [label]})
         )
-        have_files = await asyncio.to_thread(self._files.task_ids)
-        for each in found:
-            if each["Labels"].get(container.TASK_ID_LABEL) not in self._known:
-                await self._remove_orphan(each["Id"], each["Names"][0])
-        for task_id in have_files - self._known:
+        tasks_with_files = await asyncio.to_thread(self._files.task_ids)
+        for summary in containers:
+            if summary["Labels"].get(container.TASK_ID_LABEL) not in self._known:
+                await self._remove_orphan(summary["Id"], summary["Names"][0])
+        for task_id in tasks_with_files - self._known:
             await asyncio.to_thread(self._files.remove, task_id)
         await self._networks.prune()
 
@@ -169,13 +169,13 @@ class DockerExecutor:
 
 
 def _is_local(address: str) -> bool:
-    """Whether it sees this host's files; raises CannotBootError for an invalid address."""
+    """Return whether the engine is on this host. Raise CannotBootError for an invalid address."""
     parts = urlsplit(address)
     if parts.scheme == "unix" and not parts.netloc and len(parts.path) > 1:
         return True
     if parts.scheme != "tcp" or not parts.hostname:
         raise CannotBootError(
-            f"--engine-addr {address}: an engine is unix:///path/to.sock or tcp://host:port"
+            f"--engine-addr {address}: expected unix:///path/to.sock or tcp://host:port"
         )
     try:
         return ipaddress.ip_address(parts.hostname).is_loopback

@@ -1,9 +1,7 @@
-"""Secrets and configs as files of this node, in memory, for as long as their task lives.
+"""Store the secrets and configs of running containers on a tmpfs.
 
-    <tmpfs>/swarmd-<owner>/<task>/0, 1, …
-
-Only root reads the directories; each file is mounted by itself into its container, where it has the
-mode and the owner that its reference asks.
+The files are `<tmpfs>/swarmd-<owner>/<task>/<index>`, in private directories. Each file is
+bind-mounted separately, with the mode and owner that its reference specifies.
 """
 
 import os
@@ -21,17 +19,17 @@ from workers.agent.executors.errors import RejectedError
 from workers.agent.executors.memory import MemoryDirectory, NoTmpfsError
 from workers.agent.tasks.payloads import Payloads
 
-_PLACES: Final = (Path("/run"), Path("/dev/shm"))  # noqa: S108  our directory there is private
-_PRIVATE: Final = 0o700
+_TMPFS_PATHS: Final = (Path("/run"), Path("/dev/shm"))  # noqa: S108 - private subdirectory
+_PRIVATE_MODE: Final = 0o700
 _SECRETS: Final = PurePosixPath("/run/secrets")
 _CONFIGS: Final = PurePosixPath("/")
 
 
 class TaskFiles:
-    """The files of all tasks of one node."""
+    """The secret and config files of all containers on this node."""
 
-    def __init__(self, owner: str, places: Sequence[Path] = _PLACES) -> None:
-        self._memory = MemoryDirectory(owner, places)
+    def __init__(self, owner: str, parents: Sequence[Path] = _TMPFS_PATHS) -> None:
+        self._memory = MemoryDirectory(owner, parents)
         self._lock = threading.Lock()  # calls come from several threads, and share the directory
 
     def write(
@@ -41,37 +39,35 @@ class TaskFiles:
         payloads: Payloads,
         root: tuple[int, int] = (0, 0),
     ) -> list[dict[str, Any]]:
-        """Write all that the spec refers to; returns their mounts. Raises RejectedError.
+        """Write the spec's secrets and configs and return their mounts, or raise RejectedError.
 
-        `root` is whom the container's root is on this host.
+        `root` is the host UID and GID of the container's root user.
         """
-        wanted = [*_secrets(spec, payloads), *_configs(spec, payloads)]
-        if not wanted:
+        files = [*_secrets(spec, payloads), *_configs(spec, payloads)]
+        if not files:
             return []
         with self._lock:
             directory = self._directory() / task_id
             shutil.rmtree(directory, ignore_errors=True)
-            directory.mkdir(mode=_PRIVATE)
+            directory.mkdir(mode=_PRIVATE_MODE)
         try:
-            return [
-                _write(directory / str(number), each, root) for number, each in enumerate(wanted)
-            ]
+            return [_write(directory / str(index), file, root) for index, file in enumerate(files)]
         except BaseException:
             shutil.rmtree(directory, ignore_errors=True)
             raise
 
     def remove(self, task_id: str) -> None:
-        """Leave nothing of the task."""
+        """Delete the task's files."""
         with self._lock:
-            for place in self._memory.existing():
-                shutil.rmtree(place / task_id, ignore_errors=True)
-            self._memory.close()  # with the last task, the directory goes too
+            for base in self._memory.existing():
+                shutil.rmtree(base / task_id, ignore_errors=True)
+            self._memory.close()  # Removes the parent directory after the last task.
 
     def task_ids(self) -> set[str]:
-        """The tasks that have files, now."""
+        """Return the IDs of the tasks that have files."""
         with self._lock:
             return {
-                directory.name for place in self._memory.existing() for directory in place.iterdir()
+                directory.name for base in self._memory.existing() for directory in base.iterdir()
             }
 
     def _directory(self) -> Path:
@@ -79,55 +75,55 @@ class TaskFiles:
             return self._memory.create()
         except (NoTmpfsError, OSError) as error:
             raise RejectedError(
-                f"secrets and configs: this host has no memory to keep them in: {error}"
+                f"secrets and configs: no usable tmpfs on this host: {error}"
             ) from error
 
 
 @dataclass(frozen=True, slots=True)
-class _Wanted:
-    """One file: `what` names it in a refusal, `target` is its path in the container."""
+class _FileSpec:
+    """A file to write. `label` identifies it in errors; `target` is its container path."""
 
-    what: str
+    label: str
     target: PurePosixPath
     file: api.FileTarget
     data: bytes
 
 
-def _secrets(spec: api.ContainerSpec, payloads: Payloads) -> Iterable[_Wanted]:
+def _secrets(spec: api.ContainerSpec, payloads: Payloads) -> Iterable[_FileSpec]:
     for reference in spec.secrets:
-        what = f"secrets: {reference.secret_name}"
+        label = f"secrets: {reference.secret_name}"
         if reference.WhichOneof("target") != "file":
-            raise RejectedError(f"{what}: has no file as its target")
+            raise RejectedError(f"{label}: the target must be a file")
         data = payloads.secret(reference.secret_id)
-        yield _Wanted(what, _SECRETS / reference.file.name, reference.file, data)
+        yield _FileSpec(label, _SECRETS / reference.file.name, reference.file, data)
 
 
-def _configs(spec: api.ContainerSpec, payloads: Payloads) -> Iterable[_Wanted]:
+def _configs(spec: api.ContainerSpec, payloads: Payloads) -> Iterable[_FileSpec]:
     for reference in spec.configs:
-        what = f"configs: {reference.config_name}"
+        label = f"configs: {reference.config_name}"
         if reference.WhichOneof("target") != "file":
-            raise RejectedError(f"{what}: has no file as its target")
+            raise RejectedError(f"{label}: the target must be a file")
         data = payloads.config(reference.config_id)
-        yield _Wanted(what, _CONFIGS / reference.file.name, reference.file, data)
+        yield _FileSpec(label, _CONFIGS / reference.file.name, reference.file, data)
 
 
-def _write(path: Path, wanted: _Wanted, root: tuple[int, int]) -> dict[str, Any]:
-    what, file = wanted.what, wanted.file
-    uid, gid = _number(what, "uid", file.uid), _number(what, "gid", file.gid)
+def _write(path: Path, spec: _FileSpec, root: tuple[int, int]) -> dict[str, Any]:
+    label, file = spec.label, spec.file
+    uid, gid = _parse_id(label, "uid", file.uid), _parse_id(label, "gid", file.gid)
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     try:
         with os.fdopen(descriptor, "wb") as writer:
-            writer.write(wanted.data)
+            writer.write(spec.data)
             os.fchown(writer.fileno(), root[0] + uid, root[1] + gid)
             os.fchmod(writer.fileno(), stat.S_IMODE(file.mode))
     except OSError as error:
-        raise RejectedError(f"{what}: cannot be given to {uid}:{gid}: {error.strerror}") from error
-    return mounts.read_only_file(str(path), str(wanted.target))
+        raise RejectedError(f"{label}: cannot chown to {uid}:{gid}: {error.strerror}") from error
+    return mounts.read_only_file(str(path), str(spec.target))
 
 
-def _number(what: str, field: str, text: str) -> int:
+def _parse_id(label: str, field: str, text: str) -> int:
     if not text:
         return 0
     if not (text.isascii() and text.isdigit()):
-        raise RejectedError(f"{what}: {field} {text} is not a number")
+        raise RejectedError(f"{label}: {field} {text} is not a number")
     return int(text)

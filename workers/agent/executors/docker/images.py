@@ -1,7 +1,7 @@
-"""The image of a task: the login to pull it with, and the pull itself.
+"""Pull task images.
 
-A failed pull is logged, and ignored where the image is already on this host: a
-registry that is down stops no task whose image is here.
+If a pull fails but the image exists locally, the failure is only logged, so that a registry outage
+does not prevent the task from starting.
 """
 
 import asyncio
@@ -28,29 +28,29 @@ from workers.agent.executors.errors import (
 
 log = get_logger(__name__)
 
-_OFFLINE: Final = "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE"  # Docker Engine's own switch
+_OFFLINE: Final = "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE"  # The same variable as in Docker Engine.
 
 
 async def ensure(engine: Engine, spec: api.ContainerSpec) -> None:
-    """Pull the newest image of that name; raises RejectedError where there is none."""
+    """Pull the spec's image if necessary. Raise RejectedError if it is unavailable."""
     image = full_name(spec.image)
     if is_image_id(image) or os.environ.get(_OFFLINE) == "1":
         return
-    if "@" in image and await _is_here(engine, image):
+    if "@" in image and await _exists_locally(engine, image):
         return
     try:
         await _pull(engine, image, spec.pull_options.registry_auth)
     except TemporaryError:
         raise
     except ExecutorError as error:
-        if not await _is_here(engine, image):
+        if not await _exists_locally(engine, image):
             raise RejectedError(f"image: {image}: {error}") from error
         log.warning(
             "cannot pull the image: using the local copy", extra=fields(image=image, reason=error)
         )
 
 
-async def _is_here(engine: Engine, image: str) -> bool:
+async def _exists_locally(engine: Engine, image: str) -> bool:
     try:
         await engine.call(lambda client: client.inspect_image(image))  # type: ignore[no-untyped-call]
     except GoneError:
@@ -58,27 +58,27 @@ async def _is_here(engine: Engine, image: str) -> bool:
     return True
 
 
-async def _pull(engine: Engine, image: str, given: str) -> None:
+async def _pull(engine: Engine, image: str, registry_auth: str) -> None:
     repository, tag = parse_repository_tag(image)
-    header = given or await asyncio.to_thread(_node_auth, repository)
-    problem = ""
-    pieces = engine.stream(
+    header = registry_auth or await asyncio.to_thread(_node_auth, repository)
+    failure = ""
+    chunks = engine.stream(
         "POST",
         "/images/create",
         params={"fromImage": repository, "tag": tag or "latest"},
-        headers={"X-Registry-Auth": _checked(header)} if header else {},
+        headers={"X-Registry-Auth": _validate_auth(header)} if header else {},
     )
-    async for message in json_lines(pieces):
-        # Newer engines are to leave `error` out; older ones have both.
+    async for message in json_lines(chunks):
+        # `error` is deprecated in favor of `errorDetail`. Older engines send both.
         detail = message.get("errorDetail") or {}
-        problem = detail.get("message") or message.get("error") or problem
+        failure = detail.get("message") or message.get("error") or failure
         log.debug("pulling", extra=fields(image=image, status=message.get("status", "")))
-    if problem:
-        raise ExecutorError(problem)
+    if failure:
+        raise ExecutorError(failure)
 
 
 def _node_auth(repository: str) -> str:
-    """What this node's own docker config has for the registry; nothing, where it has nothing."""
+    """Return the auth header from this node's Docker configuration, or an empty string."""
     try:
         return registry_login.header(repository)
     except SwarmError as error:
@@ -86,12 +86,12 @@ def _node_auth(repository: str) -> str:
         return ""
 
 
-def _checked(header: str) -> str:
-    """What clients send is URL-safe base64 of JSON; raises RejectedError for anything else."""
+def _validate_auth(header: str) -> str:
+    """Return the header if it is a JSON object in URL-safe base64, or raise RejectedError."""
     try:
-        found: Any = json.loads(base64.urlsafe_b64decode(header + "=" * (-len(header) % 4)))
+        auth: Any = json.loads(base64.urlsafe_b64decode(header + "=" * (-len(header) % 4)))
     except (binascii.Error, ValueError) as error:
-        raise RejectedError("pull_options.registry_auth: cannot be read") from error
-    if not isinstance(found, dict):
-        raise RejectedError("pull_options.registry_auth: is not what a registry takes")
+        raise RejectedError("pull_options.registry_auth: invalid base64 or JSON") from error
+    if not isinstance(auth, dict):
+        raise RejectedError("pull_options.registry_auth: must be a JSON object")
     return header

@@ -1,9 +1,9 @@
-"""Ends the containers of a node that does not run: for `swarmd leave` and `swarmd stop --tasks`.
+"""Clean up the containers of a stopped node, for `swarmd leave` and `swarmd stop --tasks`.
 
     python -m workers.agent.executors.docker.leftovers stop|remove STATE_DIR
 
-`stop` lets each have its grace period; `remove` leaves nothing of it after that, nor of its files.
-It is a program, as a command of swarmd's imports no worker.
+`stop` stops each container gracefully. `remove` also deletes the containers and their files. This
+is a separate program because the CLI must not import the `workers` package.
 """
 
 import contextlib
@@ -16,6 +16,7 @@ from typing import Final
 
 from docker import APIClient
 from docker.errors import APIError
+from swarmd.system.commands import CommandError
 
 from swarmd.state.state_dir import StateDir
 from workers.agent.executors.docker import networks, ownership, state
@@ -29,19 +30,18 @@ from workers.agent.executors.docker.errors import (
 )
 from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.docker.run_markers import RunMarker
-from workers.agent.networks.overlay.kernel import CommandError
 
-_AT_ONCE: Final = 32
-_GRACE_SECONDS: Final = 24 * 3600  # the caller ends it when it takes too long
+_MAX_THREADS: Final = 32
+_STOP_TIMEOUT: Final = 24 * 3600  # The caller enforces its own, shorter timeout.
 
 
-def main(verb: str, state_dir: StateDir) -> int:
-    """The exit status: 1 where an engine did not do all of it, which stderr then says."""
+def main(action: str, state_dir: StateDir) -> int:
+    """Run the action on every engine. Print failures to stderr and return 1 if there are any."""
     owner = ownership.read_owner(state_dir)
     failed = False
     for address in ownership.engines(state_dir):
         try:
-            _end_all(address, owner, state_dir.tasks, is_removed=verb == "remove")
+            _stop_all(address, owner, state_dir.tasks, remove=action == "remove")
         except ENGINE_ERRORS as error:
             failed = True
             sys.stderr.write(f"Docker engine {address}: {translate(error)}\n")
@@ -51,38 +51,41 @@ def main(verb: str, state_dir: StateDir) -> int:
         except PARSE_ERRORS as error:
             failed = True
             sys.stderr.write(f"Docker engine {address}: {describe_invalid_response(error)}\n")
-    if verb == "remove" and not failed:
+    if action == "remove" and not failed:
         files = TaskFiles(owner)
         for task_id in files.task_ids():
             files.remove(task_id)
     return int(failed)
 
 
-def _end_all(address: str, owner: str, tasks_dir: Path, *, is_removed: bool) -> None:
-    """At the same time, as each may take its grace period; raises ENGINE_ERRORS, KernelError."""
+def _stop_all(address: str, owner: str, tasks_dir: Path, *, remove: bool) -> None:
+    """Stop containers in parallel, because each may use its whole grace period.
+
+    Raise one of `ENGINE_ERRORS`, or CommandError.
+    """
     with (
-        contextlib.closing(connect(address, timeout=_GRACE_SECONDS)) as client,
-        ThreadPoolExecutor(_AT_ONCE) as pool,
+        contextlib.closing(connect(address, timeout=_STOP_TIMEOUT)) as client,
+        ThreadPoolExecutor(_MAX_THREADS) as pool,
     ):
         filters = {"label": [f"{OWNER_LABEL}={owner}"]}
-        found = [each["Id"] for each in client.containers(all=True, filters=filters)]
-        list(pool.map(partial(_end, client, tasks_dir, is_removed), found))
-        if is_removed:
-            for each in client.networks(filters=filters):
-                networks.remove(client, each)
+        container_ids = [summary["Id"] for summary in client.containers(all=True, filters=filters)]
+        list(pool.map(partial(_stop, client, tasks_dir, remove), container_ids))
+        if remove:
+            for network in client.networks(filters=filters):
+                networks.remove(client, network)
 
 
-def _end(client: APIClient, tasks_dir: Path, is_removed: bool, container: str) -> None:
-    """Stop it by its own signal and grace period; a container that is gone is fine."""
+def _stop(client: APIClient, tasks_dir: Path, remove: bool, container: str) -> None:
+    """Stop a container with its configured signal and grace period, if it still exists."""
     try:
-        if not is_removed:
+        if not remove:
             _mark_interrupted(client, tasks_dir, container)
         client.stop(container)
-        if is_removed:
+        if remove:
             client.remove_container(container, v=True, force=True)
     except APIError as error:
         if error.status_code not in (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT):
-            raise  # else another has removed it, or is about to
+            raise  # Those two statuses mean that another client removed it or is removing it.
 
 
 def _mark_interrupted(client: APIClient, tasks_dir: Path, container: str) -> None:
@@ -95,5 +98,5 @@ def _mark_interrupted(client: APIClient, tasks_dir: Path, container: str) -> Non
 
 
 if __name__ == "__main__":
-    _, verb, root = sys.argv
-    sys.exit(main(verb, StateDir(Path(root))))
+    _, action, root = sys.argv
+    sys.exit(main(action, StateDir(Path(root))))

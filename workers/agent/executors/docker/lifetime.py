@@ -1,10 +1,11 @@
-"""Since when an engine lives: an ended container that is older went with the life before.
+"""Determine when Docker Engine started, to recognize containers that its restart stopped.
 
-Without live-restore an engine stops its containers when it stops, and kills those that it finds at
-its start. Their exit status tells nothing then: a process that is asked to stop often ends with 0.
-No call tells when an engine started, but each start makes its network `bridge` again; an engine
-without that network is known by its process. With live-restore containers outlive their engine, and
-only a start of the host ends them.
+Without live-restore, the engine stops its containers on shutdown and kills any survivors on
+startup. Their exit status is misleading, because many programs exit with 0 when asked to stop.
+
+The API does not report the start time, but the engine recreates its `bridge` network on every
+start. If that network is disabled, the start time of the process is used. With live-restore,
+containers survive the engine and only a reboot stops them.
 """
 
 import contextlib
@@ -21,33 +22,38 @@ from workers.agent.executors.docker import timestamps
 from workers.agent.executors.docker.timestamps import Timestamp
 
 _UNIX: Final = "unix://"
-_PEER: Final = struct.Struct("3i")  # pid, uid, gid
-_INIT: Final = 1  # systemd: it listens in the engine's place
+_UCRED: Final = struct.Struct("3i")  # pid, uid, gid
+_INIT_PID: Final = 1  # With socket activation, the peer is systemd instead of the engine.
 
 
 def start_time(client: APIClient, address: str, info: Mapping[str, Any]) -> Timestamp | None:
-    """The time before which no container still alive began; None where unknown. Blocks."""
-    started = _started(client, address)
+    """Return the earliest start time of any surviving container, or None if unknown.
+
+    This call blocks.
+    """
+    started = _engine_start_time(client, address)
     if started is None or not info.get("LiveRestoreEnabled"):
         return started
-    # Where no container was left, the network is new too: so both must be.
+    # The network is also recreated if no container was running, so require a reboot too.
     booted = (int(psutil.boot_time()), 0) if address.startswith(_UNIX) else None
     return min(started, booted) if booted else None
 
 
-def _started(client: APIClient, address: str) -> Timestamp | None:
+def _engine_start_time(client: APIClient, address: str) -> Timestamp | None:
     try:
         return timestamps.parse(client.inspect_network("bridge")["Created"])
     except NotFound:
-        return _process_started(address.removeprefix(_UNIX)) if address.startswith(_UNIX) else None
+        return (
+            _process_start_time(address.removeprefix(_UNIX)) if address.startswith(_UNIX) else None
+        )
 
 
-def _process_started(path: str) -> Timestamp | None:
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as visitor:
-        visitor.connect(path)
-        asked = visitor.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)
-    pid, _, _ = _PEER.unpack(asked)
-    if pid > _INIT:
+def _process_start_time(path: str) -> Timestamp | None:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as sock:
+        sock.connect(path)
+        credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size)
+    pid, _, _ = _UCRED.unpack(credentials)
+    if pid > _INIT_PID:
         with contextlib.suppress(psutil.Error):
             return int(psutil.Process(pid).create_time()), 0
     return None

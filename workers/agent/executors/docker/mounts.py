@@ -1,4 +1,4 @@
-"""A container spec's mounts as the engine takes them (pure)."""
+"""Convert a container spec's mounts to the Engine API format."""
 
 import json
 from collections.abc import Sequence
@@ -19,35 +19,34 @@ _NAMES: Final = {
     _Type.TMPFS: "tmpfs",
     _Type.CLUSTER: "cluster",
 }
-_REFUSED: Final = {_Type.NPIPE: "named pipes exist on Windows only"}
+_UNSUPPORTED: Final = {_Type.NPIPE: "named pipes are supported only on Windows"}
 
 
 def mounts(
     spec: api.ContainerSpec, volumes: Sequence[MountedVolume] = ()
 ) -> tuple[list[dict[str, Any]], list[dict[str, Any]]]:
-    """All of them, checked, and the devices of those that are such.
+    """Validate the spec's mounts and return them as (mounts, block devices).
 
-    `volumes` are the cluster volumes in the order of their mounts. Raises RejectedError, naming the
-    mount's target.
+    `volumes` are the cluster volumes in mount order. Raise RejectedError if a mount is invalid.
     """
-    for each in spec.mounts:
-        _check(each)
-    on_cluster = [each for each in spec.mounts if each.type == _Type.CLUSTER]
-    if len(on_cluster) != len(volumes):
-        raise _refused(on_cluster[-1], "the task was given no volume for it")
-    pairs = list(zip(on_cluster, volumes, strict=True))
-    binds = [_mount(each) for each in spec.mounts if each.type != _Type.CLUSTER]
-    binds += [_volume(each, one) for each, one in pairs if not one.is_block]
-    return binds, [_device(each, one) for each, one in pairs if one.is_block]
+    for mount in spec.mounts:
+        _check(mount)
+    cluster_mounts = [mount for mount in spec.mounts if mount.type == _Type.CLUSTER]
+    if len(cluster_mounts) != len(volumes):
+        raise _mount_error(cluster_mounts[-1], "no volume is assigned to this mount")
+    pairs = list(zip(cluster_mounts, volumes, strict=True))
+    binds = [_mount(mount) for mount in spec.mounts if mount.type != _Type.CLUSTER]
+    binds += [_volume(mount, volume) for mount, volume in pairs if not volume.is_block]
+    return binds, [_device(mount, volume) for mount, volume in pairs if volume.is_block]
 
 
 def read_only_file(source: str, target: str) -> dict[str, Any]:
-    """A file of this node, at that path in the container."""
+    """Return a read-only bind mount for a host file."""
     return {"Type": "bind", "Source": source, "Target": target, "ReadOnly": True}
 
 
 def _volume(mount: api.Mount, volume: MountedVolume) -> dict[str, Any]:
-    """A cluster volume is a directory of this host."""
+    """Return the bind mount for a cluster volume's host directory."""
     return {
         "Type": "bind",
         "Source": volume.path,
@@ -65,35 +64,35 @@ def _device(mount: api.Mount, volume: MountedVolume) -> dict[str, Any]:
 
 
 def _mount(mount: api.Mount) -> dict[str, Any]:
-    found: dict[str, Any] = {
+    config: dict[str, Any] = {
         "Type": _NAMES[mount.type],
         "Source": mount.source,
         "Target": mount.target,
         "ReadOnly": mount.readonly,
     }
     if mount.HasField("bind_options"):
-        found["BindOptions"] = _bind_options(mount.bind_options)
+        config["BindOptions"] = _bind_options(mount.bind_options)
     if mount.HasField("volume_options"):
-        found["VolumeOptions"] = _volume_options(mount.volume_options)
+        config["VolumeOptions"] = _volume_options(mount.volume_options)
     if mount.HasField("tmpfs_options"):
-        found["TmpfsOptions"] = _tmpfs_options(mount)
-    return found
+        config["TmpfsOptions"] = _tmpfs_options(mount)
+    return config
 
 
 def _check(mount: api.Mount) -> None:
-    """The engine takes a volume with an absolute source for a bind, and the other way round."""
+    """Validate a mount. With the wrong kind of source, the engine confuses binds and volumes."""
     if mount.type not in _NAMES:
-        reason = _REFUSED.get(mount.type, f"there is no mount of type {mount.type}")
-        raise _refused(mount, reason)
+        reason = _UNSUPPORTED.get(mount.type, f"unknown mount type {mount.type}")
+        raise _mount_error(mount, reason)
     if not PurePosixPath(mount.target).is_absolute():
-        raise _refused(mount, "the target is not an absolute path")
+        raise _mount_error(mount, "the target is not an absolute path")
     is_absolute = PurePosixPath(mount.source).is_absolute()
     if mount.type == _Type.BIND and not is_absolute:
-        raise _refused(mount, f"the source {mount.source or 'of a bind'} is not an absolute path")
+        raise _mount_error(mount, f"the source {mount.source or '(empty)'} is not an absolute path")
     if mount.type == _Type.VOLUME and is_absolute:
-        raise _refused(mount, f"the source {mount.source} is a path, not the name of a volume")
+        raise _mount_error(mount, f"the source {mount.source} is a path, not the name of a volume")
     if mount.type == _Type.TMPFS and mount.source:
-        raise _refused(mount, "a tmpfs has no source")
+        raise _mount_error(mount, "a tmpfs mount cannot have a source")
     _check_options(mount)
 
 
@@ -103,12 +102,12 @@ def _check_options(mount: api.Mount) -> None:
         (mount.volume_options, "volume_options", _Type.VOLUME),
         (mount.tmpfs_options, "tmpfs_options", _Type.TMPFS),
     )
-    for message, field, of in options:
-        if mount.type != of and message.ByteSize():
-            raise _refused(mount, f"a mount of type {_NAMES[mount.type]} has no {field}")
+    for message, field, mount_type in options:
+        if mount.type != mount_type and message.ByteSize():
+            raise _mount_error(mount, f"a mount of type {_NAMES[mount.type]} cannot have {field}")
 
 
-def _refused(mount: api.Mount, reason: str) -> RejectedError:
+def _mount_error(mount: api.Mount, reason: str) -> RejectedError:
     return RejectedError(f"mounts: {mount.target or 'no target'}: {reason}")
 
 
@@ -124,31 +123,31 @@ def _bind_options(options: api.Mount.BindOptions) -> dict[str, Any]:
 
 
 def _volume_options(options: api.Mount.VolumeOptions) -> dict[str, Any]:
-    found: dict[str, Any] = {"NoCopy": options.nocopy, "Labels": dict(options.labels)}
+    config: dict[str, Any] = {"NoCopy": options.nocopy, "Labels": dict(options.labels)}
     if options.subpath:
-        found["Subpath"] = options.subpath
+        config["Subpath"] = options.subpath
     if options.HasField("driver_config"):
         driver = options.driver_config
-        found["DriverConfig"] = {"Name": driver.name, "Options": dict(driver.options)}
-    return found
+        config["DriverConfig"] = {"Name": driver.name, "Options": dict(driver.options)}
+    return config
 
 
 def _tmpfs_options(mount: api.Mount) -> dict[str, Any]:
     options = mount.tmpfs_options
-    found: dict[str, Any] = {"SizeBytes": options.size_bytes, "Mode": options.mode}
+    config: dict[str, Any] = {"SizeBytes": options.size_bytes, "Mode": options.mode}
     if options.options:
-        found["Options"] = _tmpfs_words(mount, options.options)
-    return found
+        config["Options"] = _parse_tmpfs_options(mount, options.options)
+    return config
 
 
-def _tmpfs_words(mount: api.Mount, text: str) -> list[list[str]]:
-    """Docker Engine writes them as JSON, a list of lists; people write `noexec,uid=1`."""
+def _parse_tmpfs_options(mount: api.Mount, text: str) -> list[list[str]]:
+    """Parse either Docker Engine's JSON list of lists or the `noexec,uid=1` syntax."""
     if not text.startswith("["):
-        return [word.split("=", 1) for word in text.split(",") if word]
+        return [option.split("=", 1) for option in text.split(",") if option]
     try:
-        words = json.loads(text)
+        options = json.loads(text)
     except ValueError as error:
-        raise _refused(mount, f"tmpfs options {text} cannot be read: {error}") from error
-    if not all(isinstance(word, list) for word in words):
-        raise _refused(mount, f"tmpfs options {text} are not a list of lists")
-    return [[str(part) for part in word] for word in words]
+        raise _mount_error(mount, f"invalid tmpfs options {text}: {error}") from error
+    if not all(isinstance(option, list) for option in options):
+        raise _mount_error(mount, f"tmpfs options {text} are not a list of lists")
+    return [[str(part) for part in option] for option in options]

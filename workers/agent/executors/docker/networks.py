@@ -1,7 +1,8 @@
-"""The engine's own networks for those between nodes: one on each bridge that the agent made.
+"""Docker bridge networks that attach containers to overlay networks.
 
-An engine gives a container its place on a network of its own alone. Ours has the bridge, the subnet
-and this node's address as the gateway; it gives no address by itself, as managers do that.
+Docker Engine attaches containers only to networks that it manages. Each overlay therefore gets a
+Docker network with the agent's bridge and subnet, and this node's address as the gateway. The
+engine allocates no addresses on it, because the managers do that.
 """
 
 import contextlib
@@ -11,6 +12,7 @@ from typing import Any, Final
 
 from docker import APIClient
 from docker.types import IPAMConfig, IPAMPool
+from swarmd.system.commands import CommandError
 
 from swarmd.logs import fields, get_logger
 from workers.agent.executors import AttachedNetwork
@@ -18,7 +20,7 @@ from workers.agent.executors.docker.container import OWNER_LABEL, network_name
 from workers.agent.executors.docker.engine import Engine
 from workers.agent.executors.docker.errors import ConflictError
 from workers.agent.executors.errors import ExecutorError, GoneError, TemporaryError
-from workers.agent.networks.overlay.kernel import CommandError, remove_unmarked
+from workers.agent.networks.overlay.kernel import remove_unmarked
 
 log = get_logger(__name__)
 _BRIDGE: Final = "com.docker.network.bridge.name"
@@ -26,35 +28,35 @@ _MTU: Final = "com.docker.network.driver.mtu"
 
 
 class BridgeNetworks:
-    """Those of one engine."""
+    """The bridge networks that this node has created in one engine."""
 
     def __init__(self, engine: Engine, owner: str) -> None:
         self._engine = engine
         self._owner = owner
-        self._in_hand: Counter[str] = Counter()
+        self._reserved: Counter[str] = Counter()
 
     @contextlib.contextmanager
     def reserve(self, networks: Sequence[AttachedNetwork]) -> Iterator[None]:
-        """None of these is removed until the block ends: by then it has its container."""
-        names = [network_name(one) for one in networks]
-        self._in_hand.update(names)
+        """Protect the networks from pruning while the block creates their container."""
+        names = [network_name(network) for network in networks]
+        self._reserved.update(names)
         try:
             yield
         finally:
-            self._in_hand.subtract(names)
+            self._reserved.subtract(names)
 
     async def ensure(self, network: AttachedNetwork) -> None:
-        """Have the engine know it; raises ExecutorError."""
+        """Create the network unless a matching one exists. Raise ExecutorError on failure."""
         name = network_name(network)
         with contextlib.suppress(GoneError):
-            found = await self._engine.call(lambda client: client.inspect_network(name))
-            if _fits(found, network):
+            inspected = await self._engine.call(lambda client: client.inspect_network(name))
+            if _matches(inspected, network):
                 return
-            await self._replace(name)
+            await self._remove_outdated(name)
         pool = IPAMPool(
             subnet=network.subnet, gateway=network.gateway, iprange=f"{network.gateway}/32"
         )
-        with contextlib.suppress(ConflictError):  # another task has just made it
+        with contextlib.suppress(ConflictError):  # Another task created it concurrently.
             await self._engine.call(
                 lambda client: client.create_network(
                     name,
@@ -67,22 +69,22 @@ class BridgeNetworks:
                 )
             )
 
-    async def _replace(self, name: str) -> None:
-        """This node has another address there than before."""
+    async def _remove_outdated(self, name: str) -> None:
+        """Remove a network whose settings, such as this node's address, have changed."""
         try:
             await self._engine.call(lambda client: client.remove_network(name))
         except GoneError:
             raise
-        except ExecutorError as error:  # containers from before are on it still
-            raise TemporaryError(f"network {name} is of another subnet: {error}") from error
+        except ExecutorError as error:  # Old containers are still attached.
+            raise TemporaryError(f"network {name} has an outdated subnet: {error}") from error
 
     async def connect(self, container: str, networks: Sequence[AttachedNetwork]) -> None:
-        """Put it on those that it is not on yet: engines take one with a new container."""
-        found = await self._engine.inspect(container)
-        there = found["NetworkSettings"].get("Networks") or {}
-        for one in networks:
-            if network_name(one) not in there:
-                await self._connect(container, one)
+        """Connect a container to its remaining networks. Only one can be set at creation."""
+        inspected = await self._engine.inspect(container)
+        connected = inspected["NetworkSettings"].get("Networks") or {}
+        for network in networks:
+            if network_name(network) not in connected:
+                await self._connect(container, network)
 
     async def _connect(self, container: str, network: AttachedNetwork) -> None:
         await self._engine.call(
@@ -92,14 +94,14 @@ class BridgeNetworks:
         )
 
     async def prune(self) -> None:
-        """Remove those that no container has any more."""
+        """Remove the networks that no container uses."""
         label = f"{OWNER_LABEL}={self._owner}"
         try:
-            found = await self._engine.call(
+            networks = await self._engine.call(
                 lambda client: client.networks(filters={"label": [label]})
             )
-            for one in found:
-                await self._remove_unused(one)
+            for network in networks:
+                await self._remove_unused(network)
         except (ExecutorError, CommandError) as error:
             log.warning("cannot remove an engine's unused networks", extra=fields(reason=error))
 
@@ -108,27 +110,28 @@ class BridgeNetworks:
         users = await self._engine.call(
             lambda client: client.containers(all=True, filters={"network": [name]})
         )
-        if not users and not self._in_hand[name]:
+        if not users and not self._reserved[name]:
             with contextlib.suppress(GoneError):
                 await self._engine.call(lambda client: remove(client, network))
 
 
 def remove(client: APIClient, network: Mapping[str, Any]) -> None:
-    """Remove one that is unused, as `client.networks` tells of it; raises KernelError too. Blocks.
+    """Remove an unused network, given its entry in `client.networks()`.
 
-    An engine that starts makes a bridge for each network that it still has, also where the agent
-    has taken that down. It would leave it behind: the first one was not its own.
+    On startup, the engine recreates the bridge of each network, even if the agent had deleted it.
+    The engine would leave that bridge behind because it did not create the original, so it is
+    removed here. This call blocks and may raise CommandError.
     """
     if bridge := (network.get("Options") or {}).get(_BRIDGE):
         remove_unmarked(bridge)
     client.remove_network(network["Name"])
 
 
-def _fits(found: Mapping[str, Any], network: AttachedNetwork) -> bool:
-    pools = found["IPAM"].get("Config") or [{}]
+def _matches(inspected: Mapping[str, Any], network: AttachedNetwork) -> bool:
+    pools = inspected["IPAM"].get("Config") or [{}]
     return bool(
-        found["Options"].get(_BRIDGE) == network.bridge
+        inspected["Options"].get(_BRIDGE) == network.bridge
         and pools[0].get("Subnet") == network.subnet
         and pools[0].get("Gateway") == network.gateway
-        and found["Internal"] == network.is_internal
+        and inspected["Internal"] == network.is_internal
     )

@@ -1,8 +1,8 @@
-"""A container's output as log messages.
+"""Read a container's output as log messages.
 
-The engine sends frames: one byte that names the stream, three of nothing, the length, the text. A
-container with a terminal has one stream, and no frames. A frame of the engine's own says that it
-cannot go on, for a damaged log as a rule.
+Each frame from the engine has a stream byte, three padding bytes, a length and the payload. A frame
+on the system error stream aborts the response, usually because the log is corrupt. A container with
+a TTY has a single stream without frames.
 """
 
 import struct
@@ -18,63 +18,65 @@ from workers.agent.executors.errors import ExecutorError
 
 _HEADER: Final = struct.Struct(">BxxxL")
 _UNKNOWN: Final = api.LogStream.LOG_STREAM_UNKNOWN
-_ENGINES_OWN: Final = 3
+_SYSTEM_ERROR_STREAM: Final = 3
 _STREAMS: Final = {1: api.LogStream.LOG_STREAM_STDOUT, 2: api.LogStream.LOG_STREAM_STDERR}
 
 Frame = tuple[api.LogStream.ValueType, bytes]
 
 
 class FrameDecoder:
-    """Cuts what comes into frames."""
+    """An incremental decoder for multiplexed output."""
 
     def __init__(self) -> None:
-        self._begun = b""
+        self._buffer = b""
 
-    def feed(self, piece: bytes) -> Iterable[Frame]:
-        """The complete frames so far; raises ExecutorError where the engine gives up."""
-        data, start = self._begun + piece, 0
+    def feed(self, chunk: bytes) -> Iterable[Frame]:
+        """Yield the completed frames. Raise ExecutorError on a system error frame."""
+        data, start = self._buffer + chunk, 0
         while len(data) - start >= _HEADER.size:
-            number, length = _HEADER.unpack_from(data, start)
+            stream_id, length = _HEADER.unpack_from(data, start)
             end = start + _HEADER.size + length
             if len(data) < end:
                 break
             text = data[start + _HEADER.size : end]
-            if number == _ENGINES_OWN:
+            if stream_id == _SYSTEM_ERROR_STREAM:
                 raise ExecutorError(text.decode(errors="replace").strip())
-            yield _STREAMS.get(number, _UNKNOWN), text
+            yield _STREAMS.get(stream_id, _UNKNOWN), text
             start = end
-        self._begun = data[start:]
+        self._buffer = data[start:]
 
     def flush(self) -> Iterable[Frame]:
-        """What is left at the end: half a frame is nothing."""
+        """Discard an incomplete final frame."""
         return ()
 
 
 class LineDecoder:
-    """Cuts a terminal's output into lines."""
+    """An incremental decoder that splits TTY output into lines."""
 
     def __init__(self) -> None:
-        self._begun = b""
+        self._buffer = b""
 
-    def feed(self, piece: bytes) -> Iterable[Frame]:
-        """The complete lines so far."""
-        *lines, self._begun = (self._begun + piece).split(b"\n")
+    def feed(self, chunk: bytes) -> Iterable[Frame]:
+        """Yield the completed lines."""
+        *lines, self._buffer = (self._buffer + chunk).split(b"\n")
         for line in lines:
             yield api.LogStream.LOG_STREAM_STDOUT, line + b"\n"
 
     def flush(self) -> Iterable[Frame]:
-        """The last line, even without a line end: often it is the error."""
-        if self._begun:
-            yield api.LogStream.LOG_STREAM_STDOUT, self._begun
+        """Yield an unterminated final line, which is often the error message."""
+        if self._buffer:
+            yield api.LogStream.LOG_STREAM_STDOUT, self._buffer
 
 
 async def read(
     engine: Engine, name: str, options: api.LogSubscriptionOptions, *, tty: bool
 ) -> AsyncGenerator[api.LogMessage, None]:
-    """Its messages, as the options ask; raises as an engine's calls do."""
-    cutter = LineDecoder() if tty else FrameDecoder()
+    """Yield the log messages selected by `options`. Raise ExecutorError on failure."""
+    decoder = LineDecoder() if tty else FrameDecoder()
     to_skip = max(0, options.tail)
-    async with aclosing(_frames(engine, f"/containers/{name}/logs", options, cutter)) as frames:
+    async with aclosing(
+        _read_frames(engine, f"/containers/{name}/logs", options, decoder)
+    ) as frames:
         async for stream, text in frames:
             if to_skip:
                 to_skip -= 1
@@ -82,50 +84,50 @@ async def read(
                 yield parse_message(stream, text)
 
 
-async def _frames(
+async def _read_frames(
     engine: Engine,
     path: str,
     options: api.LogSubscriptionOptions,
-    cutter: FrameDecoder | LineDecoder,
+    decoder: FrameDecoder | LineDecoder,
 ) -> AsyncGenerator[Frame, None]:
     async with aclosing(engine.stream("GET", path, parameters(options), None)) as body:
-        async for piece in body:
-            for frame in cutter.feed(piece):
+        async for chunk in body:
+            for frame in decoder.feed(chunk):
                 yield frame
-    for frame in cutter.flush():
+    for frame in decoder.flush():
         yield frame
 
 
 def parameters(options: api.LogSubscriptionOptions) -> dict[str, Any]:
-    """The options as the engine takes them; a tail of -n is the last n - 1."""
-    wanted = options.streams or _STREAMS.values()
-    found: dict[str, Any] = {
+    """Convert the options to query parameters. A tail of -n selects the last n - 1 lines."""
+    streams = options.streams or _STREAMS.values()
+    params: dict[str, Any] = {
         "follow": int(options.follow),
         "timestamps": 1,
         "details": 1,
-        "stdout": int(api.LogStream.LOG_STREAM_STDOUT in wanted),
-        "stderr": int(api.LogStream.LOG_STREAM_STDERR in wanted),
+        "stdout": int(api.LogStream.LOG_STREAM_STDOUT in streams),
+        "stderr": int(api.LogStream.LOG_STREAM_STDERR in streams),
         "tail": str(-options.tail - 1) if options.tail < 0 else "all",
     }
     if options.HasField("since"):
-        found["since"] = f"{options.since.seconds}.{options.since.nanos:09d}"
-    return found
+        params["since"] = f"{options.since.seconds}.{options.since.nanos:09d}"
+    return params
 
 
 def parse_message(stream: api.LogStream.ValueType, text: bytes) -> api.LogMessage:
-    """Of `<time> <details> <line>`, as the engine writes it when asked for all.
+    """Parse a log entry in the format `<timestamp> <details> <line>`.
 
-    What has no time is the engine's own word about the container, and comes as it is.
+    An entry without a timestamp comes from the engine itself and is returned unchanged.
     """
-    written, _, rest = text.partition(b" ")
-    moment = timestamps.parse(written.decode(errors="replace"))
-    if moment is None:
+    prefix, _, rest = text.partition(b" ")
+    timestamp = timestamps.parse(prefix.decode(errors="replace"))
+    if timestamp is None:
         return api.LogMessage(stream=stream, data=text)
     details, _, line = rest.partition(b" ")
-    found = api.LogMessage(stream=stream, data=line)
-    found.timestamp.seconds, found.timestamp.nanos = moment
+    message = api.LogMessage(stream=stream, data=line)
+    message.timestamp.seconds, message.timestamp.nanos = timestamp
     for detail in details.decode(errors="replace").split(","):
         key, equals, value = detail.partition("=")
         if equals:
-            found.attrs.add(key=unquote_plus(key), value=unquote_plus(value))
-    return found
+            message.attrs.add(key=unquote_plus(key), value=unquote_plus(value))
+    return message

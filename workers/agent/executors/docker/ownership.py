@@ -1,4 +1,4 @@
-"""Whose containers ours are, and in which engines they may be: two files of the state directory."""
+"""Store the owner ID that labels this node's containers, and the engines it has used."""
 
 from pathlib import Path
 from random import Random
@@ -7,28 +7,28 @@ from swarmd import ids
 from swarmd.state.state_dir import StateDir, replace_file
 
 
-def ensure_owner(state_dir: StateDir, random: Random) -> str:
-    """One name for as long as this state directory lives; raises OSError."""
-    if not (found := read_owner(state_dir)):
-        found = ids.new_id(random)
-        _write(state_dir.container_owner, found)
-    return found
+def ensure_owner(state_dir: StateDir, rng: Random) -> str:
+    """Return the state directory's permanent owner ID, creating it if needed, or raise OSError."""
+    if not (owner := read_owner(state_dir)):
+        owner = ids.new_id(rng)
+        _write(state_dir.container_owner, owner)
+    return owner
 
 
 def read_owner(state_dir: StateDir) -> str:
-    """The name that was given; empty where no engine was ever used."""
+    """Return the owner ID, or an empty string if Docker was never used."""
     return _read(state_dir.container_owner)
 
 
 def record_engine(state_dir: StateDir, address: str) -> None:
-    """From now on containers may be there; raises OSError."""
-    found = engines(state_dir)
-    if address not in found:
-        _write(state_dir.container_engines, "\n".join([*found, address]))
+    """Record that this node may have containers in the engine, or raise OSError."""
+    addresses = engines(state_dir)
+    if address not in addresses:
+        _write(state_dir.container_engines, "\n".join([*addresses, address]))
 
 
 def engines(state_dir: StateDir) -> list[str]:
-    """The addresses of all engines that this node ever used."""
+    """Return the addresses of all engines that this node has ever used."""
     return _read(state_dir.container_engines).splitlines()
 
 

@@ -1,4 +1,4 @@
-"""Host-mode ports, as the engine takes and reports them (pure)."""
+"""Convert host-mode ports to and from the Engine API format."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -9,49 +9,49 @@ from swarmd.api.enums import enum_name
 from workers.agent.executors.errors import RejectedError
 
 _HOST: Final = api.PortConfig.PublishMode.HOST
-_LAST: Final = 65535
+_MAX_PORT: Final = 65535
 
 Bindings = dict[str, list[dict[str, str]]]
 
 
 def bindings(task: api.Task, network: str) -> Bindings:
-    """What to publish, by `80/tcp`; without a host port, the engine chooses one."""
-    found: Bindings = {}
+    """Return port bindings, keyed like `80/tcp`. The engine allocates unspecified host ports."""
+    port_map: Bindings = {}
     listen = task.service_annotations.labels.get(labels.LISTEN, "")
     for port in validate(task, network):
-        if network != "host":  # there, what a container listens on is the host's port
+        if network != "host":  # On the host network, the container binds host ports directly.
             published = str(port.published_port) if port.published_port else ""
-            own = _address(listening.bind_address(listen, port))
-            found.setdefault(_name(port), []).append({**own, "HostPort": published})
-    return found
+            host_ip = _host_ip(listening.bind_address(listen, port))
+            port_map.setdefault(_port_key(port), []).append({**host_ip, "HostPort": published})
+    return port_map
 
 
-def _address(where: str) -> dict[str, str]:
-    if where and not where[0].isdigit():
-        raise RejectedError(f"ports: {where} is an interface; mode host takes an address")
-    return {"HostIp": where} if where else {}
+def _host_ip(address: str) -> dict[str, str]:
+    if address and not address[0].isdigit():
+        raise RejectedError(f"ports: {address} is an interface; host mode requires an IP address")
+    return {"HostIp": address} if address else {}
 
 
 def validate(task: api.Task, network: str) -> Sequence[api.PortConfig]:
-    """The ports to publish; raises RejectedError for what cannot be.
+    """Return the host-mode ports, or raise RejectedError if a port cannot be published.
 
-    Those of the ingress network are the mesh's, which finds the container there.
+    Ingress ports are skipped: the routing mesh reaches them through the ingress network.
     """
-    is_on_ingress = any(networks.is_ingress(one.network) for one in task.networks)
+    is_on_ingress = any(networks.is_ingress(attachment.network) for attachment in task.networks)
     for port in [*task.endpoint.ports, *task.endpoint.spec.ports]:
         if port.publish_mode != _HOST:
             if is_on_ingress:
                 continue
             raise RejectedError(
-                f"ports: {port.target_port} is published by the ingress network, which containers "
-                "are not on here; use mode host"
+                f"ports: {port.target_port} is published by the ingress network, which is not "
+                "available to containers on this node; use mode host"
             )
-        if not 0 < port.target_port <= _LAST or port.published_port > _LAST:
+        if not 0 < port.target_port <= _MAX_PORT or port.published_port > _MAX_PORT:
             raise RejectedError(
                 f"ports: {port.published_port}:{port.target_port} is not a valid port"
             )
         if network == "none":
-            raise RejectedError(f"ports: {port.target_port}: the network none publishes nothing")
+            raise RejectedError(f"ports: {port.target_port} cannot be published on network none")
         if network == "host" and port.published_port not in (0, port.target_port):
             raise RejectedError(
                 f"ports: on the host's network {port.target_port} cannot be published as "
@@ -60,20 +60,20 @@ def validate(task: api.Task, network: str) -> Sequence[api.PortConfig]:
     return [port for port in task.endpoint.ports if port.publish_mode == _HOST]
 
 
-def to_status(task: api.Task, found: Mapping[str, Any]) -> api.PortStatus:
-    """Where the task's ports are now; `found` is the engine's own list of them."""
+def to_status(task: api.Task, port_map: Mapping[str, Any]) -> api.PortStatus:
+    """Convert the engine's port map to the task's port status."""
     status = api.PortStatus()
     seen: set[tuple[str, int]] = set()
-    names = {_name(port): port.name for port in task.endpoint.ports}
-    for text, places in found.items():
-        target, _, protocol = text.partition("/")
-        for place in places or ():  # IPv4 and IPv6 each have one, with the same port
-            published = int(place.get("HostPort") or 0)
-            if text not in names or (text, published) in seen:
+    names = {_port_key(port): port.name for port in task.endpoint.ports}
+    for key, host_bindings in port_map.items():
+        target, _, protocol = key.partition("/")
+        for binding in host_bindings or ():  # The same port is listed for IPv4 and IPv6.
+            published = int(binding.get("HostPort") or 0)
+            if key not in names or (key, published) in seen:
                 continue
-            seen.add((text, published))
+            seen.add((key, published))
             status.ports.add(
-                name=names[text],
+                name=names[key],
                 protocol=api.PortConfig.Protocol.Value(protocol.upper()),
                 target_port=int(target),
                 published_port=published,
@@ -82,5 +82,5 @@ def to_status(task: api.Task, found: Mapping[str, Any]) -> api.PortStatus:
     return status
 
 
-def _name(port: api.PortConfig) -> str:
+def _port_key(port: api.PortConfig) -> str:
     return f"{port.target_port}/{enum_name(api.PortConfig.Protocol, port.protocol).lower()}"

@@ -1,7 +1,7 @@
-"""What an engine must have for a task, and the refusal where it has not (pure).
+"""Check that Docker Engine supports everything a task specifies.
 
-An engine passes over fields that it does not know, and drops limits that its kernel does not have:
-the task would run without what it asked for. So what is asked is held against what there is.
+The engine ignores unknown fields and drops limits that its kernel lacks. Without these checks, a
+task would silently run without the settings it requested.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -12,22 +12,26 @@ from swarmd import api
 from workers.agent.executors.errors import RejectedError
 
 _Version = tuple[int, ...]
-_Asked = Callable[[api.ContainerSpec], Any]
+_Predicate = Callable[[api.ContainerSpec], Any]
 _OOM_SCORES: Final = range(-1000, 1001)
 
-_SINCE: Final[tuple[tuple[_Version, str, _Asked], ...]] = (
-    ((1, 40), "mounts.bind_options.nonrecursive", lambda c: _binds(c, "nonrecursive")),
-    ((1, 42), "mounts.bind_options.createmountpoint", lambda c: _binds(c, "createmountpoint")),
+_MIN_API_VERSIONS: Final[tuple[tuple[_Version, str, _Predicate], ...]] = (
+    ((1, 40), "mounts.bind_options.nonrecursive", lambda c: _uses_bind_option(c, "nonrecursive")),
+    (
+        (1, 42),
+        "mounts.bind_options.createmountpoint",
+        lambda c: _uses_bind_option(c, "createmountpoint"),
+    ),
     ((1, 44), "healthcheck.start_interval", lambda c: c.healthcheck.start_interval.ByteSize()),
     (
         (1, 44),
         "mounts.bind_options.readonlynonrecursive",
-        lambda c: _binds(c, "readonlynonrecursive"),
+        lambda c: _uses_bind_option(c, "readonlynonrecursive"),
     ),
     (
         (1, 44),
         "mounts.bind_options.readonlyforcerecursive",
-        lambda c: _binds(c, "readonlyforcerecursive"),
+        lambda c: _uses_bind_option(c, "readonlyforcerecursive"),
     ),
     (
         (1, 45),
@@ -44,26 +48,26 @@ _SINCE: Final[tuple[tuple[_Version, str, _Asked], ...]] = (
 
 @dataclass(frozen=True, slots=True)
 class EngineFeatures:
-    """What is known of an engine; the defaults are a host that can all."""
+    """The capabilities of an engine. The defaults describe a fully featured Linux host."""
 
     api_version: _Version = (1, 99)
     os: str = "linux"
     is_local: bool = True
     security: frozenset[str] = field(default_factory=lambda: frozenset({"seccomp", "selinux"}))
     missing: frozenset[str] = frozenset()
-    """The limits that its kernel lacks, of memory, swap, swappiness, cpu and pids."""
+    """The limits that the kernel lacks: any of memory, swap, swappiness, cpu and pids."""
     root: tuple[int, int] = (0, 0)
-    """The host's user for root in containers: another one where user namespaces are remapped."""
+    """The host UID and GID of root in containers. Non-zero with user namespace remapping."""
 
 
 def parse_features(info: Mapping[str, Any], api_version: str, *, is_local: bool) -> EngineFeatures:
-    """Read it from the engine's /info."""
+    """Extract the features from the engine's /info response."""
     flags = {"memory": "MemoryLimit", "swap": "SwapLimit", "cpu": "CpuCfsQuota"}
     missing = {limit for limit, flag in flags.items() if not info.get(flag)}
-    if info.get("PidsLimit") is False:  # engines before API 1.40 do not say
+    if info.get("PidsLimit") is False:  # Not reported before API 1.40.
         missing.add("pids")
     if info.get("CgroupVersion", "1") != "1":
-        missing.add("swappiness")  # the second version has none
+        missing.add("swappiness")  # cgroup v2 has no swappiness setting.
     security = {text.split(",")[0].removeprefix("name=") for text in info["SecurityOptions"] or ()}
     return EngineFeatures(
         api_version=tuple(int(part) for part in api_version.split(".")),
@@ -71,50 +75,51 @@ def parse_features(info: Mapping[str, Any], api_version: str, *, is_local: bool)
         is_local=is_local,
         security=frozenset(security),
         missing=frozenset(missing),
-        root=_root(info.get("DockerRootDir", ""), security),
+        root=_remapped_root(info.get("DockerRootDir", ""), security),
     )
 
 
-def check(task: api.Task, spec: api.ContainerSpec, facts: EngineFeatures) -> None:
-    """Raises RejectedError, naming the field, for what this engine cannot give the task."""
-    for problem in (*_problems(spec, facts), *_missing_limits(task, spec, facts)):
+def check(task: api.Task, spec: api.ContainerSpec, features: EngineFeatures) -> None:
+    """Raise RejectedError for the first field that the engine does not support."""
+    for problem in (*_problems(spec, features), *_missing_limits(task, spec, features)):
         raise RejectedError(problem)
 
 
-def _problems(spec: api.ContainerSpec, facts: EngineFeatures) -> Iterator[str]:
+def _problems(spec: api.ContainerSpec, features: EngineFeatures) -> Iterator[str]:
     if not spec.image:
         yield "image: missing"
-    for version, name, is_asked in _SINCE:
-        if facts.api_version < version and is_asked(spec):
-            yield f"{name}: needs an engine with API {_text(version)}, {_here(facts)}"
-    if spec.isolation and facts.os != "windows":
-        yield "isolation: exists on Windows only"
+    for version, name, is_requested in _MIN_API_VERSIONS:
+        if features.api_version < version and is_requested(spec):
+            required, actual = _format_version(version), _format_version(features.api_version)
+            yield f"{name}: requires Engine API {required}, but this engine has {actual}"
+    if spec.isolation and features.os != "windows":
+        yield "isolation: supported only on Windows"
     if spec.oom_score_adj not in _OOM_SCORES:
         yield "oom_score_adj: must be between -1000 and 1000"
-    if (spec.secrets or spec.configs) and not facts.is_local:
+    if (spec.secrets or spec.configs) and not features.is_local:
         kind = "secrets" if spec.secrets else "configs"
-        yield f"{kind}: the engine is on another host, where this node cannot put files"
-    if any(mount.type == api.Mount.CLUSTER for mount in spec.mounts) and not facts.is_local:
-        yield "mounts: the engine is on another host, where this node mounts no volumes"
-    yield from _privileges(spec.privileges, facts)
+        yield f"{kind}: not supported because the engine is on another host"
+    if any(mount.type == api.Mount.CLUSTER for mount in spec.mounts) and not features.is_local:
+        yield "mounts: cluster volumes are not supported because the engine is on another host"
+    yield from _privilege_problems(spec.privileges, features)
 
 
-def _privileges(privileges: api.Privileges, facts: EngineFeatures) -> Iterator[str]:
-    if privileges.HasField("credential_spec") and facts.os != "windows":
-        yield "privileges.credential_spec: exists on Windows only"
+def _privilege_problems(privileges: api.Privileges, features: EngineFeatures) -> Iterator[str]:
+    if privileges.HasField("credential_spec") and features.os != "windows":
+        yield "privileges.credential_spec: supported only on Windows"
     context = privileges.selinux_context
-    is_wanted = context.user or context.role or context.type or context.level
-    if is_wanted and "selinux" not in facts.security:
+    uses_selinux = context.user or context.role or context.type or context.level
+    if uses_selinux and "selinux" not in features.security:
         yield "privileges.selinux_context: the engine's host has no SELinux"
-    if privileges.seccomp.profile and "seccomp" not in facts.security:
+    if privileges.seccomp.profile and "seccomp" not in features.security:
         yield "privileges.seccomp: the engine's host has no seccomp"
 
 
 def _missing_limits(
-    task: api.Task, spec: api.ContainerSpec, facts: EngineFeatures
+    task: api.Task, spec: api.ContainerSpec, features: EngineFeatures
 ) -> Iterator[str]:
     resources = task.spec.resources
-    asked = {
+    limits = {
         "memory": ("resources.limits.memory_bytes", resources.limits.memory_bytes > 0),
         "swap": ("resources.swap_bytes", resources.HasField("swap_bytes")),
         "swappiness": (
@@ -124,26 +129,22 @@ def _missing_limits(
         "cpu": ("resources.limits.nano_cpus", resources.limits.nano_cpus > 0),
         "pids": ("pidsLimit", spec.pidsLimit > 0),
     }
-    for limit, (name, is_asked) in asked.items():
-        if is_asked and limit in facts.missing:
-            yield f"{name}: the engine's host has no such limit"
+    for limit, (name, is_requested) in limits.items():
+        if is_requested and limit in features.missing:
+            yield f"{name}: the engine's host does not support this limit"
 
 
-def _binds(spec: api.ContainerSpec, name: str) -> bool:
+def _uses_bind_option(spec: api.ContainerSpec, name: str) -> bool:
     return any(getattr(mount.bind_options, name) for mount in spec.mounts)
 
 
-def _root(directory: str, security: set[str]) -> tuple[int, int]:
-    """The engine keeps remapped containers in a directory named for their root: `100000.100000`."""
+def _remapped_root(directory: str, security: set[str]) -> tuple[int, int]:
+    """Parse the remapped root from the name of the data directory, such as `100000.100000`."""
     uid, _, gid = directory.rpartition("/")[2].partition(".")
     if "userns" not in security or not (uid.isdigit() and gid.isdigit()):
         return (0, 0)
     return (int(uid), int(gid))
 
 
-def _text(version: _Version) -> str:
+def _format_version(version: _Version) -> str:
     return ".".join(map(str, version))
-
-
-def _here(facts: EngineFeatures) -> str:
-    return f"this one has {_text(facts.api_version)}"

@@ -1,4 +1,7 @@
-"""Keeps down what ended: a container that is started again would run beside its successor."""
+"""Stop containers that are started again after their task has exited.
+
+Such a container would otherwise run alongside the task's replacement.
+"""
 
 import asyncio
 from operator import methodcaller
@@ -11,54 +14,54 @@ from workers.agent.executors.errors import ExecutorError
 
 log = get_logger(__name__)
 
-_STOPS_WITHIN: Final = 10  # seconds
+_STOP_TIMEOUT: Final = 10  # seconds
 
 
 class RestartGuard:
-    """The tasks that ended, for as long as their containers are kept."""
+    """A monitor for exited tasks whose containers still exist."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._known: set[str] = set()
-        self._to_look: set[str] = set()
+        self._exited: set[str] = set()
+        self._pending: set[str] = set()
         self._changed = asyncio.Event()
-        engine.on_change(self._hear)
+        engine.on_change(self._schedule_check)
 
     def add(self, task_id: str) -> None:
-        """Have it inspected once now, as it may already run again."""
-        if task_id not in self._known:
-            self._known.add(task_id)
-            self._hear(task_id)
+        """Monitor a task. Check it immediately, because it may already be running again."""
+        if task_id not in self._exited:
+            self._exited.add(task_id)
+            self._schedule_check(task_id)
 
     def discard(self, task_id: str) -> None:
-        self._known.discard(task_id)
+        self._exited.discard(task_id)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Check changed containers until cancelled."""
         while True:
             await self._changed.wait()
             self._changed.clear()
-            while self._to_look:
+            while self._pending:
                 try:
-                    await self._look(self._to_look.pop())
+                    await self._stop_if_running(self._pending.pop())
                 except ExecutorError as error:
                     log.debug("cannot inspect an exited container", extra=fields(reason=error))
 
-    async def _look(self, task_id: str) -> None:
+    async def _stop_if_running(self, task_id: str) -> None:
         label = f"{TASK_ID_LABEL}={task_id}"
         running = await self._engine.call(
             lambda client: client.containers(filters={"label": [label]})
         )
-        if task_id not in self._known:
+        if task_id not in self._exited:
             return  # the agent has restarted the task in the meantime
-        for each in running:
-            about = fields(container=each["Names"][0])
+        for container in running:
+            extra = fields(container=container["Names"][0])
             log.warning(
-                "stopping a container that was started again after its task ended", extra=about
+                "stopping a container that was started again after its task ended", extra=extra
             )
-            await self._engine.call(methodcaller("stop", each["Id"], _STOPS_WITHIN))
+            await self._engine.call(methodcaller("stop", container["Id"], _STOP_TIMEOUT))
 
-    def _hear(self, task_id: str) -> None:
-        if task_id in self._known:
-            self._to_look.add(task_id)
+    def _schedule_check(self, task_id: str) -> None:
+        if task_id in self._exited:
+            self._pending.add(task_id)
             self._changed.set()

@@ -1,4 +1,4 @@
-"""How a container stands, from what the engine says of it (pure)."""
+"""Parse the state of a container from an inspect response."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -9,20 +9,20 @@ from workers.agent.executors.docker import timestamps
 from workers.agent.executors.docker.timestamps import Timestamp
 from workers.agent.executors.errors import ExecutorError, ExitError
 
-_ENDED: Final = ("exited", "dead")
-_RETRIES: Final = 3  # the engine's own number, where neither spec nor image has one
+_EXITED_STATUSES: Final = ("exited", "dead")
+_DEFAULT_RETRIES: Final = 3  # Docker's default if neither the spec nor the image sets a value.
 
 
 @dataclass(frozen=True, slots=True)
 class ContainerState:
-    """One look at one container."""
+    """A snapshot of a container's state."""
 
     id: str
     status: str  # created, running, paused, restarting, removing, exited, dead
     pid: int
     exit_code: int
-    health: str = ""  # starting, healthy, unhealthy; empty or none where nothing is checked
-    health_output: str = ""  # what the last health check printed
+    health: str = ""  # starting, healthy, unhealthy; empty or "none" without a health check
+    health_output: str = ""  # Output of the last health check.
     out_of_memory: bool = False
     failure: str = ""
     stop_signal: str = ""
@@ -31,12 +31,12 @@ class ContainerState:
 
     @property
     def is_created(self) -> bool:
-        """It was never started."""
+        """Whether the container has never been started."""
         return self.status == "created"
 
     @property
     def has_exited(self) -> bool:
-        return self.status in _ENDED
+        return self.status in _EXITED_STATUSES
 
     @property
     def has_health_check(self) -> bool:
@@ -46,17 +46,17 @@ class ContainerState:
         return api.ContainerStatus(container_id=self.id, pid=self.pid, exit_code=self.exit_code)
 
 
-def read(found: Mapping[str, Any]) -> ContainerState:
-    """Read it from the engine's answer to an inspection."""
-    state, config = found["State"], found["Config"]
+def read(inspected: Mapping[str, Any]) -> ContainerState:
+    """Parse an inspect response."""
+    state, config = inspected["State"], inspected["Config"]
     health = state.get("Health") or {}
     checks = health.get("Log") or [{}]
     return ContainerState(
-        id=found["Id"],
+        id=inspected["Id"],
         status=state["Status"],
         pid=state["Pid"],
         exit_code=state["ExitCode"],
-        health=_health(health, config.get("Healthcheck") or {}),
+        health=_health_status(health, config.get("Healthcheck") or {}),
         health_output=checks[-1].get("Output", "").strip(),
         out_of_memory=state.get("OOMKilled", False),
         failure=state.get("Error", ""),
@@ -66,22 +66,25 @@ def read(found: Mapping[str, Any]) -> ContainerState:
     )
 
 
-def _health(health: Mapping[str, Any], check: Mapping[str, Any]) -> str:
-    """Engines also say unhealthy where nothing is checked for now: while a container is paused, as
-    for each commit of it, and after that until a check passes. No check has failed then."""
+def _health_status(health: Mapping[str, Any], check: Mapping[str, Any]) -> str:
+    """Return the health status, treating "unhealthy" without enough failures as "starting".
+
+    The engine reports a container as unhealthy while it is paused, for example during `docker
+    commit`, and afterwards until a check passes.
+    """
     status = str(health.get("Status", ""))
-    retries = check.get("Retries") or _RETRIES
+    retries = check.get("Retries") or _DEFAULT_RETRIES
     if status == "unhealthy" and health.get("FailingStreak", retries) < retries:
         return "starting"
     return status
 
 
 def exit_error(state: ContainerState, *, is_unhealthy: bool = False) -> ExecutorError | None:
-    """The error of an exited container; None where it exited with 0."""
+    """Return the error for an exited container, or None if it succeeded."""
     cause = _cause(state, is_unhealthy=is_unhealthy)
     if state.exit_code:
-        sentence = f"task: non-zero exit ({state.exit_code})"
-        return ExitError(state.exit_code, f"{sentence}: {cause}" if cause else sentence)
+        message = f"task: non-zero exit ({state.exit_code})"
+        return ExitError(state.exit_code, f"{message}: {cause}" if cause else message)
     return ExecutorError(f"task: {cause}") if is_unhealthy else None
 
 

@@ -1,9 +1,8 @@
-"""What an engine sends for as long as it likes, as an async iterator.
+"""Expose a streaming Docker SDK response as an async iterator.
 
-The SDK blocks, so each stream is read by a thread of its own: a bounded pool would be full of them.
-What came since the last look is handed over in one piece: a hop between threads for each line would
-cost more than the line. The thread waits when nobody takes it. To end it early, its socket is shut
-down for reading.
+The SDK blocks, and long-lived streams would exhaust a pool, so each stream has its own thread.
+Buffered data is delivered in one chunk, because a thread switch per line is too expensive. The
+thread pauses while the buffer is full, and is cancelled by shutting down its socket.
 """
 
 import asyncio
@@ -16,104 +15,106 @@ from typing import Any, Final
 
 from requests import Response
 
-_MOST_AHEAD: Final = 1 << 20
+_MAX_BUFFER_BYTES: Final = 1 << 20
 
 
 async def read_chunks(open_response: Callable[[], Response]) -> AsyncGenerator[bytes, None]:
-    """The body, piece by piece as it comes; raises what opening and reading raise."""
+    """Yield the response body as it arrives. Errors from the reader thread propagate."""
     reader = _Reader(open_response, asyncio.get_running_loop())
     threading.Thread(target=reader.read, name="docker-stream", daemon=True).start()
     try:
-        while piece := await reader.take():
-            yield piece
+        while chunk := await reader.next_chunk():
+            yield chunk
         if reader.error is not None:
             raise reader.error
     finally:
-        reader.end()
+        reader.close()
 
 
 async def json_lines(body: AsyncGenerator[bytes, None]) -> AsyncIterator[dict[str, Any]]:
-    """The JSON object of each line."""
-    begun = b""
+    """Parse a stream of newline-delimited JSON."""
+    partial_line = b""
     async with aclosing(body):
-        async for piece in body:
-            *lines, begun = (begun + piece).split(b"\n")
+        async for chunk in body:
+            *lines, partial_line = (partial_line + chunk).split(b"\n")
             for line in lines:
                 if line.strip():
                     yield json.loads(line)
 
 
 class _Reader:
-    """One response: read in its thread, taken and ended in the loop."""
+    """A bounded buffer that a thread fills and the event loop consumes."""
 
     def __init__(
         self, open_response: Callable[[], Response], loop: asyncio.AbstractEventLoop
     ) -> None:
         self._open = open_response
         self._loop = loop
-        self._state = threading.Condition()  # guards what follows
+        self._condition = threading.Condition()  # Guards the next four attributes.
         self._response: Response | None = None
-        self._ahead = bytearray()
-        self._is_over = False  # nothing more will come
-        self._is_ended = False  # nobody reads any more
-        self._came = asyncio.Event()
+        self._buffer = bytearray()
+        self._at_eof = False
+        self._is_closed = False  # Set when the consumer stops reading.
+        self._readable = asyncio.Event()
         self.error: Exception | None = None
 
     def read(self) -> None:
-        """The thread."""
+        """Open the response and copy it into the buffer. This runs in the reader thread."""
         try:
             with self._open() as response:
-                self._pass_on(response)
-        except Exception as error:  # noqa: BLE001  it is raised again where the stream is read
+                self._copy_body(response)
+        except Exception as error:  # noqa: BLE001 - re-raised in the consumer
             self.error = error
-        with self._state:
-            self._is_over = True
-        self._tell()
+        with self._condition:
+            self._at_eof = True
+        self._notify()
 
-    async def take(self) -> bytes:
-        """All that came meanwhile, at least something; nothing after the end."""
+    async def next_chunk(self) -> bytes:
+        """Wait for data and return all of it, or empty bytes at the end of the stream."""
         while True:
-            self._came.clear()
-            with self._state:
-                taken, self._ahead = bytes(self._ahead), bytearray()
-                self._state.notify_all()
-                if taken or self._is_over:
-                    return taken
-            await self._came.wait()
+            self._readable.clear()
+            with self._condition:
+                data, self._buffer = bytes(self._buffer), bytearray()
+                self._condition.notify_all()
+                if data or self._at_eof:
+                    return data
+            await self._readable.wait()
 
-    def end(self) -> None:
-        """Nobody reads any more: the thread ends soon."""
-        with self._state:
-            self._is_ended = True
-            self._state.notify_all()
+    def close(self) -> None:
+        """Signal the reader thread to exit."""
+        with self._condition:
+            self._is_closed = True
+            self._condition.notify_all()
             if self._response is not None:
-                # It may have ended by itself just now: then there is no socket any more.
+                # The socket is already closed if the stream has just ended.
                 with contextlib.suppress(OSError, ValueError, RuntimeError):
                     self._response.raw.shutdown()
 
-    def _pass_on(self, response: Response) -> None:
-        with self._state:
+    def _copy_body(self, response: Response) -> None:
+        with self._condition:
             self._response = response
         try:
-            for piece in response.iter_content(chunk_size=None):
-                if not self._put(piece):
+            for chunk in response.iter_content(chunk_size=None):
+                if not self._put(chunk):
                     return
         finally:
-            with self._state:
+            with self._condition:
                 self._response = None
 
-    def _put(self, piece: bytes) -> bool:
-        """Whether anyone still wants more."""
-        with self._state:
-            self._state.wait_for(lambda: len(self._ahead) < _MOST_AHEAD or self._is_ended)
-            if self._is_ended:
+    def _put(self, chunk: bytes) -> bool:
+        """Append a chunk once the buffer has space. Return False if the reader was closed."""
+        with self._condition:
+            self._condition.wait_for(
+                lambda: len(self._buffer) < _MAX_BUFFER_BYTES or self._is_closed
+            )
+            if self._is_closed:
                 return False
-            is_news = not self._ahead
-            self._ahead += piece
-        if is_news:
-            self._tell()
+            was_empty = not self._buffer
+            self._buffer += chunk
+        if was_empty:
+            self._notify()
         return True
 
-    def _tell(self) -> None:
-        with contextlib.suppress(RuntimeError):  # the loop is closed: nobody waits for it
-            self._loop.call_soon_threadsafe(self._came.set)
+    def _notify(self) -> None:
+        with contextlib.suppress(RuntimeError):  # The event loop is already closed.
+            self._loop.call_soon_threadsafe(self._readable.set)

@@ -1,25 +1,30 @@
-"""The engine's times as text: 2026-01-02T03:04:05.123456789Z, or with its own zone, `+01:00`."""
+"""Parse Docker's RFC 3339 timestamps, such as 2026-01-02T03:04:05.123456789Z."""
 
 import re
 from datetime import datetime
 from typing import Final
 
-_TEXT: Final = re.compile(
+_RFC3339: Final = re.compile(
     r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d{1,9}))?(Z|[+-]\d\d:\d\d)", re.ASCII
 )
 
 Timestamp = tuple[int, int]
-"""Seconds since 1970, and nanoseconds."""
+"""Seconds and nanoseconds since the Unix epoch."""
 
 
 def parse(text: str) -> Timestamp | None:
-    """Python's own parser knows no nanoseconds; protobuf's takes five times as long."""
-    found = _TEXT.fullmatch(text)
-    if found is None:
+    """Parse a timestamp, or return None if it is invalid.
+
+    `datetime` does not support nanoseconds, and protobuf's parser is five times slower.
+    """
+    match = _RFC3339.fullmatch(text)
+    if match is None:
         return None
-    whole, fraction, zone = found.groups()
+    date_time, fraction, zone = match.groups()
     try:
-        seconds = datetime.fromisoformat(whole + ("+00:00" if zone == "Z" else zone)).timestamp()
+        seconds = datetime.fromisoformat(
+            date_time + ("+00:00" if zone == "Z" else zone)
+        ).timestamp()
     except ValueError:
         return None
     return int(seconds), int((fraction or "").ljust(9, "0"))
