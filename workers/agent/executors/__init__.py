@@ -1,16 +1,12 @@
-"""Ways to run a task: what the agent asks of an engine, and nothing more.
+"""The interfaces between the agent and the engines that run tasks.
 
-An `Executor` stands for one engine of this host, a `Controller` for one task on it. Every call of a
-controller is idempotent: a restarted agent calls them again, in order, for tasks that run.
+An `Executor` represents one engine (supervisord or Docker Engine), and a `Controller` represents
+one task on it. Controller methods are idempotent, because a restarted agent repeats them in order
+for running tasks. The exceptions in `errors` determine what happens to a task after a failed call;
+any other exception fails the task.
 
-What a call raises decides what becomes of the task (errors.py); anything else fails it.
-choose.py knows the engines of this host, and routes each task to one.
-
-supervisor runs tasks as host processes, docker as containers; choose knows which of them there are.
-Both keep secrets and configs in a directory of memory.py's.
-
-supervisor/plugin.py runs inside supervisord, and this file with it: so the messages are imported
-for the type checker alone, which keeps 8 MiB of protobuf out of a process that forks a lot.
+supervisord imports this module along with the plugin. The protobuf messages are therefore imported
+only for type checking, which saves 8 MiB in a process that forks often.
 """
 
 from __future__ import annotations
@@ -34,25 +30,25 @@ class MountedVolume:
 
 @dataclass(frozen=True, slots=True)
 class AttachedNetwork:
-    """A network between nodes that a task is on, as it stands on this host."""
+    """A task's attachment to an overlay network on this host."""
 
     id: str
     name: str
     address: str
-    """The task's own."""
+    """The task's IP address."""
     bridge: str
     subnet: str
     gateway: str
-    """This node's own address there."""
+    """This node's IP address on the network."""
     mtu: int
     is_internal: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class Dependencies:
-    """What a task may use besides its spec: the secrets and configs assigned with it, by id.
+    """The resources that a task's spec refers to.
 
-    And its cluster volumes, in the order of its mounts of that type, and its networks.
+    Secrets and configs are keyed by ID. Volumes are in the order of the task's cluster mounts.
     """
 
     secrets: dict[str, api.Secret] = field(default_factory=dict)
@@ -62,28 +58,28 @@ class Dependencies:
 
 
 class Controller(Protocol):
-    """One task on one engine."""
+    """The lifecycle operations of one task on one engine."""
 
     async def update(self, task: api.Task) -> None:
-        """Take a newer version of the same task (labels, desired state)."""
+        """Accept a newer version of the task, such as new labels or a new desired state."""
 
     async def prepare(self) -> None:
-        """Make ready to start: check, create. Raises RejectedError for what can never run here."""
+        """Validate and create the task. Raise RejectedError if it can never run on this node."""
 
     async def start(self) -> None:
-        """Start, and return when it runs (and is healthy, where it has a health check).
+        """Start the task and wait until it is running and has passed its health check, if any.
 
-        Raises AlreadyStartedError when it was started before: the caller goes on to wait().
+        Raise AlreadyStartedError if it was started earlier; the caller then proceeds to wait().
         """
 
     async def wait(self) -> None:
-        """Return when the task ended with status 0; raises ExitError when with another."""
+        """Wait for the task to exit. Raise ExitError if it fails."""
 
     async def shutdown(self) -> None:
-        """Ask it to stop, wait for its grace period, then kill; returns when it is gone."""
+        """Stop the task gracefully, kill it after its grace period, and wait for it to exit."""
 
     async def terminate(self) -> None:
-        """Kill at once."""
+        """Kill the task immediately."""
 
     async def reset(self) -> None:
         """Discard an exited or lost run, so that prepare() and start() run the task again.
@@ -94,54 +90,54 @@ class Controller(Protocol):
         """
 
     async def remove(self) -> None:
-        """Forget everything about it on this host, logs included; a missing one is fine."""
+        """Remove the task and its logs from this host, if they exist."""
 
     async def close(self) -> None:
-        """Let go of the controller, not of the task, which goes on."""
+        """Release the controller's resources. The task keeps running."""
 
     async def container_status(self) -> api.ContainerStatus:
-        """Its pid, and its exit code once it ended; empty before it exists."""
+        """Return the PID and exit code, or an empty status if the task was not created yet."""
 
     def logs(self, options: api.LogSubscriptionOptions) -> AsyncIterator[api.LogMessage]:
-        """Its output, as the options ask."""
+        """Stream the task's output, filtered by `options`."""
 
 
 @runtime_checkable
 class PublishesPorts(Controller, Protocol):
-    """A controller whose engine chooses ports of the host for its task."""
+    """A controller whose engine allocates host ports for the task."""
 
     async def port_status(self) -> api.PortStatus | None:
-        """Where its ports are now; None where it chose none."""
+        """Return the task's published ports, or None if none were allocated."""
 
 
 class Executor(Protocol):
-    """One engine of this host."""
+    """An engine that runs tasks on this host."""
 
     address: str
-    """As --engine-addr gives it: supervisor:///path, unix:///path …"""
+    """The address in --engine-addr syntax, such as supervisor:///path or unix:///path."""
 
     async def run(self) -> None:
-        """Keep the connection to the engine; runs until cancelled. Started before anything else."""
+        """Maintain the engine connection until cancelled. Start this before using the engine."""
 
     async def describe(self, description: api.NodeDescription) -> None:
-        """Add what this engine knows of the node: its plugins, engine labels, resources."""
+        """Add the engine's plugins, labels and resources to the node description."""
 
     async def configure(self, node: api.Node) -> None:
-        """Take this node's own object, which its sessions bring: templates need it."""
+        """Set the node object that is used to expand templates."""
 
     def accepts(self, task: api.Task) -> bool:
-        """Whether tasks of this kind are for this engine."""
+        """Return whether this engine runs this kind of task."""
 
     def controller(self, task: api.Task, dependencies: Dependencies, directory: Path) -> Controller:
-        """A controller for the task.
+        """Create a controller for the task.
 
-        `directory` is the task's own: the controller makes it, and removes it in the end.
+        The controller creates the task's `directory` and deletes it when the task is removed.
         """
 
 
 @runtime_checkable
 class SweepsOrphans(Protocol):
-    """An executor whose engine outlives this node's memory of its tasks."""
+    """An executor whose engine may still have tasks that the task database has lost."""
 
     def adopt(self, task_ids: Iterable[str]) -> None:
-        """These are all earlier tasks: anything else of this node in the engine is removed."""
+        """Declare all existing tasks, and remove any other task of this node from the engine."""

@@ -1,6 +1,6 @@
-"""The executors that this host has, and which one runs a task. The one file that knows them all.
+"""Create this node's executors and route each task to one of them.
 
-`--engine-addr` names them, each by its scheme; without it, every engine that the host has is used.
+The scheme of each `--engine-addr` selects an executor. By default, all detected engines are used.
 """
 
 import asyncio
@@ -26,39 +26,39 @@ _DOCKER_SOCKET: Final = Path("/var/run/docker.sock")
 
 
 class Engines:
-    """All executors of this node, as one."""
+    """A single interface to all of this node's executors."""
 
     def __init__(self, executors: Sequence[Executor]) -> None:
         self._executors = executors
 
     @property
     def names(self) -> list[str]:
-        """What kinds of engines there are, for people."""
+        """The engine kinds, for display."""
         schemes = [_scheme(executor.address) for executor in self._executors]
         return [EngineKind.DOCKER if scheme in _DOCKER_SCHEMES else scheme for scheme in schemes]
 
     async def run(self) -> None:
-        """Keep the connections to all engines, until cancelled."""
+        """Maintain the connections to all engines until cancelled."""
         async with asyncio.TaskGroup() as group:
             for executor in self._executors:
                 group.create_task(executor.run())
 
     async def describe(self, description: api.NodeDescription) -> None:
-        """Let each engine add what it knows; an engine that never answered is left out."""
+        """Add each engine to the node description, skipping those that have never responded."""
         for executor in self._executors:
-            addition = api.NodeDescription()
-            addition.CopyFrom(description)
+            updated = api.NodeDescription()
+            updated.CopyFrom(description)
             try:
-                await executor.describe(addition)
+                await executor.describe(updated)
             except SwarmError as error:
                 log.warning(
-                    "engine does not answer", extra=fields(engine=executor.address, reason=error)
+                    "engine is unreachable", extra=fields(engine=executor.address, reason=error)
                 )
             else:
-                description.CopyFrom(addition)
+                description.CopyFrom(updated)
 
     async def configure(self, node: api.Node) -> None:
-        """Tell each engine which node this is."""
+        """Pass the node object to each engine."""
         for executor in self._executors:
             try:
                 await executor.configure(node)
@@ -69,67 +69,73 @@ class Engines:
                 )
 
     def adopt(self, task_ids: Sequence[str]) -> None:
-        """Tell each engine the tasks from before: what else it has of ours is nobody's."""
+        """Declare the existing tasks to each engine so that it can remove orphans."""
         for executor in self._executors:
             if isinstance(executor, SweepsOrphans):
                 executor.adopt(task_ids)
 
     def controller(self, task: api.Task, dependencies: Dependencies, directory: Path) -> Controller:
-        """A controller of the first engine that takes the task; raises RejectedError."""
+        """Create a controller on the first engine that accepts the task, or raise RejectedError."""
         for executor in self._executors:
             if executor.accepts(task):
                 return executor.controller(task, dependencies, directory)
         engines = ", ".join(self.names) or "none"
-        raise RejectedError(f"{_missing(task)}; engines: {engines}")
+        raise RejectedError(f"{_describe_missing_engine(task)}; engines: {engines}")
 
 
 def choose_engines(
-    addresses: Sequence[str], state_dir: StateDir, clock: Clock, random: Random
+    addresses: Sequence[str], state_dir: StateDir, clock: Clock, rng: Random
 ) -> Engines:
-    """The engines at these addresses, or all that this host has; raises CannotBootError."""
+    """Create executors for the addresses, or for the detected engines if there are none.
+
+    Raise CannotBootError if an address is invalid.
+    """
     executors: list[Executor] = []
-    for address in dict.fromkeys(addresses or _found_here(state_dir)):
+    for address in dict.fromkeys(addresses or _detect_engines(state_dir)):
         scheme = _scheme(address)
         if scheme == EngineKind.SUPERVISOR:
-            executors.append(_supervisor(address, state_dir, clock, random))
+            executors.append(_create_supervisor(address, state_dir, clock, rng))
         elif scheme in _DOCKER_SCHEMES:
-            executors.append(_docker(address, state_dir, clock, random))
+            executors.append(_create_docker(address, state_dir, clock, rng))
         else:
             msg = f"--engine-addr {address}: unknown scheme {scheme!r}"
-            raise CannotBootError(f"{msg}; give supervisor:// or unix:///path/to.sock")
+            raise CannotBootError(f"{msg}; use supervisor:// or unix:///path/to.sock")
     return Engines(executors)
 
 
-def _found_here(state_dir: StateDir) -> Sequence[str]:
-    """A Docker engine that was used before counts too: at boot it may start after us."""
+def _detect_engines(state_dir: StateDir) -> Sequence[str]:
+    """Return the default engine addresses.
+
+    A previously used Docker Engine is included even if it is down: at boot it may start later.
+    """
     docker = f"unix://{_DOCKER_SOCKET}"
-    used = _lines(state_dir.container_engines)
+    used = _read_lines(state_dir.container_engines)
     return ["supervisor://", *([docker] if _DOCKER_SOCKET.is_socket() or docker in used else [])]
 
 
-def _lines(path: Path) -> list[str]:
+def _read_lines(path: Path) -> list[str]:
     return path.read_text().splitlines() if path.exists() else []
 
 
-def _docker(address: str, state_dir: StateDir, clock: Clock, random: Random) -> Executor:
+def _create_docker(address: str, state_dir: StateDir, clock: Clock, rng: Random) -> Executor:
     from workers.agent.executors.docker.executor import DockerExecutor  # noqa: PLC0415
 
-    return DockerExecutor(address, state_dir, clock, random)
+    return DockerExecutor(address, state_dir, clock, rng)
 
 
-def _supervisor(address: str, state_dir: StateDir, clock: Clock, random: Random) -> Executor:
-    # Imported where it is used: an engine that a host does not have costs it no memory.
+def _create_supervisor(address: str, state_dir: StateDir, clock: Clock, rng: Random) -> Executor:
+    # Executors are imported lazily so that an unused one costs no memory.
     from workers.agent.executors.supervisor.executor import SupervisorExecutor  # noqa: PLC0415
 
-    return SupervisorExecutor(address, state_dir, clock, random)
+    return SupervisorExecutor(address, state_dir, clock, rng)
 
 
 def _scheme(address: str) -> str:
     return urlsplit(address).scheme
 
 
-def _missing(task: api.Task) -> str:
-    """Which engine the task would need."""
+def _describe_missing_engine(task: api.Task) -> str:
+    """Return an error message that names the engine the task requires."""
     match task.spec.WhichOneof("runtime"):
         case "container" if engine_of(task) is EngineKind.SUPERVISOR:
             return "this node has no supervisor engine: host processes cannot run here"
@@ -142,4 +148,4 @@ def _missing(task: api.Task) -> str:
             kind = task.spec.generic.kind
             return f"this node has no engine for tasks of kind {kind}: it cannot run here"
         case _:
-            return "the task says neither what to run nor how: it cannot run here"
+            return "the task specifies no runtime: it cannot run here"

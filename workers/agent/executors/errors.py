@@ -1,43 +1,34 @@
-"""How an engine says that a step did not work.
-
-ExecutorError
-├─ RejectedError         this task can never run here: REJECTED, with the reason
-├─ TemporaryError        not now: the same step is tried again
-│  └─ NotYetError        what it needs is on its way: nothing is wrong
-├─ AlreadyStartedError   it was started before: go on to wait for it
-├─ GoneError             the engine knows no such task (any more)
-└─ ExitError             it ran, and ended badly: FAILED, with the exit code
-"""
+"""Errors raised by executors. The type determines what the agent does with the task."""
 
 from swarmd.errors import SwarmError
 
 
 class ExecutorError(SwarmError):
-    """The root."""
+    """Base class for executor errors."""
 
 
 class RejectedError(ExecutorError):
-    """The text is the reason that `swarmctl task ls` shows."""
+    """The task can never run on this node. `swarmctl task ls` shows the message."""
 
 
 class TemporaryError(ExecutorError):
-    """SwarmKit tries such a step again after a second; so do we, with back-off."""
+    """A transient failure. As in SwarmKit, the step is retried, but with backoff."""
 
 
 class NotReadyError(TemporaryError):
-    """The log is spared of it."""
+    """A dependency is not available yet. This is normal and is not logged as a warning."""
 
 
 class AlreadyStartedError(ExecutorError):
-    pass
+    """The task was started earlier, so the caller should wait for it."""
 
 
 class GoneError(ExecutorError):
-    pass
+    """The engine does not have the task, or no longer has it."""
 
 
 class ExitError(ExecutorError):
-    """`code` is the exit status, 128 + signal where a signal ended it."""
+    """The task ran and failed. `code` is its exit status, or 128 plus the signal number."""
 
     def __init__(self, code: int, reason: str = "") -> None:
         super().__init__(reason or f"task: non-zero exit ({code})")

@@ -1,10 +1,8 @@
-"""Directories of ours in memory, for what tasks may read and no disk may keep.
+"""Private directories on a tmpfs, for task data that must never be written to disk.
 
-    <place>/swarmd-<whose>          or, where somebody has taken that name,
-    <place>/swarmd-<whose>.<any>
-
-A place may be everybody's to write in, as /dev/shm is, and the name is no secret: so who was there
-first decides nothing. Ours are found by their owner.
+The directory is `<parent>/swarmd-<owner>`, with a random suffix if that name is taken. The name is
+predictable and the parent may be world-writable, like /dev/shm, so only directories owned by the
+current user are trusted.
 """
 
 import contextlib
@@ -15,74 +13,76 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-_IN_MEMORY: Final = frozenset({"tmpfs", "ramfs"})
-_PRIVATE: Final = 0o700
+_MEMORY_FILESYSTEMS: Final = frozenset({"tmpfs", "ramfs"})
+_PRIVATE_MODE: Final = 0o700
 
 
 class NoTmpfsError(Exception):
-    """The text says what was looked for."""
+    """None of the candidate directories is a writable tmpfs."""
 
 
 class MemoryDirectory:
-    """The one of this name, in the first of the places that is in memory."""
+    """A private directory in the first of `parents` that is backed by memory."""
 
-    def __init__(self, whose: str, places: Sequence[Path]) -> None:
-        self._name = f"swarmd-{whose}"
-        self._places = places
+    def __init__(self, owner: str, parents: Sequence[Path]) -> None:
+        self._name = f"swarmd-{owner}"
+        self._parents = parents
 
     def existing(self) -> list[Path]:
-        """The existing directories: several where an earlier one became unusable."""
-        found: list[Path] = []
-        for place in self._places:
-            also = sorted(place.glob(f"{self._name}.*"))
-            found += [path for path in (place / self._name, *also) if _is_ours(path)]
-        return found
+        """Return the existing directories. There may be several if one became unusable."""
+        paths: list[Path] = []
+        for parent in self._parents:
+            fallbacks = sorted(parent.glob(f"{self._name}.*"))
+            paths += [
+                path for path in (parent / self._name, *fallbacks) if _is_owned_directory(path)
+            ]
+        return paths
 
     def create(self) -> Path:
-        """The private directory, made if needed. Raises NoMemoryError, or OSError."""
+        """Return the directory, creating it if needed. Raise NoTmpfsError or OSError."""
         existing = self.existing()
         if existing:
             return existing[0]
-        for place in self._places:
-            if is_memory_backed(place) and os.access(place, os.W_OK):
-                return self._make(place)
-        places = ", ".join(map(str, self._places))
-        raise NoTmpfsError(f"none of {places} is a tmpfs that swarmd can write to")
+        for parent in self._parents:
+            if is_memory_backed(parent) and os.access(parent, os.W_OK):
+                return self._make(parent)
+        parents = ", ".join(map(str, self._parents))
+        raise NoTmpfsError(f"none of {parents} is a tmpfs that swarmd can write to")
 
     def close(self) -> None:
-        """Remove it where it is empty."""
+        """Remove the directory if it is empty."""
         for path in self.existing():
             with contextlib.suppress(OSError):
                 path.rmdir()
 
-    def _make(self, place: Path) -> Path:
-        path = place / self._name
+    def _make(self, parent: Path) -> Path:
+        path = parent / self._name
         try:
-            path.mkdir(mode=_PRIVATE)
+            path.mkdir(mode=_PRIVATE_MODE)
         except FileExistsError:
-            return Path(tempfile.mkdtemp(prefix=f"{self._name}.", dir=place))
+            return Path(tempfile.mkdtemp(prefix=f"{self._name}.", dir=parent))
         return path
 
 
-def is_memory_backed(place: Path) -> bool:
-    """Whether files there are in memory, by the mount that the directory is on."""
+def is_memory_backed(directory: Path) -> bool:
+    """Return whether the directory is on a tmpfs or ramfs."""
     try:
-        device = place.stat().st_dev
+        device = directory.stat().st_dev
         mounts = Path("/proc/self/mountinfo").read_text(errors="surrogateescape")
     except OSError:
         return False
-    wanted = f"{os.major(device)}:{os.minor(device)}"
-    kinds = {
+    device_id = f"{os.major(device)}:{os.minor(device)}"
+    filesystems = {
         line.partition(" - ")[2].split(" ")[0]
         for line in mounts.splitlines()
-        if line.split(" ")[2] == wanted
+        if line.split(" ")[2] == device_id
     }
-    return bool(kinds & _IN_MEMORY)
+    return bool(filesystems & _MEMORY_FILESYSTEMS)
 
 
-def _is_ours(path: Path) -> bool:
+def _is_owned_directory(path: Path) -> bool:
     try:
-        about = path.lstat()
+        info = path.lstat()
     except OSError:
         return False
-    return stat.S_ISDIR(about.st_mode) and about.st_uid == os.geteuid()
+    return stat.S_ISDIR(info.st_mode) and info.st_uid == os.geteuid()
