@@ -1,4 +1,4 @@
-"""One plugin's Node service: a volume staged and published, and back. Each call can be repeated."""
+"""A client for the Node service of a CSI plugin. All calls are idempotent."""
 
 import asyncio
 import contextlib
@@ -11,12 +11,12 @@ from swarmd.api.protos import csi_pb2 as csi
 from swarmd.csi import convert
 from swarmd.csi.driver import Driver
 
-_INFO_SECONDS: Final = 3.0  # registering waits for it
-_PRIVATE: Final = 0o700
+_INFO_TIMEOUT: Final = 3.0  # Short, because node registration waits for this call.
+_PRIVATE_MODE: Final = 0o700
 
 
 class NodePlugin:
-    """Its volumes are mounted below `directory`. Calls raise SwarmError and OSError."""
+    """A plugin that mounts volumes under `directory`. Methods raise SwarmError or OSError."""
 
     def __init__(self, driver: Driver, directory: Path) -> None:
         self._driver = driver
@@ -27,21 +27,21 @@ class NodePlugin:
         return self._driver.name
 
     def path(self, volume_id: str) -> Path:
-        """Where the volume is once it is published: a directory, or a block device."""
+        """Return the directory or block device at which the volume is published."""
         return self._directory / "published" / volume_id
 
     async def info(self) -> api.NodeCSIInfo:
-        """What the plugin calls this node, how many volumes fit, and where the node is."""
+        """Return the plugin's ID, volume limit and topology for this node."""
         request = csi.NodeGetInfoRequest()
         return convert.to_node_info(
-            self.name, await self._driver.call_node("NodeGetInfo", request, _INFO_SECONDS)
+            self.name, await self._driver.call_node("NodeGetInfo", request, _INFO_TIMEOUT)
         )
 
     async def publish(self, volume: api.VolumeAssignment, secrets: Mapping[str, str]) -> None:
-        """Mount it at its path."""
+        """Stage the volume if required, and mount it at `path()`."""
         staged = await self._stage(volume, secrets)
         target = self.path(volume.id)
-        await asyncio.to_thread(target.parent.mkdir, _PRIVATE, parents=True, exist_ok=True)
+        await asyncio.to_thread(target.parent.mkdir, _PRIVATE_MODE, parents=True, exist_ok=True)
         request = csi.NodePublishVolumeRequest(
             volume_id=volume.volume_id,
             publish_context=volume.publish_context,
@@ -55,7 +55,7 @@ class NodePlugin:
         await self._driver.call_node("NodePublishVolume", request)
 
     async def unpublish(self, volume: api.VolumeAssignment) -> None:
-        """Unmount it; not being mounted is fine."""
+        """Unmount and unstage the volume. It is not an error if it is not mounted."""
         target = self.path(volume.id)
         request = csi.NodeUnpublishVolumeRequest(
             volume_id=volume.volume_id, target_path=str(target)
@@ -63,7 +63,7 @@ class NodePlugin:
         await self._driver.call_node("NodeUnpublishVolume", request)
         await asyncio.to_thread(_remove_empty, target)
         if await self._driver.supports_staging():
-            staged = self._staged(volume)
+            staged = self._staging_path(volume)
             unstage = csi.NodeUnstageVolumeRequest(
                 volume_id=volume.volume_id, staging_target_path=str(staged)
             )
@@ -71,11 +71,11 @@ class NodePlugin:
             await asyncio.to_thread(_remove_empty, staged)
 
     async def _stage(self, volume: api.VolumeAssignment, secrets: Mapping[str, str]) -> str:
-        """Where it is staged; nothing where the plugin has no such step."""
+        """Stage the volume and return its path, or an empty string if staging is unsupported."""
         if not await self._driver.supports_staging():
             return ""
-        staged = self._staged(volume)
-        await asyncio.to_thread(staged.mkdir, _PRIVATE, parents=True, exist_ok=True)
+        staged = self._staging_path(volume)
+        await asyncio.to_thread(staged.mkdir, _PRIVATE_MODE, parents=True, exist_ok=True)
         request = csi.NodeStageVolumeRequest(
             volume_id=volume.volume_id,
             publish_context=volume.publish_context,
@@ -87,11 +87,11 @@ class NodePlugin:
         await self._driver.call_node("NodeStageVolume", request)
         return str(staged)
 
-    def _staged(self, volume: api.VolumeAssignment) -> Path:
+    def _staging_path(self, volume: api.VolumeAssignment) -> Path:
         return self._directory / "staged" / volume.id
 
 
 def _remove_empty(path: Path) -> None:
-    """What the plugin left of it; never what is in it."""
-    with contextlib.suppress(OSError):  # gone already, or not empty: then it is not ours
+    """Remove a leftover mount point without ever deleting its contents."""
+    with contextlib.suppress(OSError):  # Already removed, or not empty.
         path.rmdir()

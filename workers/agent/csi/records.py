@@ -1,6 +1,6 @@
-"""A file for each volume that this node may have mounted; an agent that comes later unmounts it.
+"""On-disk records of the volumes that may be mounted, so that a later agent can unmount them.
 
-It is the assignment as it came, which names secrets and holds none.
+Each record is a serialized assignment. It refers to secrets but does not contain their data.
 """
 
 from pathlib import Path
@@ -12,25 +12,25 @@ from swarmd import api
 from swarmd.logs import fields, get_logger
 from swarmd.state.state_dir import replace_file
 
-_PRIVATE: Final = 0o700
+_PRIVATE_MODE: Final = 0o700
 
 log = get_logger(__name__)
 
 
 def load(directory: Path) -> list[api.VolumeAssignment]:
-    """All records; an unreadable one is logged and left out."""
-    found = []
+    """Load all records. Log and skip unreadable ones."""
+    volumes = []
     for path in sorted(directory.glob("*")) if directory.is_dir() else ():
         try:
-            found.append(api.VolumeAssignment.FromString(path.read_bytes()))
+            volumes.append(api.VolumeAssignment.FromString(path.read_bytes()))
         except (OSError, DecodeError) as error:
             log.warning("cannot read a volume's record", extra=fields(file=path, reason=error))
-    return found
+    return volumes
 
 
 def save(directory: Path, volume: api.VolumeAssignment) -> None:
-    """Write the record; it is on the disk when this returns. Raises OSError."""
-    directory.mkdir(_PRIVATE, parents=True, exist_ok=True)
+    """Write a record durably, or raise OSError."""
+    directory.mkdir(_PRIVATE_MODE, parents=True, exist_ok=True)
     replace_file(directory / volume.id, volume.SerializeToString())
 
 

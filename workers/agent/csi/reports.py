@@ -1,4 +1,4 @@
-"""The volumes that this node let go reach the dispatcher, over any number of sessions."""
+"""Report released volumes to the dispatcher, retrying across sessions."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -12,32 +12,32 @@ from swarmd.logs import fields, get_logger
 
 log = get_logger(__name__)
 
-_FIRST_RETRY_SECONDS: Final = 0.1
-_LAST_RETRY_SECONDS: Final = 8.0
-_SESSION_IS_OVER: Final = (NotFoundError, InvalidArgumentError, UnauthenticatedError)
+_MIN_RETRY_SECONDS: Final = 0.1
+_MAX_RETRY_SECONDS: Final = 8.0
+_SESSION_ERRORS: Final = (NotFoundError, InvalidArgumentError, UnauthenticatedError)
 
 
 class VolumeReports:
-    """The volumes not yet reported to the dispatcher, which may hear of one twice."""
+    """The queue of released volumes. A volume may be reported more than once."""
 
-    def __init__(self, clock: Clock, random: Random) -> None:
+    def __init__(self, clock: Clock, rng: Random) -> None:
         self._clock = clock
-        self._random = random
+        self._rng = rng
         self._unsent: dict[str, None] = {}
         self._wake = asyncio.Event()
 
     def add(self, volume_id: str) -> None:
-        """This node no longer has it."""
+        """Queue a report that the volume was released."""
         self._unsent[volume_id] = None
         self._wake.set()
 
     def drop(self, volume_id: str) -> None:
-        """It has it again."""
+        """Remove the volume's pending report, if any."""
         self._unsent.pop(volume_id, None)
 
     async def run(self, send: Callable[[Sequence[str]], Awaitable[None]]) -> NoReturn:
-        """Report by `send` for one session, until cancelled; raises what ends the session."""
-        backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, self._random)
+        """Send reports for one session, until cancelled or a session error is raised."""
+        backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, self._rng)
         while True:
             while not self._unsent:
                 self._wake.clear()
@@ -45,7 +45,7 @@ class VolumeReports:
             batch = list(self._unsent)
             try:
                 await send(batch)
-            except _SESSION_IS_OVER:
+            except _SESSION_ERRORS:
                 raise
             except SwarmError as error:
                 log.warning("cannot report volumes: retrying", extra=fields(reason=error))
