@@ -1,1 +1,1 @@
-"""The certificates package."""
+"""Enrollment and renewal of the node's TLS certificate."""

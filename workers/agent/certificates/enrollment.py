@@ -1,10 +1,11 @@
-"""A node's first certificate, with a join token; and each later one, with the one before.
+"""Request node certificates from the cluster's CA.
 
-    root CA, its digest compared with the token's
-      ─▶ request and token to the manager ─▶ node id ─▶ asked how it fares ─▶ certificate, on disk
+To join, a node downloads the root CA, verifies it against the digest in the join token, submits a
+signing request with the token, and polls until the certificate is issued. Renewals use the same
+calls, authenticated with the current certificate.
 
-A node whose certificate ran out while it was off goes the same way again. Its request names it, and
-is signed with a key that the cluster certified: so it is the same node afterwards.
+A node whose certificate expired while it was offline joins again. It keeps its identity, because
+its request contains the node ID and is signed with the previously certified key.
 """
 
 import asyncio
@@ -57,116 +58,120 @@ from swarmd.system.etcd_program import etcd_unavailable_reason, find_etcd
 
 log = get_logger(__name__)
 
-_TRIES: Final = 5
+_MAX_ATTEMPTS: Final = 5
 _RETRY_SECONDS: Final = 2.0
-_RPC_SECONDS: Final = 5.0
-_FIRST_POLL_SECONDS: Final = 1.0
-_LAST_POLL_SECONDS: Final = 30.0
+_RPC_TIMEOUT: Final = 5.0
+_MIN_POLL_SECONDS: Final = 1.0
+_MAX_POLL_SECONDS: Final = 30.0
 _TRANSIENT: Final = frozenset({Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED, Status.ABORTED})
 _State = api.IssuanceStatus.State
 _T = TypeVar("_T")
 
 INCOMPATIBLE_MANAGERS: Final = (
-    "this node cannot be a manager: the managers of this cluster are of another kind, and form no"
-    " quorum with swarmd's"
+    "this node cannot be a manager: the cluster's managers do not run swarmd and cannot form a"
+    " quorum with it"
 )
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """What a node sends to be certified, and the key that it keeps."""
+    """A certificate request and its private key. The key is never sent."""
 
     csr: bytes
     key_pem: bytes = field(repr=False)
     token: str = field(default="", repr=False)
     availability: str = "active"
     expired_certificate: bytes = b""
-    """The expired certificate of a node that comes back."""
+    """The previous certificate, if the node is rejoining."""
     manager_error: str = ""
-    """Why this node cannot be a manager; empty where it can."""
+    """The reason why this node cannot be a manager, or an empty string if it can."""
     etcd_version: str = ""
-    """The version of this host's, where the node can be one."""
+    """The installed etcd version, if the node can be a manager."""
 
 
 async def enroll(
-    config: NodeConfig, state_dir: StateDir, clock: Clock, random: Random
+    config: NodeConfig, state_dir: StateDir, clock: Clock, rng: Random
 ) -> NodeCertificates:
-    """Join the cluster that the options name; the certificates are on disk afterwards.
+    """Join the configured cluster and save the new certificates.
 
-    Raises CannotBootError, in one sentence, for whatever another try would not mend.
+    Raise CannotBootError for failures that a retry would not fix.
     """
-    token, address = _parse(config.join_token), config.join_addr
-    before = await asyncio.to_thread(_earlier, state_dir)
+    token, address = _parse_token(config.join_token), config.join_addr
+    previous = await asyncio.to_thread(_load_previous, state_dir)
     log.info("joining", extra=fields(manager=address))
-    dial = _dial(Tunnels())
-    root = await _persist(lambda: fetch_root(address, token.root_digest, dial), address, clock)
-    why_not = await asyncio.to_thread(etcd_unavailable_reason, config.store)
-    etcd = "" if why_not else (await asyncio.to_thread(find_etcd)).version
-    request = replace(_request(config, before), manager_error=why_not, etcd_version=etcd)
+    dial = _make_dialer(Tunnels())
+    root = await _retry(lambda: fetch_root(address, token.root_digest, dial), address, clock)
+    manager_error = await asyncio.to_thread(etcd_unavailable_reason, config.store)
+    etcd = "" if manager_error else (await asyncio.to_thread(find_etcd)).version
+    request = replace(
+        _build_request(config, previous), manager_error=manager_error, etcd_version=etcd
+    )
     try:
         async with dial(address, root) as channel:
-            node_id = await _persist(lambda: issue(channel, request), address, clock)
-            chain = await wait_issued(channel, node_id, request.csr, clock, random)
+            node_id = await _retry(lambda: issue(channel, request), address, clock)
+            chain = await wait_issued(channel, node_id, request.csr, clock, rng)
             certificates = NodeCertificates.from_pem(root, chain, request.key_pem)
-            suits = certificates.identity.role != MANAGER or await _persist(
+            is_compatible = certificates.identity.role != MANAGER or await _retry(
                 lambda: accepts_swarmd_managers(channel), address, clock
             )
     except CannotBootError:
         raise
     except SwarmError as error:
-        raise _refused(error, address) from error
-    if not suits:
-        # That cluster waits for its new node at its next change of root.
+        raise _join_error(error, address) from error
+    if not is_compatible:
+        # Unless the new node is removed, it blocks the cluster's next root CA rotation.
         remove = f"docker node rm --force {certificates.identity.node_id}"
         raise CannotBootError(
-            f"{INCOMPATIBLE_MANAGERS}. Join with the worker token; on a manager: `{remove}`"
+            f"{INCOMPATIBLE_MANAGERS}. Run `{remove}` on a manager, then join with the worker token"
         )
-    _check(certificates, before)
+    _check_same_cluster(certificates, previous)
     await _save(certificates, state_dir)
     identity = certificates.identity
-    if before is not None and before.identity.node_id != identity.node_id:
+    if previous is not None and previous.identity.node_id != identity.node_id:
         log.warning(
-            "the cluster had forgotten this node: joined under a new node ID",
-            extra=fields(before=before.identity.node_id),
+            "this node was no longer a cluster member; joined under a new node ID",
+            extra=fields(before=previous.identity.node_id),
         )
     log.info("joined", extra=fields(cluster=identity.cluster_id, node=identity.node_id))
     return certificates
 
 
-def _dial(tunnels: Tunnels) -> JoinDialer:
+def _make_dialer(tunnels: Tunnels) -> JoinDialer:
     return lambda address, root: tunnels.channel(
         address, lambda: dial_to_join(address, root), lambda: manager_context(root)
     )
 
 
 async def issue(channel: aio.Channel, request: Request) -> str:
-    """Hand the request in; the id of the node that it makes, or is of."""
+    """Submit a certificate request and return the ID of the new or existing node."""
     availability = api.NodeSpec.Availability.Value(request.availability.upper())
     message = api.IssueNodeCertificateRequest(
         csr=request.csr, token=request.token, availability=availability
     )
-    said = request.manager_error.encode("ascii", "backslashreplace").decode() or SUPPORTS_QUORUM
-    sent: list[tuple[str, str | bytes]] = [(QUORUM_HEADER, said)]
+    quorum_support = (
+        request.manager_error.encode("ascii", "backslashreplace").decode() or SUPPORTS_QUORUM
+    )
+    metadata: list[tuple[str, str | bytes]] = [(QUORUM_HEADER, quorum_support)]
     if request.etcd_version:
-        sent.append((ETCD_HEADER, request.etcd_version))
+        metadata.append((ETCD_HEADER, request.etcd_version))
     if request.expired_certificate:
-        sent.append((PREVIOUS_CERTIFICATE_HEADER, request.expired_certificate))
+        metadata.append((PREVIOUS_CERTIFICATE_HEADER, request.expired_certificate))
     try:
-        answer = await NodeCAStub(channel).IssueNodeCertificate(
-            message, timeout=_RPC_SECONDS, metadata=sent
+        response = await NodeCAStub(channel).IssueNodeCertificate(
+            message, timeout=_RPC_TIMEOUT, metadata=metadata
         )
     except aio.AioRpcError as error:
         raise from_rpc_error(error) from error
-    return str(answer.node_id)
+    return str(response.node_id)
 
 
 async def accepts_swarmd_managers(channel: aio.Channel) -> bool:
-    """Whether the manager there can have one like us beside it: Go's cannot.
+    """Return whether a swarmd manager can join this manager's quorum.
 
-    Raises SwarmError where it does not say.
+    SwarmKit managers do not implement the quorum service. Raise SwarmError on transient errors.
     """
     try:
-        await QuorumStub(channel).Join(JoinQuorumRequest(), timeout=_RPC_SECONDS)
+        await QuorumStub(channel).Join(JoinQuorumRequest(), timeout=_RPC_TIMEOUT)
     except aio.AioRpcError as rpc_error:
         error = from_rpc_error(rpc_error)
         if error.status in _TRANSIENT:
@@ -176,24 +181,27 @@ async def accepts_swarmd_managers(channel: aio.Channel) -> bool:
 
 
 async def wait_issued(
-    channel: aio.Channel, node_id: str, csr: bytes, clock: Clock, random: Random
+    channel: aio.Channel, node_id: str, csr: bytes, clock: Clock, rng: Random
 ) -> bytes:
-    """The certificate chain (PEM) for this request, however long that takes.
+    """Poll indefinitely until the certificate is issued, and return its PEM chain.
 
-    Raises FailedPreconditionError when it is refused, or what else the manager says.
+    Raise FailedPreconditionError if the CA denies the request, or the manager's error if it is not
+    transient.
     """
-    backoff = Backoff(_FIRST_POLL_SECONDS, _LAST_POLL_SECONDS, random)
+    backoff = Backoff(_MIN_POLL_SECONDS, _MAX_POLL_SECONDS, rng)
     message = api.NodeCertificateStatusRequest(node_id=node_id)
     while True:
         try:
-            answer = await NodeCAStub(channel).NodeCertificateStatus(message, timeout=_RPC_SECONDS)
+            response = await NodeCAStub(channel).NodeCertificateStatus(
+                message, timeout=_RPC_TIMEOUT
+            )
         except aio.AioRpcError as rpc_error:
             error = from_rpc_error(rpc_error)
             if error.status not in _TRANSIENT:
                 raise error from rpc_error
             reason = str(error)
         else:
-            status, certificate = answer.status, answer.certificate
+            status, certificate = response.status, response.certificate
             if status.state == _State.FAILED:
                 raise FailedPreconditionError(f"the certificate was refused: {status.err}")
             if status.state == _State.ISSUED and certificate.csr == csr:
@@ -204,36 +212,36 @@ async def wait_issued(
         await clock.sleep(delay)
 
 
-def _parse(text: str) -> JoinToken:
+def _parse_token(text: str) -> JoinToken:
     try:
         token = join_tokens.parse(text)
     except InvalidArgumentError as error:
         raise CannotBootError(
-            "the join token is malformed: it reads SWMTKN-1-, 50 letters and digits, a dash, and 25"
-            " more, as `swarmctl cluster inspect default` shows it"
+            "the join token is malformed: expected SWMTKN-1-<50 characters>-<25 characters>;"
+            " run `swarmctl cluster inspect default` on a manager to see it"
         ) from error
     if token.fips:
-        raise CannotBootError("the join token is of a cluster in FIPS mode: not supported")
+        raise CannotBootError("the join token is for a cluster in FIPS mode, which is unsupported")
     return token
 
 
-def _earlier(state_dir: StateDir) -> NodeCertificates | None:
-    """What this node was before; raises CorruptStateError where it cannot be read."""
+def _load_previous(state_dir: StateDir) -> NodeCertificates | None:
+    """Load the existing certificates, if any. Raise CorruptStateError if they are unreadable."""
     return NodeCertificates.load(state_dir) if NodeCertificates.exist(state_dir) else None
 
 
-def _request(config: NodeConfig, before: NodeCertificates | None) -> Request:
-    if before is None:
+def _build_request(config: NodeConfig, previous: NodeCertificates | None) -> Request:
+    if previous is None:
         return Request(*new_request(), config.join_token, config.availability)
-    csr = make_rejoin_request(before.identity.node_id, before.key_pem)
+    csr = make_rejoin_request(previous.identity.node_id, previous.key_pem)
     return Request(
-        csr, before.key_pem, config.join_token, config.availability, before.certificate_pem
+        csr, previous.key_pem, config.join_token, config.availability, previous.certificate_pem
     )
 
 
-async def _persist(call: Callable[[], Awaitable[_T]], address: str, clock: Clock) -> _T:
-    """Try a few times, as the manager may be just starting."""
-    for left in reversed(range(_TRIES)):
+async def _retry(call: Callable[[], Awaitable[_T]], address: str, clock: Clock) -> _T:
+    """Retry a call on transient errors, because the manager may still be starting."""
+    for remaining in reversed(range(_MAX_ATTEMPTS)):
         try:
             return await call()
         except CannotBootError:
@@ -242,36 +250,36 @@ async def _persist(call: Callable[[], Awaitable[_T]], address: str, clock: Clock
             raise CannotBootError(str(error)) from error
         except SwarmError as error:
             if error.status not in _TRANSIENT:
-                raise _refused(error, address) from error
-            if not left:
+                raise _join_error(error, address) from error
+            if not remaining:
                 raise CannotBootError(
-                    f"cannot join by way of {address}, tried {_TRIES} times: {error}"
+                    f"cannot join through {address} after {_MAX_ATTEMPTS} attempts: {error}"
                 ) from error
             log.warning(
-                "manager does not answer", extra=fields(reason=error, retry_seconds=_RETRY_SECONDS)
+                "manager is unreachable", extra=fields(reason=error, retry_seconds=_RETRY_SECONDS)
             )
             await clock.sleep(_RETRY_SECONDS)
-    raise AssertionError("the last try returns or raises")
+    raise AssertionError("the last attempt must return or raise")
 
 
-def _refused(error: SwarmError, address: str) -> SwarmError:
-    """The manager's refusal, with what the operator can do."""
+def _join_error(error: SwarmError, address: str) -> SwarmError:
+    """Convert a manager's rejection to an error that the operator can act on."""
     if isinstance(error, InvalidArgumentError) and "token" in str(error):
         return CannotBootError(
-            f"the manager at {address} refuses the join token: it was rotated, or is incomplete."
-            " `swarmctl cluster inspect default` shows the present one"
+            f"the manager at {address} rejected the join token: it was rotated or is incomplete."
+            " Run `swarmctl cluster inspect default` to see the current token"
         )
     if isinstance(error, BadCertificateError):
-        return CannotBootError(f"the manager at {address} gave a bad certificate: {error}")
-    return CannotBootError(f"the manager at {address} does not let this node join: {error}")
+        return CannotBootError(f"the manager at {address} issued an invalid certificate: {error}")
+    return CannotBootError(f"the manager at {address} rejected the join request: {error}")
 
 
-def _check(certificates: NodeCertificates, before: NodeCertificates | None) -> None:
+def _check_same_cluster(certificates: NodeCertificates, previous: NodeCertificates | None) -> None:
     identity = certificates.identity
-    if before is not None and before.identity.cluster_id != identity.cluster_id:
+    if previous is not None and previous.identity.cluster_id != identity.cluster_id:
         raise CannotBootError(
-            f"this node is of cluster {before.identity.cluster_id}, and the join token of cluster"
-            f" {identity.cluster_id}: `swarmd leave` first"
+            f"this node belongs to cluster {previous.identity.cluster_id}, but the join token is"
+            f" for cluster {identity.cluster_id}: run `swarmd leave` first"
         )
 
 
@@ -280,5 +288,5 @@ async def _save(certificates: NodeCertificates, state_dir: StateDir) -> None:
         await asyncio.to_thread(certificates.save, state_dir)
         state_dir.stays_worker.unlink(missing_ok=True)
     except OSError as error:
-        where = state_dir.node_certificate.parent
-        raise UnavailableError(f"cannot write to {where}: {error.strerror}") from error
+        directory = state_dir.node_certificate.parent
+        raise UnavailableError(f"cannot write to {directory}: {error.strerror}") from error

@@ -1,7 +1,7 @@
-"""A worker's certificate: renewed before it runs out, and when its managers ask for it.
+"""Renew a worker's certificate before it expires, or when a manager requests it.
 
-Sessions go on meanwhile: what is dialled from then on uses the new one. A manager's certificate is
-its manager process's own affair.
+Existing sessions continue, and new connections use the new certificate. On a manager node, the
+manager process renews the certificate instead.
 """
 
 import asyncio
@@ -33,31 +33,32 @@ from workers.agent.session.remotes import BAD, Remote, Remotes
 
 log = get_logger(__name__)
 
-_EARLIEST: Final = 0.5  # of a certificate's life
+_EARLIEST: Final = 0.5  # The renewal window, as fractions of the certificate's lifetime.
 _LATEST: Final = 0.8
-_FIRST_RETRY_SECONDS: Final = 5.0
-_LAST_RETRY_SECONDS: Final = 3600.0
-_LONGEST_SLEEP_SECONDS: Final = 3600.0  # short enough for a host that was suspended meanwhile
-_OWN_MANAGER_SECONDS: Final = 60.0  # for a manager to renew a certificate that ran out
-_INSTEAD: Final = (
-    "nothing, as its tasks go on; to have it listed as a worker again, demote it, or, where its"
-    " managers refuse that, `swarmd leave` here, remove it there, and join with the worker token"
+_MIN_RETRY_SECONDS: Final = 5.0
+_MAX_RETRY_SECONDS: Final = 3600.0
+_MAX_SLEEP_SECONDS: Final = 3600.0  # Limits the delay after the host resumes from suspend.
+_MANAGER_RENEWAL_TIMEOUT: Final = 60.0  # Time for the local manager to renew after expiry.
+_PROMOTION_ADVICE: Final = (
+    "no action is required and tasks keep running; to list this node as a worker again, demote it,"
+    " or if that fails, run `swarmd leave`, remove the node, and join with the worker token"
 )
 _State = api.IssuanceStatus.State
 
 
-def renewal_time(not_before: datetime, not_after: datetime, random: Random) -> float:
-    """When to renew, as seconds since the epoch: at random, so that not all nodes come at once."""
+def renewal_time(not_before: datetime, not_after: datetime, rng: Random) -> float:
+    """Return the Unix time at which to renew, randomized to spread the load on the CA."""
     end = not_after.timestamp()
-    # A certificate begins before it was made, for hosts whose clocks are behind.
+    # Certificates are backdated to tolerate clock skew.
     begin = min(not_before.timestamp() + BACKDATE_SECONDS, (not_before.timestamp() + end) / 2)
-    return begin + (end - begin) * random.uniform(_EARLIEST, _LATEST)
+    return begin + (end - begin) * rng.uniform(_EARLIEST, _LATEST)
 
 
 class Renewal:
-    """Keeps this node certified. `rejoin` gets it back in when its certificate ran out, if it can.
+    """The loop that keeps this node's certificate valid.
 
-    `renewed` is called after the files changed; `current` gives the channel of the session.
+    `rejoin`, if provided, enrolls the node again after its certificate has expired. `on_renewed` is
+    called whenever the certificate files have changed.
     """
 
     def __init__(
@@ -74,25 +75,25 @@ class Renewal:
     ) -> None:
         self._dialer = dialer
         self._remotes = remotes
-        self._current = session_channel
+        self._session_channel = session_channel
         self._rejoin = rejoin
-        self._renewed = on_renewed
-        self._why_no_manager = manager_error
+        self._on_renewed = on_renewed
+        self._manager_error = manager_error
         self._clock = clock
-        self._random = rng
-        self._asked = asyncio.Event()
-        self._told_root = b""
+        self._rng = rng
+        self._requested = asyncio.Event()
+        self._announced_root = b""
         self._rotate = False
-        self._complained = False
+        self._warned = False
 
     def handle_message(self, message: api.SessionMessage) -> None:
-        """Take what a manager says of certificates."""
+        """Schedule an update if the manager announces a new root CA, role or rotation."""
         if self._dialer.role != WORKER:
             return
         if message.RootCA and message.RootCA != self._dialer.certificates.root_pem:
-            self._told_root = message.RootCA
-            self._asked.set()
-        promoted = message.node.role == api.NodeRole.MANAGER and not self._complained
+            self._announced_root = message.RootCA
+            self._requested.set()
+        promoted = message.node.role == api.NodeRole.MANAGER and not self._warned
         demoted = (
             message.HasField("node")
             and message.node.role == api.NodeRole.WORKER
@@ -100,21 +101,22 @@ class Renewal:
         )
         if promoted or demoted or message.node.certificate.status.state == _State.ROTATE:
             self._rotate = True
-            self._asked.set()
+            self._requested.set()
 
     async def run(self) -> None:
-        """Renew when it is time, until cancelled; a manager's is the manager's own business.
+        """Renew the certificate whenever it is due, until cancelled.
 
-        But a node that the others no longer count as a manager finds no quorum to renew it by.
+        On a manager node, act only if the certificate stays expired. That happens if the node was
+        removed from the quorum, so that its manager process cannot renew it.
         """
-        backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, self._random)
+        backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, self._rng)
         while True:
             await self._wait_due()
-            before = self._dialer.certificates
+            previous = self._dialer.certificates
             try:
-                await self._act()
-                if self._dialer.certificates is before:  # else it would be due again at once
-                    raise UnavailableError("no other certificate came of it")
+                await self._update_certificates()
+                if self._dialer.certificates is previous:  # Avoid a busy loop.
+                    raise UnavailableError("the certificate did not change")
                 backoff.reset()
             except (SwarmError, OSError) as error:
                 delay = backoff.next()
@@ -123,118 +125,125 @@ class Renewal:
                 await self._clock.sleep(delay)
 
     async def _wait_due(self) -> None:
-        """Return when it is time, or when a manager asks; new files from elsewhere put it off."""
-        shown, due = None, 0.0
-        while not self._asked.is_set():
+        """Wait until a renewal is due or requested. Reschedule if the certificate is replaced."""
+        certificates, due = None, 0.0
+        while not self._requested.is_set():
             if self._dialer.role != WORKER:
-                ran_out = self._dialer.expired and self._rejoin is not None
-                patience = _OWN_MANAGER_SECONDS if ran_out else _LONGEST_SLEEP_SECONDS
-                await wait_event(self._asked, self._clock, patience)
-                if ran_out and self._dialer.expired:
+                can_rejoin = self._dialer.expired and self._rejoin is not None
+                timeout = _MANAGER_RENEWAL_TIMEOUT if can_rejoin else _MAX_SLEEP_SECONDS
+                await wait_event(self._requested, self._clock, timeout)
+                if can_rejoin and self._dialer.expired:
                     return
                 continue
-            if shown is not self._dialer.certificates:
-                shown = self._dialer.certificates
-                due = renewal_time(shown.not_before, shown.not_after, self._random)
-            left = due - self._clock.now()
-            if left <= 0:
+            if certificates is not self._dialer.certificates:
+                certificates = self._dialer.certificates
+                due = renewal_time(certificates.not_before, certificates.not_after, self._rng)
+            remaining = due - self._clock.now()
+            if remaining <= 0:
                 return
-            await wait_event(self._asked, self._clock, min(left, _LONGEST_SLEEP_SECONDS))
+            await wait_event(self._requested, self._clock, min(remaining, _MAX_SLEEP_SECONDS))
 
-    async def _act(self) -> None:
-        """A new root alone needs no new certificate, where the present one is of it too."""
-        self._asked.clear()
+    async def _update_certificates(self) -> None:
+        """Adopt the announced root CA if it validates the current certificate, or else renew."""
+        self._requested.clear()
         rotate, self._rotate = self._rotate, False
         try:
             if rotate or not await self._adopt_root():
                 await self._renew()
         except BaseException:
             self._rotate |= rotate
-            self._asked.set()
+            self._requested.set()
             raise
 
     async def _adopt_root(self) -> bool:
-        have = self._dialer.certificates
+        current = self._dialer.certificates
         try:
-            found = NodeCertificates.from_pem(self._told_root, have.certificate_pem, have.key_pem)
-            await self._use(found, self._dialer.worker_reason)
+            updated = NodeCertificates.from_pem(
+                self._announced_root, current.certificate_pem, current.key_pem
+            )
+            await self._install(updated, self._dialer.worker_reason)
         except BadCertificateError:
             return False
-        log.info("trusts a new root CA")
+        log.info("adopted a new root CA")
         return True
 
     async def _renew(self) -> None:
         if self._dialer.expired:
-            await self._get_back_in()
+            await self._rejoin_cluster()
             return
         csr, key = new_request()
         remote = self._remotes.select()
         try:
             async with self._connection(remote) as channel:
                 node_id = await issue(channel, Request(csr, key))
-                chain = await wait_issued(channel, node_id, csr, self._clock, self._random)
-                made = self._put_together(chain, key)
-                why = await self._why_not(channel) if made.identity.role != WORKER else ""
+                chain = await wait_issued(channel, node_id, csr, self._clock, self._rng)
+                renewed = self._assemble(chain, key)
+                reason = (
+                    await self._check_promotion(channel) if renewed.identity.role != WORKER else ""
+                )
         except UnavailableError:
-            self._remotes.observe_known(remote, BAD)  # so that the next try is another's
+            self._remotes.observe_known(remote, BAD)  # Prefer another manager next time.
             raise
         except aio.UsageError as error:
-            raise UnavailableError("the session that it went by has ended") from error
-        await self._use(made, why)
-        if why:
-            self._complain(why)
+            raise UnavailableError("the session closed during the renewal") from error
+        await self._install(renewed, reason)
+        if reason:
+            self._warn_not_promoted(reason)
         end = f"{self._dialer.certificates.not_after:%Y-%m-%d %H:%M} UTC"
         log.info("renewed the certificate", extra=fields(until=end))
 
     @contextlib.asynccontextmanager
     async def _connection(self, remote: Remote) -> AsyncIterator[aio.Channel]:
-        """The session's channel, where there is one; its owner closes it.
+        """Borrow the session's channel, or open a new one if there is no session.
 
-        In a change of root it is the one that both trust already.
+        The session's channel is already authenticated, which matters during a root CA rotation.
         """
-        if (channel := self._current()) is not None:
+        if (channel := self._session_channel()) is not None:
             yield channel
             return
         async with self._dialer.dial(remote.addr) as channel:
             yield channel
 
-    def _put_together(self, chain: bytes, key: bytes) -> NodeCertificates:
-        """Under the root that managers announce, or else under the one trusted before."""
-        have = self._dialer.certificates
+    def _assemble(self, chain: bytes, key: bytes) -> NodeCertificates:
+        """Combine the chain and key with the announced root CA, or else the current one."""
+        current = self._dialer.certificates
         try:
-            made = NodeCertificates.from_pem(self._told_root or have.root_pem, chain, key)
+            renewed = NodeCertificates.from_pem(
+                self._announced_root or current.root_pem, chain, key
+            )
         except BadCertificateError:
-            made = NodeCertificates.from_pem(have.root_pem, chain, key)
-        if made.identity.node_id != have.identity.node_id:
-            raise FailedPreconditionError("the manager certified another node than this one")
-        return made
+            renewed = NodeCertificates.from_pem(current.root_pem, chain, key)
+        if renewed.identity.node_id != current.identity.node_id:
+            raise FailedPreconditionError("the manager issued a certificate for a different node")
+        return renewed
 
-    async def _why_not(self, channel: aio.Channel) -> str:
-        """What keeps this node from being a manager there; empty where nothing does."""
+    async def _check_promotion(self, channel: aio.Channel) -> str:
+        """Return the reason why this node cannot become a manager, or an empty string."""
         if not await accepts_swarmd_managers(channel):
             return INCOMPATIBLE_MANAGERS
-        return await asyncio.to_thread(self._why_no_manager)
+        return await asyncio.to_thread(self._manager_error)
 
-    def _complain(self, why: str) -> None:
-        """Log, once, that this promoted node stays a worker, with a manager's certificate."""
-        if not self._complained:
-            self._complained = True
+    def _warn_not_promoted(self, reason: str) -> None:
+        """Warn once that this node remains a worker despite its manager certificate."""
+        if not self._warned:
+            self._warned = True
             log.warning(
-                "this node was promoted, but stays a worker", extra=fields(reason=why, do=_INSTEAD)
+                "this node was promoted, but stays a worker",
+                extra=fields(reason=reason, do=_PROMOTION_ADVICE),
             )
 
-    async def _get_back_in(self) -> None:
+    async def _rejoin_cluster(self) -> None:
         if self._rejoin is None:
             raise UnavailableError(
-                "it ran out: start this node with --join-addr and a valid --join-token"
+                "the certificate expired: start this node with --join-addr and a valid --join-token"
             )
         try:
             await self._rejoin()
         except CannotBootError as error:
             raise UnavailableError(str(error)) from error
         await self._dialer.reload()
-        self._renewed()
+        self._on_renewed()
 
-    async def _use(self, certificates: NodeCertificates, why_worker: str = "") -> None:
-        await self._dialer.save(certificates, why_worker)
-        self._renewed()
+    async def _install(self, certificates: NodeCertificates, worker_reason: str = "") -> None:
+        await self._dialer.save(certificates, worker_reason)
+        self._on_renewed()
