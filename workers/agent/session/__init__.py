@@ -1,1 +1,1 @@
-"""The session package."""
+"""Communication with managers: connections, assignments, status reports and logs."""

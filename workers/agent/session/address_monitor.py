@@ -1,7 +1,7 @@
-"""Notices that this host has lost the address from which it speaks to its manager.
+"""Detect when the host loses the source address of its manager connection.
 
-Nobody tells the connection: what it sends goes nowhere, and only a heartbeat that is not answered
-would end it, up to ten seconds later.
+The connection gets no error in that case. It would stay open until a heartbeat times out, up to ten
+seconds later.
 """
 
 import asyncio
@@ -11,13 +11,13 @@ from workers.agent.networks.overlay.link_monitor import ROUTES, watch_links
 
 
 async def wait_address_change(manager: str) -> None:
-    """Return once this host reaches HOST:PORT from another address, and has lost that of now."""
-    own, changed = await asyncio.to_thread(source_host, manager), asyncio.Event()
+    """Wait until the current source address is gone and another one can reach the manager."""
+    source, changed = await asyncio.to_thread(source_host, manager), asyncio.Event()
     with watch_links(changed.set, ROUTES):
-        while not await asyncio.to_thread(_has_moved, own, manager):
+        while not await asyncio.to_thread(_has_changed, source, manager):
             await changed.wait()
             changed.clear()
 
 
-def _has_moved(own: str, manager: str) -> bool:
-    return bool(own) and not is_local_address(own) and bool(source_host(manager))
+def _has_changed(source: str, manager: str) -> bool:
+    return bool(source) and not is_local_address(source) and bool(source_host(manager))

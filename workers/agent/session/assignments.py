@@ -1,7 +1,7 @@
-"""What a dispatcher assigned: full set or difference, to what changed and what is to be dropped.
+"""Convert the dispatcher's assignment messages to sets of changed and dropped objects.
 
-A stream begins with a COMPLETE message; INCREMENTAL ones follow, each naming by `applies_to` the
-`results_in` of the one before. A gap in that chain is healed by asking for a new stream.
+A stream starts with a COMPLETE message. In each following INCREMENTAL message, `applies_to` must
+equal the previous `results_in`. If it does not, the agent opens a new stream.
 """
 
 from collections.abc import Iterable
@@ -16,7 +16,7 @@ _REMOVE: Final = api.AssignmentChange.AssignmentAction.REMOVE
 
 @dataclass(frozen=True, slots=True)
 class Difference(Generic[_T]):
-    """Objects of one kind: those to add or update, by id, and the ids of those to forget."""
+    """The added or updated objects of one kind, by ID, and the IDs of the dropped ones."""
 
     changed: dict[str, _T]
     dropped: frozenset[str]
@@ -27,9 +27,9 @@ class Difference(Generic[_T]):
 
 @dataclass(frozen=True, slots=True)
 class VolumeChanges:
-    """Volumes to have, and those to let go: each whole, as a node may have forgotten it.
+    """The volumes to mount and release. If `complete` is set, no others are assigned.
 
-    `complete`: nothing else is assigned.
+    Removals contain the full assignment, because the node may have no record of the volume.
     """
 
     complete: bool
@@ -39,7 +39,7 @@ class VolumeChanges:
 
 @dataclass(frozen=True, slots=True)
 class Changes:
-    """One message against what is known here. `complete`: nothing else is assigned."""
+    """The effect of one message. If `complete` is set, nothing else is assigned."""
 
     complete: bool
     tasks: Difference[api.Task]
@@ -49,7 +49,7 @@ class Changes:
 
 
 def continues(results_in: str, message: api.AssignmentsMessage) -> bool:
-    """Whether the message follows the last one applied; a complete set always does."""
+    """Return whether the message follows the last one applied. A complete set always does."""
     is_complete = message.type == api.AssignmentsMessage.Type.COMPLETE
     return is_complete or message.applies_to == results_in
 
@@ -61,40 +61,40 @@ def changes(
     secrets: Iterable[str],
     configs: Iterable[str],
 ) -> Changes:
-    """What the message changes, where the objects of these ids are known.
+    """Compute a message's changes, given the IDs of the currently assigned objects.
 
-    Whatever a COMPLETE message does not name is dropped.
+    A COMPLETE message drops every object that it does not list.
     """
     complete = message.type == api.AssignmentsMessage.Type.COMPLETE
     updates, removals = _split(message)
     return Changes(
         complete=complete,
         tasks=_difference(
-            {each.task.id: each.task for each in updates if each.HasField("task")},
-            {each.task.id for each in removals if each.HasField("task")},
+            {item.task.id: item.task for item in updates if item.HasField("task")},
+            {item.task.id for item in removals if item.HasField("task")},
             tasks if complete else (),
         ),
         secrets=_difference(
-            {each.secret.id: each.secret for each in updates if each.HasField("secret")},
-            {each.secret.id for each in removals if each.HasField("secret")},
+            {item.secret.id: item.secret for item in updates if item.HasField("secret")},
+            {item.secret.id for item in removals if item.HasField("secret")},
             secrets if complete else (),
         ),
         configs=_difference(
-            {each.config.id: each.config for each in updates if each.HasField("config")},
-            {each.config.id for each in removals if each.HasField("config")},
+            {item.config.id: item.config for item in updates if item.HasField("config")},
+            {item.config.id for item in removals if item.HasField("config")},
             configs if complete else (),
         ),
         volumes=VolumeChanges(
             complete,
-            {each.volume.id: each.volume for each in updates if each.HasField("volume")},
-            {each.volume.id: each.volume for each in removals if each.HasField("volume")},
+            {item.volume.id: item.volume for item in updates if item.HasField("volume")},
+            {item.volume.id: item.volume for item in removals if item.HasField("volume")},
         ),
     )
 
 
 def _split(message: api.AssignmentsMessage) -> tuple[list[api.Assignment], list[api.Assignment]]:
-    updates = [each.assignment for each in message.changes if each.action != _REMOVE]
-    removals = [each.assignment for each in message.changes if each.action == _REMOVE]
+    updates = [change.assignment for change in message.changes if change.action != _REMOVE]
+    removals = [change.assignment for change in message.changes if change.action == _REMOVE]
     return updates, removals
 
 

@@ -1,4 +1,4 @@
-"""What this node is: platform, resources and engines, as its managers see it."""
+"""Build the node description that is sent to managers: platform, resources and engines."""
 
 import asyncio
 import os
@@ -19,12 +19,12 @@ _NANO: Final = 1_000_000_000
 
 
 class Describer:
-    """Describes this node afresh each time: memory can be added, engines come and go."""
+    """A builder of node descriptions. It caches nothing, because memory and engines can change."""
 
     def __init__(
         self, config: NodeConfig, add_engines: Callable[[api.NodeDescription], Awaitable[None]]
     ) -> None:
-        """Raises CannotBootError where --generic-node-resources cannot be read."""
+        """Initialize the builder. Raise CannotBootError for invalid --generic-node-resources."""
         self._hostname = config.hostname
         self._store = config.store
         self._labels = dict(label.partition("=")[::2] for label in config.label)
@@ -32,7 +32,7 @@ class Describer:
         self._add_engines = add_engines
 
     async def describe(self) -> api.NodeDescription:
-        """The node as it is now."""
+        """Return the current node description."""
         description = describe_host(self._hostname)
         description.resources.generic.extend(self._generic)
         await self._add_engines(description)
@@ -44,7 +44,7 @@ class Describer:
 
 
 def describe_host(hostname: str) -> api.NodeDescription:
-    """What the host itself tells, without its engines."""
+    """Describe the host's platform and resources, without its engines."""
     uname = os.uname()
     return api.NodeDescription(
         hostname=hostname,
@@ -58,7 +58,7 @@ def describe_host(hostname: str) -> api.NodeDescription:
 
 
 def _etcd_version(store: str) -> str:
-    """The version of the etcd with which this node could be one of several managers, or empty."""
+    """Return the etcd version, or an empty string if this node cannot join a manager quorum."""
     try:
         return require_etcd(store).version
     except CannotBootError:

@@ -1,4 +1,4 @@
-"""Dials managers with this node's certificates: those on disk, and each new set after it."""
+"""Connect to managers with this node's current certificates."""
 
 import asyncio
 from contextlib import AbstractAsyncContextManager
@@ -20,16 +20,16 @@ log = get_logger(__name__)
 
 
 class Dialer:
-    """One for the whole agent. A channel keeps what it was dialled with; the next gets the new."""
+    """The agent's channel factory. New certificates apply only to channels opened afterwards."""
 
     def __init__(self, state_dir: StateDir, clock: Clock) -> None:
-        """Raises CorruptStateError where the files are not sound."""
+        """Load the certificates. Raise CorruptStateError if they are invalid."""
         self._clock = clock
         self._state_dir = state_dir
         self._tunnels = Tunnels()
         self.certificates = NodeCertificates.load(state_dir)
-        self.worker_reason = _read(state_dir.stays_worker)
-        """Why this node stays a worker, though its certificate is a manager's; else empty."""
+        self.worker_reason = _read_marker(state_dir.stays_worker)
+        """The reason why this node remains a worker despite a manager certificate, if it does."""
 
     @property
     def role(self) -> str:
@@ -41,19 +41,19 @@ class Dialer:
         return self.certificates.is_expired(self._clock.now())
 
     def certificate_expiry(self) -> float:
-        """When the present certificate ends, in seconds since the epoch."""
+        """Return the expiry of the current certificate as a Unix time."""
         return self.certificates.not_after.timestamp()
 
     def dial(self, address: str) -> AbstractAsyncContextManager[aio.Channel]:
-        """A channel to a manager; raises UnauthenticatedError when the certificate ran out."""
+        """Open a channel to a manager. Raise UnauthenticatedError if the certificate expired."""
         if self.expired:
-            end = f"{self.certificates.not_after:%Y-%m-%d %H:%M} UTC"
-            way = (
-                "its manager renews it, as soon as the managers have a quorum"
+            expiry = f"{self.certificates.not_after:%Y-%m-%d %H:%M} UTC"
+            advice = (
+                "it will be renewed as soon as the managers have a quorum"
                 if self.role == MANAGER
-                else "start it with --join-addr and a valid --join-token, and it gets back in"
+                else "start it with --join-addr and a valid --join-token to rejoin"
             )
-            raise UnauthenticatedError(f"this node's certificate expired on {end}: {way}")
+            raise UnauthenticatedError(f"this node's certificate expired on {expiry}: {advice}")
         certificates = self.certificates
         return self._tunnels.channel(
             address,
@@ -61,37 +61,40 @@ class Dialer:
             lambda: manager_context(certificates.root_pem, certificates),
         )
 
-    async def save(self, certificates: NodeCertificates, why_worker: str = "") -> None:
-        """Put these on disk and use them; raises OSError.
+    async def save(self, certificates: NodeCertificates, worker_reason: str = "") -> None:
+        """Save the certificates and start using them. Raise OSError on failure.
 
-        `why_worker` is given with a manager's, where this node stays a worker all the same.
+        Pass `worker_reason` if the node must remain a worker despite a manager certificate.
         """
-        await asyncio.to_thread(self._save, certificates, why_worker)
-        self.certificates, self.worker_reason = certificates, why_worker
+        await asyncio.to_thread(self._save, certificates, worker_reason)
+        self.certificates, self.worker_reason = certificates, worker_reason
 
     async def reload(self) -> None:
-        """Use the new files; a pair that does not match is ignored, as one file is half written."""
+        """Reload the certificates. Ignore a mismatched pair, which indicates a partial update."""
         try:
             self.certificates = await asyncio.to_thread(NodeCertificates.load, self._state_dir)
-            self.worker_reason = _read(self._state_dir.stays_worker)
+            self.worker_reason = _read_marker(self._state_dir.stays_worker)
         except CorruptStateError as error:
             log.warning(
                 "cannot load the new certificates: keeping the current ones",
                 extra=fields(reason=error),
             )
 
-    def _save(self, certificates: NodeCertificates, why_worker: str) -> None:
-        """A crash in between leaves a worker: the next agent finds out whether it can be more."""
-        mark = self._state_dir.stays_worker
-        if why_worker:
-            replace_file(mark, why_worker.encode())
+    def _save(self, certificates: NodeCertificates, worker_reason: str) -> None:
+        """Write the files in an order that leaves a worker after a crash.
+
+        The next agent then checks again whether the node can be a manager.
+        """
+        marker = self._state_dir.stays_worker
+        if worker_reason:
+            replace_file(marker, worker_reason.encode())
         certificates.save(self._state_dir)
-        if not why_worker:
-            mark.unlink(missing_ok=True)
+        if not worker_reason:
+            marker.unlink(missing_ok=True)
 
 
-def _read(mark: Path) -> str:
+def _read_marker(marker: Path) -> str:
     try:
-        return mark.read_text()
+        return marker.read_text()
     except FileNotFoundError:
         return ""

@@ -1,8 +1,7 @@
-"""Follow tasks' output for subscribers: what managers ask for, for as long as a session lasts.
+"""Publish task logs for the subscriptions that a manager sends during a session.
 
-It is best effort, as in SwarmKit: trouble with it never ends a session. A subscription has a stream
-of its own to the manager, so one whose subscriber reads slowly holds nothing else up; its tasks are
-then read as slowly.
+As in SwarmKit, this is best effort and a failure never ends the session. Each subscription has its
+own stream, so a slow subscriber applies backpressure only to its own reads.
 """
 
 import asyncio
@@ -27,44 +26,44 @@ from workers.agent.session.session import first_error
 log = get_logger(__name__)
 
 _PUBLISH: Final = "/docker.swarmkit.v1.LogBroker/PublishLogs"
-_FIRST_RETRY_SECONDS: Final = 0.1
-_LAST_RETRY_SECONDS: Final = 8.0
-_WAITING_MESSAGES: Final = 256
+_MIN_RETRY_SECONDS: Final = 0.1
+_MAX_RETRY_SECONDS: Final = 8.0
+_MAX_QUEUED_MESSAGES: Final = 256
 _BATCH_BYTES: Final = 64 << 10
-_MOST_READ_AT_ONCE: Final = 16  # tasks of a subscription that does not follow
+_MAX_CONCURRENT_READS: Final = 16  # Per subscription, unless it uses `follow`.
 
 
 class Tasks(Protocol):
-    """The tasks of this node."""
+    """The part of the task set that the publisher uses."""
 
     def assigned(self) -> Sequence[api.Task]:
-        """The tasks that are assigned now."""
+        """Return the currently assigned tasks."""
 
     async def wait_assigned(self) -> None:
-        """Return when one more is assigned."""
+        """Wait until another task is assigned."""
 
     def output(
         self, task_id: str, options: api.LogSubscriptionOptions
     ) -> AsyncGenerator[api.LogMessage, None]:
-        """Its output; with `follow`, waits for the task to start."""
+        """Stream a task's output. With `follow`, wait for the task to start."""
 
 
 class LogPublisher:
-    """Publishes to the manager behind a channel; the caller closes the channel."""
+    """The log broker client for one channel. The caller owns the channel."""
 
-    def __init__(self, channel: aio.Channel, tasks: Tasks, clock: Clock, random: Random) -> None:
+    def __init__(self, channel: aio.Channel, tasks: Tasks, clock: Clock, rng: Random) -> None:
         # grpcio's stubs have no useful static type for an async channel.
         self._broker: Any = LogBrokerStub(channel)
-        # SwarmKit's managers end this call well, and send no answer: grpcio would log that.
+        # SwarmKit completes this call without a response, which the generated stub would log.
         self._publish: Any = channel.stream_unary(
-            _PUBLISH, api.PublishLogsMessage.SerializeToString, _unread
+            _PUBLISH, api.PublishLogsMessage.SerializeToString, _ignore_response
         )
         self._tasks = tasks
         self._clock = clock
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, random)
+        self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
 
     async def run(self) -> None:
-        """Publish what is asked for until cancelled, or until the manager says it never asks."""
+        """Serve subscriptions until cancelled, or return if the manager does not support them."""
         while True:
             try:
                 await self._listen()
@@ -78,27 +77,27 @@ class LogPublisher:
                 await self._clock.sleep(delay)
 
     async def _listen(self) -> None:
-        """Serve one stream of subscriptions; raises the SwarmError that ended it."""
+        """Serve one stream of subscriptions, and raise the SwarmError that ended it."""
         running: dict[str, asyncio.Task[None]] = {}
         call = self._broker.ListenSubscriptions(api.ListenSubscriptionsRequest())
         try:
             async with asyncio.TaskGroup() as group:
                 try:
                     async for message in call:
-                        if message is None:  # grpcio's word for what it could not read
+                        if message is None:  # grpcio could not deserialize the message.
                             break
                         self._backoff.reset()
-                        self._take(message, running, group)
+                        self._handle_message(message, running, group)
                 finally:
                     for task in list(running.values()):
                         task.cancel()
         except ExceptionGroup as errors:
-            raise _ended(errors) from None
+            raise _translate_error(errors) from None
         finally:
             call.cancel()
-        raise UnavailableError("the manager ended the stream of subscriptions")
+        raise UnavailableError("the manager closed the subscription stream")
 
-    def _take(
+    def _handle_message(
         self,
         message: api.SubscriptionMessage,
         running: dict[str, asyncio.Task[None]],
@@ -112,26 +111,26 @@ class LogPublisher:
             task.add_done_callback(lambda _: running.pop(message.id, None))
 
     async def _serve(self, message: api.SubscriptionMessage) -> None:
-        """Publish all that one subscription asks for."""
-        about = fields(subscription=message.id)
-        log.debug("publishing logs", extra=about)
+        """Publish the logs for one subscription."""
+        details = fields(subscription=message.id)
+        log.debug("publishing logs", extra=details)
         try:
             await _Publication(self._publish, self._tasks, message, self._clock).run()
         except SwarmError as error:
             extra = fields(subscription=message.id, reason=error)
-            log.info("cannot publish logs any more", extra=extra)
+            log.info("stopped publishing logs", extra=extra)
         except Exception:
-            log.exception("cannot publish logs", extra=about)  # an engine did not say why
+            log.exception("cannot publish logs", extra=details)  # An unexpected engine error.
         else:
-            log.debug("logs published", extra=about)
+            log.debug("logs published", extra=details)
 
 
-def _unread(_: bytes) -> None:
-    """All that an answer says is that the call ended."""
+def _ignore_response(_: bytes) -> None:
+    """Discard the response, which has no content."""
 
 
 class _Publication:
-    """The output of all tasks that one subscription selects, into one stream."""
+    """The merged output of all tasks that one subscription selects."""
 
     def __init__(
         self, publish: Any, tasks: Tasks, message: api.SubscriptionMessage, clock: Clock
@@ -144,29 +143,29 @@ class _Publication:
         self._task_ids = frozenset(message.selector.task_ids)
         self._service_ids = frozenset(message.selector.service_ids)
         self._node_ids = frozenset(message.selector.node_ids)
-        self._read: asyncio.Queue[api.LogMessage] = asyncio.Queue(_WAITING_MESSAGES)
-        self._turns = asyncio.Semaphore(_MOST_READ_AT_ONCE)
+        self._queue: asyncio.Queue[api.LogMessage] = asyncio.Queue(_MAX_QUEUED_MESSAGES)
+        self._read_limit = asyncio.Semaphore(_MAX_CONCURRENT_READS)
 
     async def run(self) -> None:
-        """Run until all is published, or for ever with `follow`; raises a SwarmError."""
+        """Publish all output, indefinitely with `follow`. Raise SwarmError on failure."""
         call = self._publish()
         try:
             async with asyncio.TaskGroup() as group:
-                sending = group.create_task(self._send(call))
+                sender = group.create_task(self._send(call))
                 await self._collect()
-                await self._read.join()
-                sending.cancel()
+                await self._queue.join()
+                sender.cancel()
             await call.write(api.PublishLogsMessage(subscription_id=self._id, close=True))
             await call.done_writing()
-            with suppress(aio.AioRpcError):  # all was said: how the stream ends tells nothing
+            with suppress(aio.AioRpcError):  # Everything was sent, so the status is irrelevant.
                 await call
         except (ExceptionGroup, aio.AioRpcError, asyncio.InvalidStateError) as errors:
-            raise _ended(errors) from None
+            raise _translate_error(errors) from None
         finally:
             call.cancel()
 
     async def _collect(self) -> None:
-        """Read the tasks that match; where it follows, those too that are yet to come."""
+        """Read the matching tasks. With `follow`, include tasks that are assigned later."""
         seen: set[str] = set()
         async with asyncio.TaskGroup() as group:
             while True:
@@ -183,29 +182,29 @@ class _Publication:
             if self._options.follow:
                 await self._copy(task.id)
             else:
-                async with self._turns:
+                async with self._read_limit:
                     await self._copy(task.id)
         except (GoneError, RejectedError):
             log.debug("task has no logs", extra=fields(task=task.id))
-        except Exception as error:  # noqa: BLE001  one task's trouble is not that of the others
+        except Exception as error:  # noqa: BLE001 - one task's failure must not affect the others
             log.warning("cannot read a task's logs", extra=fields(task=task.id, reason=error))
-            await self._read.put(_complaint(task, error, self._clock.now()))
+            await self._queue.put(_error_message(task, error, self._clock.now()))
 
     async def _copy(self, task_id: str) -> None:
         async with aclosing(self._tasks.output(task_id, self._options)) as output:
             async for message in output:
-                await self._read.put(message)
+                await self._queue.put(message)
 
     async def _send(self, call: Any) -> None:
         while True:
-            batch = [await self._read.get()]
+            batch = [await self._queue.get()]
             size = batch[0].ByteSize()
-            while not self._read.empty() and size < _BATCH_BYTES:
-                batch.append(self._read.get_nowait())
+            while not self._queue.empty() and size < _BATCH_BYTES:
+                batch.append(self._queue.get_nowait())
                 size += batch[-1].ByteSize()
             await call.write(api.PublishLogsMessage(subscription_id=self._id, messages=batch))
             for _ in batch:
-                self._read.task_done()
+                self._queue.task_done()
 
     def _matches(self, task: api.Task) -> bool:
         return (
@@ -215,33 +214,35 @@ class _Publication:
         )
 
 
-def _complaint(task: api.Task, error: Exception, now: float) -> api.LogMessage:
-    """The reason as a log line for the subscriber, who does not see this node's own log."""
-    sentence = f"swarmd: the logs of this task cannot be read: {error}\n"
+def _error_message(task: api.Task, error: Exception, now: float) -> api.LogMessage:
+    """Format an error as a log line, because the subscriber cannot see the node's own log."""
+    message = f"swarmd: the logs of this task cannot be read: {error}\n"
     return api.LogMessage(
         context=api.LogContext(service_id=task.service_id, node_id=task.node_id, task_id=task.id),
         timestamp=times.timestamp(now),
         stream=api.LogStream.LOG_STREAM_STDERR,
-        data=sentence.encode(),
+        data=message.encode(),
     )
 
 
 def _raise_if_cancelled() -> None:
-    """A TaskGroup that fails while it is cancelled raises the failure alone."""
+    """Re-raise a cancellation that a failing TaskGroup replaced with its own error."""
     task = asyncio.current_task()
     if task is not None and task.cancelling():
         raise asyncio.CancelledError
 
 
-def _ended(error: Exception) -> Exception:
-    """A stream's end as a SwarmError; anything else as it is.
+def _translate_error(error: Exception) -> Exception:
+    """Convert a stream failure to a SwarmError, and return other errors unchanged.
 
-    Not by `except*`: Debian 12's Python 3.11.2 wraps what that raises in another group.
+    This avoids `except*`, because Python 3.11.2 (Debian 12) wraps errors raised there in a group.
     """
-    ends, others = ExceptionGroup("", [error]).split((aio.AioRpcError, asyncio.InvalidStateError))
-    if ends is None or others is not None:
+    stream_errors, others = ExceptionGroup("", [error]).split(
+        (aio.AioRpcError, asyncio.InvalidStateError)
+    )
+    if stream_errors is None or others is not None:
         return error
-    first = first_error(ends)
+    first = first_error(stream_errors)
     if isinstance(first, aio.AioRpcError):
         return from_rpc_error(first)
-    return UnavailableError("the manager ended the stream")
+    return UnavailableError("the manager closed the stream")

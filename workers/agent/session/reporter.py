@@ -1,7 +1,7 @@
-"""The newest status of each task reaches the dispatcher, in batches, over any number of sessions.
+"""Report the latest status of each task to the dispatcher.
 
-One report is under way at a time; what changes meanwhile goes with the next, so batches grow with
-the load and nothing waits when there is none. Each new session gets everything again.
+Only one request is in flight at a time, and changes made meanwhile go into the next. Batches thus
+grow under load without adding latency when idle. Each new session receives all statuses again.
 """
 
 import asyncio
@@ -29,38 +29,38 @@ Update = api.UpdateTaskStatusRequest.TaskStatusUpdate
 Send = Callable[[Sequence[Update]], Awaitable[None]]
 
 MAX_BATCH_SIZE: Final = 1024
-_FIRST_RETRY_SECONDS: Final = 0.1
-_LAST_RETRY_SECONDS: Final = 8.0
-# The session itself is not known any more: no use in trying again within it.
-_SESSION_IS_OVER: Final = (NotFoundError, InvalidArgumentError, UnauthenticatedError)
+_MIN_RETRY_SECONDS: Final = 0.1
+_MAX_RETRY_SECONDS: Final = 8.0
+# These errors mean that the session is invalid, so retrying within it is pointless.
+_SESSION_ERRORS: Final = (NotFoundError, InvalidArgumentError, UnauthenticatedError)
 
 
 class Reporter:
-    """Remembers every task's newest status, and which of them the dispatcher has not heard."""
+    """The latest status of every task, and the queue of those not yet reported."""
 
-    def __init__(self, clock: Clock, random: Random) -> None:
+    def __init__(self, clock: Clock, rng: Random) -> None:
         self._clock = clock
-        self._random = random
-        self._newest: dict[str, api.TaskStatus] = {}
-        self._unsent: dict[str, None] = {}  # a set that keeps its order
+        self._rng = rng
+        self._latest: dict[str, api.TaskStatus] = {}
+        self._unsent: dict[str, None] = {}  # Used as an ordered set.
         self._unacknowledged: set[str] = set()
         self._progress = asyncio.Event()
         self._wake = asyncio.Event()
-        self._most = MAX_BATCH_SIZE
+        self._batch_size = MAX_BATCH_SIZE
 
     def update(self, task_id: str, status: api.TaskStatus) -> None:
-        """Report this status; one older than what is known is ignored."""
-        known = self._newest.get(task_id)
+        """Queue a status, unless it is unchanged or has an earlier state than the current one."""
+        known = self._latest.get(task_id)
         if known is not None and (known.state > status.state or known == status):
             return
-        self._newest[task_id] = status
+        self._latest[task_id] = status
         self._unsent[task_id] = None
         self._unacknowledged.add(task_id)
         self._wake.set()
 
     def discard(self, task_id: str) -> None:
         """Discard the status of a task that was unassigned or is about to be restarted."""
-        self._newest.pop(task_id, None)
+        self._latest.pop(task_id, None)
         self._unsent.pop(task_id, None)
         self._acknowledge([task_id])
 
@@ -79,13 +79,13 @@ class Reporter:
         self._progress.set()
 
     async def run(self, send: Send) -> None:
-        """Report by `send` for one session, everything first, until cancelled.
+        """Send all statuses and then each change, until cancelled.
 
-        Raises what `send` raised when the dispatcher says that it does not know the session.
+        Raise the error from `send` if the dispatcher no longer accepts the session.
         """
-        backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, self._random)
-        self._unsent = dict.fromkeys(self._newest)
-        self._most = MAX_BATCH_SIZE
+        backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, self._rng)
+        self._unsent = dict.fromkeys(self._latest)
+        self._batch_size = MAX_BATCH_SIZE
         while True:
             while not self._unsent:
                 self._wake.clear()
@@ -96,39 +96,39 @@ class Reporter:
                 await self._clock.sleep(backoff.next())
 
     async def _report(self, send: Send) -> bool:
-        """Send one batch; whether the dispatcher took it, or a smaller one may be tried at once."""
-        batch = list(islice(self._unsent, self._most))
+        """Send one batch. Return False if the caller should back off before the next."""
+        batch = list(islice(self._unsent, self._batch_size))
         for task_id in batch:
             del self._unsent[task_id]
         try:
-            await send([Update(task_id=each, status=self._newest[each]) for each in batch])
-        except _SESSION_IS_OVER:
+            await send([Update(task_id=task_id, status=self._latest[task_id]) for task_id in batch])
+        except _SESSION_ERRORS:
             raise
         except (PermissionDeniedError, ResourceExhaustedError) as error:
             return self._shrink(batch, error)
         except SwarmError as error:
             log.warning("cannot report task states: retrying", extra=fields(reason=error))
-            self._put_back(batch)
+            self._requeue(batch)
             return False
         self._acknowledge(batch)
-        self._most = min(MAX_BATCH_SIZE, 2 * self._most)
+        self._batch_size = min(MAX_BATCH_SIZE, 2 * self._batch_size)
         return True
 
     def _shrink(self, batch: list[str], error: SwarmError) -> bool:
-        """A dispatcher refuses a whole batch for one task in it: find that one."""
+        """Halve a rejected batch to isolate the task that caused the rejection."""
         if len(batch) > 1:
-            self._put_back(batch)
-            self._most = len(batch) // 2
+            self._requeue(batch)
+            self._batch_size = len(batch) // 2
             return True
         if isinstance(error, PermissionDeniedError):
             task_id = batch[0]
             log.warning("manager rejected a task's state", extra=fields(task=task_id, reason=error))
             self._acknowledge(batch)
             return True
-        self._put_back(batch)
+        self._requeue(batch)
         return False
 
-    def _put_back(self, batch: list[str]) -> None:
-        """Put these in front again, except those that were forgotten meanwhile."""
-        again = dict.fromkeys(each for each in batch if each in self._newest)
-        self._unsent = again | self._unsent
+    def _requeue(self, batch: list[str]) -> None:
+        """Move tasks back to the front of the queue, unless they have been discarded."""
+        requeued = dict.fromkeys(task_id for task_id in batch if task_id in self._latest)
+        self._unsent = requeued | self._unsent

@@ -1,10 +1,10 @@
-"""One registration with one dispatcher: heartbeats, messages, assignments, reports.
+"""A session with a dispatcher: registration, heartbeats, assignments and reports.
 
     session = Session(channel, clock)
-    first = await session.register(description, earlier_id)
-    await session.run(…)                     # until it breaks: raises a SwarmError
+    first_message = await session.register(description, previous_id)
+    await session.run(...)  # Raises SwarmError when the session ends.
 
-Nothing of a session is mended: whatever goes wrong ends it, and the agent begins a new one.
+A session is never repaired. Any failure ends it, and the agent starts a new one.
 """
 
 import asyncio
@@ -33,10 +33,10 @@ _T = TypeVar("_T")
 
 
 class Session:
-    """Speaks to the dispatcher behind a channel; the caller closes the channel."""
+    """A dispatcher session on a channel that the caller owns."""
 
     def __init__(self, channel: aio.Channel, clock: Clock, vitals: MetadataSource = tuple) -> None:
-        """`vitals` gives the metadata by which each heartbeat says how the node fares."""
+        """Initialize the session. `vitals` returns the metadata to send with each heartbeat."""
         self._vitals = vitals
         self._dispatcher = DispatcherStub(channel)
         self._clock = clock
@@ -52,24 +52,24 @@ class Session:
     ) -> api.SessionMessage:
         """Register this node, and return the dispatcher's first message.
 
-        With the id of an earlier session, which the dispatcher may still know, the node is not
-        registered again. Raises UnavailableError when no answer comes in time.
+        If the dispatcher still has the session `session_id`, it is resumed without registering
+        again. Raise UnavailableError on timeout.
         """
         call = self._dispatcher.Session(
             api.SessionRequest(description=description, session_id=session_id), metadata=metadata
         )
-        self._call, self._messages = call, _read(call)
+        self._call, self._messages = call, _read_stream(call)
         try:
             async with time_limit(RPC_SECONDS):
                 first = await anext(self._messages)
         except TimeoutError as error:
             call.cancel()
-            raise UnavailableError("the manager did not answer in time") from error
+            raise UnavailableError("timed out waiting for the manager") from error
         self.id = first.session_id
         return first
 
     def close(self) -> None:
-        """End its stream; the connection may carry on with another session."""
+        """Close the session's stream. The channel can be reused for another session."""
         if self._call is not None:
             self._call.cancel()
 
@@ -80,17 +80,17 @@ class Session:
         reporter: Reporter,
         volumes: VolumeReports,
     ) -> NoReturn:
-        """Keep the session, and pass on what comes; raises the SwarmError that ended it."""
+        """Run the session and dispatch its messages. Raise the SwarmError that ends it."""
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._heartbeat())
                 group.create_task(self._listen(on_message))
-                group.create_task(self._watch(on_assignments))
+                group.create_task(self._watch_assignments(on_assignments))
                 group.create_task(reporter.run(self._report))
                 group.create_task(volumes.run(self._report_unpublished))
         except BaseExceptionGroup as failures:
             raise first_error(failures) from None
-        raise AssertionError("a session ends with an error only")
+        raise AssertionError("a session must end with an error")
 
     async def send_heartbeat(self) -> float:
         """Send one heartbeat and return the seconds until the next is due."""
@@ -108,23 +108,26 @@ class Session:
             await self._clock.sleep(await self.send_heartbeat())
 
     async def _listen(self, on_message: Callable[[api.SessionMessage], None]) -> None:
-        assert self._messages is not None, "register first"
+        assert self._messages is not None, "register() has not been called"
         async for message in self._messages:
             on_message(message)
 
-    async def _watch(self, on_assignments: Callable[[api.AssignmentsMessage], None]) -> None:
-        """Stream after stream: a gap in the chain of one is healed by the next."""
+    async def _watch_assignments(
+        self, on_assignments: Callable[[api.AssignmentsMessage], None]
+    ) -> None:
+        """Receive assignments, reopening the stream if a message was missed."""
         while True:
-            at = ""
+            version = ""
             call = self._dispatcher.Assignments(api.AssignmentsRequest(session_id=self.id))
             try:
-                async for message in _read(call):
-                    if not continues(at, message):
+                async for message in _read_stream(call):
+                    if not continues(version, message):
                         log.warning(
-                            "assignments were lost: requesting the full set", extra=fields(after=at)
+                            "assignments were lost: requesting the full set",
+                            extra=fields(after=version),
                         )
                         break
-                    at = message.results_in
+                    version = message.results_in
                     on_assignments(message)
             finally:
                 call.cancel()
@@ -146,14 +149,14 @@ class Session:
             raise from_rpc_error(error) from error
 
 
-async def _read(call: AsyncIterable[_T]) -> AsyncIterator[_T]:
-    """The messages of a stream; raises a SwarmError at its end, however it ends."""
+async def _read_stream(call: AsyncIterable[_T]) -> AsyncIterator[_T]:
+    """Yield a stream's messages. Raise SwarmError when it ends, even if it ends normally."""
     try:
         async for message in call:
-            if message is None:  # grpcio's word for what it could not read
+            if message is None:  # grpcio could not deserialize the message.
                 raise FailedPreconditionError(
-                    "the manager sent a message that cannot be read: bytes that are no UTF-8, say,"
-                    " in the text of a service"
+                    "the manager sent a message that cannot be decoded, for example because a"
+                    " service contains invalid UTF-8"
                 )
             yield message
     except aio.AioRpcError as error:
@@ -162,8 +165,8 @@ async def _read(call: AsyncIterable[_T]) -> AsyncIterator[_T]:
 
 
 def first_error(error: BaseException) -> BaseException:
-    """Of what ended a group, the first error that is ours; else the first there is."""
+    """Return the first SwarmError in an exception group, or else its first exception."""
     if not isinstance(error, BaseExceptionGroup):
         return error
-    inner = [first_error(each) for each in error.exceptions]
-    return next((each for each in inner if isinstance(each, SwarmError)), inner[0])
+    inner = [first_error(cause) for cause in error.exceptions]
+    return next((cause for cause in inner if isinstance(cause, SwarmError)), inner[0])
