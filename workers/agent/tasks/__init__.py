@@ -1,1 +1,1 @@
-"""The tasks package."""
+"""The lifecycle of this node's tasks: state transitions, persistence and local restarts."""

@@ -1,4 +1,4 @@
-"""The secrets and configs that the tasks of this node may read, as its sessions assign them.
+"""The secrets and configs assigned to this node.
 
 Secrets are kept in memory only. After an agent restart they arrive again with the first complete
 assignment. Some configs are also cached on disk (config_cache.py).
@@ -16,35 +16,39 @@ _T = TypeVar("_T", api.Secret, api.Config)
 
 
 class DependencySet:
-    """Everything assigned to this node; each task sees what its own spec names."""
+    """All assigned secrets and configs. A task can access only those that its spec references."""
 
     def __init__(self) -> None:
         self.secrets: dict[str, api.Secret] = {}
         self.configs: dict[str, api.Config] = {}
         self.is_complete = False
-        """Whether there was a complete assignment: what is missing after it does not come."""
+        """Whether a complete assignment has arrived. After that, missing objects will not appear.
+        """
 
     def apply(self, changes: Changes) -> None:
-        """Take a message's changes; called before its tasks are, since those rely on it."""
-        _take(self.secrets, changes.secrets)
-        _take(self.configs, changes.configs)
+        """Apply a message's changes. Call this before applying its tasks, which depend on them."""
+        _apply_difference(self.secrets, changes.secrets)
+        _apply_difference(self.configs, changes.configs)
         self.is_complete = self.is_complete or changes.complete
 
     def for_task(self, task: api.Task) -> Dependencies:
-        """What the task may read; raises when something is missing.
+        """Return the task's secrets and configs.
 
-        TemporaryError before the first complete assignment, RejectedError after it.
+        If any is missing, raise TemporaryError before the first complete assignment and
+        RejectedError after it.
         """
         container = task.spec.container
-        secrets, no_secrets = self._secrets_of(task, [ref.secret_id for ref in container.secrets])
-        configs, no_configs = _find(self.configs, [ref.config_id for ref in container.configs])
-        missing = [f"secret {each}" for each in no_secrets]
-        missing += [f"config {each}" for each in no_configs]
+        secrets, missing_secrets = self._find_secrets(
+            task, [ref.secret_id for ref in container.secrets]
+        )
+        configs, missing_configs = _find(self.configs, [ref.config_id for ref in container.configs])
+        missing = [f"secret {key}" for key in missing_secrets]
+        missing += [f"config {key}" for key in missing_configs]
         if missing:
             names = ", ".join(missing)
             if self.is_complete:
                 raise RejectedError(f"not assigned to this node: {names}")
-            raise TemporaryError(f"waits for a manager to send {names}")
+            raise TemporaryError(f"waiting for a manager to send {names}")
         return Dependencies(secrets, configs)
 
     def missing(self, task: api.Task) -> list[str]:
@@ -53,27 +57,27 @@ class DependencySet:
         secrets = {ref.secret_id: ref.secret_name for ref in container.secrets}
         configs = {ref.config_id: ref.config_name for ref in container.configs}
         return [
-            *(f"secret {secrets[key]}" for key in self._secrets_of(task, secrets)[1]),
+            *(f"secret {secrets[key]}" for key in self._find_secrets(task, secrets)[1]),
             *(f"config {name}" for key, name in configs.items() if key not in self.configs),
         ]
 
-    def _secrets_of(
+    def _find_secrets(
         self, task: api.Task, ids: Iterable[str]
     ) -> tuple[dict[str, api.Secret], list[str]]:
-        """As `_find`; a secret made for this task alone has the id `<secret>.<task>`."""
-        found, missing = _find(self.secrets, ids)
-        own = {each: self.secrets.get(f"{each}.{task.id}") for each in [*found, *missing]}
-        found |= {each: secret for each, secret in own.items() if secret is not None}
-        return found, [each for each in missing if each not in found]
+        """Look up secrets like `_find`, preferring per-task ones with the ID `<secret>.<task>`."""
+        present, missing = _find(self.secrets, ids)
+        per_task = {key: self.secrets.get(f"{key}.{task.id}") for key in [*present, *missing]}
+        present |= {key: secret for key, secret in per_task.items() if secret is not None}
+        return present, [key for key in missing if key not in present]
 
 
 def _find(objects: Mapping[str, _T], ids: Iterable[str]) -> tuple[dict[str, _T], list[str]]:
-    wanted = list(ids)
-    found = {each: objects[each] for each in wanted if each in objects}
-    return found, [each for each in wanted if each not in objects]
+    keys = list(ids)
+    present = {key: objects[key] for key in keys if key in objects}
+    return present, [key for key in keys if key not in objects]
 
 
-def _take(objects: dict[str, _T], difference: Difference[_T]) -> None:
-    for each in difference.dropped:
-        objects.pop(each, None)
+def _apply_difference(objects: dict[str, _T], difference: Difference[_T]) -> None:
+    for key in difference.dropped:
+        objects.pop(key, None)
     objects.update(difference.changed)

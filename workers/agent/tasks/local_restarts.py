@@ -87,7 +87,7 @@ class LocalRestarts:
     def adopt(self, manager: TaskManager) -> None:
         """Take over a task from the previous agent process."""
         recorded_at = times.seconds(manager.status.timestamp)
-        # For a RUNNING task the engine is a better witness than the clock.
+        # For a RUNNING task, the engine's state is more reliable than the timestamp.
         if recorded_at < self._boot_time and manager.status.state != api.TaskState.RUNNING:
             self._from_previous_boot.add(manager.task.id)
         if count := restarts.local_restarts(manager.status):

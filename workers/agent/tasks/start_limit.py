@@ -1,4 +1,4 @@
-"""A limit on starts: a node that gets 1,000 tasks at once stays responsive."""
+"""Limit concurrent starts, so that a node stays responsive if it receives 1,000 tasks at once."""
 
 import asyncio
 import contextlib
@@ -8,23 +8,23 @@ from swarmd.clock import Clock
 
 
 class StartLimit:
-    """At most `count` operations begin at a time.
+    """A semaphore with `count` slots that expire after `seconds`.
 
-    An operation that takes longer than `seconds` (a slow health check, a large image) goes on, but
-    no longer counts: it must not hold up the others.
+    A slow operation, such as a large image pull or a long health check, continues after its slot
+    expires and does not delay the others.
     """
 
     def __init__(self, count: int, seconds: float, clock: Clock) -> None:
-        self._free = asyncio.Semaphore(count)
+        self._slots = asyncio.Semaphore(count)
         self._seconds = seconds
         self._clock = clock
 
     @contextlib.asynccontextmanager
     async def begin(self) -> AsyncIterator[None]:
-        """Wait until this operation may begin, and count it while the block runs."""
-        await self._free.acquire()
+        """Acquire a slot until the block exits or the slot expires."""
+        await self._slots.acquire()
         timer = asyncio.ensure_future(self._clock.sleep(self._seconds))
-        timer.add_done_callback(lambda _: self._free.release())
+        timer.add_done_callback(lambda _: self._slots.release())
         try:
             yield
         finally:

@@ -1,7 +1,7 @@
-"""A task's new status goes to disk first, then to the reporter.
+"""Save each task status to disk before reporting it.
 
-A crash of this agent must not take back a reported status. Statuses that change while
-the disk is busy go to it together.
+An agent crash must not revert a status that was already reported. Statuses that change during a
+write are saved together in the next one.
 """
 
 import asyncio
@@ -12,31 +12,31 @@ from workers.agent.tasks.task_db import TaskDb
 
 
 class Statuses:
-    """The one way of a status from a task's manager to disk and reporter."""
+    """The pipeline from the task managers through the database to the reporter."""
 
     def __init__(self, db: TaskDb, reporter: Reporter) -> None:
         self._db = db
         self._reporter = reporter
-        self._unsaid: dict[str, api.TaskStatus] = {}
+        self._unreported: dict[str, api.TaskStatus] = {}
         self._wake = asyncio.Event()
 
     def record(self, task_id: str, status: api.TaskStatus) -> None:
-        """Save and report this status, soon; the message must not be changed any more."""
+        """Queue a status to be saved and reported. The caller must not modify it afterwards."""
         self._db.put_status(task_id, status)
-        self._unsaid[task_id] = status
+        self._unreported[task_id] = status
         self._wake.set()
 
     async def wait_saved(self) -> None:
-        """Return when all that was recorded until now is on disk."""
+        """Wait until all statuses recorded so far are on disk."""
         await self._db.flush()
 
     def discard(self, task_id: str) -> None:
         """Stop reporting the task's current status."""
-        self._unsaid.pop(task_id, None)
+        self._unreported.pop(task_id, None)
         self._reporter.discard(task_id)
 
     async def run(self) -> None:
-        """Hand on what is on disk, until cancelled."""
+        """Pass saved statuses to the reporter until cancelled."""
         while True:
             await self._wake.wait()
             self._wake.clear()
@@ -45,6 +45,6 @@ class Statuses:
     async def flush(self) -> None:
         """Save the recorded statuses and pass them to the reporter."""
         await self._db.flush()
-        unsaid, self._unsaid = self._unsaid, {}
-        for task_id, status in unsaid.items():
+        unreported, self._unreported = self._unreported, {}
+        for task_id, status in unreported.items():
             self._reporter.update(task_id, status)

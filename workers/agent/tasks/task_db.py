@@ -1,13 +1,13 @@
-"""Memory of the tasks of this node: what is assigned here, and how far each came.
+"""The task database, which stores this node's assigned tasks and their statuses.
 
-    async with TaskDb(path, clock, random) as db:
-        db.records                           # what an earlier agent left
-        db.put(task); db.put_status(...)     # queued
-        await db.flush()                     # … and on disk
+    async with TaskDb(path, clock, rng) as db:
+        db.records        # Tasks saved by the previous agent.
+        db.put(task)      # Queues a write.
+        await db.flush()  # Waits until it is on disk.
 
-Writes queue up and go to disk in batches, each one transaction, from `run` in a thread; a newer
-write to a task joins one that still waits. A write that the disk refuses is tried again, for ever:
-its caller waits, and the manager hears nothing that a crash could take back.
+`run` commits queued writes in a thread, one transaction per batch. Writes to the same task are
+merged. A failed write is retried indefinitely while its callers wait, so the manager never receives
+a status that a crash could revert.
 """
 
 import asyncio
@@ -27,25 +27,25 @@ from workers.agent.tasks.task_file import Record, Write
 
 log = get_logger(__name__)
 
-_FIRST_RETRY_SECONDS: Final = 0.1
-_LAST_RETRY_SECONDS: Final = 5.0
+_MIN_RETRY_SECONDS: Final = 0.1
+_MAX_RETRY_SECONDS: Final = 5.0
 
 
 class TaskDb:
-    """The queue and its writer. Entering raises CannotBootError where the file is not sound."""
+    """A write queue for the database. Entering it raises CannotBootError if the file is invalid."""
 
     records: list[Record]
-    """What the file held when it was opened."""
+    """The contents of the database when it was opened."""
 
     _connection: sqlite3.Connection
 
-    def __init__(self, path: Path, clock: Clock, random: Random) -> None:
+    def __init__(self, path: Path, clock: Clock, rng: Random) -> None:
         self._path = path
         self._clock = clock
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, random)
-        self._waiting: dict[str, Write] = {}
-        self._waiting_is_written: asyncio.Future[None] | None = None
-        self._batch_is_written: asyncio.Future[None] | None = None
+        self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
+        self._pending: dict[str, Write] = {}
+        self._pending_written: asyncio.Future[None] | None = None
+        self._batch_written: asyncio.Future[None] | None = None
         self._wake = asyncio.Event()
 
     async def __aenter__(self) -> Self:
@@ -55,11 +55,11 @@ class TaskDb:
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None
     ) -> None:
-        """Write what still waits, if the disk takes it, and close."""
+        """Try to write any pending changes, then close the database."""
         try:
-            await _uninterrupted(lambda: task_file.write(self._connection, self._waiting))
+            await _run_to_completion(lambda: task_file.write(self._connection, self._pending))
         except sqlite3.Error as failure:
-            log.error(  # noqa: TRY400  a sentence, not a traceback: the disk is at fault
+            log.error(  # noqa: TRY400 - a traceback does not help with a disk error
                 "cannot save the last task states",
                 extra=fields(file=self._path, reason=failure),
             )
@@ -67,63 +67,63 @@ class TaskDb:
             self._connection.close()
 
     def put(self, task: api.Task) -> None:
-        """Remember a task as assigned; a status already known stays."""
-        bare = api.Task()
-        bare.CopyFrom(task)
-        bare.ClearField("status")
-        change = self._change(task.id)
-        change.task, change.assigned, change.delete = bare.SerializeToString(), True, False
+        """Store a task as assigned, preserving any saved status."""
+        stripped = api.Task()
+        stripped.CopyFrom(task)
+        stripped.ClearField("status")
+        change = self._pending_write(task.id)
+        change.task, change.assigned, change.delete = stripped.SerializeToString(), True, False
 
     def put_status(self, task_id: str, status: api.TaskStatus) -> None:
-        """Remember how far a known task came."""
-        self._change(task_id).status = status.SerializeToString()
+        """Store the status of an existing task."""
+        self._pending_write(task_id).status = status.SerializeToString()
 
     def unassign(self, task_id: str) -> None:
-        """Remember that a known task is to be removed from this host."""
-        self._change(task_id).assigned = False
+        """Mark an existing task for removal from this host."""
+        self._pending_write(task_id).assigned = False
 
     def delete(self, task_id: str) -> None:
-        """The task is gone from this host."""
-        self._waiting[task_id] = Write(delete=True)
+        """Delete the record of a task that has been removed from this host."""
+        self._pending[task_id] = Write(delete=True)
         self._wake.set()
 
     async def flush(self) -> None:
-        """Return when everything that was put until now is on disk."""
-        if self._waiting:
-            if self._waiting_is_written is None:
-                self._waiting_is_written = asyncio.get_running_loop().create_future()
-            await asyncio.shield(self._waiting_is_written)
-        elif self._batch_is_written is not None:
-            await asyncio.shield(self._batch_is_written)
+        """Wait until all writes queued so far are on disk."""
+        if self._pending:
+            if self._pending_written is None:
+                self._pending_written = asyncio.get_running_loop().create_future()
+            await asyncio.shield(self._pending_written)
+        elif self._batch_written is not None:
+            await asyncio.shield(self._batch_written)
 
     async def run(self) -> None:
-        """Write what is put, batch after batch, until cancelled."""
+        """Write queued changes in batches until cancelled."""
         while True:
             await self._wake.wait()
             self._wake.clear()
-            if self._waiting:
+            if self._pending:
                 await self._write_batch()
 
     async def _write_batch(self) -> None:
-        batch, self._waiting = self._waiting, {}
-        written = self._waiting_is_written or asyncio.get_running_loop().create_future()
-        self._batch_is_written, self._waiting_is_written = written, None
+        batch, self._pending = self._pending, {}
+        written = self._pending_written or asyncio.get_running_loop().create_future()
+        self._batch_written, self._pending_written = written, None
         try:
-            await self._write_until_it_works(batch)
+            await self._write_with_retries(batch)
         except asyncio.CancelledError:
-            self._put_back(batch)
+            self._requeue(batch)
             written.cancel()
             raise
-        self._batch_is_written = None
+        self._batch_written = None
         written.set_result(None)
 
-    async def _write_until_it_works(self, batch: dict[str, Write]) -> None:
+    async def _write_with_retries(self, batch: dict[str, Write]) -> None:
         while True:
             try:
-                await _uninterrupted(lambda: task_file.write(self._connection, batch))
+                await _run_to_completion(lambda: task_file.write(self._connection, batch))
             except sqlite3.Error as error:
                 delay = self._backoff.next()
-                log.error(  # noqa: TRY400  a sentence, not a traceback: the disk is at fault
+                log.error(  # noqa: TRY400 - a traceback does not help with a disk error
                     "cannot save task states: retrying",
                     extra=fields(
                         file=self._path, reason=error, tasks=len(batch), retry_seconds=delay
@@ -134,18 +134,18 @@ class TaskDb:
                 self._backoff.reset()
                 return
 
-    def _change(self, task_id: str) -> Write:
+    def _pending_write(self, task_id: str) -> Write:
         self._wake.set()
-        return self._waiting.setdefault(task_id, Write())
+        return self._pending.setdefault(task_id, Write())
 
-    def _put_back(self, batch: dict[str, Write]) -> None:
-        """The agent stops in the middle of a write: it goes in front of what came since."""
-        since, self._waiting = self._waiting, batch
-        for task_id, change in since.items():
-            self._waiting[task_id] = _joined(batch.get(task_id), change)
+    def _requeue(self, batch: dict[str, Write]) -> None:
+        """Requeue an interrupted batch ahead of any newer changes."""
+        newer, self._pending = self._pending, batch
+        for task_id, change in newer.items():
+            self._pending[task_id] = _merge(batch.get(task_id), change)
 
 
-def _joined(older: Write | None, newer: Write) -> Write:
+def _merge(older: Write | None, newer: Write) -> Write:
     if older is None or older.delete or newer.delete:
         return newer
     return Write(
@@ -155,12 +155,15 @@ def _joined(older: Write | None, newer: Write) -> Write:
     )
 
 
-async def _uninterrupted(call: Callable[[], None]) -> None:
-    """Run it in a thread; a cancelled caller waits for its end, as the connection has one user."""
+async def _run_to_completion(call: Callable[[], None]) -> None:
+    """Run a call in a thread and wait for it even if cancelled.
+
+    This ensures that only one thread uses the connection at a time.
+    """
     thread = asyncio.ensure_future(asyncio.to_thread(call))
     try:
         await asyncio.shield(thread)
     except asyncio.CancelledError:
         await asyncio.wait([thread])
-        thread.exception()  # a cancelled caller has no use for it
+        thread.exception()  # Mark any exception as retrieved.
         raise

@@ -1,7 +1,7 @@
-"""The file behind task_db.py: made, opened, checked, and written one transaction at a time.
+"""The SQLite file of the task database: creation, validation and transactions.
 
-A file that cannot be trusted is refused before anything in it is touched, with CannotBootError: a
-start with half a memory would start tasks twice.
+An invalid file raises CannotBootError and is left unmodified. Starting with incomplete records
+could run tasks twice.
 """
 
 import contextlib
@@ -18,9 +18,9 @@ from swarmd import api
 from swarmd.errors import CannotBootError
 
 _FORMAT: Final = 1
-_SMALLEST_BYTES: Final = 512  # a page of SQLite's
-_BOLT: Final = bytes.fromhex("edda0ced")  # how the first page of a bbolt file begins,
-_BOLT_OFFSET: Final = 16  # behind its own header
+_MIN_FILE_BYTES: Final = 512  # The smallest SQLite page.
+_BOLT_MAGIC: Final = bytes.fromhex("edda0ced")  # Identifies a bbolt file.
+_BOLT_OFFSET: Final = 16  # The magic number follows the page header.
 _NO_SPACE: Final = ("SQLITE_FULL", "SQLITE_IOERR_SHMSIZE")
 _SCHEMA: Final = """
 CREATE TABLE tasks (
@@ -42,7 +42,7 @@ class Record:
 
 @dataclass(slots=True)
 class Write:
-    """What is to be written of one task; None is left as it is on disk."""
+    """A pending change to one task. Fields that are None keep their stored value."""
 
     task: bytes | None = None
     status: bytes | None = None
@@ -51,14 +51,14 @@ class Write:
 
 
 def open_file(path: Path) -> tuple[sqlite3.Connection, list[Record]]:
-    """Open the file, or make it, and read all of it; raises CannotBootError."""
+    """Open or create the database and read all records. Raise CannotBootError on failure."""
     try:
         if not path.exists():
             _create(path)
-        _refuse_swarmkits(path)
+        _reject_swarmkit_file(path)
         connection = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
     except (OSError, sqlite3.Error) as error:
-        msg = f"cannot open the task database {path}: {_reason(error)}"
+        msg = f"cannot open the task database {path}: {_describe_error(error)}"
         raise CannotBootError(msg) from error
     try:
         return connection, _read(connection, path)
@@ -67,34 +67,34 @@ def open_file(path: Path) -> tuple[sqlite3.Connection, list[Record]]:
         raise
 
 
-def _refuse_swarmkits(path: Path) -> None:
+def _reject_swarmkit_file(path: Path) -> None:
     with path.open("rb") as file:
-        head = file.read(_BOLT_OFFSET + len(_BOLT))
-    if head.endswith(_BOLT) and len(head) == _BOLT_OFFSET + len(_BOLT):
+        head = file.read(_BOLT_OFFSET + len(_BOLT_MAGIC))
+    if head.endswith(_BOLT_MAGIC) and len(head) == _BOLT_OFFSET + len(_BOLT_MAGIC):
         raise CannotBootError(
-            f"{path} is the task database of SwarmKit's own agent, which swarmd does not read: move"
-            " it away. The node stays the same, and its tasks are started again"
+            f"{path} is a SwarmKit task database, which swarmd cannot read: move it away. The node"
+            " keeps its identity, and its tasks are started again"
         )
 
 
 def _create(path: Path) -> None:
-    """Make it under another name first: an empty file at `path` is then always a damaged one."""
+    """Create the database atomically, so that an empty file at `path` always means corruption."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-    made = path.with_name(f".{path.name}.new")
-    made.unlink(missing_ok=True)
-    connection = sqlite3.connect(made, isolation_level=None)
+    temporary = path.with_name(f".{path.name}.new")
+    temporary.unlink(missing_ok=True)
+    connection = sqlite3.connect(temporary, isolation_level=None)
     try:
         connection.execute(_SCHEMA)
         connection.execute(f"PRAGMA user_version = {_FORMAT}")
     finally:
         connection.close()
-    made.chmod(0o600)
-    descriptor = os.open(made, os.O_RDONLY)
+    temporary.chmod(0o600)
+    descriptor = os.open(temporary, os.O_RDONLY)
     try:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
-    made.replace(path)
+    temporary.replace(path)
 
 
 def _read(connection: sqlite3.Connection, path: Path) -> list[Record]:
@@ -103,52 +103,52 @@ def _read(connection: sqlite3.Connection, path: Path) -> list[Record]:
         connection.execute("PRAGMA journal_mode = WAL")
         connection.execute("PRAGMA synchronous = FULL")
         rows = connection.execute("SELECT id, task, status, assigned FROM tasks").fetchall()
-        return [_record(*row) for row in rows]
-    except sqlite3.OperationalError as error:  # locked, read-only, no room: not the file's fault
-        msg = f"cannot use the task database {path}: {_reason(error)}"
+        return [_parse_row(*row) for row in rows]
+    except sqlite3.OperationalError as error:  # Locked, read-only or full, but not corrupt.
+        msg = f"cannot use the task database {path}: {_describe_error(error)}"
         raise CannotBootError(msg) from error
     except (sqlite3.DatabaseError, DecodeError, ValueError) as error:
-        raise CannotBootError(_damaged(path, str(error))) from error
+        raise CannotBootError(_corruption_message(path, str(error))) from error
 
 
 def _check(connection: sqlite3.Connection, path: Path) -> None:
-    if path.stat().st_size < _SMALLEST_BYTES:  # which SQLite would take for a new, empty one
-        raise CannotBootError(_damaged(path, "it is cut short"))
-    found = connection.execute("PRAGMA quick_check(1)").fetchone()[0]
-    if found != "ok":
-        raise CannotBootError(_damaged(path, found))
-    form = connection.execute("PRAGMA user_version").fetchone()[0]
-    if form != _FORMAT:
-        msg = f"the task database {path} has format {form}, and this swarmd reads {_FORMAT}"
+    if path.stat().st_size < _MIN_FILE_BYTES:  # SQLite would treat it as a new database.
+        raise CannotBootError(_corruption_message(path, "the file is truncated"))
+    result = connection.execute("PRAGMA quick_check(1)").fetchone()[0]
+    if result != "ok":
+        raise CannotBootError(_corruption_message(path, result))
+    version = connection.execute("PRAGMA user_version").fetchone()[0]
+    if version != _FORMAT:
+        msg = f"the task database {path} has format {version}, but this swarmd supports {_FORMAT}"
         raise CannotBootError(f"{msg}: use the swarmd version that wrote it")
 
 
-def _record(task_id: str, raw: bytes, status: bytes, assigned: int) -> Record:
+def _parse_row(task_id: str, raw: bytes, status: bytes, assigned: int) -> Record:
     task = api.Task.FromString(raw)
     task.status.CopyFrom(api.TaskStatus.FromString(status))
     if task.id != task_id:
-        msg = f"the row of task {task_id} holds another task"
+        msg = f"the row for task {task_id} contains a different task"
         raise ValueError(msg)
     return Record(task, bool(assigned))
 
 
-def _reason(error: Exception) -> str:
-    """What SQLite calls an I/O error can be a full disk."""
+def _describe_error(error: Exception) -> str:
+    """Return the error's message, identifying I/O errors that indicate a full disk."""
     if getattr(error, "sqlite_errorname", "") in _NO_SPACE:
         return "the disk is full: free some space"
     return str(error)
 
 
-def _damaged(path: Path, reason: str) -> str:
+def _corruption_message(path: Path, reason: str) -> str:
     return (
-        f"the task database {path} is damaged ({reason}). Nothing was changed. Put a copy of it"
-        f" back, or move it away together with {path.name}-wal and {path.name}-shm: this node then"
-        " takes its tasks from the manager, and adopts those that still run"
+        f"the task database {path} is damaged ({reason}). Nothing was changed. Restore it from a"
+        f" backup, or move it away together with {path.name}-wal and {path.name}-shm: this node"
+        " then fetches its tasks from the manager and adopts those that are still running"
     )
 
 
 def write(connection: sqlite3.Connection, batch: Mapping[str, Write]) -> None:
-    """One transaction; on an error none of it is written."""
+    """Write a batch in a single transaction."""
     if not batch:
         return
     with _transaction(connection):

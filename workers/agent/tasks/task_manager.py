@@ -1,6 +1,6 @@
-"""Drives one task towards its desired state: asks task_steps.py, calls the controller, says so.
+"""Drive one task to its desired state by calling its controller and recording each status.
 
-Nothing here waits for a session: a restarted agent looks after its tasks without any manager.
+Nothing here depends on a session, so a restarted agent supervises its tasks without a manager.
 """
 
 import asyncio
@@ -33,29 +33,29 @@ from workers.agent.tasks.task_steps import Call, Step
 log = get_logger(__name__)
 
 Resolve = Callable[[api.Task, Call], Controller]
-"""The controller of a task, for this call first. Raises as a controller's calls do."""
+"""Creates a task's controller, given the first call to be made. Raises ExecutorError."""
 
 
 class TrafficRouter:
-    """How others come to the tasks here; this one leads nobody to them."""
+    """Hooks for the component that routes traffic to local tasks. The defaults do nothing."""
 
     async def drain(self, task: api.Task) -> None:
-        """Return when nobody asks anything new of the task: then it may stop."""
+        """Stop sending new connections to the task, and return when it is safe to stop it."""
 
     def refresh(self) -> None:
-        """A task has exited or was restarted."""
+        """Update the routes after a task has exited or restarted."""
 
 
-_FIRST_RETRY_SECONDS: Final = 1.0
-_LAST_RETRY_SECONDS: Final = 30.0
-_ENGINE_ANSWERS_SECONDS: Final = 5.0
-_BEGINNINGS: Final = frozenset({Call.PREPARE, Call.START})
+_MIN_RETRY_SECONDS: Final = 1.0
+_MAX_RETRY_SECONDS: Final = 30.0
+_ENGINE_TIMEOUT: Final = 5.0
+_STARTUP_CALLS: Final = frozenset({Call.PREPARE, Call.START})
 _SAVE_TIMEOUT_SECONDS: Final = 2.0
 _STARTED: Final = frozenset({api.TaskState.STARTING, api.TaskState.RUNNING})
 
 
 class TaskManager:
-    """One task of this node. `run` ends when the task was removed from this host."""
+    """The state machine of one task. `run` returns once the task is removed from this host."""
 
     def __init__(
         self,
@@ -75,21 +75,21 @@ class TaskManager:
         self._resolve = resolve
         self._statuses = statuses
         self._starts = starts
-        self._door = router or TrafficRouter()
+        self._router = router or TrafficRouter()
         self._on_status = on_status
         self._before_start = before_start
         self._clock = clock
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, rng)
+        self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
         self._controller: Controller | None = None
         self._changed = asyncio.Event()
         self._step: Step | None = None
         self._operation: asyncio.Task[None] | None = None
         self._interrupted = False
-        self._pausing = False
-        self._controller_is_behind = False
-        self._leaving = False
+        self._in_backoff = False
+        self._controller_is_stale = False
+        self._unassigned = False
         self._prepared = asyncio.Event()
-        self._note_prepared()
+        self._update_prepared()
         self._status_changed = asyncio.Event()
         self._restart_count = restarts.local_restarts(task.status)
         self._restart_requested = False
@@ -105,7 +105,7 @@ class TaskManager:
 
     @property
     def task(self) -> api.Task:
-        """The task as last assigned; its status is not kept up."""
+        """The task as last assigned. Its status field is stale; use `status` instead."""
         return self._task
 
     @property
@@ -116,7 +116,7 @@ class TaskManager:
     @property
     def desired_state(self) -> task_steps.State:
         """The assigned desired state, adjusted for this node's own decisions."""
-        if self._leaving or self.is_stopping_for_shutdown:
+        if self._unassigned or self.is_stopping_for_shutdown:
             return api.TaskState.SHUTDOWN
         if self.started_locally:
             return max(self._task.desired_state, api.TaskState.RUNNING)
@@ -164,51 +164,53 @@ class TaskManager:
             return
         if self.should_run:
             self.is_stopping_for_shutdown = True
-            self._enter(self._status.state, self._status.message)
+            self._set_status(self._status.state, self._status.message)
             self._replan()
         while not self.has_exited:
             self._status_changed.clear()
             await self._status_changed.wait()
 
     def update(self, task: api.Task) -> None:
-        """Take a newer version of the task; a desired state never goes back."""
+        """Apply a newer version of the task, unless its desired state would move backwards."""
         if task.desired_state < self._task.desired_state:
             log.warning("ignored an assignment with an earlier desired state", extra=self._fields())
             return
         if equality.is_same(task, self._task):
             return
         self._task = task
-        self._controller_is_behind = True
+        self._controller_is_stale = True
         self._changed.set()
-        if self._step is not None and (self._step.call is Call.WAIT or self._next() != self._step):
+        if self._step is not None and (
+            self._step.call is Call.WAIT or self._next_step() != self._step
+        ):
             self._interrupt()
 
     def retry(self) -> None:
-        """Something that the task waits for changed: what did not work is tried at once."""
-        if self._pausing:
+        """Retry a failed step immediately, because one of its dependencies has changed."""
+        if self._in_backoff:
             self._interrupt()
 
     def unassign(self) -> None:
-        """The task is not assigned any more: shut it down, remove it, and let `run` end."""
-        self._leaving = True
+        """Shut down and remove the task in the background, after which `run` returns."""
+        self._unassigned = True
         self._prepared.set()
         self._changed.set()
         self._interrupt()
 
     async def wait_prepared(self) -> None:
-        """Return once there is something on this host to look at, or there never will be."""
+        """Wait until the task has been prepared, has failed or has been unassigned."""
         await self._prepared.wait()
 
     async def run(self) -> None:
-        """Run until the task has left this host. When this is cancelled, the task goes on."""
+        """Manage the task until it is removed. Cancellation leaves the task running."""
         try:
-            while not self._leaving:
+            while not self._unassigned:
                 await self._advance()
-            await self._interruptible(self._remove())
+            await self._run_interruptible(self._remove())
         finally:
-            await self._let_go()
+            await self._close_controller()
 
-    def _next(self) -> Step | None:
+    def _next_step(self) -> Step | None:
         state, desired = self._status.state, self.desired_state
         if self._is_frozen and state not in _STARTED and desired < api.TaskState.SHUTDOWN:
             return None
@@ -218,21 +220,21 @@ class TaskManager:
 
     def _replan(self) -> None:
         self._changed.set()
-        if self._step is not None and self._next() != self._step:
+        if self._step is not None and self._next_step() != self._step:
             self._interrupt()
 
     async def _advance(self) -> None:
         """Take the next step, or wait until there is one."""
         self._changed.clear()
-        step = self._next()
+        step = self._next_step()
         if step is None:
             await self._changed.wait()
         elif step.call is Call.NOTHING:
-            self._enter(step.state, step.message)
+            self._set_status(step.state, step.message)
         else:
             self._step = step
             is_restart = step.call is Call.RESET
-            await self._interruptible(self._reset(step) if is_restart else self._take(step))
+            await self._run_interruptible(self._reset(step) if is_restart else self._run_step(step))
             self._step = None
 
     def _interrupt(self) -> None:
@@ -241,12 +243,12 @@ class TaskManager:
             self._operation.cancel()
 
     def _raise_if_interrupted(self) -> None:
-        """An engine may answer a cancelled call with an error of its own: it does not count."""
+        """Raise CancelledError if interrupted, even if the engine raised a different error."""
         if self._interrupted:
             raise asyncio.CancelledError
 
-    async def _interruptible(self, operation: "asyncio._CoroutineLike[None]") -> None:
-        """Run it to its end, or until `_interrupt`; our own cancellation ends both."""
+    async def _run_interruptible(self, operation: "asyncio._CoroutineLike[None]") -> None:
+        """Run an operation until it finishes, is interrupted, or the caller is cancelled."""
         self._interrupted = False
         self._operation = asyncio.get_running_loop().create_task(operation)
         try:
@@ -260,25 +262,25 @@ class TaskManager:
         if not finished.cancelled():
             finished.result()
 
-    async def _take(self, step: Step) -> None:
-        """Make the step's call until it works or fails for good; enter the state it leads to."""
+    async def _run_step(self, step: Step) -> None:
+        """Run a step, retrying temporary errors, and record the resulting state."""
         self._backoff.reset()
         while True:
             try:
                 await self._call(step.call)
             except TemporaryError as error:
                 self._raise_if_interrupted()
-                await self._pause(error)
+                await self._back_off(error)
             except asyncio.CancelledError as error:
                 self._raise_if_interrupted()
-                await self._pause(error)  # the engine cancelled something of its own
-            except Exception as error:  # noqa: BLE001  whatever an engine raises ends the task, not us
+                await self._back_off(error)  # The cancellation came from inside the executor.
+            except Exception as error:  # noqa: BLE001 - fail the task, not the agent
                 self._raise_if_interrupted()
                 await self._fail(error)
                 return
             else:
                 container, ports = await self._container_status(), await self._port_status()
-                self._enter(step.state, step.message, container, ports)
+                self._set_status(step.state, step.message, container, ports)
                 return
 
     async def _reset(self, step: Step) -> None:
@@ -294,13 +296,13 @@ class TaskManager:
                 details = self._fields(reason=error, retry_seconds=delay)
                 log.warning("failed to reset task for a restart", extra=details)
                 await self._clock.sleep(delay)
-        await self._let_go()
+        await self._close_controller()
         self._controller = None  # the next one is created with the task's secrets
         self._restart_requested = False
         self._restart_count += self._restart_is_attempt
         self._statuses.discard(self._task.id)
         self._status = api.TaskStatus()
-        self._enter(step.state, step.message)
+        self._set_status(step.state, step.message)
 
     async def _call(self, call: Call) -> None:
         if call is Call.START and self._before_start is not None:
@@ -309,8 +311,8 @@ class TaskManager:
             with contextlib.suppress(TimeoutError):  # a full disk must not block the shutdown
                 async with time_limit(_SAVE_TIMEOUT_SECONDS):
                     await self._statuses.wait_saved()
-        if call in _BEGINNINGS:
-            # After a crash the state on disk tells whether anything may have been begun.
+        if call in _STARTUP_CALLS:
+            # Save first, so that after a crash the database shows that the task may have started.
             await self._statuses.wait_saved()
             async with self._starts.begin():
                 await self._call_controller(call)
@@ -331,87 +333,87 @@ class TaskManager:
                     await controller.start()
                 except AlreadyStartedError:
                     log.debug(
-                        "task was already started: waiting for it to end", extra=self._fields()
+                        "task was already started: waiting for it to exit", extra=self._fields()
                     )
             case Call.WAIT:
                 await controller.wait()
             case Call.SHUTDOWN:
                 if self._status.state == api.TaskState.RUNNING:
-                    await self._door.drain(self._task)
+                    await self._router.drain(self._task)
                 try:
                     await controller.shutdown()
                 except GoneError:
                     log.debug("nothing to shut down", extra=self._fields())
 
     async def _current_controller(self, call: Call) -> Controller:
-        """The controller, which knows the task as last assigned."""
+        """Return the controller, creating it or passing it the latest task as needed."""
         if self._controller is None:
             self._controller = self._resolve(self._task, call)
-        elif self._controller_is_behind:
+        elif self._controller_is_stale:
             try:
                 await self._controller.update(self._task)
             except ExecutorError as error:
                 log.warning("engine rejected a task update", extra=self._fields(reason=error))
-        self._controller_is_behind = False
+        self._controller_is_stale = False
         return self._controller
 
-    async def _pause(self, error: BaseException) -> None:
-        """Say what went wrong, and wait before the next try."""
+    async def _back_off(self, error: BaseException) -> None:
+        """Report a temporary error and wait before the next attempt."""
         delay = self._backoff.next()
-        reason = str(error) or "the engine gave up"
+        reason = str(error) or "the engine cancelled the operation"
         level = logging.DEBUG if isinstance(error, NotReadyError) else logging.INFO
-        told = self._fields(reason=reason, retry_seconds=delay)
-        log.log(level, "task step failed: retrying", extra=told)
-        self._enter(self._status.state, self._status.message, err=reason)
-        self._pausing = True
+        details = self._fields(reason=reason, retry_seconds=delay)
+        log.log(level, "task step failed: retrying", extra=details)
+        self._set_status(self._status.state, self._status.message, err=reason)
+        self._in_backoff = True
         try:
             await self._clock.sleep(delay)
         finally:
-            self._pausing = False
+            self._in_backoff = False
 
     async def _fail(self, error: Exception) -> None:
         if isinstance(error, ExecutorError):
             log.warning("task failed", extra=self._fields(reason=error))
         else:
-            log.error("task failed in its engine", extra=self._fields(), exc_info=error)
+            log.error("unexpected executor error", extra=self._fields(), exc_info=error)
         state = task_steps.after_failure(self._status.state)
         container = await self._container_status()
         if isinstance(error, ExitError):
             container = container or api.ContainerStatus()
             container.exit_code = error.code
-        sentence = str(error) or type(error).__name__
+        message = str(error) or type(error).__name__
         ports = await self._port_status()
-        self._enter(state, self._status.message, container, ports, err=sentence)
+        self._set_status(state, self._status.message, container, ports, err=message)
 
     async def _container_status(self) -> api.ContainerStatus | None:
-        """What the engine knows of the process; None when it has nothing to say."""
+        """Return a copy of the container status, or None if it is unavailable."""
         if self._controller is None or self._status.state < api.TaskState.STARTING:
             return None
         try:
-            async with time_limit(_ENGINE_ANSWERS_SECONDS):
-                found = await self._controller.container_status()
-        except Exception as error:  # noqa: BLE001  whatever an engine says: this is by the way
+            async with time_limit(_ENGINE_TIMEOUT):
+                reported = await self._controller.container_status()
+        except Exception as error:  # noqa: BLE001 - this information is optional
             log.debug("no container status", extra=self._fields(reason=error))
             return None
         status = api.ContainerStatus()
-        status.CopyFrom(found)
+        status.CopyFrom(reported)
         return status
 
     async def _port_status(self) -> api.PortStatus | None:
-        """Where its ports are now; None where it has none, or nobody knows."""
-        has_begun = self._status.state >= api.TaskState.STARTING
-        if not (has_begun and self._task.endpoint.ports):
+        """Return the task's published ports, or None if it has none or they are unknown."""
+        has_started = self._status.state >= api.TaskState.STARTING
+        if not (has_started and self._task.endpoint.ports):
             return None
         if not isinstance(self._controller, PublishesPorts):
             return None
         try:
-            async with time_limit(_ENGINE_ANSWERS_SECONDS):
+            async with time_limit(_ENGINE_TIMEOUT):
                 return await self._controller.port_status()
-        except Exception as error:  # noqa: BLE001  whatever an engine says: this is by the way
+        except Exception as error:  # noqa: BLE001 - this information is optional
             log.debug("no port status", extra=self._fields(reason=error))
             return None
 
-    def _enter(
+    def _set_status(
         self,
         state: task_steps.State,
         message: str,
@@ -420,7 +422,7 @@ class TaskManager:
         *,
         err: str = "",
     ) -> None:
-        """The one door to a new status: it is saved, then reported."""
+        """Update the status and queue it to be saved and reported. All transitions use this."""
         assert state >= self._status.state, "states only move forward"
         status = api.TaskStatus()
         status.CopyFrom(self._status)
@@ -444,29 +446,29 @@ class TaskManager:
         status.timestamp.CopyFrom(times.timestamp(self._clock.now()))
         log.debug("task state", extra=self._fields(now=tasks.state_name(state)))
         self._status = status
-        self._note_prepared()
-        if not self._leaving:
+        self._update_prepared()
+        if not self._unassigned:
             self._statuses.record(self._task.id, status)
         self._status_changed.set()
         self._on_status(self)
 
-    def _note_prepared(self) -> None:
+    def _update_prepared(self) -> None:
         if self._status.state > api.TaskState.PREPARING:
             self._prepared.set()
 
     async def _remove(self) -> None:
-        """Shut it down where it runs, and remove all of it, trying until that works."""
+        """Shut down the task if necessary and remove it, retrying until that succeeds."""
         self._backoff.reset()
         while True:
             try:
                 controller = await self._current_controller(Call.SHUTDOWN)
                 if not task_steps.is_terminal(self._status.state):
                     await self._call_controller(Call.SHUTDOWN)
-                    self._enter(api.TaskState.SHUTDOWN, "shutdown")
+                    self._set_status(api.TaskState.SHUTDOWN, "shutdown")
                 await controller.remove()
             except (RejectedError, GoneError):
                 return
-            except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001  whatever an engine does
+            except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - retry any error
                 self._raise_if_interrupted()
                 delay = self._backoff.next()
                 log.warning(
@@ -476,14 +478,14 @@ class TaskManager:
             else:
                 return
 
-    async def _let_go(self) -> None:
+    async def _close_controller(self) -> None:
         if self._controller is None:
             return
         try:
-            async with time_limit(_ENGINE_ANSWERS_SECONDS):
+            async with time_limit(_ENGINE_TIMEOUT):
                 await self._controller.close()
-        except Exception as error:  # noqa: BLE001  as above
-            log.warning("cannot release a task", extra=self._fields(reason=error))
+        except Exception as error:  # noqa: BLE001 - cleanup is best effort
+            log.warning("failed to close a task controller", extra=self._fields(reason=error))
 
     def _fields(self, **pairs: object) -> dict[str, dict[str, object]]:
         name = tasks.name(self._task)

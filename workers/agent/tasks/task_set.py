@@ -1,7 +1,7 @@
-"""The tasks of this node: adopt, start, update, forget; one task manager each.
+"""The set of tasks on this node, each driven by a `TaskManager`.
 
-A task that is no longer assigned is marked so on disk first, then shut down and removed, then
-forgotten: an agent that dies in between carries on with that.
+An unassigned task is first marked in the database, then shut down and removed, and only then
+deleted from the database. If the agent crashes in between, the next one completes the removal.
 """
 
 import asyncio
@@ -37,15 +37,12 @@ from workers.agent.tasks.task_steps import Call
 
 log = get_logger(__name__)
 
-_MOST_BEGINNINGS: Final = 64
-_START_SECONDS: Final = 5.0
+_MAX_CONCURRENT_STARTS: Final = 64
+_START_SLOT_SECONDS: Final = 5.0
 
 
 class TaskSet:
-    """Every task of this node. Its managers run in `run`, which ends when cancelled.
-
-    Each task has a directory of its own below `directory`.
-    """
+    """All tasks on this node. Each has its own subdirectory of `directory`."""
 
     def __init__(
         self,
@@ -62,26 +59,24 @@ class TaskSet:
         config_cache: ConfigCache | None = None,
         boot_time: float = 0.0,
     ) -> None:
-        """Without `volumes`, this node has no plugin that mounts some; without `networks`, it is on
-        none between nodes.
-        """
+        """Initialize the set. Omit `volumes` or `networks` to disable CSI or overlay networks."""
         self._networks = networks
         self._engines = engines
         self._db = db
         self._reporter = reporter
         self._directory = directory
         self._clock = clock
-        self._random = rng
-        self._door = router or TrafficRouter()
+        self._rng = rng
+        self._router = router or TrafficRouter()
         self._statuses = Statuses(db, reporter)
-        self._starts = StartLimit(_MOST_BEGINNINGS, _START_SECONDS, clock)
+        self._starts = StartLimit(_MAX_CONCURRENT_STARTS, _START_SLOT_SECONDS, clock)
         self._dependencies = DependencySet()
         no_plugins = VolumeSet(Drivers(()), directory.parent / "csi", clock, rng)
         self.volumes = no_plugins if volumes is None else volumes
         self._managers: dict[str, TaskManager] = {}
-        self._leaving: dict[str, TaskManager] = {}
-        self._again: dict[str, api.Task] = {}  # assigned again while they leave
-        self._one_more = asyncio.Event()  # another one each time it was set
+        self._removing: dict[str, TaskManager] = {}
+        self._reassigned: dict[str, api.Task] = {}  # assigned again during their removal
+        self._task_added = asyncio.Event()  # replaced each time it is set
         self._group = asyncio.TaskGroup()
         self._config_cache = config_cache
         self._changed = asyncio.Event()  # replaced each time it is set
@@ -100,12 +95,12 @@ class TaskSet:
         )
 
     async def run(self) -> None:
-        """Take up what an earlier agent left, then look after all tasks until cancelled."""
+        """Adopt the previous agent's tasks, then manage all tasks until cancelled."""
         async with self._group:
             self._group.create_task(self._statuses.run())
             self.volumes.start(
                 self._group,
-                in_use=self._use_volume,
+                in_use=self._is_volume_in_use,
                 on_change=self._retry_with_volume,
                 secret=self._dependencies.secrets.get,
             )
@@ -120,28 +115,28 @@ class TaskSet:
                 await wait_event(self._changed, self._clock, seconds)
 
     def apply(self, message: api.AssignmentsMessage) -> None:
-        """Do what a dispatcher's message says; call while `run` runs."""
+        """Apply an assignments message. `run` must be active."""
         if self.is_shutting_down:
             # The manager retires each task as it stops. Saving that would keep pinned tasks from
             # resuming without a manager, and applying it would break the stop order.
             return
-        found = changes(
+        update = changes(
             message,
             tasks=self._managers,
             secrets=self._dependencies.secrets,
             configs=self._dependencies.configs,
         )
-        first = found.complete and not self._dependencies.is_complete
-        self._dependencies.apply(found)
-        self.volumes.apply(found.volumes)
-        for task in found.tasks.changed.values():
+        is_first = update.complete and not self._dependencies.is_complete
+        self._dependencies.apply(update)
+        self.volumes.apply(update.volumes)
+        for task in update.tasks.changed.values():
             self._assign(task)
-        for task_id in found.tasks.dropped:
+        for task_id in update.tasks.dropped:
             self._drop(task_id)
-        if first:  # what an adopted task waits for is here now
+        if is_first:  # Adopted tasks may have been waiting for these dependencies.
             for manager in self._managers.values():
                 manager.retry()
-        if found.complete:
+        if update.complete:
             self._unsupervised |= {
                 manager.task.id: manager
                 for manager in self._active()
@@ -153,7 +148,7 @@ class TaskSet:
     def begin_shutdown(self) -> list[TaskManager]:
         """Stop applying assignments and starting tasks; return the tasks that have not exited."""
         self.is_shutting_down = True
-        self._again.clear()
+        self._reassigned.clear()
         for manager in self._managers.values():
             manager.freeze()
         self._notify()
@@ -177,30 +172,30 @@ class TaskSet:
         return self._managers.values()
 
     def states(self) -> Counter[int]:
-        """How many tasks are in each state."""
+        """Return the number of tasks in each state."""
         return Counter(manager.status.state for manager in self._managers.values())
 
     def assigned(self) -> list[api.Task]:
-        """The tasks that are assigned now."""
+        """Return the currently assigned tasks."""
         return [manager.task for manager in self._managers.values()]
 
     def live(self) -> list[api.Task]:
-        """Those that have not ended, assigned or not any more."""
+        """Return the tasks that have not exited, including those being removed."""
         return [manager.task for manager in self._active()]
 
     def task_statuses(self) -> Iterator[tuple[api.Task, api.TaskStatus]]:
-        """All that may still run here, with what was last seen of each."""
-        for manager in (*self._managers.values(), *self._leaving.values()):
+        """Yield each task with its latest status, including those being removed."""
+        for manager in (*self._managers.values(), *self._removing.values()):
             yield manager.task, manager.status
 
     async def wait_assigned(self) -> None:
-        """Return when one more is assigned."""
-        await self._one_more.wait()
+        """Wait until another task is assigned."""
+        await self._task_added.wait()
 
     async def output(
         self, task_id: str, options: api.LogSubscriptionOptions
     ) -> AsyncGenerator[api.LogMessage, None]:
-        """A task's output; with `follow`, waits for the task. Empty for an unknown task."""
+        """Stream a task's output, if it is known. With `follow`, wait until it is prepared."""
         manager = self._managers.get(task_id)
         if manager is None:
             return
@@ -221,16 +216,16 @@ class TaskSet:
                 self._managers[record.task.id] = self._start(record.task)
                 self.restarts.adopt(self._managers[record.task.id])
             else:
-                self._leave(self._start(record.task))
-        if self._managers or self._leaving:
+                self._begin_removal(self._start(record.task))
+        if self._managers or self._removing:
             log.info(
                 "tasks adopted",
-                extra=fields(assigned=len(self._managers), to_remove=len(self._leaving)),
+                extra=fields(assigned=len(self._managers), to_remove=len(self._removing)),
             )
 
     def _assign(self, task: api.Task) -> None:
-        if task.id in self._leaving:
-            self._again[task.id] = task
+        if task.id in self._removing:
+            self._reassigned[task.id] = task
             return
         self._db.put(task)
         manager = self._managers.get(task.id)
@@ -244,16 +239,16 @@ class TaskSet:
             self._managers[task.id] = self._start(task)
 
     def _drop(self, task_id: str) -> None:
-        self._again.pop(task_id, None)
+        self._reassigned.pop(task_id, None)
         manager = self._managers.pop(task_id, None)
         if manager is not None:
             self._db.unassign(task_id)
             self._statuses.discard(task_id)
             self.restarts.discard(task_id)
-            self._leave(manager)
+            self._begin_removal(manager)
 
-    def _leave(self, manager: TaskManager) -> None:
-        self._leaving[manager.task.id] = manager
+    def _begin_removal(self, manager: TaskManager) -> None:
+        self._removing[manager.task.id] = manager
         manager.unassign()
 
     def _start(self, task: api.Task) -> TaskManager:
@@ -262,30 +257,30 @@ class TaskSet:
             resolve=self._controller,
             statuses=self._statuses,
             starts=self._starts,
-            router=self._door,
+            router=self._router,
             on_status=self._on_status,
             before_start=self._wait_until_startable,
             clock=self._clock,
-            rng=self._random,
+            rng=self._rng,
         )
-        self._group.create_task(self._look_after(manager))
-        self._one_more.set()
-        self._one_more = asyncio.Event()
+        self._group.create_task(self._run_manager(manager))
+        self._task_added.set()
+        self._task_added = asyncio.Event()
         return manager
 
-    async def _look_after(self, manager: TaskManager) -> None:
+    async def _run_manager(self, manager: TaskManager) -> None:
         await manager.run()
         task_id = manager.task.id
-        del self._leaving[task_id]
+        del self._removing[task_id]
         self._unsupervised.pop(task_id, None)
         self._notify()
         self._db.delete(task_id)
-        again = self._again.pop(task_id, None)
-        if again is not None:
-            self._assign(again)
+        reassigned = self._reassigned.pop(task_id, None)
+        if reassigned is not None:
+            self._assign(reassigned)
 
     def _active(self) -> list[TaskManager]:
-        managers = (*self._managers.values(), *self._leaving.values())
+        managers = (*self._managers.values(), *self._removing.values())
         return [manager for manager in managers if not manager.has_exited]
 
     def _notify(self) -> None:
@@ -296,10 +291,10 @@ class TaskSet:
         if manager.has_exited:
             self._unsupervised.pop(manager.task.id, None)
             self.restarts.record_exit(manager)
-            self._look_around()
+            self._refresh_networking()
         elif manager.started_locally:
             self._unsupervised[manager.task.id] = manager
-            self._door.refresh()
+            self._router.refresh()
         self._notify()
 
     async def _wait_until_startable(self, task: api.Task) -> None:
@@ -330,17 +325,17 @@ class TaskSet:
             if reference.config_id in configs and tasks.cannot_move(task)
         )
 
-    def _use_volume(self, volume_id: str) -> bool:
-        """Whether a task of this node has it and has not ended, assigned or not any more."""
+    def _is_volume_in_use(self, volume_id: str) -> bool:
+        """Return whether any live task uses the volume."""
         return bool(tasks_using(self.live(), volume_id))
 
     def _retry_with_volume(self, volume_id: str) -> None:
         for task in tasks_using(self.assigned(), volume_id):
             self._managers[task.id].retry()
 
-    def _look_around(self) -> None:
-        """A task has ended: perhaps its ports and networks are not needed any more."""
-        self._door.refresh()
+    def _refresh_networking(self) -> None:
+        """Release the ports and networks that an exited task no longer needs."""
+        self._router.refresh()
         if self._networks is not None:
             self._networks.wake()
 
@@ -350,7 +345,7 @@ class TaskSet:
                 manager.retry()
 
     def _controller(self, task: api.Task, call: Call) -> Controller:
-        """Only a task that is yet to be prepared needs what it depends on."""
+        """Create a controller. Dependencies are resolved only if the task must be prepared."""
         needed = call is Call.PREPARE
         dependencies = Dependencies()
         if needed:

@@ -1,14 +1,15 @@
-"""Observed and desired state to the next step: the whole life of a task on its node, as a table.
+"""The task state machine, which maps the observed and desired states to the next step.
 
     ASSIGNED ─▶ ACCEPTED ─▶ PREPARING ─▶ READY ─▶ STARTING ─▶ RUNNING ─▶ COMPLETE
                               prepare()              start()     wait()
 
-A step is one call of the controller, or none, and the state it leads to. A task goes on while its
-state is below the desired one. In PREPARING, STARTING and RUNNING something is under way: these go
-on even at the desired state. A desired state of SHUTDOWN or beyond (REMOVE too: its agent brings a
-task no further than SHUTDOWN) shuts down whatever has not ended. A step that fails ends the task:
-REJECTED when that was before STARTING, else FAILED. States only move forward, with one exception:
-a local restart (local_restarts.py) takes an exited task back to PREPARING.
+A step consists of at most one controller call and the resulting state. A task advances while its
+state is below the desired state. The calls for PREPARING, STARTING and RUNNING are made even at the
+desired state. A desired state of SHUTDOWN or REMOVE stops any unfinished task; the agent reports
+SHUTDOWN for both.
+
+A failed step leaves the task REJECTED if it had not reached STARTING, and FAILED otherwise. States
+only move forward, except that a local restart returns an exited task to PREPARING.
 """
 
 import enum
@@ -22,7 +23,7 @@ State: TypeAlias = api.TaskState.ValueType
 
 
 class Call(enum.Enum):
-    """What a step asks of the controller."""
+    """The controller method that a step calls."""
 
     NOTHING = enum.auto()
     PREPARE = enum.auto()
@@ -34,7 +35,7 @@ class Call(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One call, and what the task's status says when it worked."""
+    """A controller call, and the state and message to report if it succeeds."""
 
     call: Call
     state: State
@@ -58,7 +59,7 @@ STEPS: Final[Mapping[State, Step]] = {
 
 
 def next_step(observed: State, desired: State) -> Step | None:
-    """What to do now; None when there is nothing until the desired state changes."""
+    """Return the next step, or None if there is nothing to do until the desired state changes."""
     if desired >= api.TaskState.SHUTDOWN:
         return None if is_terminal(observed) else _SHUTDOWN
     step = STEPS.get(observed)
@@ -70,12 +71,12 @@ def next_step(observed: State, desired: State) -> Step | None:
 
 
 def is_terminal(observed: State) -> bool:
-    """The task will not run (again) here."""
+    """Return whether the state is final."""
     return observed >= api.TaskState.COMPLETE
 
 
 def after_failure(observed: State) -> State:
-    """Where a task ends whose step failed in this state."""
+    """Return the final state for a task whose step failed in the `observed` state."""
     if is_terminal(observed):
         return observed
     if observed < api.TaskState.STARTING:

@@ -1,4 +1,4 @@
-"""Fill in {{.Service.Name}} and kin, in what a task's spec says of its environment."""
+"""Expand templates such as {{.Service.Name}} in a task's container spec."""
 
 from swarmd import api
 from swarmd.api import images
@@ -7,10 +7,10 @@ from workers.agent.executors.errors import RejectedError
 
 
 def expand_spec(task: api.Task, node: api.Node, port: int = 0) -> api.ContainerSpec:
-    """The task's container spec filled in; raises RejectedError, naming the field.
+    """Return the expanded container spec. Raise RejectedError if a field has an invalid template.
 
-    For host processes, command, args and dir may have templates too; `port` is what their node
-    chose.
+    For host processes, the command, args and dir are also expanded, and `port` is the port that the
+    node allocated.
     """
     spec = task.spec.container
     try:
