@@ -1,4 +1,4 @@
-"""The agent process: compose, report ready, run.
+"""Entry point of the agent process.
 
 Stopping the agent leaves the tasks running for the next agent to adopt. Only a StopTasks message
 from the parent process stops them.
@@ -68,46 +68,47 @@ _MAX_LISTED_TASKS: Final = 10
 
 
 async def main(link: ParentLink) -> None:
-    """Be this node's agent until cancelled."""
-    clock, chance = SystemClock(), random.SystemRandom()
+    """Join the cluster if necessary, then run the agent until cancelled."""
+    clock, rng = SystemClock(), random.SystemRandom()
     state_dir = StateDir(link.config.state_dir)
-    engines = choose_engines(link.config.engine_addr, state_dir, clock, chance)
-    await join(link, clock, chance)
-    await run_agent(link, engines, clock, chance)
+    engines = choose_engines(link.config.engine_addr, state_dir, clock, rng)
+    await join(link, clock, rng)
+    await run_agent(link, engines, clock, rng)
 
 
-async def join(link: ParentLink, clock: Clock, chance: Random) -> None:
-    """Get this node a certificate, where it has none or an expired one; raises CannotBootError.
+async def join(link: ParentLink, clock: Clock, rng: Random) -> None:
+    """Obtain a certificate if the node has none or it has expired, or raise CannotBootError.
 
-    A node with a certificate is in a cluster already: its join options are ignored.
-    A manager's own store gives it a new one; the agent asks others only where that takes long.
+    A node with a valid certificate already belongs to a cluster and ignores its join options. A
+    manager renews an expired certificate from its own store; `Renewal` contacts the other managers
+    only if that takes too long.
     """
     config, state_dir = link.config, StateDir(link.config.state_dir)
     if NodeCertificates.exist(state_dir):
-        shown = await asyncio.to_thread(NodeCertificates.load, state_dir)
-        if not (shown.is_expired(clock.now()) and config.join_token):
+        certificates = await asyncio.to_thread(NodeCertificates.load, state_dir)
+        if not (certificates.is_expired(clock.now()) and config.join_token):
             state_dir.join_settings.unlink(missing_ok=True)
             return
-        keeps_store = state_dir.store.exists() or state_dir.quorum.exists()
-        if shown.identity.role == identity.MANAGER and keeps_store:
+        has_store = state_dir.store.exists() or state_dir.quorum.exists()
+        if certificates.identity.role == identity.MANAGER and has_store:
             return
-        about = fields(**asdict(node_report(shown)))
-        log.warning("this node's certificate has expired: joining again", extra=about)
+        extra = fields(**asdict(node_report(certificates)))
+        log.warning("this node's certificate has expired: joining again", extra=extra)
     elif not config.join_addr:
         return
-    await enroll(config, state_dir, clock, chance)
-    state_dir.join_settings.unlink(missing_ok=True)  # a token is kept no longer than needed
+    await enroll(config, state_dir, clock, rng)
+    state_dir.join_settings.unlink(missing_ok=True)  # Do not store the token longer than needed.
 
 
 def node_report(certificates: NodeCertificates, role: str = "") -> NodeChanged:
-    """The report on this node to its parent; `role` where it differs from the certificate's."""
-    shown = certificates.identity
-    is_manager = (role or shown.role) == identity.MANAGER
-    return NodeChanged(shown.node_id, shown.cluster_id, MANAGER if is_manager else WORKER)
+    """Build the identity report for the parent. `role` overrides the certificate's role."""
+    subject = certificates.identity
+    is_manager = (role or subject.role) == identity.MANAGER
+    return NodeChanged(subject.node_id, subject.cluster_id, MANAGER if is_manager else WORKER)
 
 
 def known_managers(config: NodeConfig, state_dir: StateDir) -> list[Remote]:
-    """The managers of the last session, and the one of --join-addr."""
+    """Return the managers from the last session, plus the --join-addr address."""
     known = peers_file.load(state_dir.remotes)
     if config.join_addr and config.join_addr not in {remote.addr for remote in known}:
         known.append(Remote("", config.join_addr))
@@ -115,7 +116,7 @@ def known_managers(config: NodeConfig, state_dir: StateDir) -> list[Remote]:
 
 
 async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Random) -> None:
-    """Be this node's agent, on these engines, until cancelled."""
+    """Assemble the agent's components and run them until cancelled."""
     config, state_dir = link.config, StateDir(link.config.state_dir)
     dialer = Dialer(state_dir, clock)
     link.report(node_report(dialer.certificates, dialer.role))
@@ -128,11 +129,9 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         await networks.describe(description)
         description.tls_info.CopyFrom(dialer.certificates.tls_info())
 
-    def renewed() -> None:
+    def on_renewed() -> None:
         link.report(CertificateRenewed())
-        link.report(
-            node_report(dialer.certificates, dialer.role)
-        )  # it may say another role than before
+        link.report(node_report(dialer.certificates, dialer.role))  # The role may have changed.
 
     describer = Describer(config, describe)
     remotes = Remotes(rng, known_managers(config, state_dir))
@@ -141,7 +140,7 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         remotes=remotes,
         session_channel=lambda: agent.channel,
         rejoin=partial(enroll, config, state_dir, clock, rng) if config.join_token else None,
-        on_renewed=renewed,
+        on_renewed=on_renewed,
         manager_error=partial(etcd_unavailable_reason, config.store),
         clock=clock,
         rng=rng,
@@ -162,12 +161,12 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         await networks.configure(node)
         await engines.configure(node)
 
-    await engines.configure(_this_node(dialer, config.hostname))
+    await engines.configure(_initial_node(dialer, config.hostname))
     async with (
         TaskDb(state_dir.tasks_db, clock, rng) as db,
         volumes,
         asyncio.TaskGroup() as base,
-        asyncio.TaskGroup() as group,  # ends first: letting go of tasks needs engines and database
+        asyncio.TaskGroup() as group,  # Exits first: its cleanup needs the engines and database.
     ):
         base.create_task(engines.run())
         base.create_task(db.run())
@@ -206,15 +205,15 @@ async def run_agent(link: ParentLink, engines: Engines, clock: Clock, rng: Rando
         group.create_task(local_endpoints.publish(agent, tasks, networks, discovery, clock))
         group.create_task(renewal.run())
         stop_requested = asyncio.Event()
-        group.create_task(_follow(link, remotes, dialer, stop_requested))
+        group.create_task(_handle_parent_messages(link, remotes, dialer, stop_requested))
         group.create_task(_stop_tasks_on_request(link, stop_requested, agent, tasks, clock))
         group.create_task(
-            _say_status(link, agent, tasks, engines, networks=networks, mesh=mesh, clock=clock)
+            _report_status(link, agent, tasks, engines, networks=networks, mesh=mesh, clock=clock)
         )
-        group.create_task(_say_networked(link, discovery, dialer))
+        group.create_task(_report_dns_demand(link, discovery, dialer))
         group.create_task(agent.run())
         await _wait_ready(agent, has_joined=bool(db.records) or state_dir.remotes.exists())
-        link.report(Status({"manager": agent.manager, **_outage_facts(agent, tasks)}))
+        link.report(Status({"manager": agent.manager, **_outage_status(agent, tasks)}))
         link.report(Ready())
 
 
@@ -233,16 +232,15 @@ async def _stop_tasks_on_request(
     link.report(TasksStopped())
 
 
-def _this_node(dialer: Dialer, hostname: str) -> api.Node:
-    """What this host knows of its node before the first session: enough for templates."""
+def _initial_node(dialer: Dialer, hostname: str) -> api.Node:
+    """Build the minimal node object that templates need before the first session."""
     node_id = dialer.certificates.identity.node_id
     return api.Node(id=node_id, description=description.describe_host(hostname))
 
 
-async def _follow(
+async def _handle_parent_messages(
     link: ParentLink, remotes: Remotes, dialer: Dialer, stop_requested: asyncio.Event
 ) -> None:
-    """Do what the parent says."""
     async for message in link.updates():
         if isinstance(message, Managers):
             remotes.prefer(message.addrs)
@@ -253,19 +251,19 @@ async def _follow(
             link.report(node_report(dialer.certificates, dialer.role))
 
 
-async def _say_networked(link: ParentLink, discovery: Discovery, dialer: Dialer) -> None:
-    """Tell the parent whether names are to be answered here, when that changes."""
-    said: bool | None = None
+async def _report_dns_demand(link: ParentLink, discovery: Discovery, dialer: Dialer) -> None:
+    """Notify the parent whenever this node starts or stops needing a DNS server."""
+    reported: bool | None = None
     async for _ in discovery.changes():
-        # Each node that can is on ingress from the first; most never have a service to name.
-        is_on = dialer.certificates.identity.node_id in discovery.nodes
-        needed = is_on and bool(discovery.services)
-        if needed != said:
+        # Every capable node attaches to ingress at startup, but most have no services to resolve.
+        is_attached = dialer.certificates.identity.node_id in discovery.nodes
+        needed = is_attached and bool(discovery.services)
+        if needed != reported:
             link.report(Networked(needed))
-            said = needed
+            reported = needed
 
 
-async def _say_status(
+async def _report_status(
     link: ParentLink,
     agent: Agent,
     tasks: TaskSet,
@@ -275,12 +273,12 @@ async def _say_status(
     mesh: RoutingMesh,
     clock: Clock,
 ) -> None:
-    """Tell the parent what `swarmd status` shows, when it changes."""
+    """Send the parent the data for `swarmd status` whenever it changes."""
     reported: dict[str, str] = {}
     while True:
         states = tasks.states()
         by_state = [f"{count} {task_names.state_name(state)}" for state, count in states.items()]
-        facts = {
+        status = {
             "tasks": str(states.total()),
             "task_states": ", ".join(sorted(by_state)),
             "engines": ", ".join(engines.names),
@@ -288,15 +286,15 @@ async def _say_status(
             "ports": mesh.unavailable_reason or mesh.port_conflicts,
             "manager": agent.manager,
             "refused": agent.rejection,
-            **_outage_facts(agent, tasks),
+            **_outage_status(agent, tasks),
         }
-        if facts != reported:
-            link.report(Status(facts))
-            reported = facts
+        if status != reported:
+            link.report(Status(status))
+            reported = status
         await clock.sleep(_STATUS_SECONDS)
 
 
-def _outage_facts(agent: Agent, tasks: TaskSet) -> dict[str, str]:
+def _outage_status(agent: Agent, tasks: TaskSet) -> dict[str, str]:
     error = ""
     if not (agent.manager or agent.rejection) and (agent.last_error or tasks.contact.is_outage()):
         reason = agent.last_error or "no response"

@@ -1,7 +1,7 @@
-"""Session after session with whichever manager answers, for ever.
+"""The agent's main loop, which maintains a session with any reachable manager.
 
-A lost session is taken up again quickly: a manager that crashed is back on the same address within
-a second or so, and finds its nodes waiting. Only then the delays grow, up to eight seconds.
+The first reconnection attempts come quickly, because a crashed manager usually returns on the same
+address within about a second. After that, the delay grows to at most eight seconds.
 """
 
 import asyncio
@@ -38,39 +38,40 @@ from workers.agent.tasks.task_set import TaskSet
 
 log = get_logger(__name__)
 
-_FIRST_RETRY_SECONDS: Final = 0.1
-_LAST_RETRY_SECONDS: Final = 8.0
-_QUICK_RETRIES: Final = 20  # three seconds' worth
+_MIN_RETRY_SECONDS: Final = 0.1
+_MAX_RETRY_SECONDS: Final = 8.0
+_QUICK_RETRIES: Final = 20  # About three seconds in total.
 _QUICK_RETRY_SECONDS: Final = 0.2
-_FIRST_REFUSED_SECONDS: Final = 1.0
-_LAST_REFUSED_SECONDS: Final = 60.0
+_MIN_REJECTED_RETRY_SECONDS: Final = 1.0
+_MAX_REJECTED_RETRY_SECONDS: Final = 60.0
 _FIRST_DESCRIBE_SECONDS: Final = 0.5
 _DESCRIBE_SECONDS: Final = 20.0
-_EARLY_SECONDS: Final = 3 * _DESCRIBE_SECONDS  # before a manager ends the connection
-_REFUSALS: Final = {
-    "is a copy": "another host already runs as this node: `swarmd leave` here, then `swarmd join`",
-    "removed": "this node was removed from the swarm: `swarmd leave` cleans up",
+_EXPIRY_MARGIN_SECONDS: Final = 3 * _DESCRIBE_SECONDS  # Reconnect before the manager disconnects.
+# Maps a fragment of the manager's error to the message to log.
+_REJECTIONS: Final = {
+    "is a copy": "another host already runs as this node: run `swarmd leave`, then `swarmd join`",
+    "removed": "this node was removed from the swarm: run `swarmd leave` to clean up",
 }
 
 
 class DescriptionChangedError(SwarmError):
-    """Not a failure: the manager is to hear of it in a new registration."""
+    """The node description changed, so the agent must register again. Not a failure."""
 
 
 class CertificateExpiringError(SwarmError):
-    """Not a failure: the connection's certificate ends soon, and this node has another."""
+    """The connection's certificate expires soon and a newer one exists. Not a failure."""
 
 
 class AddressChangedError(SwarmError):
-    """The connection leads nowhere: this host has another address than the one it was made from."""
+    """The host no longer has the IP address that the connection was made from."""
 
 
-async def _never(_: str) -> None:
+async def _wait_forever(_: str) -> None:
     await asyncio.Event().wait()
 
 
 class Agent:
-    """This node as its managers see it. `run` never ends by itself."""
+    """The client that keeps this node registered with a manager."""
 
     def __init__(
         self,
@@ -87,37 +88,40 @@ class Agent:
         rng: Random,
         certificate_expiry: Callable[[], float] = lambda: math.inf,
         vitals: MetadataSource = tuple,
-        wait_address_change: Callable[[str], Awaitable[None]] = _never,
+        wait_address_change: Callable[[str], Awaitable[None]] = _wait_forever,
         session_tasks: Sequence[Callable[[aio.Channel], Coroutine[None, None, None]]] = (),
     ) -> None:
-        """`certified_until` is when the certificate ends with which `dial` would dial now.
+        """Initialize the agent.
 
-        `vitals` are what each heartbeat says. `wait_moved` returns once a connection to the manager
-        at that address is dead, as this host has another one. Those `beside` follow the same
-        manager for as long as a session lasts; none may raise.
+        `certificate_expiry` returns the expiry time of the certificate that `dial` currently uses.
+        `vitals` returns the metadata for each heartbeat. `wait_address_change` returns when the
+        host loses the source address of its connection to the given manager. `session_tasks` run on
+        the channel for the duration of each session and must not raise.
         """
-        self._wait_moved = wait_address_change
+        self._wait_address_change = wait_address_change
         self._vitals = vitals
-        self._certified_until = certificate_expiry
-        self._dialled_until = math.inf
+        self._certificate_expiry = certificate_expiry
+        self._connection_expiry = math.inf
         self._dial = dial
         self._describe = describe
         self._configure = configure
-        self._hear = on_message
+        self._on_message = on_message
         self._tasks = tasks
-        self._beside = session_tasks
+        self._session_tasks = session_tasks
         self._reporter = reporter
         self._remotes = remotes
         self._peers = peers
         self._listed_peers: list[Remote] = []
         self._new_peers = asyncio.Event()
         self._clock = clock
-        self._random = rng
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, rng)
-        self._quick = Backoff(_QUICK_RETRY_SECONDS, _QUICK_RETRY_SECONDS, rng)
+        self._rng = rng
+        self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
+        self._quick_backoff = Backoff(_QUICK_RETRY_SECONDS, _QUICK_RETRY_SECONDS, rng)
         self._quick_retries = _QUICK_RETRIES
-        self._refused = Backoff(_FIRST_REFUSED_SECONDS, _LAST_REFUSED_SECONDS, rng)
-        self._complaint = ""
+        self._rejected_backoff = Backoff(
+            _MIN_REJECTED_RETRY_SECONDS, _MAX_REJECTED_RETRY_SECONDS, rng
+        )
+        self._last_logged = ""
         self._session_id = ""
         self._node = api.Node()
         self._new_node = asyncio.Event()
@@ -127,11 +131,11 @@ class Agent:
         self.last_error = ""
         """The address and error of the last failed session; empty while connected."""
         self.manager = ""
-        """The address of the manager that this node has a session with; empty without one."""
+        """The address of the connected manager, or an empty string."""
         self.channel: aio.Channel | None = None
-        """The session's own, while there is one."""
+        """The channel of the current session, if any."""
         self.rejection = ""
-        """Why the managers do not take this host for the node that it says it is."""
+        """The reason why the managers reject this node's identity, or an empty string."""
 
     async def wait_registered(self, seconds: float | None = None) -> None:
         """Wait until a manager accepts this node's first registration, or `seconds` pass."""
@@ -150,7 +154,7 @@ class Agent:
         return True
 
     async def run(self) -> None:
-        """Keep a session with some manager, until cancelled."""
+        """Maintain a session with a manager until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._configure_engines())
             group.create_task(self._save_peers())
@@ -160,7 +164,7 @@ class Agent:
                     await self._remotes.wait_any()
                 remote = self._remotes.select()
                 try:
-                    await run_in_task(self._keep_sessions(remote))
+                    await run_in_task(self._run_connection(remote))
                 except CertificateExpiringError:
                     log.info(
                         "reconnecting with the renewed certificate",
@@ -168,45 +172,47 @@ class Agent:
                     )
                 except AddressChangedError:
                     log.info(
-                        "this host has another address: reconnecting",
+                        "host address changed; reconnecting",
                         extra=fields(manager=remote.addr),
                     )
                 except SwarmError as error:
-                    reason = await _explained(error, remote)
-                    await self._clock.sleep(self._delay_after(reason, remote))
+                    reason = await _diagnose_clock_skew(error, remote)
+                    await self._clock.sleep(self._handle_failure(reason, remote))
 
-    async def _keep_sessions(self, remote: Remote) -> None:
-        """Sessions over one connection, until an error ends it.
+    async def _run_connection(self, remote: Remote) -> None:
+        """Run sessions on one connection until an error occurs.
 
-        A changed description of this node goes over the same connection.
+        If the node description changes, the new session reuses the connection.
         """
-        self._dialled_until = self._certified_until()
+        self._connection_expiry = self._certificate_expiry()
         async with self._dial(remote.addr) as channel:
             while True:
                 try:
-                    await self._keep_session(channel, remote)
+                    await self._run_session(channel, remote)
                 except DescriptionChangedError:
                     log.info("this node's description changed: registering again")
 
-    async def _keep_session(self, channel: aio.Channel, remote: Remote) -> None:
-        """One session from registration to its end, which is always an error."""
+    async def _run_session(self, channel: aio.Channel, remote: Remote) -> None:
+        """Register and run one session. Always raise the error that ended it."""
         description = await self._describe()
         session = Session(channel, self._clock, lambda: (*self._vitals(), *self._shutdown_metadata))
-        logs = LogPublisher(channel, self._tasks, self._clock, self._random)
-        first = await session.register(description, self._session_id, self._shutdown_metadata)
-        self._begin(session, remote)
+        logs = LogPublisher(channel, self._tasks, self._clock, self._rng)
+        first_message = await session.register(
+            description, self._session_id, self._shutdown_metadata
+        )
+        self._on_registered(session, remote)
         self.channel, self._session = channel, session
-        self._take_message(first)
+        self._handle_message(first_message)
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(logs.run())
-                for follow in self._beside:
-                    group.create_task(follow(channel))
+                for session_task in self._session_tasks:
+                    group.create_task(session_task(channel))
                 group.create_task(self._watch_description(description))
                 group.create_task(self._watch_address(remote))
                 group.create_task(
                     session.run(
-                        self._take_message,
+                        self._handle_message,
                         self._tasks.apply,
                         self._reporter,
                         self._tasks.volumes.reports,
@@ -219,70 +225,75 @@ class Agent:
             self.manager, self.channel, self._session = "", None, None
             self._tasks.contact.disconnected()
 
-    def _begin(self, session: Session, remote: Remote) -> None:
+    def _on_registered(self, session: Session, remote: Remote) -> None:
         log.info("registered", extra=fields(manager=remote.addr, session=session.id))
         self._session_id = session.id
         self._remotes.observe_known(remote, GOOD)
         self._backoff.reset()
-        self._refused.reset()
+        self._rejected_backoff.reset()
         self._quick_retries = _QUICK_RETRIES
-        self._complaint = ""
+        self._last_logged = ""
         self.manager, self.rejection, self.last_error = remote.addr, "", ""
         self._registered.set()
 
-    def _delay_after(self, error: SwarmError, remote: Remote) -> float:
-        """Say what happened, and how long to wait."""
+    def _handle_failure(self, error: SwarmError, remote: Remote) -> float:
+        """Record and log a session failure, and return the seconds to wait before retrying."""
         self._remotes.observe_known(remote, BAD)
         if isinstance(error, PermissionDeniedError):
             self.rejection = str(error)
-            if any(word in self.rejection for word in _REFUSALS):
+            if any(keyword in self.rejection for keyword in _REJECTIONS):
                 self._tasks.contact.is_rejected = True
         self.last_error = f"{remote.addr}: {error}"
         quick = self._quick_retries > 0 and isinstance(error, UnavailableError)
-        refused = isinstance(error, NotFoundError | PermissionDeniedError | UnauthenticatedError)
+        rejected = isinstance(error, NotFoundError | PermissionDeniedError | UnauthenticatedError)
         if quick:
             self._quick_retries -= 1
-        # A removed node may ask for days before an operator looks after it.
-        backoff = self._quick if quick else self._refused if refused else self._backoff
+        # A removed node may keep retrying for days before an operator notices.
+        backoff = (
+            self._quick_backoff if quick else self._rejected_backoff if rejected else self._backoff
+        )
         delay = backoff.next()
-        # These errors repeat with every try: log them once.
-        again = (quick or refused) and _event(error) == self._complaint
-        level = logging.DEBUG if again else logging.WARNING
-        self._complaint = _event(error)
+        # These errors recur on every attempt, so warn only once.
+        is_repeat = (quick or rejected) and _summarize(error) == self._last_logged
+        level = logging.DEBUG if is_repeat else logging.WARNING
+        self._last_logged = _summarize(error)
         extra = fields(manager=remote.addr, reason=error, retry_seconds=round(delay, 2))
-        log.log(level, self._complaint, extra=extra)
+        log.log(level, self._last_logged, extra=extra)
         return delay
 
-    async def _watch_description(self, described: api.NodeDescription) -> None:
-        """Soon after the start, as engines may still come up, then now and then."""
+    async def _watch_description(self, registered: api.NodeDescription) -> None:
+        """Raise if the node description changes or the connection needs a newer certificate.
+
+        The first checks are more frequent, because engines may still be starting.
+        """
         delay = _FIRST_DESCRIBE_SECONDS
         while True:
             await self._clock.sleep(delay)
             delay = min(2 * delay, _DESCRIBE_SECONDS)
-            if described != await self._describe():
+            if registered != await self._describe():
                 raise DescriptionChangedError
-            ends_soon = self._dialled_until - _EARLY_SECONDS < self._clock.now()
-            if ends_soon and self._certified_until() > self._dialled_until:
+            expires_soon = self._connection_expiry - _EXPIRY_MARGIN_SECONDS < self._clock.now()
+            if expires_soon and self._certificate_expiry() > self._connection_expiry:
                 raise CertificateExpiringError
 
     async def _watch_address(self, remote: Remote) -> None:
-        await self._wait_moved(remote.addr)
+        await self._wait_address_change(remote.addr)
         raise AddressChangedError
 
-    def _take_message(self, message: api.SessionMessage) -> None:
-        """Learn of managers and of this node. Network keys are for overlay networks only."""
+    def _handle_message(self, message: api.SessionMessage) -> None:
+        """Update the manager list and the node object. The message's network keys are unused."""
         if message.managers:
-            self._take_managers(message)
-        self._hear(message)
+            self._update_managers(message)
+        self._on_message(message)
         if message.HasField("node") and not equality.is_same(message.node, self._node):
             self._node = message.node
             self._new_node.set()
 
-    def _take_managers(self, message: api.SessionMessage) -> None:
+    def _update_managers(self, message: api.SessionMessage) -> None:
         listed = {
-            Remote(each.peer.node_id, each.peer.addr): each.weight
-            for each in message.managers
-            if each.peer.addr
+            Remote(manager.peer.node_id, manager.peer.addr): manager.weight
+            for manager in message.managers
+            if manager.peer.addr
         }
         for remote, weight in listed.items():
             self._remotes.observe(remote, weight)
@@ -312,23 +323,22 @@ class Agent:
 
 
 async def run_in_task(coroutine: Coroutine[None, None, None]) -> None:
-    """Await it in a task of its own.
+    """Run a coroutine in a separate task so that it cannot swallow the caller's cancellation.
 
-    A TaskGroup that fails while it is cancelled raises the failure alone. Here our cancellation
-    still ends us.
+    A TaskGroup that fails while it is being cancelled raises only the failure.
     """
     task = asyncio.get_running_loop().create_task(coroutine)
     try:
         await asyncio.wait([task])
     except asyncio.CancelledError:
         task.cancel()
-        await asyncio.gather(task, return_exceptions=True)  # how it ended is nobody's business now
+        await asyncio.gather(task, return_exceptions=True)  # The outcome no longer matters.
         raise
     task.result()
 
 
-async def _explained(error: SwarmError, remote: Remote) -> SwarmError:
-    """A wrong clock is what most often keeps two nodes from trusting each other."""
+async def _diagnose_clock_skew(error: SwarmError, remote: Remote) -> SwarmError:
+    """Return a more specific error if clock skew, the usual cause, explains a TLS failure."""
     if isinstance(error, UnavailableError) and is_tls_failure(error):
         try:
             await check_clock(remote.addr)
@@ -339,24 +349,24 @@ async def _explained(error: SwarmError, remote: Remote) -> SwarmError:
     return error
 
 
-def _event(error: SwarmError) -> str:
-    """What happened, for the log; the reason says the rest."""
-    sentence = str(error).lower()
+def _summarize(error: SwarmError) -> str:
+    """Return the log message for a session failure."""
+    message = str(error).lower()
     if isinstance(error, NotFoundError):
-        return "the manager does not know this node: was it removed? `swarmd leave` cleans up"
+        return "the manager does not know this node; if it was removed, run `swarmd leave`"
     if isinstance(error, PermissionDeniedError | UnauthenticatedError):
-        said = (event for word, event in _REFUSALS.items() if word in sentence)
-        return next(said, "the manager does not accept this node's certificate")
+        summaries = (summary for keyword, summary in _REJECTIONS.items() if keyword in message)
+        return next(summaries, "the manager does not accept this node's certificate")
     if isinstance(error, NoHttp2Error):
-        return "the manager's TLS does not offer HTTP/2: going on without its offer"
-    if "set the clock" in sentence:
-        return "this host's clock and the manager's do not agree"
+        return "the manager does not advertise HTTP/2 over TLS; retrying without ALPN"
+    if "set the clock" in message:
+        return "this host's clock differs from the manager's"
     if is_tls_failure(error):
         return "the manager and this node do not trust each other's certificates"
     return "no session with the manager"
 
 
 def is_tls_failure(error: SwarmError) -> bool:
-    """TLS refused one side to the other; it does not say why in words for people."""
-    sentence = str(error).lower()
-    return any(word in sentence for word in ("certificate", "handshake", "ssl"))
+    """Return whether the error is a failed TLS handshake, which gRPC reports only as text."""
+    message = str(error).lower()
+    return any(keyword in message for keyword in ("certificate", "handshake", "ssl"))
