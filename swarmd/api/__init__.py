@@ -1,11 +1,11 @@
-"""The objects everyone speaks of, under their plain names, and pure questions about them.
+"""SwarmKit's API objects, and helper functions that inspect them.
 
-`api.Task`, `api.TaskState.RUNNING`, `api.CreateServiceRequest` … are the messages and enums of
-package docker.swarmkit.v1, made from protos/ by generate.py. A message that came out of the store
-is never changed in place: copy it first.
+`api.Task`, `api.TaskState` and `api.CreateServiceRequest` are examples of the messages and enums of
+the protobuf package docker.swarmkit.v1. Never modify a message that came from the store: copy it
+first.
 
-The files of objects and of what users ask for are imported at once. The others have what nodes say
-to each other: each is imported for the first of its names, as commands of swarmctl need none.
+Objects and control API messages are imported eagerly. Messages that nodes exchange are imported on
+first use, because most swarmctl commands do not need them.
 """
 
 import importlib
@@ -31,39 +31,38 @@ if TYPE_CHECKING:
     from swarmd.api.protos.snapshot_pb2 import *
     from swarmd.api.protos.watch_pb2 import *
 
-_OTHERS = ("dispatcher", "ca", "watch", "logbroker", "health", "resource", "raft", "snapshot")
+_LAZY_PROTOS = ("dispatcher", "ca", "watch", "logbroker", "health", "resource", "raft", "snapshot")
 
 
 def __getattr__(name: str) -> Any:
-    """A message or enum of the other files; names in small letters are modules of this package."""
+    """Import a message or enum on first use. Lowercase names are submodules."""
     if name[:1].isupper():
-        for file in _OTHERS:
-            there = vars(importlib.import_module(f"swarmd.api.protos.{file}_pb2"))
-            if name in there:
-                _quicken([there[name]])
-                globals()[name] = there[name]
-                return there[name]
+        for file in _LAZY_PROTOS:
+            namespace = vars(importlib.import_module(f"swarmd.api.protos.{file}_pb2"))
+            if name in namespace:
+                _cache_enum_members([namespace[name]])
+                globals()[name] = namespace[name]
+                return namespace[name]
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
-def _quicken(found: Iterable[Any]) -> None:
-    """Make the members of their enums plain attributes.
+def _cache_enum_members(values: Iterable[Any]) -> None:
+    """Store enum members as plain attributes.
 
-    A function of protobuf's looks them up each time, which takes ten times as long, and the loops
-    of the manager ask for some with each task.
+    Protobuf's dynamic lookup is ten times slower, and the manager reads several members per task.
     """
-    for enum in _enums(found):
+    for enum in _find_enums(values):
         vars(enum).update(enum.items())
 
 
-def _enums(found: Iterable[Any]) -> Iterator[Any]:
-    """All that are among these, or within messages that are."""
-    for one in found:
-        if isinstance(one, EnumTypeWrapper):
-            yield one
-        elif isinstance(one, type) and issubclass(one, message.Message):
-            within = (*one.DESCRIPTOR.enum_types_by_name, *one.DESCRIPTOR.nested_types_by_name)
-            yield from _enums(getattr(one, name) for name in within)
+def _find_enums(values: Iterable[Any]) -> Iterator[Any]:
+    """Yield the enums among the values, including those nested in messages."""
+    for value in values:
+        if isinstance(value, EnumTypeWrapper):
+            yield value
+        elif isinstance(value, type) and issubclass(value, message.Message):
+            nested = (*value.DESCRIPTOR.enum_types_by_name, *value.DESCRIPTOR.nested_types_by_name)
+            yield from _find_enums(getattr(value, name) for name in nested)
 
 
-_quicken(list(globals().values()))
+_cache_enum_members(list(globals().values()))

@@ -1,4 +1,4 @@
-"""IP addresses as users write them."""
+"""IP address parsing."""
 
 import ipaddress
 
@@ -6,11 +6,11 @@ Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
 def parse(text: str) -> Address | None:
-    """The address; an IPv4 one written as IPv6 is the IPv4 one; None if it is neither."""
-    if "%" in text:  # a zone says nothing outside its own host
+    """Parse an IP address, or return None. IPv4-mapped addresses are converted to IPv4."""
+    if "%" in text:  # a zone ID is only meaningful on one host
         return None
     try:
-        found = ipaddress.ip_address(text)
+        address = ipaddress.ip_address(text)
     except ValueError:
         return None
-    return getattr(found, "ipv4_mapped", None) or found
+    return getattr(address, "ipv4_mapped", None) or address

@@ -1,4 +1,4 @@
-"""Questions about a breaker: does it hold its service, and how is that said?"""
+"""Helpers for the circuit breaker that suspends restarts of a failing service."""
 
 from swarmd import api
 from swarmd.api import services, times
@@ -9,14 +9,14 @@ State = Breaker.State
 
 
 def is_open(breaker: Breaker | None) -> bool:
-    """Whether it holds a service, a probe or not."""
+    """Return whether the circuit breaker is open or probing."""
     return breaker is not None and breaker.state != State.CLOSED
 
 
 def suspends(breaker: Breaker | None, service: api.Service) -> bool:
-    """Whether no task of the service, as it is now, is to start.
+    """Return whether the circuit breaker prevents the service's tasks from starting.
 
-    It never holds what an update or a rollback makes: that has its own failure action.
+    It never applies during an update or rollback, which has its own failure action.
     """
     return (
         breaker is not None
@@ -27,16 +27,22 @@ def suspends(breaker: Breaker | None, service: api.Service) -> bool:
 
 
 def cause(breaker: Breaker) -> str:
-    """Why it was opened."""
-    places = f"{counted(breaker.slots, 'slot')} on {counted(breaker.nodes, 'node')}"
-    return f"{counted(breaker.failures, 'task')} in {places} ended alike ({breaker.reason})"
+    """Describe the failures that opened the circuit breaker."""
+    tasks = counted(breaker.failures, "task")
+    spread = f"{counted(breaker.slots, 'slot')} on {counted(breaker.nodes, 'node')}"
+    return f"{tasks} in {spread} failed in the same way ({breaker.reason})"
 
 
 def describe(breaker: Breaker | None, now: float) -> str:
-    """What to tell of it beside its service; nothing where it holds none."""
+    """Return a status line for the circuit breaker, or "" if it is closed."""
     if breaker is None or breaker.state == State.CLOSED:
         return ""
     if breaker.state == State.PROBING:
         return f"held: {cause(breaker)}; trying one task, {breaker.probe_task_id}"
     seconds = max(0.0, times.seconds(breaker.next_at) - now)
     return f"held: {cause(breaker)}; next try in {seconds:.0f} s"
+
+
+# Aliases for compatibility with 0.2.0.
+holds = suspends
+sentence = describe

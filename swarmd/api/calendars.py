@@ -1,7 +1,7 @@
-"""When the clock strikes: `30 3 * * *`, with seconds `0 30 3 * * *`, `@daily`, `@every 90m` (pure).
+"""Cron expressions: `30 3 * * *`, `0 30 3 * * *` (with seconds), `@daily` and `@every 90m`.
 
-The fields mean what they mean to Debian's cron, on the days when summer time begins and ends too: a
-run at a fixed time happens once on each of them. Every duration is counted from the run before.
+The fields follow Debian's cron, including across daylight saving changes: a job with a fixed time
+runs exactly once on such days. An `@every` interval is measured from the previous run.
 """
 
 import re
@@ -15,7 +15,7 @@ from cronsim import CronSim, CronSimError
 from swarmd.api import times
 
 NextAfter = Callable[[float], float | None]
-"""From a moment to the first one after it, both in seconds since the Unix epoch; None: never."""
+"""Maps a Unix time to the next scheduled time, or to None if there is none."""
 
 _NAMED: Final = {
     "@yearly": "0 0 1 1 *",
@@ -27,64 +27,66 @@ _NAMED: Final = {
     "@hourly": "0 * * * *",
 }
 _EVERY: Final = "@every"
-_ZONE: Final = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)", re.DOTALL)  # as swarm-cronjob has it
-_FIELDS: Final = "minute, hour, day of month, month, weekday, and before them seconds, if at all"
+_ZONE: Final = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)", re.DOTALL)  # swarm-cronjob's syntax
+_FIELDS: Final = "second (optional), minute, hour, day of month, month and weekday"
 
 
 def read(text: str, zone: tzinfo = UTC) -> NextAfter:
-    """The calendar of this text; raises ValueError, which says what is wrong with it.
+    """Parse a cron expression, or raise ValueError.
 
-    `CRON_TZ=Asia/Tokyo` before the fields comes before `zone`.
+    A prefix such as `CRON_TZ=Asia/Tokyo` takes precedence over `zone`.
     """
-    own_zone = _ZONE.fullmatch(text.strip())
-    if own_zone is not None:
-        zone, text = read_zone(own_zone[1]), own_zone[2]
-    words = text.split()
-    if words[:1] == [_EVERY]:
-        return _every(" ".join(words[1:]))
-    if len(words) == 1 and words[0].startswith("@"):
-        return _by_name(words[0], zone)
-    return _by_fields(words, zone)
+    prefix = _ZONE.fullmatch(text.strip())
+    if prefix is not None:
+        zone, text = read_zone(prefix[1]), prefix[2]
+    parts = text.split()
+    if parts[:1] == [_EVERY]:
+        return _parse_interval(" ".join(parts[1:]))
+    if len(parts) == 1 and parts[0].startswith("@"):
+        return _parse_name(parts[0], zone)
+    return _parse_fields(parts, zone)
 
 
 def read_zone(name: str) -> tzinfo:
-    """The time zone of that name; raises ValueError for one that nobody knows."""
+    """Look up a time zone by name, or raise ValueError."""
     try:
         return ZoneInfo(name)
-    except (KeyError, ValueError, OSError) as error:  # … a path, a folder of zones
-        raise ValueError(f"no time zone such as Europe/Berlin: {name!r}") from error
+    except (KeyError, ValueError, OSError) as error:  # unknown name, path or directory
+        raise ValueError(f"unknown time zone {name!r}: use a name like Europe/Berlin") from error
 
 
-def _every(text: str) -> NextAfter:
+def _parse_interval(text: str) -> NextAfter:
     seconds = times.seconds(times.read_duration(text))
     if seconds < 1:
-        raise ValueError(f"{_EVERY} needs a second at least")
-    return lambda moment: moment + seconds
+        raise ValueError(f"the {_EVERY} interval must be at least 1s")
+    return lambda timestamp: timestamp + seconds
 
 
-def _by_name(name: str, zone: tzinfo) -> NextAfter:
+def _parse_name(name: str, zone: tzinfo) -> NextAfter:
     fields = _NAMED.get(name.lower())
     if fields is None:
         known = ", ".join(_NAMED)
-        raise ValueError(f"{name} is no time: there are {known} and {_EVERY} 90m")
-    return _by_fields(fields.split(), zone)
+        raise ValueError(f"unknown schedule {name}: use {known} or {_EVERY} 90m")
+    return _parse_fields(fields.split(), zone)
 
 
-def _by_fields(words: list[str], zone: tzinfo) -> NextAfter:
-    if len(words) not in (5, 6):
-        raise ValueError(f"five or six fields are needed, not {len(words)}: {_FIELDS}")
-    fields = " ".join("*" if word == "?" else word for word in words)
+def _parse_fields(parts: list[str], zone: tzinfo) -> NextAfter:
+    if len(parts) not in (5, 6):
+        raise ValueError(f"five or six fields are needed, not {len(parts)}: {_FIELDS}")
+    fields = " ".join("*" if part == "?" else part for part in parts)
     try:
         CronSim(fields, datetime.fromtimestamp(0, zone))
     except CronSimError as error:
         reason = str(error).lower()
         if "day-of-month" in reason:
-            reason += ", or one that these months do not have"
+            reason += ", or the day does not exist in these months"
         raise ValueError(f"{reason}; the fields are {_FIELDS}") from error
 
-    def next_after(moment: float) -> float | None:
-        found = map(datetime.timestamp, CronSim(fields, datetime.fromtimestamp(moment, zone)))
-        # In the hour that the end of summer time repeats, the first that it names may be over.
-        return next((at for at in found if at > moment), None)
+    def next_after(timestamp: float) -> float | None:
+        candidates = map(
+            datetime.timestamp, CronSim(fields, datetime.fromtimestamp(timestamp, zone))
+        )
+        # During the hour that repeats when daylight saving ends, the first may be in the past.
+        return next((candidate for candidate in candidates if candidate > timestamp), None)
 
     return next_after

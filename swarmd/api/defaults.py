@@ -1,7 +1,7 @@
-"""What a spec means where it says nothing. SwarmKit's values, which clients rely on.
+"""SwarmKit's default values for unset spec fields. Clients rely on them.
 
-A restart policy that is there with its condition unset means NONE; only a wholly absent policy
-means ANY after 5 s. An update config that is there with parallelism 0 means all at once.
+An absent restart policy means ANY with a 5 s delay, but a policy with an unset condition means
+NONE. Likewise, an update config with parallelism 0 updates all tasks at once.
 """
 
 from typing import Final
@@ -22,13 +22,13 @@ _Condition = api.RestartPolicy.RestartCondition
 
 
 def restart_policy() -> api.RestartPolicy:
-    """The policy of a task that names none."""
+    """Return the default restart policy."""
     delay = times.duration(RESTART_DELAY_SECONDS)
     return api.RestartPolicy(condition=_Condition.ANY, delay=delay)
 
 
 def update_config() -> api.UpdateConfig:
-    """How a service is updated, or rolled back, that does not say: one at a time, with pause."""
+    """Return the default update and rollback config: one task at a time, pausing on failure."""
     return api.UpdateConfig(
         parallelism=UPDATE_PARALLELISM,
         monitor=times.duration(MONITOR_SECONDS),
@@ -42,7 +42,7 @@ def restart_condition(spec: api.TaskSpec) -> api.RestartPolicy.RestartCondition.
 
 
 def restart_delay(spec: api.TaskSpec) -> float:
-    """Seconds between a task's end and its replacement's start."""
+    """Return the seconds between a task's exit and the start of its replacement."""
     if spec.restart.HasField("delay"):
         return times.seconds(spec.restart.delay)
     return RESTART_DELAY_SECONDS
@@ -54,19 +54,19 @@ def restarts_immediately(spec: api.TaskSpec) -> bool:
 
 
 def stop_grace(spec: api.TaskSpec) -> float:
-    """Seconds that a container or process has between its stop signal and its kill."""
+    """Return the seconds between the stop signal and SIGKILL."""
     if spec.container.HasField("stop_grace_period"):
         return times.seconds(spec.container.stop_grace_period)
     return STOP_GRACE_SECONDS
 
 
 def monitor(config: api.UpdateConfig) -> float:
-    """Seconds during which an updated task's failure counts against the update."""
+    """Return the seconds during which a new task's failure counts against the update."""
     return times.seconds(config.monitor) if config.HasField("monitor") else MONITOR_SECONDS
 
 
 def interpolate(spec: api.ServiceSpec) -> api.ServiceSpec:
-    """A copy of it with everything said that it left to the defaults."""
+    """Return a copy of the spec with the defaults filled in."""
     full = api.ServiceSpec()
     full.CopyFrom(spec)
     _interpolate_task(full.task)

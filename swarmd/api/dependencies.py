@@ -1,7 +1,7 @@
-"""For whom the tasks of a service wait before they start: a label, read, written, judged (pure).
+"""Start-order dependencies between services.
 
-`swarmd.depends-on=db=healthy,migrate=completed` names services; a name alone means started. What
-runs already is not stopped when a dependency fails later.
+The label `swarmd.depends-on=db=healthy,migrate=completed` lists services and conditions; the
+default condition is `started`. Running tasks are not stopped if a dependency fails later.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -27,55 +27,57 @@ def to_label(wanted: Mapping[str, Condition]) -> str:
 
 
 def is_met(condition: Condition, one: api.Service | None, found: Iterable[api.Task]) -> bool:
-    """Whether this service, with these tasks, lets others start.
+    """Return whether a service and its tasks meet the condition.
 
-    One that is gone, asks for no task or rests between two runs holds nobody.
+    A service that is missing, scaled to zero or scheduled never blocks its dependents.
     """
     if one is None or runs.has_schedule(one):
         return True
     if services.is_replicated(one) and not one.spec.replicated.replicas:
         return True
     if condition is Condition.COMPLETED:
-        return _has_completed(one, [task for task in found if _is_of_now(task, one)])
+        return _has_completed(one, [task for task in found if _is_current(task, one)])
     states = _STARTED if condition is Condition.STARTED else (_RUNNING, _COMPLETE)
     return any(
         task.status.state in states
         and not tasks.was_interrupted(task)
         and not tasks.is_unreachable(task)
-        and (tasks.is_running(task) or _is_of_now(task, one))
+        and (tasks.is_running(task) or _is_current(task, one))
         for task in found
     )
 
 
-def _is_of_now(task: api.Task, one: api.Service) -> bool:
-    """It does what the service asks for at present, and not what it asked for before."""
-    if services.is_job(one):
-        return task.job_iteration.index == services.job_iteration(one)
-    return task.spec == one.spec.task
+def _is_current(task: api.Task, service: api.Service) -> bool:
+    """Return whether the task belongs to the service's current spec or job iteration."""
+    if services.is_job(service):
+        return task.job_iteration.index == services.job_iteration(service)
+    return task.spec == service.spec.task
 
 
-def _has_completed(one: api.Service, found: Collection[api.Task]) -> bool:
-    done = [task for task in found if task.status.state == _COMPLETE]
-    if services.is_per_node(one):
-        return bool(done) and {t.node_id for t in done} == {t.node_id for t in found}
-    return len({t.slot for t in done}) >= (
-        one.spec.replicated_job.total_completions or one.spec.replicated.replicas
+def _has_completed(service: api.Service, current_tasks: Collection[api.Task]) -> bool:
+    completed = [task for task in current_tasks if task.status.state == _COMPLETE]
+    if services.is_per_node(service):
+        return bool(completed) and {task.node_id for task in completed} == {
+            task.node_id for task in current_tasks
+        }
+    return len({task.slot for task in completed}) >= (
+        service.spec.replicated_job.total_completions or service.spec.replicated.replicas
     )
 
 
 def describe_unmet(unmet: Mapping[str, Condition]) -> str:
-    """`waits until db is healthy and migrate has completed`; nothing where all is met."""
-    words = {
+    """Return a phrase such as "waits until db is healthy", or "" if nothing is unmet."""
+    phrases = {
         Condition.STARTED: "has started",
         Condition.HEALTHY: "is healthy",
         Condition.COMPLETED: "has completed",
     }
-    parts = [f"{name} {words[condition]}" for name, condition in sorted(unmet.items())]
+    parts = [f"{name} {phrases[condition]}" for name, condition in sorted(unmet.items())]
     return f"waits until {' and '.join(parts)}" if parts else ""
 
 
 def cycle(graph: Mapping[str, Collection[str]]) -> list[str]:
-    """A way from one of them back to itself, each waiting for the next; empty where none leads."""
+    """Return a dependency cycle in which each service depends on the next, or an empty list."""
     try:
         TopologicalSorter(graph).prepare()
     except CycleError as error:
@@ -84,15 +86,20 @@ def cycle(graph: Mapping[str, Collection[str]]) -> list[str]:
 
 
 def in_order(graph: Mapping[str, Collection[str]]) -> list[str]:
-    """All of them, each after those that it waits for, else by name; there must be no cycle."""
-    found: dict[str, None] = {}
+    """Sort an acyclic graph so that dependencies come first, breaking ties by name."""
+    ordered: dict[str, None] = {}
 
     def add(name: str) -> None:
-        if name in graph and name not in found:
-            for other in sorted(graph[name]):
-                add(other)
-            found[name] = None
+        if name in graph and name not in ordered:
+            for dependency in sorted(graph[name]):
+                add(dependency)
+            ordered[name] = None
 
     for name in sorted(graph):
         add(name)
-    return list(found)
+    return list(ordered)
+
+
+# Aliases for compatibility with 0.2.0.
+written = to_label
+sentence = describe_unmet

@@ -1,4 +1,4 @@
-"""Which kind of engine a task needs. Schedulers and agents both ask here."""
+"""Select the kind of engine that runs a task. Shared by the scheduler and the agent."""
 
 from enum import StrEnum
 
@@ -7,16 +7,16 @@ from swarmd.api import images
 
 
 class EngineKind(StrEnum):
-    """The kinds of engines, by the names that nodes give them."""
+    """The engine names that nodes advertise."""
 
     SUPERVISOR = "supervisor"
     DOCKER = "docker"
 
 
 def engine_of(task: api.Task) -> EngineKind | None:
-    """The engine that runs such a task; None where no kind of engine does.
+    """Return the engine for a task, or None if its runtime is unsupported.
 
-    A network attachment belongs to Docker Engines, even where the engine refuses it.
+    Network attachments always go to Docker Engine, which may still reject them.
     """
     match task.spec.WhichOneof("runtime"):
         case "container" if images.is_host(task.spec.container.image):

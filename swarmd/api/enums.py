@@ -1,13 +1,13 @@
-"""Names of enum values, those of newer peers among them, and values that are made of others."""
+"""Helpers for protobuf enums."""
 
 from typing import Any, Final, cast
 
 from swarmd import api
 
 ANY_ACTION: Final = cast("api.WatchActionKind.ValueType", 1 | 2 | 4)
-"""What a watch asks for: creations, updates and removals."""
+"""The watch action mask that matches creations, updates and removals."""
 
 
 def enum_name(kind: Any, value: int) -> str:
-    """What the protos call it, or the bare number of a value that they do not have."""
+    """Return an enum value's name, or its number if only a newer peer knows it."""
     return str(kind.Name(value)) if value in kind.values() else str(value)

@@ -1,20 +1,20 @@
-"""What an object says, aside from what is observed of it and from when that was written."""
+"""Compare tasks or nodes without their status and metadata."""
 
 from typing import TypeVar
 
 from swarmd import api
 
-_Observed = TypeVar("_Observed", api.Task, api.Node)
+_Object = TypeVar("_Object", api.Task, api.Node)
 
 
-def is_same(one: _Observed, other: _Observed) -> bool:
-    """Whether they say the same: status and version aside."""
-    return _said(one) == _said(other)
+def is_same(one: _Object, other: _Object) -> bool:
+    """Return whether two objects are equal except for their status and metadata."""
+    return _without_status(one) == _without_status(other)
 
 
-def _said(whole: _Observed) -> _Observed:
-    said = type(whole)()
-    said.CopyFrom(whole)
-    said.ClearField("status")
-    said.ClearField("meta")
-    return said
+def _without_status(original: _Object) -> _Object:
+    copy = type(original)()
+    copy.CopyFrom(original)
+    copy.ClearField("status")
+    copy.ClearField("meta")
+    return copy

@@ -1,6 +1,6 @@
-"""Make the Python code of protos/*.proto: `python swarmd/api/generate.py`.
+"""Generate Python code from protos/*.proto: `python swarmd/api/generate.py`.
 
-Needs the packages of the `test` extra (grpcio-tools, mypy-protobuf).
+Requires grpcio-tools and mypy-protobuf from the `test` extra.
 """
 
 import sys
@@ -11,19 +11,19 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def generate(root: Path, out: Path) -> None:
-    """Write the code of every .proto below `root` into the same places below `out`.
+    """Compile the .proto files under `root` into the same layout under `out`.
 
-    Raises RuntimeError when protoc refuses a file; its own words are on stderr.
+    Raise RuntimeError if protoc fails. It prints the details on standard error.
     """
-    import grpc_tools  # noqa: PLC0415 - a tool of developers, not of operators
+    import grpc_tools  # noqa: PLC0415 - a development dependency
     from grpc_tools import protoc  # noqa: PLC0415
 
-    made = ("python", "grpc_python", "mypy", "mypy_grpc")
+    generators = ("python", "grpc_python", "mypy", "mypy_grpc")
     protos = sorted(str(path.relative_to(root)) for path in (root / PACKAGE).glob("*.proto"))
-    options = [f"--{kind}_out={'quiet:' if 'mypy' in kind else ''}{out}" for kind in made]
+    options = [f"--{kind}_out={'quiet:' if 'mypy' in kind else ''}{out}" for kind in generators]
     google = Path(grpc_tools.__file__).parent / "_proto"
     if protoc.main(["protoc", f"-I{root}", f"-I{google}", *options, *protos]) != 0:
-        message = f"protoc refused the files in {root / PACKAGE}"
+        message = f"protoc failed to compile the files in {root / PACKAGE}"
         raise RuntimeError(message)
 
 

@@ -1,9 +1,8 @@
-"""What a host process can have: the part of a service's spec that any node would judge alike.
+"""Validate and interpret the specs of host processes, independently of any node.
 
-The image `host` always means our engine for host processes. So the control API can refuse what that
-never runs before anything is made, and the engine asks the same for what is there already.
-
-Each function raises InvalidArgumentError, naming the field and the reason.
+The image `host` always selects the host process executor. The control API uses these checks to
+reject a spec that could never run, and the executor repeats them for tasks that already exist.
+Invalid input raises InvalidArgumentError with the field and the reason.
 """
 
 import re
@@ -20,14 +19,14 @@ from swarmd.errors import InvalidArgumentError
 _HOST: Final = api.PortConfig.PublishMode.HOST
 _LOG_BYTES: Final = 10 << 20
 _LOG_FILES: Final = 4
-_MOST_LOG_FILES: Final = 100
-_OURS: Final = ("", "json-file", "local")  # log drivers that keep files on this host, as we do
+_MAX_LOG_FILES: Final = 100
+_FILE_LOG_DRIVERS: Final = ("", "json-file", "local")
 _RESOURCES: Final = {
     name.removeprefix("RLIMIT_").lower(): getattr(resource, name)
     for name in dir(resource)
     if name.startswith("RLIMIT_")
 }
-_SIGNALS: Final = frozenset(signal.valid_signals())  # asked for once: it makes an enum of each
+_SIGNALS: Final = frozenset(signal.valid_signals())  # cached, because the call is slow
 _OOM_SCORES: Final = range(-1000, 1001)
 
 
@@ -35,26 +34,30 @@ def _host_mounts(container: api.ContainerSpec) -> list[api.Mount]:
     return [mount for mount in container.mounts if mount.type != api.Mount.CLUSTER]
 
 
-_OWN: Final = "a host process has the host's own"
-_Refusal = tuple[str, Callable[[api.ContainerSpec], Any], str]
-_REFUSED: Final[tuple[_Refusal, ...]] = (
-    ("mounts", _host_mounts, "a host process sees the host's own files"),
+_HOST_SETTING: Final = "a host process uses the host's setting"
+_Rule = tuple[str, Callable[[api.ContainerSpec], Any], str]
+_UNSUPPORTED: Final[tuple[_Rule, ...]] = (
+    ("mounts", _host_mounts, "a host process uses the host's file system directly"),
     (
         "mounts",
         lambda c: any(mount.volume_options.subpath for mount in c.mounts),
         "a host process cannot mount a subpath of a volume",
     ),
-    ("hostname", lambda c: c.hostname, _OWN),
-    ("hosts", lambda c: c.hosts, _OWN),
-    ("dns_config", lambda c: c.dns_config.ByteSize(), _OWN),  # Docker's clients send an empty one
-    ("tty", lambda c: c.tty, "a host process gets no terminal"),
-    ("read_only", lambda c: c.read_only, "a host process has the host's own root"),
+    ("hostname", lambda c: c.hostname, _HOST_SETTING),
+    ("hosts", lambda c: c.hosts, _HOST_SETTING),
+    (
+        "dns_config",
+        lambda c: c.dns_config.ByteSize(),
+        _HOST_SETTING,
+    ),  # Docker's clients send an empty one
+    ("tty", lambda c: c.tty, "a host process has no terminal"),
+    ("read_only", lambda c: c.read_only, "a host process uses the host's root file system"),
     ("isolation", lambda c: c.isolation, "a host process is not isolated"),
-    ("sysctls", lambda c: c.sysctls, _OWN),
+    ("sysctls", lambda c: c.sysctls, _HOST_SETTING),
 )
 
 _PRIVILEGES: Final = ("credential_spec", "selinux_context", "seccomp", "apparmor")
-_NO_NETWORKS: Final = "no node carries networks for host processes: `swarmd status` says why"
+_NO_NETWORKS: Final = "no node supports overlay networks for host processes (see `swarmd status`)"
 _TEMPLATE: Final = "{{"
 
 
@@ -65,10 +68,10 @@ def check_spec(
     *,
     networked: bool = True,
 ) -> None:
-    """Check all that can be checked of host processes before they reach a node; containers pass.
+    """Validate the spec of a host process. Container specs are not checked.
 
-    What a template will give is not judged. `of_service` are the labels of the service; `networked`
-    says whether any node carries networks.
+    Template results cannot be validated yet. `of_service` contains the service's labels, and
+    `networked` indicates whether any node supports overlay networks.
     """
     if spec.WhichOneof("runtime") != "container" or not images.is_host(spec.container.image):
         return
@@ -94,25 +97,27 @@ def check(
     container: api.ContainerSpec,
     log_driver: api.Driver,
 ) -> None:
-    """What no host process can have; `container` is the spec's, its templates filled in."""
-    for field, is_asked, reason in _REFUSED:
-        if is_asked(container):
+    """Reject unsupported settings. `container` is the container spec with templates expanded."""
+    for field, is_set, reason in _UNSUPPORTED:
+        if is_set(container):
             raise InvalidArgumentError(f"{field}: {reason}")
     for field in _PRIVILEGES:
         if container.privileges.HasField(field):  # type: ignore[arg-type]
-            raise InvalidArgumentError(f"privileges.{field}: a host process has its user's own")
+            raise InvalidArgumentError(f"privileges.{field}: not supported for host processes")
     if container.oom_score_adj not in _OOM_SCORES:
         raise InvalidArgumentError("oom_score_adj: must be between -1000 and 1000")
-    _check_texts(container)
+    _check_strings(container)
     capabilities.resolve(container.capability_add, container.capability_drop)
     for field in ("swap_bytes", "memory_swappiness"):
         if spec.resources.HasField(field):  # type: ignore[arg-type]
             raise InvalidArgumentError(f"resources.{field}: not supported for host processes")
-    if log_driver.name not in (*_OURS, "none"):
-        raise InvalidArgumentError(f"log_driver: {log_driver.name} is not for host processes")
+    if log_driver.name not in (*_FILE_LOG_DRIVERS, "none"):
+        raise InvalidArgumentError(
+            f"log_driver: {log_driver.name} is not supported for host processes"
+        )
 
 
-def _check_texts(container: api.ContainerSpec) -> None:
+def _check_strings(container: api.ContainerSpec) -> None:
     for field, texts in (
         ("command", container.command),
         ("args", container.args),
@@ -141,20 +146,20 @@ def _check_auto_port(ports: Sequence[api.PortConfig]) -> None:
     fixed = [port for port in ports if port.publish_mode == _HOST and port.published_port]
     if fixed:
         raise InvalidArgumentError(
-            f"ports: {fixed[0].published_port} is to be the process's own, and {labels.PORT} gives"
-            " it another: publish it on every node (mode ingress), or name no published port"
+            f"ports: host-mode port {fixed[0].published_port} conflicts with {labels.PORT}, which"
+            " assigns a dynamic port: use mode ingress, or omit the published port"
         )
 
 
 def has_chosen_port(task: api.Task) -> bool:
-    """Its node gives it a port, and may run several of its service."""
+    """Return whether the node assigns the task a dynamic port, so that replicas can share it."""
     return options.of_task(task).auto_port
 
 
 def taken_ports(task: api.Task) -> Iterator[tuple[int, int]]:
-    """The ports of its node that it takes, by protocol and number; of containers too.
+    """Yield the protocol and number of each node port that a process or container occupies.
 
-    What a host process listens on is its node's, also where others come by a port of every node.
+    A host process occupies its target port even if clients connect through the routing mesh.
     """
     ports = task.endpoint.ports
     if not ports:
@@ -171,22 +176,25 @@ def taken_ports(task: api.Task) -> Iterator[tuple[int, int]]:
 
 
 def stop_signal(name: str) -> int:
-    """A signal by its name, with or without SIG, or by its number; SIGTERM by default."""
-    wanted = name.upper().removeprefix("SIG") or "TERM"
-    number = int(wanted) if re.fullmatch("[0-9]{1,3}", wanted) else 0
-    if real_time := re.fullmatch(r"RT(MIN|MAX)([+-][0-9]{1,2})?", wanted):
-        edge = signal.SIGRTMIN if real_time[1] == "MIN" else signal.SIGRTMAX
-        number = edge + int(real_time[2] or 0)
+    """Parse a signal number or name, with or without the SIG prefix. The default is SIGTERM."""
+    short_name = name.upper().removeprefix("SIG") or "TERM"
+    number = int(short_name) if re.fullmatch("[0-9]{1,3}", short_name) else 0
+    if real_time := re.fullmatch(r"RT(MIN|MAX)([+-][0-9]{1,2})?", short_name):
+        base = signal.SIGRTMIN if real_time[1] == "MIN" else signal.SIGRTMAX
+        number = base + int(real_time[2] or 0)
     elif not number:
-        number = getattr(signal, f"SIG{wanted}", 0)
+        number = getattr(signal, f"SIG{short_name}", 0)
     if number not in _SIGNALS:
         raise InvalidArgumentError(f"stop_signal: there is no signal {name}")
     return int(number)
 
 
 def rlimits(container: api.ContainerSpec) -> list[tuple[int, int, int]]:
-    """Each ulimit as resource, soft and hard; -1 is unlimited, and no hard one is the soft one."""
-    found = []
+    """Return (resource, soft, hard) for each ulimit.
+
+    -1 means unlimited. The hard limit defaults to the soft limit.
+    """
+    limits = []
     for ulimit in container.ulimits:
         number = _RESOURCES.get(ulimit.name.lower().removeprefix("rlimit_"))
         if number is None:
@@ -196,32 +204,33 @@ def rlimits(container: api.ContainerSpec) -> list[tuple[int, int, int]]:
             raise InvalidArgumentError(
                 f"ulimits: {ulimit.name}: the soft limit is above the hard one"
             )
-        found.append((number, ulimit.soft, hard))
-    return found
+        limits.append((number, ulimit.soft, hard))
+    return limits
 
 
 def rotation(driver: api.Driver) -> tuple[int, int]:
-    """Bytes a file, and how many old ones to keep, by Docker's max-size and max-file.
+    """Return the log file size and number of backups for Docker's max-size and max-file options.
 
-    Each old file is renamed at each rotation. So a hundred hold what more of them would have held.
+    Each rotation renames every backup, so the number of files is capped. Above the cap, the files
+    are enlarged to keep the same total size.
     """
     size, files = driver.options.get("max-size", ""), driver.options.get("max-file", "")
     try:
-        most_bytes = sizes.read_size(size) if size else _LOG_BYTES
+        max_bytes = sizes.read_size(size) if size else _LOG_BYTES
     except ValueError as error:
         raise InvalidArgumentError(f"log_driver: max-size {size} is {error}") from error
-    if not most_bytes:
-        raise InvalidArgumentError("log_driver: max-size has to be more than nothing")
+    if not max_bytes:
+        raise InvalidArgumentError("log_driver: max-size must be greater than 0")
     if files and not (re.fullmatch(r"[0-9]{1,18}", files) and int(files)):
         raise InvalidArgumentError(f"log_driver: max-file {files} is not a number of files")
     count = int(files) if files else _LOG_FILES
-    if count > _MOST_LOG_FILES:
-        return most_bytes * count // _MOST_LOG_FILES, _MOST_LOG_FILES - 1
-    return most_bytes, count - 1
+    if count > _MAX_LOG_FILES:
+        return max_bytes * count // _MAX_LOG_FILES, _MAX_LOG_FILES - 1
+    return max_bytes, count - 1
 
 
 def health_command(config: api.HealthConfig) -> tuple[str, ...]:
-    """The command that checks it; none where it has no check."""
+    """Return the health check command, or an empty tuple if there is no check."""
     match list(config.test):
         case [] | ["NONE"]:
             return ()

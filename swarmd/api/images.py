@@ -1,9 +1,7 @@
-"""Pure questions about images, and their names: a grammar that engines and registries share.
+"""Parse image references of the form `[domain/]path[:tag][@digest]`.
 
-    reference  = [domain "/"] path [":" tag] ["@" digest]
-
-The part before the first slash is a domain only if it looks like one (a dot, a colon, a capital,
-or localhost). Else the image is one of docker.io, and one without any slash is in library/ there.
+The first component is a domain only if it is localhost or contains a dot, a colon or an uppercase
+letter. Otherwise the image is on docker.io, under library/ if it has no slash.
 """
 
 import re
@@ -12,9 +10,9 @@ from typing import Final
 
 HUB: Final = "docker.io"
 _HOST_IMAGE: Final = frozenset({"host", "host:latest", "docker.io/library/host:latest"})
-_LONGEST_NAME: Final = 255
-_LONGEST: Final = 1024  # longer than name, tag and digest can be together
-_ID: Final = re.compile(r"[a-f0-9]{64}")  # an image's id, which would be mistaken for a name
+_MAX_NAME_LENGTH: Final = 255
+_MAX_REFERENCE_LENGTH: Final = 1024  # longer than name, tag and digest can be together
+_ID: Final = re.compile(r"[a-f0-9]{64}")  # an image ID, which also matches the name grammar
 
 _HOST_PART: Final = r"[a-zA-Z0-9](?:[a-zA-Z0-9-]*[a-zA-Z0-9])?"
 _HOST: Final = rf"(?:{_HOST_PART}(?:\.{_HOST_PART})*|\[[a-fA-F0-9:]+\])"
@@ -29,7 +27,7 @@ _REFERENCE: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class ImageName:
-    """Where an image is to be had; its tag is `latest` where none is written."""
+    """An image's location in a registry. The tag defaults to `latest`."""
 
     domain: str
     path: str
@@ -37,43 +35,43 @@ class ImageName:
 
 
 def is_host(image: str) -> bool:
-    """Whether a container of it is a process on the host itself.
+    """Return whether the image selects a host process.
 
-    Docker's clients complete the name before they send it.
+    Docker clients normalize the name `host`, so its longer forms also match.
     """
     return image in _HOST_IMAGE
 
 
 def is_image_name(text: str) -> bool:
-    """Whether an engine could pull what that names."""
-    return _parsed(text) is not None
+    """Return whether the text is a valid image reference."""
+    return _parse(text) is not None
 
 
 def image_name(text: str) -> ImageName | None:
-    """The name without its digest; None for what no registry could have."""
-    found = _parsed(text)
-    if found is None or not found["domain"]:
+    """Parse a reference, ignoring its digest. Return None if it is invalid."""
+    match = _parse(text)
+    if match is None or not match["domain"]:
         return None
-    return ImageName(found["domain"], found["path"], found["tag"] or "latest")
+    return ImageName(match["domain"], match["path"], match["tag"] or "latest")
 
 
 def is_pinned(text: str) -> bool:
-    """Whether it names one image for ever, by its digest."""
+    """Return whether the reference includes a digest."""
     return "@" in text
 
 
 def pinned(text: str, digest: str) -> str:
-    """That name with a digest, as Docker writes it: app:latest@sha256:…"""
+    """Return the reference pinned to a digest, in Docker's format: `app:latest@sha256:...`."""
     name = text.partition("@")[0]
     has_tag = ":" in name.rpartition("/")[2]
     return f"{name}{'' if has_tag else ':latest'}@{digest}"
 
 
-def _parsed(text: str) -> re.Match[str] | None:
-    if len(text) > _LONGEST or _ID.fullmatch(text):
+def _parse(text: str) -> re.Match[str] | None:
+    if len(text) > _MAX_REFERENCE_LENGTH or _ID.fullmatch(text):
         return None
-    found = _REFERENCE.fullmatch(_with_domain(text))
-    return found if found is not None and len(found["name"]) <= _LONGEST_NAME else None
+    match = _REFERENCE.fullmatch(_with_domain(text))
+    return match if match is not None and len(match["name"]) <= _MAX_NAME_LENGTH else None
 
 
 def _with_domain(text: str) -> str:
@@ -87,4 +85,4 @@ def _with_domain(text: str) -> str:
 
 
 def _is_domain(part: str) -> bool:
-    return part == "localhost" or any(sign in part for sign in ".:") or part.lower() != part
+    return part == "localhost" or any(char in part for char in ".:") or part.lower() != part

@@ -1,10 +1,10 @@
-"""Since when each kind of stored object exists, and which managers cannot read one yet (pure).
+"""Track which releases can read each kind of stored object.
 
-During an upgrade, managers of the old and the new version lead alternately. So a manager's node
-says what it can read beyond the first release, and the store takes an object of a newer kind only
-once all of them do. A new kind needs a line in SINCE, and nothing else; so does a new field that an
-older manager would get wrong, under a name such as `service.schedule`, for whoever writes it to ask
-`unaware`.
+During an upgrade, either an old or a new manager may be the leader. Each node therefore advertises
+the kinds it supports, and the store accepts a new kind only once all managers do.
+
+A new kind only needs an entry in SINCE. A new field that older managers would misinterpret needs an
+entry such as `service.schedule`, and the code that writes it must check `unaware`.
 """
 
 from collections.abc import Iterable
@@ -36,29 +36,29 @@ SINCE: Final[dict[str, str]] = {
 """The first release that can read each kind of object, by the kind's name in the store."""
 
 PLUGIN: Final = "Store"
-"""The type of the plugins by which a node says what it can read."""
+"""The engine plugin type that nodes use to advertise supported kinds."""
 
 
 def is_new(kind: str) -> bool:
-    """Whether there may be managers that cannot read it."""
+    """Return whether the kind was added after the first release."""
     return SINCE[kind] != FIRST
 
 
 def describe(node: api.NodeDescription) -> None:
-    """Have it say all that this swarmd can read beyond the first release."""
+    """Advertise all kinds added after the first release in the node description."""
     for kind in filter(is_new, SINCE):
         node.engine.plugins.add(type=PLUGIN, name=kind)
 
 
 def unaware(kind: str, managers: Iterable[api.Node]) -> list[api.Node]:
-    """The managers that do not announce that they can read it; a single manager need not."""
-    found = list(managers)
-    if len(found) <= 1 or not is_new(kind):
+    """Return the managers that do not advertise the kind. A sole manager is exempt."""
+    nodes = list(managers)
+    if len(nodes) <= 1 or not is_new(kind):
         return []
-    return [one for one in found if not reads(one, kind)]
+    return [node for node in nodes if not reads(node, kind)]
 
 
 def reads(node: api.Node, kind: str) -> bool:
-    """Whether it announces that it can read that."""
+    """Return whether the node advertises support for the kind."""
     plugins = node.description.engine.plugins
-    return any(one.type == PLUGIN and one.name == kind for one in plugins)
+    return any(plugin.type == PLUGIN and plugin.name == kind for plugin in plugins)

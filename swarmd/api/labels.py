@@ -1,25 +1,25 @@
-"""Labels of ours on tasks and services: what a leader knows of them, for the next one to read."""
+"""The label keys that swarmd uses for service options and for state that outlives a leader."""
 
 from typing import Final
 
 from swarmd import api
 
 STACK: Final = "com.docker.stack.namespace"
-"""Docker's own, on all that a stack has: its name."""
+"""Docker's label on every object of a stack: the stack name."""
 
 UPDATE: Final = "swarmd.update"
-"""On a task: the spec version of the update that made it."""
+"""On a task: the spec version of the update that created it."""
 
 RESTART_ATTEMPT: Final = "swarmd.restart.attempt"
 RESTART_FAILURES: Final = "swarmd.restart.failures"
 RESTART_DELAY: Final = "swarmd.restart.delay"
-"""On a task that replaces another: the number of the restart, of quick failures, and the delay."""
+"""On a replacement task: the attempt number, the number of early failures, and the delay."""
 
 RESTART_HELD: Final = "swarmd.restart.held"
-"""On a task that started later still: the seconds that a breaker, or the task before, held it."""
+"""On a task: the extra seconds it waited for a circuit breaker or for its predecessor."""
 
 FAILURE_HOOK: Final = "swarmd.aftermath"
-"""On a task that runs because a run of its job failed."""
+"""Marks the task that runs a scheduled job's on-failure command."""
 
 PREVIOUS_NODE: Final = "swarmd.previous-node"
 """On a task: the node on which its replica last ran."""
@@ -33,51 +33,51 @@ START_REASON: Final = "swarmd.start-reason"
 """On a task of a version that has run before: `restart`, or `resume` after a node outage."""
 
 BREAKER: Final = "swarmd.breaker"
-"""On a service: "off" keeps the breaker from holding it."""
+"""On a service: `off` disables the circuit breaker."""
 
 VERSION_OF: Final = "swarmd.version-of"
-"""On a secret or config that came after another: the name of the first of them."""
+"""On a later version of a secret or config: the name of the first version."""
 
-# Of a service of host processes, `true`: its stop signal goes to the whole process group at once.
 STOP_AS_GROUP: Final = "swarmd.stopasgroup"
+"""For host processes: `true` sends the stop signal to the whole process group."""
 
-# … their umask, in octal digits.
 UMASK: Final = "swarmd.umask"
+"""For host processes: the umask, in octal."""
 
-# … the exit codes that are no failure, with commas between them.
 EXIT_CODES: Final = "swarmd.exitcodes"
+"""For host processes: comma-separated exit codes that count as success."""
 
 PORT: Final = "swarmd.port"
-"""… `auto`: their node chooses a free port for each, which they find in $PORT."""
+"""For host processes: `auto` assigns each task a free port in $PORT."""
 
 LISTEN: Final = "swarmd.listen"
-"""On a service: where its published ports are open, `8080/tcp=127.0.0.1`. listening.py reads it."""
+"""On a service: the bind addresses of its published ports, such as `8080/tcp=127.0.0.1`."""
 
 DEPENDS_ON: Final = "swarmd.depends-on"
-"""On a service: for whom its tasks wait, `db=healthy,migrate=completed`."""
+"""On a service: its start-order dependencies, such as `db=healthy,migrate=completed`."""
 
-# Of a job, on the service: when it runs, and how. schedules.py reads them.
+# Service labels of scheduled jobs.
 CRON: Final = "swarmd.cron"
-"""`30 3 * * *`, with seconds `0 30 3 * * *`, `@daily`, `@every 90m`."""
+"""A cron expression, such as `30 3 * * *`, `@daily` or `@every 90m`."""
 CRON_TIMEZONE: Final = "swarmd.cron.timezone"
-"""`Europe/Berlin`; UTC where it is missing."""
+"""A time zone, such as `Europe/Berlin`. The default is UTC."""
 CRON_OVERLAP: Final = "swarmd.cron.overlap"
-"""When the run before is at work still: `skip` this one, `queue` it, or `replace` the other."""
+"""The action if the previous run is still active: `skip`, `queue` or `replace`."""
 CRON_MISSED: Final = "swarmd.cron.missed"
-"""When no manager led at the time: `run` once afterwards, or `skip`."""
+"""The action if a run was due while there was no leader: `run` once, or `skip`."""
 CRON_KEEP: Final = "swarmd.cron.keep"
-"""So many ended runs keep their tasks, with their logs."""
+"""The number of finished runs that keep their tasks and logs."""
 CRON_TIMEOUT: Final = "swarmd.cron.timeout"
-"""`2h`: a run that takes longer is stopped, and has failed."""
+"""The duration after which a run is stopped and counts as failed."""
 CRON_PAUSED: Final = "swarmd.cron.paused"
-"""`true`: nothing runs by the clock."""
+"""`true` suspends the schedule."""
 CRON_ON_FAILURE: Final = "swarmd.cron.on-failure"
-"""A command for `sh -c`: it runs once after each run that failed, where and as the job ran."""
+"""A shell command to run after each failed run, with the job's placement and settings."""
 
 CRONJOB: Final = "swarm.cronjob.enable"
-"""On a service that was written for swarm-cronjob: `true` has it run by the schedule beside it."""
+"""swarm-cronjob's label: `true` enables the schedule in `swarm.cronjob.schedule`."""
 
-_OF_TASKS: Final = (
+_INTERNAL_TASK_LABELS: Final = (
     UPDATE,
     RESTART_ATTEMPT,
     RESTART_FAILURES,
@@ -93,6 +93,11 @@ _OF_TASKS: Final = (
 
 
 def strip_internal(task: api.Task) -> None:
-    """Agents have no use for them; engines would show them on the container."""
-    for name in _OF_TASKS:
+    """Remove the manager's internal task labels, which would otherwise appear on containers."""
+    for name in _INTERNAL_TASK_LABELS:
         task.annotations.labels.pop(name, None)
+
+
+# Aliases for compatibility with 0.2.0.
+AFTERMATH = FAILURE_HOOK
+drop_ours = strip_internal

@@ -1,7 +1,8 @@
-"""At which addresses of a node a published port is open, where not at all of them.
+"""Bind addresses of published ports.
 
-SwarmKit's ports have no field for that, so a label of the service says it: `8080/tcp=127.0.0.1`,
-with commas between several. Who does not know the label opens the port everywhere.
+SwarmKit's PortConfig has no address field, so addresses are stored in a service label as
+comma-separated entries such as `8080/tcp=127.0.0.1`. Nodes that do not support the label open the
+port on all addresses.
 """
 
 import ipaddress
@@ -21,26 +22,28 @@ EVERYWHERE: Final = ("", "0.0.0.0")  # noqa: S104  nothing is bound here
 
 
 def key(port: api.PortConfig) -> str:
-    """Names a published port: 8080/tcp."""
+    """Return the key of a published port, such as `8080/tcp`."""
     return f"{port.published_port}/{_PROTOCOLS.get(port.protocol)}"
 
 
 def parse(text: str) -> dict[str, str]:
     """Return the address or interface for each port; raise ValueError for an invalid entry."""
-    places: dict[str, str] = {}
-    for port, place in _entries(text):
+    bindings: dict[str, str] = {}
+    for port, address in _entries(text):
         if not _is_key(port):
             raise ValueError("each entry must be PORT/PROTOCOL=ADDRESS, such as 8080/tcp=127.0.0.1")
-        if not is_bind_address(place):
-            raise ValueError(f'"{place}" is neither an IPv4 address nor an interface')
-        if places.setdefault(port, place) != place:
+        if not is_bind_address(address):
+            raise ValueError(f'"{address}" is neither an IPv4 address nor an interface')
+        if bindings.setdefault(port, address) != address:
             raise ValueError(f"port {port} can only be bound to one address or interface")
-    return places
+    return bindings
 
 
 def read(text: str) -> dict[str, str]:
     """Read a stored label, replacing each invalid address with the loopback address."""
-    return {port: place if is_bind_address(place) else LOOPBACK for port, place in _entries(text)}
+    return {
+        port: address if is_bind_address(address) else LOOPBACK for port, address in _entries(text)
+    }
 
 
 def bind_address(text: str, port: api.PortConfig) -> str:
@@ -48,9 +51,9 @@ def bind_address(text: str, port: api.PortConfig) -> str:
 
     An entry with an unreadable port could refer to any port, so it restricts all unlisted ones.
     """
-    places = read(text)
-    place = places.get(key(port), "" if all(map(_is_key, places)) else LOOPBACK)
-    return "" if place in EVERYWHERE else place
+    bindings = read(text)
+    address = bindings.get(key(port), "" if all(map(_is_key, bindings)) else LOOPBACK)
+    return "" if address in EVERYWHERE else address
 
 
 def effective_label(service: api.Service) -> str:
@@ -59,19 +62,19 @@ def effective_label(service: api.Service) -> str:
     if not text:
         return ""
     fixed = set(map(key, service.spec.endpoint.ports))
-    places = {}
+    bindings = {}
     for port in service.endpoint.ports:
-        place = bind_address(text, port)
-        if not place and key(port) not in fixed:  # dynamic ports are listed as port 0
-            place = bind_address(text, api.PortConfig(protocol=port.protocol))
-        places[key(port)] = place
-    return _label(places)
+        address = bind_address(text, port)
+        if not address and key(port) not in fixed:  # dynamic ports are listed as port 0
+            address = bind_address(text, api.PortConfig(protocol=port.protocol))
+        bindings[key(port)] = address
+    return _format_label(bindings)
 
 
 def _entries(text: str) -> Iterator[tuple[str, str]]:
     for entry in filter(str.strip, text.split(",")):
-        port, _, place = entry.strip().partition("=")
-        yield port, place
+        port, _, address = entry.strip().partition("=")
+        yield port, address
 
 
 def _is_key(text: str) -> bool:
@@ -79,13 +82,15 @@ def _is_key(text: str) -> bool:
     return match is not None and int(match[1]) <= _MAX_PORT
 
 
-def _label(places: Mapping[str, str], kept: Iterable[tuple[str, str]] = ()) -> str:
-    restricted = [(port, place) for port, place in places.items() if place not in EVERYWHERE]
-    return ",".join(f"{port}={place}" for port, place in sorted([*kept, *restricted]))
+def _format_label(bindings: Mapping[str, str], kept: Iterable[tuple[str, str]] = ()) -> str:
+    restricted = [
+        (port, address) for port, address in bindings.items() if address not in EVERYWHERE
+    ]
+    return ",".join(f"{port}={address}" for port, address in sorted([*kept, *restricted]))
 
 
 def is_bind_address(text: str) -> bool:
-    """Whether that is an IPv4 address or the name of an interface."""
+    """Return whether the text is an IPv4 address or an interface name."""
     try:
         ipaddress.IPv4Address(text)
     except ValueError:
@@ -95,20 +100,20 @@ def is_bind_address(text: str) -> bool:
 
 def collect_addresses(ports: Iterable[tuple[api.PortConfig, str]]) -> dict[str, str]:
     """Return the address for each port; raise ValueError if a port has two different ones."""
-    places: dict[str, str] = {}
-    for port, place in ports:
-        other = places.setdefault(key(port), place)
-        if other != place and not (other in EVERYWHERE and place in EVERYWHERE):
-            what = f"port {key(port)}" if port.published_port else "dynamically assigned ports"
-            raise ValueError(f"{what} can only be bound to one address or interface")
-    return places
+    bindings: dict[str, str] = {}
+    for port, address in ports:
+        other = bindings.setdefault(key(port), address)
+        if other != address and not (other in EVERYWHERE and address in EVERYWHERE):
+            subject = f"port {key(port)}" if port.published_port else "dynamically assigned ports"
+            raise ValueError(f"{subject} can only be bound to one address or interface")
+    return bindings
 
 
 def set_on(spec: api.ServiceSpec, places: Mapping[str, str]) -> None:
     """Set the addresses of these ports. Other entries are kept, even if they are invalid."""
     text = spec.annotations.labels.pop(labels.LISTEN, "")
-    kept = [(port, place) for port, place in _entries(text) if port not in places]
-    if label := _label(places, kept):
+    kept = [(port, address) for port, address in _entries(text) if port not in places]
+    if label := _format_label(places, kept):
         spec.annotations.labels[labels.LISTEN] = label
 
 
@@ -117,27 +122,32 @@ def bind_warnings(spec: api.ServiceSpec, nodes: Iterable[api.Node]) -> Iterator[
 
     Nodes do not report their interfaces, so interface names are not checked.
     """
-    known = list(nodes)
+    node_list = list(nodes)
     hosts = [
         ipaddress.IPv4Network(plugin.name)
-        for node in known
+        for node in node_list
         for plugin in node.description.engine.plugins
         if plugin.type == networks.HOST_SUBNET
     ]
-    has_engines = any(map(networks.has_docker_overlay, known))
-    for port, where in read(spec.annotations.labels.get(labels.LISTEN, "")).items():
-        if where in EVERYWHERE:
+    has_engines = any(map(networks.has_docker_overlay, node_list))
+    for port, binding in read(spec.annotations.labels.get(labels.LISTEN, "")).items():
+        if binding in EVERYWHERE:
             continue
         if has_engines and not images.is_host(spec.task.container.image):
-            yield f"Docker Engine nodes open port {port} on all addresses, not only on {where}"
+            yield f"Docker Engine nodes open port {port} on all addresses, not only on {binding}"
             continue
-        if not hosts or _INTERFACE.fullmatch(where):
+        if not hosts or _INTERFACE.fullmatch(binding):
             continue
-        address = ipaddress.IPv4Address(where)
+        address = ipaddress.IPv4Address(binding)
         if not (address.is_loopback or any(address in host for host in hosts)):
-            yield f"port {port} is open nowhere: no node is on a network with {where}"
+            yield f"port {port} is not open on any node: no node is on a network with {binding}"
 
 
 def addresses(where: str, own: Mapping[str, Collection[str]]) -> Iterable[str]:
-    """Those of a host that are meant; `own` are its addresses by interface."""
+    """Resolve a bind address or interface name, given the host's addresses by interface."""
     return own.get(where, ()) if _INTERFACE.fullmatch(where) else (where,)
+
+
+# Aliases for compatibility with 0.2.0.
+is_place = is_bind_address
+nowhere = bind_warnings

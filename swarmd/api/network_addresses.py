@@ -1,7 +1,8 @@
-"""The addresses of a subnet, and who holds which, as keys of the store's index (pure).
+"""Allocatable address ranges, and the store index keys of allocated addresses.
 
-A service holds its virtual addresses, a node those of its attachments. A task holds its own until
-it has ended, and so long also the virtual ones that it was told: its engine still balances by them.
+A service owns its virtual IPs, a node owns the addresses of its attachments, and a task owns its
+addresses until it terminates. Until then the task also references its service's virtual IPs,
+because its engine still uses them for load balancing.
 """
 
 from collections.abc import Iterator, Sequence
@@ -14,32 +15,32 @@ from swarmd.api import addresses
 from swarmd.api.networks import spans_nodes
 
 _RUNNING = api.TaskState.RUNNING
-_TOLD: Final = "/told"
+_REFERENCE_SUFFIX: Final = "/told"
 
 
 def key(network_id: str, address: str) -> str:
-    """One address of one network; a prefix length does not matter."""
+    """Return the index key of an address, ignoring any prefix length."""
     return f"{network_id} {address.partition('/')[0]}"
 
 
 def reference_key(network_id: str, address: str) -> str:
-    """A virtual one that a task was told: it counts for its service, and not once more."""
-    return f"{network_id}{_TOLD} {address.partition('/')[0]}"
+    """Return the index key of a task's reference to a virtual IP that its service owns."""
+    return f"{network_id}{_REFERENCE_SUFFIX} {address.partition('/')[0]}"
 
 
 def parts(held: str) -> tuple[str, str]:
-    """The network and the address of a key of either kind."""
+    """Split an index key into its network ID and address."""
     network_id, _, address = held.partition(" ")
-    return network_id.removesuffix(_TOLD), address
+    return network_id.removesuffix(_REFERENCE_SUFFIX), address
 
 
 def is_own(held: str) -> bool:
-    """Whoever has that key has the address, and was not just told it."""
-    return f"{_TOLD} " not in held
+    """Return whether the key denotes ownership rather than a reference."""
+    return f"{_REFERENCE_SUFFIX} " not in held
 
 
 def of(one: Any) -> tuple[str, ...]:
-    """What an object of any kind holds."""
+    """Return the index keys of an object of any kind."""
     match one:
         case api.Task():
             return of_task(one)
@@ -52,33 +53,33 @@ def of(one: Any) -> tuple[str, ...]:
 
 
 def of_service(service: api.Service) -> tuple[str, ...]:
-    found = service.endpoint.virtual_ips
-    return tuple(key(one.network_id, one.addr) for one in found if one.addr) if found else ()
+    vips = service.endpoint.virtual_ips
+    return tuple(key(vip.network_id, vip.addr) for vip in vips if vip.addr) if vips else ()
 
 
 def of_node(node: api.Node) -> tuple[str, ...]:
-    return tuple(_attached(node.attachments))
+    return tuple(_attachment_keys(node.attachments))
 
 
 def of_task(task: api.Task) -> tuple[str, ...]:
-    # Asked at each change of each task, and most are on no network.
+    # Fast path: this runs on every task change, and most tasks have no network.
     if not task.networks or task.status.state > _RUNNING:
         return ()
-    told = task.endpoint.virtual_ips
+    vips = task.endpoint.virtual_ips
     return (
-        *_attached(task.networks),
-        *(reference_key(one.network_id, one.addr) for one in told if one.addr),
+        *_attachment_keys(task.networks),
+        *(reference_key(vip.network_id, vip.addr) for vip in vips if vip.addr),
     )
 
 
-def _attached(attachments: Sequence[api.NetworkAttachment]) -> Iterator[str]:
-    for one in attachments:
-        for address in one.addresses:
-            yield key(one.network.id, address)
+def _attachment_keys(attachments: Sequence[api.NetworkAttachment]) -> Iterator[str]:
+    for attachment in attachments:
+        for address in attachment.addresses:
+            yield key(attachment.network.id, address)
 
 
 class AddressRange(NamedTuple):
-    """What of a subnet can be given: from first to last, but for those that are kept."""
+    """The allocatable addresses of a subnet: `first` to `last`, except those in `kept`."""
 
     subnet: IPv4Network
     first: int
@@ -87,35 +88,45 @@ class AddressRange(NamedTuple):
 
     @property
     def numbers(self) -> range:
-        """All of it, those that are kept too."""
+        """All addresses as integers, including the reserved ones."""
         return range(self.first, self.last + 1)
 
     @property
     def size(self) -> int:
-        return len(self.numbers) - sum(one in self.numbers for one in self.kept)
+        return len(self.numbers) - sum(number in self.numbers for number in self.kept)
 
 
 def size(network: api.Network) -> int:
-    """How many addresses can be given there; 0 for a network that does not span nodes."""
-    return sum(one.size for one in ranges(network))
+    """Return the number of allocatable addresses, or 0 for a node-local network."""
+    return sum(address_range.size for address_range in ranges(network))
 
 
 def ranges(network: api.Network) -> Sequence[AddressRange]:
-    """Of each IPv4 subnet that it was given: a network from another manager may have others."""
+    """Return the range of each IPv4 subnet. Imported networks may also have IPv6 subnets."""
     if not spans_nodes(network):
         return ()
-    return [_room_of(one) for one in network.ipam.configs if ":" not in one.subnet]
+    return [_range_of(config) for config in network.ipam.configs if ":" not in config.subnet]
 
 
-def _room_of(config: api.IPAMConfig) -> AddressRange:
-    return _room(config.subnet, config.range, (config.gateway, *sorted(config.reserved.values())))
+def _range_of(config: api.IPAMConfig) -> AddressRange:
+    return _build_range(
+        config.subnet, config.range, (config.gateway, *sorted(config.reserved.values()))
+    )
 
 
 @lru_cache(maxsize=4096)
-def _room(subnet: str, within: str, kept: Sequence[str]) -> AddressRange:
-    whole = IPv4Network(subnet, strict=False)
-    part = IPv4Network(within, strict=False) if within else whole
-    first = max(int(part[0]), int(whole[0]) + 1)
-    last = min(int(part[-1]), int(whole[-1]) - 1)
-    found = (addresses.parse(one) for one in kept)
-    return AddressRange(whole, first, last, frozenset(int(one) for one in found if one))
+def _build_range(subnet: str, ip_range: str, reserved: Sequence[str]) -> AddressRange:
+    network = IPv4Network(subnet, strict=False)
+    pool = IPv4Network(ip_range, strict=False) if ip_range else network
+    first = max(int(pool[0]), int(network[0]) + 1)
+    last = min(int(pool[-1]), int(network[-1]) - 1)
+    parsed = (addresses.parse(address) for address in reserved)
+    return AddressRange(
+        network, first, last, frozenset(int(address) for address in parsed if address)
+    )
+
+
+# Aliases for compatibility with 0.2.0.
+Room = AddressRange
+rooms = ranges
+told_key = reference_key

@@ -1,6 +1,6 @@
-"""Questions about a node: may it run tasks, is it a manager? And how a manager's begins.
+"""Helpers for node objects.
 
-Each question takes None too, for a node that is gone: it runs nothing.
+The state predicates accept None for a deleted node, and return False for it.
 """
 
 from collections.abc import Iterable
@@ -10,7 +10,7 @@ from swarmd import api
 from swarmd.api.enums import enum_name
 
 QUORUM_PLUGIN: Final = "Quorum"
-"""The type of the plugin by which a node says that it can be one of several managers."""
+"""The plugin type that advertises a node's etcd version."""
 
 SHUTTING_DOWN: Final = "node is shutting down"
 SHUT_DOWN: Final = "node was shut down"
@@ -18,12 +18,12 @@ SHUT_DOWN: Final = "node was shut down"
 
 
 def is_ready(node: api.Node | None) -> bool:
-    """Its agent has a session."""
+    """Return whether the node's agent has a session."""
     return node is not None and node.status.state == api.NodeStatus.State.READY
 
 
 def is_down(node: api.Node | None) -> bool:
-    """Its agent missed its heartbeats; what it runs is unknown."""
+    """Return whether the node missed its heartbeats, so that the state of its tasks is unknown."""
     return node is not None and node.status.state == api.NodeStatus.State.DOWN
 
 
@@ -37,12 +37,12 @@ def is_active(node: api.Node | None) -> bool:
 
 
 def is_paused(node: api.Node | None) -> bool:
-    """It keeps its tasks, and gets no new ones."""
+    """Return whether the node keeps its tasks but accepts no new ones."""
     return node is not None and node.spec.availability == api.NodeSpec.Availability.PAUSE
 
 
 def is_drained(node: api.Node | None) -> bool:
-    """It is to give up its tasks."""
+    """Return whether the node's tasks must move to other nodes."""
     return node is not None and node.spec.availability == api.NodeSpec.Availability.DRAIN
 
 
@@ -51,36 +51,38 @@ def is_accepted(node: api.Node | None) -> bool:
 
 
 def is_manager(node: api.Node | None) -> bool:
-    """Its role, as its certificate has it; `spec.desired_role` is what it is to become."""
+    """Return whether the current role is manager. `spec.desired_role` may differ."""
     return node is not None and node.role == api.NodeRole.MANAGER
 
 
 def is_described(node: api.Node) -> bool:
-    """Its agent has described it."""
+    """Return whether the agent has reported the node's description."""
     return node.HasField("description") and node.description.HasField("engine")
 
 
 def forms_quorum(node: api.Node) -> bool:
-    """Its host has what one of several managers needs, by its agent's last report."""
-    return any(one.type == QUORUM_PLUGIN for one in node.description.engine.plugins)
+    """Return whether the node reports a usable etcd, which multiple managers require."""
+    return any(plugin.type == QUORUM_PLUGIN for plugin in node.description.engine.plugins)
 
 
 def etcd_version(node: api.Node) -> str:
-    """The version of etcd on its host, such as 3.4.23; empty where its agent reported none."""
-    names = (one.name for one in node.description.engine.plugins if one.type == QUORUM_PLUGIN)
+    """Return the node's etcd version, such as 3.4.23, or "" if it reported none."""
+    names = (
+        plugin.name for plugin in node.description.engine.plugins if plugin.type == QUORUM_PLUGIN
+    )
     return next((name.removeprefix("etcd-") for name in names), "")
 
 
 def why_too_old(version: str, managers: Iterable[api.Node]) -> str:
-    """Why an etcd of that version cannot join those of the managers; empty where it can.
+    """Return why this etcd version cannot join the managers, or "" if it can.
 
-    They work together as the oldest of them does, by its minor version; one below is refused.
+    An etcd cluster runs at the minor version of its oldest member and rejects anything older.
     """
-    theirs = [found for one in managers if (found := etcd_version(one))]
-    oldest = min(theirs, key=_minor, default="")
+    versions = [reported for manager in managers if (reported := etcd_version(manager))]
+    oldest = min(versions, key=_minor, default="")
     if not version or _minor(version) >= _minor(oldest):
         return ""
-    return f"its host has etcd {version}, and the managers' is {oldest}: install that one there"
+    return f"its host has etcd {version}, but the managers use {oldest}: install that version"
 
 
 def _minor(version: str) -> tuple[int, ...]:
@@ -88,12 +90,12 @@ def _minor(version: str) -> tuple[int, ...]:
 
 
 def is_foreign(node: api.Node) -> bool:
-    """Its agent is not swarmd's: stock ones do not say which engines they have."""
-    return not any(one.type == "Engine" for one in node.description.engine.plugins)
+    """Return whether the node runs SwarmKit or Docker Engine, which advertise no Engine plugin."""
+    return not any(plugin.type == "Engine" for plugin in node.description.engine.plugins)
 
 
 def set_role(node: api.Node, role: api.NodeRole.ValueType) -> None:
-    """Change the node's role at once, and have it ask for a certificate that says so."""
+    """Change the node's role immediately, and make it request a new certificate."""
     node.role = role
     node.certificate.status.state = api.IssuanceStatus.State.ROTATE
     if role == api.NodeRole.WORKER:
@@ -101,12 +103,12 @@ def set_role(node: api.Node, role: api.NodeRole.ValueType) -> None:
 
 
 def can_keep_tasks(node: api.Node | None) -> bool:
-    """False once its tasks must go elsewhere: it is gone, down or drained."""
+    """Return False if the node is deleted, down or drained."""
     return node is not None and not is_down(node) and not is_drained(node)
 
 
 def can_take_tasks(node: api.Node | None) -> bool:
-    """Its agent is there, and the operator lets it have more."""
+    """Return whether the node is ready and active."""
     return is_ready(node) and is_active(node)
 
 
@@ -123,7 +125,7 @@ def why_unavailable(node: api.Node) -> str:
 
 
 def manager_node(node_id: str) -> api.Node:
-    """A manager's own node object; its status and description come from the dispatcher."""
+    """Create a manager's own node object. The dispatcher adds the status and description."""
     return api.Node(
         id=node_id,
         role=api.NodeRole.MANAGER,
@@ -137,3 +139,7 @@ def manager_node(node_id: str) -> api.Node:
             status=api.IssuanceStatus(state=api.IssuanceStatus.State.ISSUED),
         ),
     )
+
+
+# Aliases for compatibility with 0.2.0.
+is_of_another_kind = is_foreign

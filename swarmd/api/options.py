@@ -1,4 +1,4 @@
-"""Service options: the settings that swarmd adds to SwarmKit's service spec (pure).
+"""Service options: the settings that swarmd adds to SwarmKit's service spec.
 
 They are stored as `swarmd.*` labels, which Docker clients and older releases preserve.
 `ServiceOptions` is the table of all options. A field named `exit_codes` defines the flag

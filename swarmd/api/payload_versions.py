@@ -1,7 +1,8 @@
-"""Versions of secrets and configs: what is in one never changes, so a change makes another one.
+"""Versioned secrets and configs.
 
-The first has the name that users know, `site`; the next are `site.2`, `site.3` …, with a label that
-says of what. swarmctl takes the newest; other clients what they name.
+Their data is immutable, so each change creates a new object. The first version of `site` has that
+name; later ones are `site.2`, `site.3` and so on, with a label that refers to the first. swarmctl
+resolves a name to the latest version, while other clients use the exact name.
 """
 
 import re
@@ -15,38 +16,38 @@ _NUMBERED: Final = re.compile(r"(.+)\.([1-9][0-9]{0,8})", re.ASCII)
 
 
 def number(one: Any) -> int:
-    """Of a version; the first is 1."""
-    found = _NUMBERED.fullmatch(one.spec.annotations.name)
-    return int(found[2]) if found and VERSION_OF in one.spec.annotations.labels else 1
+    """Return the version number of a secret or config, starting at 1."""
+    match = _NUMBERED.fullmatch(one.spec.annotations.name)
+    return int(match[2]) if match and VERSION_OF in one.spec.annotations.labels else 1
 
 
 def family(one: Any) -> str:
-    """The name under which its versions are known."""
+    """Return the base name that all versions of the object share."""
     annotations = one.spec.annotations
     return str(annotations.labels.get(VERSION_OF, annotations.name))
 
 
 def following(spec: Any, last: Any, taken: Iterable[str]) -> Any:
-    """The spec under the next free name after the `last` version's."""
-    made, name = type(spec)(), family(last)
-    made.CopyFrom(spec)
-    count, names = number(last) + 1, {one.lower() for one in taken}
+    """Return a copy of the spec, named as the first unused version after `last`."""
+    result, name = type(spec)(), family(last)
+    result.CopyFrom(spec)
+    count, names = number(last) + 1, {taken_name.lower() for taken_name in taken}
     while f"{name}.{count}".lower() in names:
         count += 1
-    made.annotations.name = f"{name}.{count}"
-    made.annotations.labels[VERSION_OF] = name
-    return made
+    result.annotations.name = f"{name}.{count}"
+    result.annotations.labels[VERSION_OF] = name
+    return result
 
 
 def move(spec: api.ServiceSpec, kind: str, older: Iterable[str], to: Any) -> bool:
-    """Have a service's tasks read that version where they read an `older` one, by its id.
+    """Point references to the `older` IDs at a new version, and return whether any changed.
 
-    It stays the same file. Returns whether that is a change.
+    The target file names stay the same.
     """
     ids, changed = set(older) - {to.id}, False
-    for one in getattr(spec.task.container, f"{kind}s"):
-        if getattr(one, f"{kind}_id") in ids:
-            setattr(one, f"{kind}_id", to.id)
-            setattr(one, f"{kind}_name", to.spec.annotations.name)
+    for reference in getattr(spec.task.container, f"{kind}s"):
+        if getattr(reference, f"{kind}_id") in ids:
+            setattr(reference, f"{kind}_id", to.id)
+            setattr(reference, f"{kind}_name", to.spec.annotations.name)
             changed = True
     return changed

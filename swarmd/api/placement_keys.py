@@ -1,4 +1,4 @@
-"""What a placement may ask of nodes, and a word for what no node can ever have (pure)."""
+"""Warnings about placement constraints and preferences that match no node."""
 
 import difflib
 import re
@@ -20,51 +20,65 @@ _LABEL: Final = re.compile(r"(node|engine)\.labels?\.(.*)", re.IGNORECASE)
 
 
 def find_mistakes(placement: api.Placement) -> Iterator[tuple[str, int, str]]:
-    """`constraints` or `preferences`, the place there, and why no node fits a sound placement."""
+    """Yield (field, index, message) for each well-formed entry that can never match a node."""
     for index, expression in enumerate(placement.constraints):
-        (one,) = parse([expression])
-        if not _is_label(one.key) and one.key not in KEYS:
-            yield "constraints", index, f"no node fits {expression}: {_meant(one.key)}"
-        elif one.key == "node.role" and one.equal and one.value.lower() not in _ROLES:
+        (constraint,) = parse([expression])
+        if not _is_label(constraint.key) and constraint.key not in KEYS:
+            yield "constraints", index, f"no node fits {expression}: {_suggest_key(constraint.key)}"
+        elif (
+            constraint.key == "node.role"
+            and constraint.equal
+            and constraint.value.lower() not in _ROLES
+        ):
             yield "constraints", index, f"no node fits {expression}: a role is manager or worker"
     for index, preference in enumerate(placement.preferences):
         key = preference.spread.spread_descriptor
         if not _is_label(key):
-            yield "preferences", index, f"{key} spreads over nothing: {_meant(key, ())}"
+            yield (
+                "preferences",
+                index,
+                f"spreading over {key} has no effect: {_suggest_key(key, ())}",
+            )
 
 
 def unmet(placement: api.Placement, nodes: Iterable[api.Node]) -> Iterator[str]:
-    """A sentence for each label or host name that a sound placement wants and no node has yet."""
-    known = list(nodes)
-    for expression, one in zip(placement.constraints, parse(placement.constraints), strict=True):
-        if one.equal and (wanted := _wanted(one)):
-            value_of, helps = wanted
-            if not any(one.holds(value_of(node)) for node in known):
-                yield f"no node fits {expression} yet{helps}"
+    """Yield a warning for each required label or hostname that no node has yet."""
+    node_list = list(nodes)
+    for expression, constraint in zip(
+        placement.constraints, parse(placement.constraints), strict=True
+    ):
+        if constraint.equal and (lookup := _lookup_for(constraint)):
+            value_of, hint = lookup
+            if not any(constraint.holds(value_of(node)) for node in node_list):
+                yield f"no node fits {expression} yet{hint}"
 
 
-def _wanted(one: Constraint) -> tuple[Callable[[api.Node], str], str] | None:
-    """What a node has for that key, and the command that gives it to one."""
-    lower = one.key.lower()
-    if one.key == "node.hostname":
+def _lookup_for(constraint: Constraint) -> tuple[Callable[[api.Node], str], str] | None:
+    """Return a function that reads the constraint's key from a node, and a hint for setting it."""
+    lower = constraint.key.lower()
+    if constraint.key == "node.hostname":
         return lambda node: node.description.hostname, ""
     if lower.startswith(NODE_LABELS):
-        name = one.key[len(NODE_LABELS) :]
-        helps = f": swarmctl node update --label-add {name}={one.value} NODE"
-        return lambda node: node.spec.annotations.labels.get(name, ""), helps
+        name = constraint.key[len(NODE_LABELS) :]
+        hint = f": swarmctl node update --label-add {name}={constraint.value} NODE"
+        return lambda node: node.spec.annotations.labels.get(name, ""), hint
     if lower.startswith(ENGINE_LABELS):
-        name = one.key[len(ENGINE_LABELS) :]
+        name = constraint.key[len(ENGINE_LABELS) :]
         return lambda node: node.description.engine.labels.get(name, ""), ""
     return None
 
 
 def _is_label(key: str) -> bool:
-    return any(key.lower().startswith(one) and key.lower() != one for one in _PREFIXES)
+    return any(key.lower().startswith(prefix) and key.lower() != prefix for prefix in _PREFIXES)
 
 
-def _meant(key: str, known: tuple[str, ...] = KEYS) -> str:
+def _suggest_key(key: str, known: tuple[str, ...] = KEYS) -> str:
     if label := _LABEL.fullmatch(key):
         return f"did you mean {label[1].lower()}.labels.{label[2] or 'NAME'}?"
-    if near := difflib.get_close_matches(key.lower(), known, 1):
-        return f"did you mean {near[0]}?"
-    return f"a label of nodes is written node.labels.{key.rpartition('.')[2] or 'NAME'}"
+    if matches := difflib.get_close_matches(key.lower(), known, 1):
+        return f"did you mean {matches[0]}?"
+    return f"for a node label, use node.labels.{key.rpartition('.')[2] or 'NAME'}"
+
+
+# Aliases for compatibility with 0.2.0.
+doubts = find_mistakes

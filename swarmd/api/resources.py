@@ -1,7 +1,8 @@
-"""Generic resources: what a node offers beside CPU and memory, and which task has which.
+"""Generic resources: node resources other than CPU and memory.
 
-A kind is discrete (`fpga=2`: any two will do) or named (`gpu=UUID1,gpu=UUID2`: each is one
-thing). Tasks only ever ask for a number of a kind; of a named kind they are given that many names.
+A resource kind is either discrete (`fpga=2`, interchangeable units) or named
+(`gpu=UUID1,gpu=UUID2`). A task always requests a count. For a named kind, it is assigned that many
+names.
 """
 
 import csv
@@ -18,14 +19,14 @@ _INT64_MAX: Final = 2**63 - 1
 
 
 class GenericResourceError(InvalidArgumentError):
-    """The text names no generic resources."""
+    """A malformed generic resource specification."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(f"could not parse GenericResource: {reason}")
 
 
 def parse(text: str) -> list[api.GenericResource]:
-    """What "fpga=2,gpu=UUID1,gpu=UUID2" names; raises GenericResourceError."""
+    """Parse text such as "fpga=2,gpu=UUID1,gpu=UUID2", or raise GenericResourceError."""
     if "\n" in text:
         reason = "unexpected '\\n' character"
         raise GenericResourceError(reason)
@@ -33,30 +34,30 @@ def parse(text: str) -> list[api.GenericResource]:
 
 
 def parse_terms(terms: Iterable[str]) -> list[api.GenericResource]:
-    """What ["fpga=2", "gpu=UUID1"] names; raises GenericResourceError."""
+    """Parse terms such as ["fpga=2", "gpu=UUID1"], or raise GenericResourceError."""
     values: dict[str, list[str]] = defaultdict(list)
     for term in terms:
-        key, found, value = term.partition("=")
-        if not found or "=" in value or not key.strip() or not value.strip():
+        key, separator, value = term.partition("=")
+        if not separator or "=" in value or not key.strip() or not value.strip():
             reason = f"incorrect term {term}, missing '=' or malformed expression"
             raise GenericResourceError(reason)
         values[key.strip()].append(value.strip())
-    return [resource for kind, texts in values.items() for resource in _of_kind(kind, texts)]
+    return [resource for kind, texts in values.items() for resource in _parse_kind(kind, texts)]
 
 
 def discrete(kind: str, value: int) -> api.GenericResource:
-    """That many of a kind, one as good as another."""
+    """Create a discrete resource."""
     spec = api.DiscreteGenericResource(kind=kind, value=value)
     return api.GenericResource(discrete_resource_spec=spec)
 
 
 def named(kind: str, value: str) -> api.GenericResource:
-    """One thing of a kind, known by its name."""
+    """Create a named resource."""
     return api.GenericResource(named_resource_spec=api.NamedGenericResource(kind=kind, value=value))
 
 
 def wanted(reservations: Iterable[api.GenericResource]) -> dict[str, int]:
-    """How many of each kind a task reserves; a task cannot ask for named ones."""
+    """Return the reserved count of each kind. Tasks cannot reserve resources by name."""
     counts: dict[str, int] = defaultdict(int)
     for resource in reservations:
         if resource.WhichOneof("resource") == "discrete_resource_spec":
@@ -65,7 +66,7 @@ def wanted(reservations: Iterable[api.GenericResource]) -> dict[str, int]:
 
 
 def environment(assigned: Iterable[api.GenericResource], prefix: str) -> dict[str, str]:
-    """The variables that tell a task its resources: PREFIX_KIND to a number, or to names."""
+    """Return a PREFIX_KIND environment variable with the count or names of each assigned kind."""
     texts: dict[str, list[str]] = defaultdict(list)
     for resource in assigned:
         field = resource.WhichOneof("resource")
@@ -76,10 +77,10 @@ def environment(assigned: Iterable[api.GenericResource], prefix: str) -> dict[st
 
 
 class GenericPool:
-    """A node's generic resources, and how many of them are claimed.
+    """A node's generic resources and the claims on them.
 
-    What is free is what is offered less what is claimed, never more than the first; a node that
-    comes to offer less than is claimed has nothing free until enough is released.
+    If the node's resources shrink below the claimed amount, nothing is free until enough claims are
+    released.
     """
 
     __slots__ = ("_claimed", "_claimed_names", "_counts", "_names")
@@ -99,42 +100,42 @@ class GenericPool:
                     self._names[name.kind].append(name.value)
 
     def free(self, kind: str) -> int:
-        """How many of the kind nobody has claimed."""
+        """Return the number of unclaimed units of a kind."""
         if kind in self._names:
             return len(self._free_names(kind))
         return max(0, self._counts.get(kind, 0) - self._claimed.get(kind, 0))
 
     def offers(self, kind: str) -> bool:
-        """Whether the node has this kind at all, free or not."""
+        """Return whether the node has this kind, even if none is free."""
         return kind in self._names or kind in self._counts
 
     def fits(self, counts: Mapping[str, int]) -> bool:
-        """Whether one task that wants these could claim them now."""
+        """Return whether the requested counts are available."""
         return all(self.offers(kind) and self.free(kind) >= n for kind, n in counts.items())
 
     def capacity(self, counts: Mapping[str, int], most: int) -> int:
-        """How many tasks that each want these could claim them now, up to `most`."""
+        """Return how many such requests fit, or `most` if the request is empty."""
         if not self.fits(counts):
             return 0
         return min((self.free(kind) // n for kind, n in counts.items() if n > 0), default=most)
 
     def claim(self, counts: Mapping[str, int]) -> list[api.GenericResource]:
-        """Take these for a task, and say which they are; they must fit."""
+        """Claim and return resources for a task. The request must fit."""
         chosen = self.choose(counts)
         self.take(chosen)
         return chosen
 
     def choose(self, counts: Mapping[str, int]) -> list[api.GenericResource]:
-        """Which ones a claim of these would take; they must fit."""
+        """Select resources without claiming them. The request must fit."""
         assert self.fits(counts), "chose more than is free"
         return [resource for kind, n in counts.items() for resource in self._choose(kind, n)]
 
     def take(self, assigned: Sequence[api.GenericResource]) -> None:
-        """Count these, which a task was given earlier, as claimed."""
+        """Mark resources that are already assigned to a task as claimed."""
         self._count(assigned, 1)
 
     def release(self, assigned: Sequence[api.GenericResource]) -> None:
-        """Count these, which were claimed or taken, as free again."""
+        """Mark claimed resources as free."""
         self._count(assigned, -1)
 
     def _choose(self, kind: str, count: int) -> list[api.GenericResource]:
@@ -158,7 +159,7 @@ class GenericPool:
                 claims[name.kind][name.value] = max(0, claims[name.kind][name.value] + sign)
 
 
-def _of_kind(kind: str, values: list[str]) -> list[api.GenericResource]:
+def _parse_kind(kind: str, values: list[str]) -> list[api.GenericResource]:
     numbers = [int(value) for value in values if _INT64.fullmatch(value)]
     if not numbers:
         return [named(kind, value) for value in values]

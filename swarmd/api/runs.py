@@ -1,10 +1,10 @@
-"""The runs of a job that has a schedule, as its service tells of them (pure).
+"""The run state of a scheduled job, stored in its service object.
 
-Where other services say how their last update went, such a job says how its last run went: Docker's
-clients show it, and managers of the first release keep it. In its job status stand the number of
-the run, and the moment until which all that was due is dealt with.
+The result of the last run is stored in the update status, which Docker clients display and 0.1.0
+managers preserve. The job status contains the run number and the time up to which the schedule has
+been processed.
 
-What begins, ends or changes one changes a service that is the caller's own.
+Functions that modify a service do so in place, so callers must pass their own copy.
 """
 
 from typing import Final
@@ -14,49 +14,49 @@ from swarmd.api import labels, options, services, times
 from swarmd.api.schedules import Missed, Overlap, Schedule
 
 LATE_SECONDS: Final = 60.0
-"""What was due so long ago was missed; a change of leaders takes less."""
+"""A run that is overdue by more than this was missed. A leader change takes less time."""
 
 CLOCK_JUMP_SECONDS: Final = 3 * 3600.0
-"""A clock that is set by more than that was wrong, as cron has it: the new time counts at once."""
+"""As in cron, a larger clock change is a correction, and the new time applies immediately."""
 
 BY_SCHEDULE: Final = "by its schedule"
 BY_COMMAND: Final = "by command"
 RUN: Final = "run "
-"""Begins what is told of a run: its number follows."""
+"""The prefix of a run's status message, followed by the run number."""
 WAITS: Final = "no run yet: it waits for its schedule"
-_TIMES: Final = (labels.CRON, labels.CRON_TIMEZONE, labels.CRON_PAUSED)
+_TIMING_LABELS: Final = (labels.CRON, labels.CRON_TIMEZONE, labels.CRON_PAUSED)
 _State = api.UpdateStatus.UpdateState
 _SKIPS: Final = "; what is due meanwhile is skipped"
 _QUEUES: Final = "; the next one begins when it ends"
 
 
 def has_schedule(service: api.Service | None) -> bool:
-    """Its tasks run by the clock alone."""
+    """Return whether the service is a scheduled job."""
     return services.is_job(service) and labels.CRON in service.spec.annotations.labels  # type: ignore[union-attr]
 
 
 def is_running(service: api.Service) -> bool:
-    """A run of it began, and has not ended."""
+    """Return whether a run is in progress."""
     return service.update_status.state == _State.UPDATING
 
 
 def is_failure_hook(task: api.Task) -> bool:
-    """It belongs to no run, but to the failure of one."""
+    """Return whether the task runs the job's on-failure command."""
     return labels.FAILURE_HOOK in task.annotations.labels
 
 
 def has_failed(service: api.Service) -> bool:
-    """Its last run did."""
+    """Return whether the last run of a scheduled job failed."""
     return has_schedule(service) and service.update_status.state == _State.PAUSED
 
 
 def is_idle(service: api.Service) -> bool:
-    """It is between two runs: none of its tasks is to run."""
+    """Return whether a scheduled job is between runs, so that none of its tasks should run."""
     return has_schedule(service) and not is_running(service)
 
 
 def oldest_kept(service: api.Service) -> int | None:
-    """The first run that keeps its tasks; None where the cluster's history says."""
+    """Return the oldest run that keeps its tasks, or None to use the task history limit."""
     keep = options.of_service(service.spec).schedule_keep
     if not has_schedule(service) or keep is None:
         return None
@@ -68,12 +68,15 @@ def started_at(service: api.Service) -> float:
 
 
 def next_at(service: api.Service, schedule: Schedule, now: float) -> float | None:
-    """When it runs next; where that is not after `now`, a run is due. None: never, or not yet."""
+    """Return the time of the next run, or None if the schedule is paused or exhausted.
+
+    A time at or before `now` means that a run is due.
+    """
     if schedule.paused:
         return None
-    due = schedule.next_after(_dealt_with_until(service))
+    due = schedule.next_after(_processed_until(service))
     ended = times.seconds(service.update_status.completed_at)
-    if due is not None and due <= ended:  # while a run was at work
+    if due is not None and due <= ended:  # it was due during the previous run
         if schedule.overlap is Overlap.QUEUE:
             return due
         if schedule.overlap is Overlap.SKIP:
@@ -84,13 +87,13 @@ def next_at(service: api.Service, schedule: Schedule, now: float) -> float | Non
 
 
 def wait_for_first(service: api.Service) -> None:
-    """It was made just now: Docker's clients then see that nothing is to be waited for."""
+    """Mark a new job as completed, so that Docker clients do not wait for its first run."""
     service.update_status.state = _State.COMPLETED
     service.update_status.message = WAITS
 
 
 def begin(service: api.Service, now: float, cause: str) -> int:
-    """Begin the next run, for that cause; its number."""
+    """Start the next run and return its number."""
     job, status = service.job_status, service.update_status
     job.job_iteration.index += 1
     job.last_execution.CopyFrom(times.timestamp(now))
@@ -102,31 +105,31 @@ def begin(service: api.Service, now: float, cause: str) -> int:
 
 
 def end(service: api.Service, now: float, failure: str = "") -> None:
-    """End the run that is at work; `failure` says why it failed, where it did."""
+    """Finish the current run. `failure` is the reason if it failed."""
     status = service.update_status
-    took = times.format_duration(max(0.0, now - started_at(service)))
-    what = f"{RUN}{services.job_iteration(service)} {'failed' if failure else 'completed'}"
+    duration = times.format_duration(max(0.0, now - started_at(service)))
+    outcome = f"{RUN}{services.job_iteration(service)} {'failed' if failure else 'completed'}"
     status.state = _State.PAUSED if failure else _State.COMPLETED
     status.completed_at.CopyFrom(times.timestamp(now))
-    status.message = f"{what} after {took}{f': {failure}' if failure else ''}"
+    status.message = f"{outcome} after {duration}{f': {failure}' if failure else ''}"
 
 
 def report_overlap(service: api.Service, schedule: Schedule) -> bool:
-    """Have the run at work tell what becomes of those due meanwhile; False if it does already."""
-    told = _QUEUES if schedule.overlap is Overlap.QUEUE else _SKIPS
-    if service.update_status.message.endswith(told):
+    """Add the overlap policy to the status message, and return whether the message changed."""
+    suffix = _QUEUES if schedule.overlap is Overlap.QUEUE else _SKIPS
+    if service.update_status.message.endswith(suffix):
         return False
-    service.update_status.message += told
+    service.update_status.message += suffix
     return True
 
 
 def is_ahead(service: api.Service, schedule: Schedule, now: float) -> bool:
-    """It was dealt with by a clock that was wrong, or so far ahead that several runs would lack.
+    """Return whether the clock was set back far enough that the schedule must be reset.
 
-    One at the most is left out: a job at a fixed time does not run twice, as cron has it, and one
-    that runs every minute goes on.
+    This applies after a large jump, or if waiting would skip more than one run. As in cron, a job
+    with a fixed time then does not run twice, and a job that runs every minute keeps running.
     """
-    until = _dealt_with_until(service)
+    until = _processed_until(service)
     if until <= now or until > now + CLOCK_JUMP_SECONDS:
         return until > now
     first = schedule.next_after(now)
@@ -135,36 +138,36 @@ def is_ahead(service: api.Service, schedule: Schedule, now: float) -> bool:
 
 
 def reset_schedule(service: api.Service, now: float) -> None:
-    """Whatever was due until now is nobody's concern: its schedule is another, or the clock is.
+    """Discard the runs due before `now`, after a change of the schedule or the clock.
 
-    A run that began or ended later than now did so just now.
+    Start and completion times in the future are set to `now`.
     """
     service.job_status.last_execution.CopyFrom(times.timestamp(now))
     status = service.update_status
-    for moment in (status.started_at, status.completed_at):
-        if times.seconds(moment) > now:
-            moment.CopyFrom(times.timestamp(now))
+    for timestamp in (status.started_at, status.completed_at):
+        if times.seconds(timestamp) > now:
+            timestamp.CopyFrom(times.timestamp(now))
 
 
 def take_spec(service: api.Service, old: api.Service, now: float) -> None:
-    """What it means for its runs that it has another spec than the `old` one.
+    """Update the run state after a spec change.
 
-    A forced update begins a run, as with any job; any other leaves the clock to do so.
+    A forced update starts a run, as for any job. Other updates wait for the schedule.
     """
     if service.spec.task.force_update != old.spec.task.force_update:
         begin(service, now, BY_COMMAND)
     elif not has_schedule(old):
-        _take_over(service, old, now)
+        _add_schedule(service, old, now)
     else:
         service.update_status.CopyFrom(old.update_status)
         if not is_running(old):
             service.update_status.state = _State.COMPLETED  # else clients report a failed update
-        if _when(service) != _when(old):
+        if _timing(service) != _timing(old):
             reset_schedule(service, now)
 
 
-def _take_over(service: api.Service, old: api.Service, now: float) -> None:
-    """What it began when it had no schedule may be at work still; if not, that is seen soon."""
+def _add_schedule(service: api.Service, old: api.Service, now: float) -> None:
+    """Treat the job's last iteration as an active run. The orchestrator detects if it is over."""
     status = service.update_status
     status.Clear()
     status.state = _State.UPDATING
@@ -173,12 +176,21 @@ def _take_over(service: api.Service, old: api.Service, now: float) -> None:
     reset_schedule(service, now)
 
 
-def _when(service: api.Service) -> list[str]:
-    told = service.spec.annotations.labels
-    return [told.get(name, "") for name in _TIMES]
+def _timing(service: api.Service) -> list[str]:
+    service_labels = service.spec.annotations.labels
+    return [service_labels.get(name, "") for name in _TIMING_LABELS]
 
 
-def _dealt_with_until(service: api.Service) -> float:
+def _processed_until(service: api.Service) -> float:
     return times.seconds(service.job_status.last_execution) or times.seconds(
         service.meta.created_at
     )
+
+
+# Aliases for compatibility with 0.2.0.
+is_at_work = is_running
+is_aftermath = is_failure_hook
+rests = is_idle
+say_busy = report_overlap
+begin_anew = reset_schedule
+WRONG_SECONDS = CLOCK_JUMP_SECONDS

@@ -1,7 +1,7 @@
-"""The schedule of a service: its labels, read and checked (pure).
+"""Read and validate a service's schedule.
 
-Jobs have ours, `swarmd.cron` and what begins so. Services written for swarm-cronjob have its own,
-`swarm.cronjob.enable` and the like; these are no jobs, but replicated with 0 replicas, or global.
+Jobs use the `swarmd.cron` labels. The `swarm.cronjob.*` labels of swarm-cronjob are also supported;
+services that use them are not jobs, but global or replicated with zero replicas.
 """
 
 from collections.abc import Callable, Mapping
@@ -25,38 +25,40 @@ _T = TypeVar("_T")
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """When a service runs by the clock, and how."""
+    """A parsed schedule and its policies."""
 
     text: str
-    """As its owner wrote it."""
+    """The original cron expression."""
     next_after: calendars.NextAfter
     overlap: Overlap = Overlap.SKIP
     missed: Missed = Missed.RUN
     keep: int | None = None
-    """So many ended runs keep their tasks; None: the cluster's task history says."""
+    """The number of finished runs that keep their tasks. None uses the task history limit."""
     timeout_seconds: float | None = None
     paused: bool = False
     on_failure: str = ""
     replicas: int = 1
-    """The tasks of a run, where the service was written for swarm-cronjob."""
+    """The number of tasks per run, for swarm-cronjob services."""
 
 
 def read(spec: api.ServiceSpec) -> Schedule | None:
-    """The service's schedule, if it has one; raises InvalidArgumentError, which names the label."""
+    """Return the service's schedule, if any. Raise InvalidArgumentError for an invalid label."""
     if labels.CRON in spec.annotations.labels:
         return _from_options(options.of_service(spec))
     if _get(spec.annotations.labels, labels.CRONJOB, BOOLEAN.parse, "false"):
-        return _of_swarm_cronjob(spec.annotations.labels)
+        return _from_swarm_cronjob(spec.annotations.labels)
     return None
 
 
 def is_for_swarm_cronjob(service: api.Service | None) -> bool:
-    """It was written for swarm-cronjob, which updates services by the clock, and no jobs."""
+    """Return whether this is a non-job service that is scheduled with swarm-cronjob's labels."""
     if service is None or service.spec.WhichOneof("mode") in _MODES:
         return False
-    given = service.spec.annotations.labels
+    service_labels = service.spec.annotations.labels
     try:
-        return labels.CRON not in given and _get(given, labels.CRONJOB, BOOLEAN.parse, "false")
+        return labels.CRON not in service_labels and _get(
+            service_labels, labels.CRONJOB, BOOLEAN.parse, "false"
+        )
     except InvalidOptionError:
         return False
 
@@ -64,17 +66,17 @@ def is_for_swarm_cronjob(service: api.Service | None) -> bool:
 def check(spec: api.ServiceSpec, now: float) -> None:
     """Raise InvalidOptionError for a schedule that would never run, or not as intended."""
     schedule = read(spec)
-    given = spec.annotations.labels
-    for label, text in sorted(given.items()):
+    service_labels = spec.annotations.labels
+    for label, text in sorted(service_labels.items()):
         if not label.startswith(f"{labels.CRON}."):
             continue
         if label not in options.BY_LABEL:
             raise InvalidOptionError(label, text, f"unknown option{options.suggestion(label)}")
-        if labels.CRON not in given:
+        if labels.CRON not in service_labels:
             raise InvalidOptionError(label, text, f"requires {labels.CRON} (--schedule)")
     if schedule is None:
         return
-    label = labels.CRON if labels.CRON in given else _SCHEDULE
+    label = labels.CRON if labels.CRON in service_labels else _SCHEDULE
     if label == labels.CRON and spec.WhichOneof("mode") not in _MODES:
         reason = "only jobs can have a schedule; use mode replicated-job or global-job"
         raise InvalidOptionError(label, schedule.text, reason)
@@ -98,20 +100,22 @@ def _from_options(values: options.ServiceOptions) -> Schedule:
     )
 
 
-def _of_swarm_cronjob(given: Mapping[str, str]) -> Schedule:
-    """It forces an update for each run, which replaces what runs still, and knows no late runs."""
-    skips = _get(given, _SKIP_RUNNING, BOOLEAN.parse, "false")
+def _from_swarm_cronjob(service_labels: Mapping[str, str]) -> Schedule:
+    """Emulate swarm-cronjob, which replaces active runs by default and skips missed ones."""
+    skips = _get(service_labels, _SKIP_RUNNING, BOOLEAN.parse, "false")
     return Schedule(
-        text=given.get(_SCHEDULE, ""),
-        next_after=_get(given, _SCHEDULE, calendars.read, ""),
+        text=service_labels.get(_SCHEDULE, ""),
+        next_after=_get(service_labels, _SCHEDULE, calendars.read, ""),
         overlap=Overlap.SKIP if skips else Overlap.REPLACE,
         missed=Missed.SKIP,
-        replicas=max(1, _get(given, _REPLICAS, integer(0, _MAX_REPLICAS).parse, "1")),
+        replicas=max(1, _get(service_labels, _REPLICAS, integer(0, _MAX_REPLICAS).parse, "1")),
     )
 
 
-def _get(given: Mapping[str, str], label: str, parse: Callable[[str], _T], default: str) -> _T:
-    text = given.get(label, default)
+def _get(
+    service_labels: Mapping[str, str], label: str, parse: Callable[[str], _T], default: str
+) -> _T:
+    text = service_labels.get(label, default)
     try:
         return parse(text.strip())
     except ValueError as error:

@@ -1,4 +1,4 @@
-"""Docker's security options, as given to `--security-opt` and Compose's `security_opt` (pure)."""
+"""Docker's security options, as given to `--security-opt` and Compose's `security_opt`."""
 
 import re
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""Warnings about settings that are valid but have no effect on a service or its networks (pure).
+"""Warnings about settings that are valid but have no effect on a service or its networks.
 
 swarmctl, Compose files and the Engine API all report them.
 """

@@ -1,6 +1,6 @@
-"""Questions about a service: which kind is it, and where does its update stand?
+"""Helpers for a service's mode and update status.
 
-Each takes None too, for a service that is gone meanwhile: the answer is no.
+The mode predicates accept None for a deleted service, and return False for it.
 """
 
 from typing import Final
@@ -9,18 +9,18 @@ from swarmd import api
 
 _State = api.UpdateStatus.UpdateState
 _PAUSED: Final = frozenset({_State.PAUSED, _State.ROLLBACK_PAUSED})
-_ENDED: Final = frozenset({_State.COMPLETED, _State.ROLLBACK_COMPLETED})
-_UNDER_WAY: Final = frozenset({_State.UPDATING, _State.ROLLBACK_STARTED})
+_COMPLETED: Final = frozenset({_State.COMPLETED, _State.ROLLBACK_COMPLETED})
+_IN_PROGRESS: Final = frozenset({_State.UPDATING, _State.ROLLBACK_STARTED})
 
 WATCHING: Final = ": watching "
-"""Begins, in the message of an update status, what is watched before the update goes on."""
+"""Precedes the description of the monitored task in an update status message."""
 
 MAX_TASKS: Final = 100_000
-"""The most tasks of a service: those of the largest cluster in docs/reference/benchmarks.md."""
+"""The maximum number of tasks per service, which is the largest size that was benchmarked."""
 
 
 def mode(service: api.Service | None) -> str:
-    """The name of its mode's field: replicated, global, replicated_job, global_job; else ""."""
+    """Return replicated, global, replicated_job or global_job, or "" if there is no mode."""
     return "" if service is None else service.spec.WhichOneof("mode") or ""
 
 
@@ -41,39 +41,39 @@ def is_global_job(service: api.Service | None) -> bool:
 
 
 def is_job(service: api.Service | None) -> bool:
-    """Its tasks run to completion, once an iteration."""
+    """Return whether the service's tasks run to completion once per iteration."""
     return mode(service) in ("replicated_job", "global_job")
 
 
 def is_per_node(service: api.Service | None) -> bool:
-    """Its slots are nodes, and its tasks bear a node's id from the first."""
+    """Return whether the service has one task per node, bound to that node at creation."""
     return mode(service) in ("global", "global_job")
 
 
 def job_iteration(service: api.Service) -> int:
-    """Which run of the job is wanted now; 0 before the first."""
+    """Return the job's current iteration, starting at 0."""
     return service.job_status.job_iteration.index
 
 
 def update_paused(service: api.Service) -> bool:
-    """Its update or rollback waits for the user."""
+    """Return whether an update or rollback is paused."""
     return service.update_status.state in _PAUSED
 
 
 def update_under_way(service: api.Service) -> bool:
-    """Its update or rollback goes on, here or on the leader before us."""
-    return service.update_status.state in _UNDER_WAY
+    """Return whether an update or rollback is in progress, possibly from a previous leader."""
+    return service.update_status.state in _IN_PROGRESS
 
 
 def update_watches(service: api.Service) -> str:
-    """What its update waits for before it goes on, "watching web.1 for 5 s"; empty if nothing."""
-    _, watching, what = service.update_status.message.partition(WATCHING)
-    return f"watching {what}" if watching and update_under_way(service) else ""
+    """Return the update's monitoring step, such as "watching web.1 for 5 s", or "" if none."""
+    _, watching, detail = service.update_status.message.partition(WATCHING)
+    return f"watching {detail}" if watching and update_under_way(service) else ""
 
 
 def update_ended(service: api.Service) -> bool:
-    """Its last update or rollback is complete."""
-    return service.update_status.state in _ENDED
+    """Return whether the last update or rollback completed."""
+    return service.update_status.state in _COMPLETED
 
 
 def rolling_back(service: api.Service) -> bool:
@@ -81,6 +81,10 @@ def rolling_back(service: api.Service) -> bool:
 
 
 def needs_allocation(service: api.Service) -> bool:
-    """Whether its tasks wait in NEW, for ports or networks, before they can be placed."""
+    """Return whether the service's tasks stay NEW until ports or networks are allocated."""
     ports = service.spec.endpoint.ports or service.endpoint.ports
     return bool(ports or service.spec.task.networks or service.spec.networks)
+
+
+# Aliases for compatibility with 0.2.0.
+MOST_TASKS = MAX_TASKS

@@ -1,4 +1,4 @@
-"""Sizes as people write them."""
+"""Parse human-readable sizes."""
 
 import re
 from decimal import Decimal
@@ -10,11 +10,15 @@ _SIZE: Final = re.compile(r"(\d+(?:\.\d+)?|\.\d+) ?([kmgtp]?)(?:i?b)?", re.ASCII
 
 
 def read_size(text: str) -> int:
-    """Bytes of 512m or 1.5 GiB: units are powers of 1024; raises ValueError, with a sentence."""
+    """Convert a size such as 512m or 1.5 GiB to bytes, or raise ValueError. Units are binary."""
     match = _SIZE.fullmatch(text.strip().lower())
     if match is None:
         raise ValueError("not a size such as 512m or 1.5g")
-    found = int(Decimal(match[1]) * _UNITS[match[2]])
-    if found > MAX_BYTES:
+    size = int(Decimal(match[1]) * _UNITS[match[2]])
+    if size > MAX_BYTES:
         raise ValueError(f"more than {MAX_BYTES} bytes")
-    return found
+    return size
+
+
+# Aliases for compatibility with 0.2.0.
+MOST_BYTES = MAX_BYTES

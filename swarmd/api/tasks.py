@@ -1,4 +1,4 @@
-"""Questions about a task: is it wanted, does it run, when did that begin?"""
+"""Helpers for a task's state, timing and name."""
 
 from typing import Final
 
@@ -8,13 +8,13 @@ from swarmd.api import images, labels, options, times
 PINNED_TO: Final = "pinned to "
 """The prefix of the status error of a task that waits for the node it is pinned to."""
 
-# An enum's value costs a microsecond each time it is asked for by name; here it would be felt.
+# Cached because each enum lookup costs about a microsecond, and these functions are hot.
 _ASSIGNED: Final = api.TaskState.ASSIGNED
 _RUNNING: Final = api.TaskState.RUNNING
 _COMPLETE: Final = api.TaskState.COMPLETE
 _REMOVE: Final = api.TaskState.REMOVE
 _FAILED: Final = api.TaskState.FAILED
-_WITH_ITS_ENGINE: Final = "is gone, and the task with it"
+_ENGINE_LOST_SUFFIX: Final = "is gone, and the task with it"
 _SHUTDOWN: Final = api.TaskState.SHUTDOWN
 _REJECTED: Final = api.TaskState.REJECTED
 _STARTED: Final = frozenset({api.TaskState.STARTING, _RUNNING, _COMPLETE, _FAILED})
@@ -25,51 +25,52 @@ _NAMES: Final = {number: state for state, number in api.TaskState.items()}
 
 
 def is_wanted(task: api.Task) -> bool:
-    """Somebody still wants it to run (or, a job's, to complete after READY)."""
+    """Return whether the desired state is RUNNING or earlier."""
     return task.desired_state <= _RUNNING
 
 
 def is_wanted_job(task: api.Task) -> bool:
-    """Like `is_wanted`, for a job's task, whose goal is COMPLETE."""
+    """Like `is_wanted`, but also accept COMPLETE, the desired state of a job's tasks."""
     return task.desired_state <= _COMPLETE
 
 
 def is_running(task: api.Task) -> bool:
-    """Its process runs, by its agent's last report."""
+    """Return whether the agent last reported the task as running."""
     return task.status.state == _RUNNING
 
 
 def is_terminal(task: api.Task) -> bool:
-    """It ran, and will not run again: COMPLETE, SHUTDOWN, FAILED, REJECTED, REMOVE, ORPHANED."""
+    """Return whether the task has reached a final state."""
     return task.status.state > _RUNNING
 
 
 def has_completed(task: api.Task) -> bool:
-    """A job's result: what ends well after nobody wanted it any more is none."""
+    """Return whether a job's task succeeded. Success after a shutdown request does not count."""
     return task.status.state == _COMPLETE >= task.desired_state
 
 
 def is_assigned(task: api.Task) -> bool:
-    """The scheduler gave it to its node, and it has not ended: it takes resources there."""
+    """Return whether the task is assigned to a node and still uses its resources."""
     return _ASSIGNED <= task.status.state <= _RUNNING
 
 
 def never_runs(task: api.Task) -> bool:
-    """No node has it, and nobody wants it any more."""
+    """Return whether the task was shut down before it was assigned to a node."""
     return task.status.state < _ASSIGNED and not is_wanted_job(task)
 
 
 def engine_lost_message(task_id: str, engine: str = "supervisord") -> str:
-    """What an agent says, last, of a task that its engine took along when it ended.
+    """Return the status error of a task that was lost when its engine exited.
 
-    For a container the `engine` is "Docker Engine". Managers know such a task by the end of this.
+    For containers, `engine` is "Docker Engine". Managers of all releases match the end of this
+    message, so it must not change.
     """
-    return f"the {engine} that ran task {task_id} {_WITH_ITS_ENGINE}"
+    return f"the {engine} that ran task {task_id} {_ENGINE_LOST_SUFFIX}"
 
 
 def lost_engine(task: api.Task) -> bool:
-    """It failed through no fault of its own: its agent reported it `gone`, as with its host."""
-    return task.status.state == _FAILED and task.status.err.endswith(_WITH_ITS_ENGINE)
+    """Return whether the task failed because its engine or host went down."""
+    return task.status.state == _FAILED and task.status.err.endswith(_ENGINE_LOST_SUFFIX)
 
 
 def mark_stopping(status: api.TaskStatus) -> None:
@@ -85,7 +86,7 @@ def is_unreachable(task: api.Task) -> bool:
 def mark_stopped_by_shutdown(status: api.TaskStatus, task_id: str) -> None:
     """Turn the status into an agent's report that a node shutdown stopped the task.
 
-    It is sent as a `gone` failure, which older managers restart without counting an attempt.
+    It is sent as a lost-engine failure, which older managers restart without counting an attempt.
     Current managers store it as SHUTDOWN.
     """
     status.state = _FAILED
@@ -156,59 +157,64 @@ def node_constraint(spec: api.TaskSpec) -> str:
 
 
 def is_removable(task: api.Task) -> bool:
-    """It is to be removed, and nothing of it runs anywhere."""
+    """Return whether the task is marked for removal and is not running on any node."""
     state = task.status.state
     ended = state < _ASSIGNED or state >= _COMPLETE
     return ended and task.desired_state == _REMOVE
 
 
 def is_of_job(task: api.Task) -> bool:
-    """Tasks of jobs alone have an iteration, so the service need not be asked."""
+    """Return whether the task belongs to a job. Only such tasks have an iteration."""
     return task.HasField("job_iteration")
 
 
 def is_of_service(task: api.Task) -> bool:
-    """Some tasks are of none: network attachments, made by the agents."""
+    """Return whether the task belongs to a service. Network attachment tasks do not."""
     return task.service_id != ""
 
 
 def since(task: api.Task) -> float:
-    """When it got its state: by the manager's clock where known, since hosts' clocks differ."""
+    """Return the time of the last state change, preferring the manager's clock to avoid skew."""
     status = task.status
-    known = status.applied_at if status.HasField("applied_at") else status.timestamp
-    return times.seconds(known)
+    timestamp = status.applied_at if status.HasField("applied_at") else status.timestamp
+    return times.seconds(timestamp)
 
 
 def created(task: api.Task) -> float:
-    """When it was put into the store; 0 before that."""
+    """Return the task's creation time, or 0 if it is not stored yet."""
     return times.seconds(task.meta.created_at)
 
 
 def start_time(task: api.Task) -> float:
-    """The earliest start: a task that replaces another has a delay."""
+    """Return the earliest time that the task may start, including its restart delay."""
     return created(task) + float(task.annotations.labels.get(labels.RESTART_DELAY, 0))
 
 
 def lived_seconds(task: api.Task) -> float:
-    """From when it might start to its end; none of it for a rejected one.
+    """Return the seconds from the task's earliest start to its last state change.
 
-    That never ran, however long its image took to be found missing.
+    A rejected task never ran, so its result is 0 even if it spent a long time pulling an image.
     """
     if task.status.state == api.TaskState.REJECTED:
         return 0.0
-    held = float(task.annotations.labels.get(labels.RESTART_HELD, 0))
-    return max(0.0, since(task) - start_time(task) - held)
+    extra_delay = float(task.annotations.labels.get(labels.RESTART_HELD, 0))
+    return max(0.0, since(task) - start_time(task) - extra_delay)
 
 
 def name(task: api.Task) -> str:
-    """What people and engines call it: service.slot.id, or service.node.id for a global one."""
+    """Return the task's name: SERVICE.SLOT.ID, or SERVICE.NODE.ID for a global service."""
     if task.annotations.name:
         return task.annotations.name
-    place = str(task.slot) if task.slot else task.node_id
+    slot = str(task.slot) if task.slot else task.node_id
     service = task.service_annotations.name
-    return ".".join(part for part in (service, place, task.id) if part)
+    return ".".join(part for part in (service, slot, task.id) if part)
 
 
 def state_name(state: int) -> str:
-    """RUNNING, or the bare number of a state that we do not know."""
+    """Return the name of a task state, or its number if it is unknown."""
     return _NAMES.get(api.TaskState.ValueType(state), str(state))
+
+
+# Aliases for compatibility with 0.2.0.
+gone = engine_lost_message
+went_with_its_engine = lost_engine

@@ -1,4 +1,4 @@
-"""Seconds, as swarmd counts them, to protobuf's Timestamp and Duration and back."""
+"""Convert between seconds, protobuf's time types and Go's duration syntax."""
 
 import re
 from datetime import timedelta
@@ -9,51 +9,56 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 _NANOS: Final = 1_000_000_000
-_MOST_SECONDS: Final = ((1 << 63) - 1) // _NANOS  # what Go's time.Duration holds
-_GO: Final = re.compile(r"[-+]?(?:0|(?:(?:\d+\.?\d*|\.\d+)(?:[nuµμm]?s|m|h))+)", re.ASCII)
+_MAX_SECONDS: Final = ((1 << 63) - 1) // _NANOS  # the limit of Go's time.Duration
+_GO_DURATION: Final = re.compile(r"[-+]?(?:0|(?:(?:\d+\.?\d*|\.\d+)(?:[nuµμm]?s|m|h))+)", re.ASCII)
 
 
 def timestamp(seconds: float) -> Timestamp:
-    """That moment, counted from the Unix epoch; before 1970 too."""
-    whole, nanos = divmod(_in_nanos(seconds), _NANOS)  # a Timestamp's nanos count forward always
+    """Convert a Unix time, which may be negative, to a Timestamp."""
+    whole, nanos = divmod(_to_nanos(seconds), _NANOS)  # a Timestamp's nanos are never negative
     return Timestamp(seconds=whole, nanos=nanos)
 
 
 def duration(seconds: float) -> Duration:
-    """That long; a negative one has both its parts negative, as protobuf wants it."""
-    whole, nanos = divmod(abs(_in_nanos(seconds)), _NANOS)
+    """Convert seconds to a Duration. Protobuf requires both fields to have the same sign."""
+    whole, nanos = divmod(abs(_to_nanos(seconds)), _NANOS)
     sign = -1 if seconds < 0 else 1
     return Duration(seconds=sign * whole, nanos=sign * nanos)
 
 
 def read_duration(text: str) -> Duration:
-    """A duration as Go writes it; raises ValueError, which says what the text is instead.
+    """Parse a Go duration, or raise ValueError.
 
-    durationpy has days, weeks, months and years too: with them, a slip such as 1mm is a month.
+    The syntax is checked first because durationpy accepts more units, and would read the typo 1mm
+    as one month.
     """
-    if _GO.fullmatch(text) is None:
+    if _GO_DURATION.fullmatch(text) is None:
         hint = "; the longest unit is h" if re.fullmatch(r"[-+.\w]*\d(?:d|w|y)", text) else ""
         raise ValueError(f"not a duration such as 300ms, 5s or 1h30m{hint}")
-    found = durationpy.from_str(text)
-    if abs(found.total_seconds()) > _MOST_SECONDS:
-        raise ValueError("too long for a duration: 290 years are the most")
+    delta = durationpy.from_str(text)
+    if abs(delta.total_seconds()) > _MAX_SECONDS:
+        raise ValueError("too long for a duration: the maximum is 290 years")
     message = Duration()
-    message.FromTimedelta(found)
+    message.FromTimedelta(delta)
     return message
 
 
 def format_duration(seconds: float) -> str:
-    """So many whole seconds as Go writes them: 1h0m12s."""
+    """Format a duration in Go's syntax, rounded to whole seconds."""
     text = str(durationpy.to_str(timedelta(seconds=round(seconds))))
     return "0s" if text == "0" else text
 
 
 def seconds(message: Timestamp | Duration) -> float:
-    """The duration in seconds; an unset message is 0."""
+    """Convert a Timestamp or Duration to seconds. An unset message is 0."""
     return message.seconds + message.nanos / _NANOS
 
 
-def _in_nanos(seconds: float) -> int:
-    # The whole seconds apart: as one float, today's date has no room left for nanoseconds.
+def _to_nanos(seconds: float) -> int:
+    # Convert the fraction separately: a float cannot represent a current date in nanoseconds.
     whole = int(seconds)
     return whole * _NANOS + round((seconds - whole) * _NANOS)
+
+
+# Aliases for compatibility with 0.2.0.
+written = format_duration

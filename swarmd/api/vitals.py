@@ -1,18 +1,18 @@
-"""What an agent says with each heartbeat: its host's load, and how long its certificate is valid.
+"""The host load and certificate validity that an agent reports with each heartbeat.
 
-It is metadata of that call. Managers that do not know it, such as Docker Engine's, ignore it. So no
-node has to ask first, and nothing is sent or stored for it alone.
+They are sent as gRPC metadata, which other managers such as Docker Engine ignore. This needs no
+negotiation, extra calls or store writes.
 """
 
 from collections.abc import Iterable
 from operator import le
 from typing import Any, Final, NamedTuple
 
-_KEY: Final = "swarmd-vitals"  # a manager passes such keys on to the leader
+_KEY: Final = "swarmd-vitals"  # followers forward swarmd-* keys to the leader
 
 
 class Vitals(NamedTuple):
-    """Use is of the whole host, and `cpu_percent` of all its CPUs together; times are Unix's."""
+    """Host-wide usage across all CPUs, and the certificate's validity in Unix time."""
 
     cpu_percent: int
     memory_bytes: int
@@ -20,19 +20,28 @@ class Vitals(NamedTuple):
     certified_until: int
 
 
-_MOST: Final = Vitals(100, (1 << 63) - 1, 1 << 40, 1 << 40)
+_MAXIMUM: Final = Vitals(100, (1 << 63) - 1, 1 << 40, 1 << 40)
 
 
 def to_metadata(vitals: Vitals) -> tuple[str, str]:
-    """The metadata that says it."""
+    """Encode the vitals as a metadata entry."""
     return _KEY, " ".join(map(str, vitals))
 
 
 def from_metadata(metadata: Iterable[Any] | None) -> Vitals | None:
-    """What a heartbeat says; None where it says nothing, or nothing that can be."""
+    """Decode the vitals of a heartbeat, or return None if they are missing or invalid."""
     text = str(next((value for key, value in metadata or () if key == _KEY), ""))
-    words = text.split(" ")
-    if len(text) > len(to_metadata(_MOST)[1]) or not all(word.isdecimal() for word in words):
+    values = text.split(" ")
+    if len(text) > len(to_metadata(_MAXIMUM)[1]) or not all(value.isdecimal() for value in values):
         return None
-    numbers = [int(word) for word in words]
-    return Vitals(*numbers) if len(words) == len(_MOST) and all(map(le, numbers, _MOST)) else None
+    numbers = [int(value) for value in values]
+    return (
+        Vitals(*numbers)
+        if len(values) == len(_MAXIMUM) and all(map(le, numbers, _MAXIMUM))
+        else None
+    )
+
+
+# Aliases for compatibility with 0.2.0.
+said = to_metadata
+heard = from_metadata

@@ -1,13 +1,13 @@
-"""Questions about volumes: how they are, and in whose words."""
+"""Helpers for cluster volumes."""
 
 from typing import Final
 
 from swarmd import api
 
 FAILURE: Final = "swarmd.failure"
-"""The entry of a volume's indices that says why it could not be made, or deleted.
+"""The key of the annotation index that records why creation or deletion failed.
 
-A volume has no status of its own on the wire, and clients pass this on as it is.
+Volumes have no status field, and clients preserve indices.
 """
 _Scope = api.VolumeAccessMode.Scope
 _Sharing = api.VolumeAccessMode.Sharing
@@ -24,13 +24,13 @@ AVAILABILITIES: Final = {
 
 
 def failure(volume: api.Volume) -> str:
-    """Why it could not be made, or deleted; nothing where all is well."""
+    """Return why the volume could not be created or deleted, or "" if nothing failed."""
     indices = volume.spec.annotations.indices
-    return next((one.val for one in indices if one.key == FAILURE), "")
+    return next((entry.val for entry in indices if entry.key == FAILURE), "")
 
 
 def status(volume: api.Volume) -> str:
-    """How far it is, in the words of `docker volume ls --cluster`."""
+    """Return the status as shown by `docker volume ls --cluster`."""
     if volume.pending_delete:
         return "pending removal"
     if not volume.volume_info.volume_id:

@@ -1,6 +1,6 @@
-"""Numbers of things, as people say them."""
+"""Pluralization for messages."""
 
 
 def counted(number: int, thing: str) -> str:
-    """1 task, 2 tasks."""
+    """Return a count with its noun, such as "1 task" or "2 tasks"."""
     return f"{number} {thing}" if number == 1 else f"{number} {thing}s"

@@ -1,5 +1,4 @@
-"""The wire: SwarmKit's messages and services as .proto files, and the code made from them.
+"""Protobuf definitions and the code generated from them.
 
-The Python beside each .proto is made by `python swarmd/api/generate.py`; it is committed, and never
-edited by hand.
+The generated files are committed. Do not edit them; run `python swarmd/api/generate.py`.
 """

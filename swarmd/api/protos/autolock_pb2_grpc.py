@@ -5,7 +5,7 @@ import warnings
 
 from swarmd.api.protos import autolock_pb2 as swarmd_dot_api_dot_protos_dot_autolock__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class AutolockStub:
-    """It has no authorization option: nobody but a local caller may unlock.
+    """There is no authorization option, because only local clients may unlock a manager.
     """
 
     def __init__(self, channel):
@@ -43,12 +43,12 @@ class AutolockStub:
 
 
 class AutolockServicer:
-    """It has no authorization option: nobody but a local caller may unlock.
+    """There is no authorization option, because only local clients may unlock a manager.
     """
 
     def Unlock(self, request, context):
-        """Open the manager's key file. PERMISSION_DENIED for a wrong key, FAILED_PRECONDITION where
-        nothing is locked.
+        """Decrypts the manager's key file. Returns PERMISSION_DENIED for a wrong key, and
+        FAILED_PRECONDITION if the manager is not locked.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -71,7 +71,7 @@ def add_AutolockServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Autolock:
-    """It has no authorization option: nobody but a local caller may unlock.
+    """There is no authorization option, because only local clients may unlock a manager.
     """
 
     @staticmethod

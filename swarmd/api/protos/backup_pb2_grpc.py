@@ -5,7 +5,7 @@ import warnings
 
 from swarmd.api.protos import backup_pb2 as swarmd_dot_api_dot_protos_dot_backup__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -45,8 +45,8 @@ class BackupServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Take(self, request, context):
-        """One view of the store: first what it is, then every object, the cluster's keys and the secrets'
-        data with them. The leader answers.
+        """Streams a snapshot from the leader: the metadata, then all objects, including the cluster's
+        keys and secret data.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

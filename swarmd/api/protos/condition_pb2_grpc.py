@@ -5,7 +5,7 @@ import warnings
 
 from swarmd.api.protos import condition_pb2 as swarmd_dot_api_dot_protos_dot_condition__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -45,7 +45,7 @@ class ConditionServicer:
     """Missing associated documentation comment in .proto file."""
 
     def GetCondition(self, request, context):
-        """The leader answers, from memory: nothing of it is asked of a node, or written.
+        """Served from the leader's memory, without contacting nodes or writing to the store.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -5,7 +5,7 @@ import warnings
 
 from swarmd.api.protos import discovery_pb2 as swarmd_dot_api_dot_protos_dot_discovery__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -45,8 +45,8 @@ class DiscoveryServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Follow(self, request, context):
-        """All there is, then what changes, in batches: the networks that swarmd's own nodes carry, the
-        nodes and services that are on them, and the tasks that take connections.
+        """Streams a snapshot, followed by batches of changes. It covers swarmd's overlay networks, the
+        nodes and services attached to them, and the tasks that accept connections.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

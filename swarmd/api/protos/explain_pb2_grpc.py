@@ -5,7 +5,7 @@ import warnings
 
 from swarmd.api.protos import explain_pb2 as swarmd_dot_api_dot_protos_dot_explain__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -55,21 +55,22 @@ class ExplainServicer:
     """Missing associated documentation comment in .proto file."""
 
     def ExplainTask(self, request, context):
-        """What the filters say of a task's spec on each node. NOT_FOUND for an unknown task.
+        """Evaluates a task against each node. Returns NOT_FOUND for an unknown task.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ExplainService(self, request, context):
-        """The tasks of a service, counted, and what keeps those that wait. NOT_FOUND for an unknown one.
+        """Counts a service's tasks and explains the pending ones. Returns NOT_FOUND for an unknown
+        service.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ExplainNode(self, request, context):
-        """What a node has, and what is free there. NOT_FOUND for an unknown one.
+        """Reports a node's total and free resources. Returns NOT_FOUND for an unknown node.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -5,7 +5,7 @@ import warnings
 
 from swarmd.api.protos import governor_pb2 as swarmd_dot_api_dot_protos_dot_governor__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -50,14 +50,15 @@ class GovernorServicer:
     """Missing associated documentation comment in .proto file."""
 
     def ListBreakers(self, request, context):
-        """Every breaker that holds its service now, by the services' ids.
+        """Lists the active circuit breakers, sorted by service ID.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ResumeService(self, request, context):
-        """Let the service go: its waiting tasks start at once. NOT_FOUND for an unknown service.
+        """Closes a circuit breaker and starts the waiting tasks. Returns NOT_FOUND for an unknown
+        service.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -5,7 +5,7 @@ import warnings
 
 from swarmd.api.protos import journal_pb2 as swarmd_dot_api_dot_protos_dot_journal__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -50,14 +50,14 @@ class JournalServicer:
     """Missing associated documentation comment in .proto file."""
 
     def ListJournal(self, request, context):
-        """The newest entries about one subject, or about all; the oldest of them first.
+        """Lists the most recent entries in chronological order, optionally for one object.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def WatchJournal(self, request, context):
-        """Entries as they are written. It opens with an empty message: from then on none is missed.
+        """Streams new entries. An initial empty message confirms that the watch is established.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

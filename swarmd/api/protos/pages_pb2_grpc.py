@@ -5,7 +5,7 @@ import warnings
 
 from swarmd.api.protos import control_pb2 as swarmd_dot_api_dot_protos_dot_control__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -26,8 +26,8 @@ if _version_not_supported:
 
 
 class PagesStub:
-    """Requests and answers are those of Control, with the same filters. An answer comes in several
-    messages of about a mebibyte, which together are the list as it was at one moment.
+    """The requests, responses and filters are those of Control. The result is one consistent snapshot,
+    split into messages of about 1 MiB.
     """
 
     def __init__(self, channel):
@@ -84,8 +84,8 @@ class PagesStub:
 
 
 class PagesServicer:
-    """Requests and answers are those of Control, with the same filters. An answer comes in several
-    messages of about a mebibyte, which together are the list as it was at one moment.
+    """The requests, responses and filters are those of Control. The result is one consistent snapshot,
+    split into messages of about 1 MiB.
     """
 
     def ListClusters(self, request, context):
@@ -199,8 +199,8 @@ def add_PagesServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Pages:
-    """Requests and answers are those of Control, with the same filters. An answer comes in several
-    messages of about a mebibyte, which together are the list as it was at one moment.
+    """The requests, responses and filters are those of Control. The result is one consistent snapshot,
+    split into messages of about 1 MiB.
     """
 
     @staticmethod

@@ -5,7 +5,7 @@ import warnings
 
 from swarmd.api.protos import quorum_pb2 as swarmd_dot_api_dot_protos_dot_quorum__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.86.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -50,15 +50,15 @@ class QuorumServicer:
     """Missing associated documentation comment in .proto file."""
 
     def Join(self, request, context):
-        """Make the calling node a member: as a learner, which becomes a voter once it has everything.
-        UNAVAILABLE while another one joins, or the store still moves: try again.
+        """Adds the caller as a learner, which becomes a voter once it has caught up. Returns UNAVAILABLE
+        during another join or a store migration; the caller should retry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Meet(self, request, context):
-        """Tell each other where managers are. Answered without a quorum, by any manager.
+        """Exchanges manager addresses. Any manager responds, even without a quorum.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
