@@ -1,12 +1,12 @@
-"""What the calls of a Node raise.
+"""The exceptions that Node raises.
 
 FailedPreconditionError
 ├─ NodeNotStartedError     stop before start
 ├─ NodeStartedError        a second start
 └─ NodeStoppedError        start after stop
 SwarmError
-├─ NodeKilledError         somebody did not want to wait for the stop path
-└─ NodeBrokenError         a mistake of our own ended the node
+├─ NodeKilledError         the node was killed instead of stopping gracefully
+└─ NodeBrokenError         an internal error stopped the node
 """
 
 from swarmd.errors import FailedPreconditionError, SwarmError
@@ -19,7 +19,7 @@ class NodeNotStartedError(FailedPreconditionError):
 
 class NodeStartedError(FailedPreconditionError):
     def __init__(self) -> None:
-        super().__init__("the node was started already")
+        super().__init__("the node was already started")
 
 
 class NodeStoppedError(FailedPreconditionError):
@@ -29,8 +29,8 @@ class NodeStoppedError(FailedPreconditionError):
 
 class NodeKilledError(SwarmError):
     def __init__(self) -> None:
-        super().__init__("a second signal: killed before the workers had stopped")
+        super().__init__("killed by a second signal before the subprocesses had stopped")
 
 
 class NodeBrokenError(SwarmError):
-    """The traceback is in the log; the workers were killed."""
+    """An unexpected exception. The traceback was logged and the subprocesses were killed."""

@@ -1,4 +1,4 @@
-"""A state directory that belongs to another program: refused before anything in it is touched."""
+"""Detect another program's state directory before modifying anything in it."""
 
 from swarmd.errors import CannotBootError
 from swarmd.ipc.messages import WORKER
@@ -6,17 +6,17 @@ from swarmd.state.state_dir import StateDir
 
 
 def refuse_raft_log(state_dir: StateDir, role: str) -> None:
-    """Raises CannotBootError for the directory of SwarmKit's own manager, Docker Engine's too.
+    """Raise CannotBootError if the directory belongs to a SwarmKit or Docker Engine manager.
 
-    A worker's of SwarmKit is taken over as it is; a manager's store is a Raft log. One that lies
-    beside a store of ours, in a file or in etcd, is left over from before.
+    A worker's directory can be used as it is, but a manager's Raft log must be imported. A Raft log
+    is ignored as a leftover if the directory also has a swarmd store.
     """
     log = state_dir.root / "raft" / "wal-v3-encrypted"  # renamed when its manager is demoted
-    ours = state_dir.store.exists() or state_dir.quorum.exists()
-    if role != WORKER and not ours and log.is_dir():
+    has_store = state_dir.store.exists() or state_dir.quorum.exists()
+    if role != WORKER and not has_store and log.is_dir():
         raise CannotBootError(
-            f"{log.parent} is the store of SwarmKit's own manager, which swarmd takes over into"
-            " another directory only. Nothing was changed:"
-            f" `swarmd import --state-dir {state_dir.root} --into DIR`; or demote this node to a"
-            f" worker there first; or move {state_dir.root} away, and join as a new node"
+            f"{log.parent} is the store of a SwarmKit manager and cannot be used in place."
+            f" Nothing was changed. Run `swarmd import --state-dir {state_dir.root} --into DIR`,"
+            f" or demote the node in its swarm first, or move {state_dir.root} away and join as a"
+            " new node"
         )

@@ -1,7 +1,7 @@
-"""The listening sockets of the web worker: the parent holds them, and starts it for a client.
+"""Socket activation for the web subprocess.
 
-Nobody's call is lost while it starts or ends: who connects waits in the socket. An address that
-nobody asked for and that cannot be had is logged, and the node goes on without it.
+The parent owns the listening sockets and starts the subprocess when a client connects. While it
+starts or stops, connections wait in the backlog. Failure to bind the default socket is only logged.
 """
 
 import asyncio
@@ -22,14 +22,14 @@ _ENGINE_API: Final = SocketUse("Engine API socket", "--listen-engine-api")
 
 
 class Listeners:
-    """For an `async with` block, at whose end their files are removed."""
+    """An async context manager that binds the sockets, and removes their files on exit."""
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
-        self._files: dict[socket.socket, Path | None] = {}
+        self._sockets: dict[socket.socket, Path | None] = {}
 
     async def __aenter__(self) -> Self:
-        """Raises CannotBootError for an address that was given, and that cannot be had."""
+        """Bind the sockets. Raise CannotBootError if a configured address is unavailable."""
         try:
             await asyncio.to_thread(self._bind)
         except BaseException:
@@ -42,55 +42,54 @@ class Listeners:
 
     @property
     def descriptors(self) -> tuple[int, ...]:
-        return tuple(listener.fileno() for listener in self._files)
+        return tuple(listener.fileno() for listener in self._sockets)
 
     async def wait_client(self) -> None:
-        """Return when somebody has connected whom nobody let in yet."""
-        loop, came = asyncio.get_running_loop(), asyncio.Event()
-        listeners = list(self._files)
-        for one in listeners:
-            loop.add_reader(one, came.set)
+        """Wait until a connection is pending on any socket."""
+        loop, pending = asyncio.get_running_loop(), asyncio.Event()
+        listeners = list(self._sockets)
+        for listener in listeners:
+            loop.add_reader(listener, pending.set)
         try:
-            await came.wait()
+            await pending.wait()
         finally:
-            for one in listeners:
-                loop.remove_reader(one)
+            for listener in listeners:
+                loop.remove_reader(listener)
 
     def _bind(self) -> None:
-        given = self._config.listen_engine_api
-        for address in given:
+        addresses = self._config.listen_engine_api
+        for address in addresses:
             if address != NONE:
                 self._listen(address)
-        if not given:
-            beside = self._config.listen_control_api.with_name(ENGINE_API_SOCKET)
+        if not addresses:
+            default_path = self._config.listen_control_api.with_name(ENGINE_API_SOCKET)
             try:
-                self._listen(str(beside))
+                self._listen(str(default_path))
             except CannotBootError as error:
-                log.warning("no Engine API for Docker's clients", extra=logs.fields(reason=error))
+                log.warning("the Engine API is unavailable", extra=logs.fields(reason=error))
 
     def _listen(self, address: str) -> None:
         if address.startswith(TCP):
             check_tls(address, self._config.engine_api_tls)
-            self._files[bind_remote(address.removeprefix(TCP))] = None
+            self._sockets[bind_remote(address.removeprefix(TCP))] = None
         else:
             path = Path(address.removeprefix("unix://"))
-            self._files[bind_control(path, self._config.control_group, _ENGINE_API)] = path
+            self._sockets[bind_control(path, self._config.control_group, _ENGINE_API)] = path
 
     def _close(self) -> None:
-        for listener, path in self._files.items():
+        for listener, path in self._sockets.items():
             with contextlib.suppress(OSError):
                 remove_control(path, listener) if path else listener.close()
-        self._files.clear()
+        self._sockets.clear()
 
 
 def check_tls(address: str, directory: str) -> None:
-    """Without certificates of its clients, it would give the cluster to whoever calls."""
+    """Require mutual TLS for a TCP address, because any client would get full access."""
     if not directory:
         raise CannotBootError(
-            f"--listen-engine-api {address}: give --engine-api-tls too, a directory"
-            f" with {', '.join(ENGINE_API_TLS_FILES)}: who calls has to show a certificate of"
-            " that CA"
+            f"--listen-engine-api {address} requires --engine-api-tls, a directory with"
+            f" {', '.join(ENGINE_API_TLS_FILES)}; clients must present a certificate from that CA"
         )
     missing = [name for name in ENGINE_API_TLS_FILES if not (Path(directory) / name).is_file()]
     if missing:
-        raise CannotBootError(f"--engine-api-tls {directory}: {', '.join(missing)} is not there")
+        raise CannotBootError(f"--engine-api-tls {directory}: {', '.join(missing)} not found")

@@ -1,10 +1,10 @@
-"""One node to a state directory: a lock that the parent takes and its workers inherit.
+"""The lock that restricts a state directory to one node.
 
-After a crash of the parent, the workers that it left behind still hold the lock, for the second
-that they need to leave. So a next parent waits, and never runs workers beside them.
+Subprocesses inherit the lock. If the parent crashes, they keep it until they exit, so the next node
+never runs alongside them.
 
-A directory that is removed, moved away or mounted over takes the lock along: the next swarmd
-finds another one, or none, and what this node still acknowledges is kept nowhere.
+If the directory is removed, moved or hidden by a mount, the lock no longer protects its path and
+acknowledged writes would be lost. The node detects this and stops.
 """
 
 import asyncio
@@ -21,11 +21,11 @@ from swarmd.errors import CannotBootError, SwarmError
 from swarmd.supervision.exits import has_exited
 
 log = logs.get_logger(__name__)
-OWNER_SECONDS: Final = 3.0  # for a parent that is just leaving
-ORPHAN_SECONDS: Final = 6.0  # longer than a worker's stop path may take without its parent
+OWNER_SECONDS: Final = 3.0  # time to wait for a parent that may be exiting
+ORPHAN_SECONDS: Final = 6.0  # longer than an orphaned subprocess may take to stop
 _POLL_SECONDS: Final = 0.05
-_LOOK_SECONDS: Final = 1.0
-_SAY_SECONDS: Final = 0.3  # a mere check of the lock holds it for a moment
+_CHECK_INTERVAL_SECONDS: Final = 1.0
+_LOG_AFTER_SECONDS: Final = 0.3  # status checks also take the lock briefly
 
 
 class StateDirInUseError(CannotBootError):
@@ -33,25 +33,25 @@ class StateDirInUseError(CannotBootError):
 
 
 class OrphansError(SwarmError):
-    """Workers of a swarmd that is gone do not leave; a later try may find them gone."""
+    """Subprocesses of a killed node still hold the lock. A retry may succeed."""
 
 
 class StateDirLostError(CannotBootError):
-    """The directory has moved; a new start at its old place would make another node."""
+    """The state directory has disappeared. Restarting at the same path would create a new node."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(
-            f"{directory} is no longer the directory that this node runs in: it was removed, moved"
-            " away, or something was mounted over it. Put it back before you start swarmd again"
+            f"state directory {directory} was removed, moved or hidden by a mount while the node"
+            " was running. Restore it before starting swarmd again"
         )
 
 
 @contextlib.asynccontextmanager
 async def hold_lock(path: Path, clock: Clock, unless: asyncio.Event) -> AsyncIterator[int | None]:
-    """Own the state directory of this lock file; gives the descriptor, for workers to inherit.
+    """Acquire the lock, and yield its descriptor for subprocesses to inherit.
 
-    Gives None, and owns nothing, where `unless` is set before the lock is free.
-    Raises StateDirInUseError, OrphansError, or CannotBootError where the file cannot be written.
+    Yield None if `unless` is set before the lock is acquired. Raise StateDirInUseError or
+    OrphansError after a timeout, and CannotBootError if the file cannot be written.
     """
     try:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -59,8 +59,8 @@ async def hold_lock(path: Path, clock: Clock, unless: asyncio.Event) -> AsyncIte
         msg = f"cannot open the lock of the state directory: {error}"
         raise CannotBootError(msg) from error
     try:
-        if await _wait(descriptor, path, clock, unless):
-            _sign(descriptor, path)
+        if await _acquire(descriptor, path, clock, unless):
+            _write_pid(descriptor, path)
             yield descriptor
         else:
             yield None
@@ -69,37 +69,37 @@ async def hold_lock(path: Path, clock: Clock, unless: asyncio.Event) -> AsyncIte
 
 
 async def wait_lost(descriptor: int, path: Path, clock: Clock) -> None:
-    """Return once the lock file at this path is another one than ours, or none."""
-    while await asyncio.to_thread(_is_ours, descriptor, path):  # a dead disk may take its time
-        await clock.sleep(_LOOK_SECONDS)
+    """Wait until the path no longer refers to the locked file."""
+    while await asyncio.to_thread(_is_same_file, descriptor, path):  # a failing disk can block
+        await clock.sleep(_CHECK_INTERVAL_SECONDS)
 
 
-def _is_ours(descriptor: int, path: Path) -> bool:
+def _is_same_file(descriptor: int, path: Path) -> bool:
     try:
         return os.path.samestat(os.fstat(descriptor), path.stat())
     except (FileNotFoundError, NotADirectoryError):
         return False
     except OSError:
-        return True  # that the disk does not answer says nothing of where it is
+        return True  # an I/O error does not mean that the file has moved
 
 
-async def _wait(descriptor: int, path: Path, clock: Clock, unless: asyncio.Event) -> bool:
-    """Try again and again: a lock tells nobody that it is free without blocking a thread."""
-    begun_at, said = clock.monotonic(), False
-    while not _try(descriptor):
-        if unless.is_set():
+async def _acquire(descriptor: int, path: Path, clock: Clock, cancelled: asyncio.Event) -> bool:
+    """Poll for the lock, because waiting in flock would block a thread."""
+    started_at, logged = clock.monotonic(), False
+    while not _try_lock(descriptor):
+        if cancelled.is_set():
             return False
-        waited = clock.monotonic() - begun_at
-        _refuse(waited, descriptor, path)
-        if waited >= _SAY_SECONDS and not said:
-            said = True
+        waited = clock.monotonic() - started_at
+        _check_timeout(waited, descriptor, path)
+        if waited >= _LOG_AFTER_SECONDS and not logged:
+            logged = True
             log.info("waiting for the state directory's lock", extra=logs.fields(lock=path))
         await clock.sleep(_POLL_SECONDS)
     return True
 
 
-def _sign(descriptor: int, path: Path) -> None:
-    """Say whose it is; on a full disk that is the first thing that fails."""
+def _write_pid(descriptor: int, path: Path) -> None:
+    """Record the owner's PID. On a full disk, this is the first write that fails."""
     try:
         os.truncate(descriptor, 0)
         os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
@@ -108,7 +108,7 @@ def _sign(descriptor: int, path: Path) -> None:
         raise CannotBootError(msg) from error
 
 
-def _try(descriptor: int) -> bool:
+def _try_lock(descriptor: int) -> bool:
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -116,11 +116,11 @@ def _try(descriptor: int) -> bool:
     return True
 
 
-def _refuse(waited: float, descriptor: int, path: Path) -> None:
+def _check_timeout(waited: float, descriptor: int, path: Path) -> None:
     holder = os.pread(descriptor, 32, 0).strip().decode(errors="replace")
     if waited >= OWNER_SECONDS and holder.isdecimal() and not has_exited(int(holder)):
         msg = f"{path.parent} is in use by another swarmd, pid {holder}"
         raise StateDirInUseError(msg)
     if waited >= ORPHAN_SECONDS:
-        msg = f"{path.parent} is held by workers that a killed swarmd, pid {holder}, left behind"
+        msg = f"{path.parent} is still locked by subprocesses of a killed swarmd, pid {holder}"
         raise OrphansError(msg)

@@ -1,11 +1,11 @@
-"""Node: the heart of the parent. Four one-shot events, and start, stop, err.
+"""The Node class, which runs the subprocesses of one state directory.
 
-    call      before start           running            stop asked         closed
+    call      before start           running            stopping           closed
     start()   runs                   NodeStartedError   NodeStoppedError   error or NodeStoppedError
     stop()    NodeNotStartedError    stops, waits       waits              returns, or the error
     err()     waits                  waits              waits              the error, or none
 
-A call ends at once when its caller is cancelled, without changing the node.
+Cancelling a call returns immediately and does not affect the node.
 """
 
 import asyncio
@@ -67,7 +67,7 @@ _STOP_TASKS_ATTEMPTS: Final = 3
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Dependencies:
-    """What a node needs of the world; tests bring their own."""
+    """The node's external dependencies, which tests replace."""
 
     clock: Clock = field(default_factory=SystemClock)
     random: Random = field(default_factory=SystemRandom)
@@ -78,7 +78,7 @@ class Dependencies:
 
 
 class Node:
-    """The node of one state directory. Make it, start it once, stop it as often as you like."""
+    """A cluster node. It can be started once, and stopped any number of times."""
 
     def __init__(self, config: NodeConfig, means: Dependencies | None = None) -> None:
         self.started = asyncio.Event()
@@ -86,24 +86,24 @@ class Node:
         self.stopped = asyncio.Event()
         self.closed = asyncio.Event()
         self._config = config
-        self._means = means or Dependencies()
+        self._dependencies = means or Dependencies()
         self._state_dir = StateDir(config.state_dir)
         self._facts = plan.NodeFacts(joins=bool(config.join_addr))
-        self._level = config.log_level
+        self._log_level = config.log_level
         self._phase = NodePhase.NEW
         self._error: SwarmError | None = None
         self._workers: dict[str, WorkerState] = {}
-        self._crew: WorkerGroup | None = None
+        self._worker_group: WorkerGroup | None = None
         self._changed = asyncio.Event()
         self._report_change: Callable[[], None] = lambda: None
-        self._begun_at = 0.0
-        self._started = 0.0
+        self._started_monotonic = 0.0
+        self._started_at = 0.0
         self._stopping_tasks = False
         self._warnings: list[str] = []
         self._task: asyncio.Task[None] | None = None
 
     async def start(self) -> None:
-        """Run the node, once. See the table above for what it raises."""
+        """Start the node in the background. The module docstring lists the errors."""
         if self.closed.is_set():
             raise self._error or NodeStoppedError
         if self.stopped.is_set():
@@ -111,13 +111,13 @@ class Node:
         if self.started.is_set():
             raise NodeStartedError
         self.started.set()
-        self._move(NodeEvent.START)
-        self._begun_at = self._means.clock.monotonic()
-        self._started = self._means.clock.now()
+        self._transition(NodeEvent.START)
+        self._started_monotonic = self._dependencies.clock.monotonic()
+        self._started_at = self._dependencies.clock.now()
         self._task = asyncio.create_task(self._run(), name="node")
 
     async def stop(self) -> None:
-        """Stop the workers, in order; returns when all is gone, or raises the node's error."""
+        """Stop the node and wait for it to close. Raise the node's error, if any."""
         if not self.started.is_set():
             raise NodeNotStartedError
         self.ask_to_stop()
@@ -126,32 +126,32 @@ class Node:
             raise error
 
     async def wait_ready(self) -> None:
-        """Wait until the node is ready; raises what ended it where it never gets so far."""
-        waits = [asyncio.ensure_future(one.wait()) for one in (self.ready, self.closed)]
+        """Wait until the node is ready. If it closes first, raise the reason."""
+        waits = [asyncio.ensure_future(event.wait()) for event in (self.ready, self.closed)]
         try:
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
         finally:
-            for one in waits:
-                one.cancel()
+            for wait in waits:
+                wait.cancel()
         if not self.ready.is_set():
             raise self._error or NodeStoppedError
 
     async def err(self) -> SwarmError | None:
-        """Wait until the node is closed; the error that ended it, or None."""
+        """Wait until the node is closed, and return its error or None."""
         await self.closed.wait()
         return self._error
 
     def kill(self) -> None:
-        """Kill the workers now, without the stop path."""
+        """Kill the subprocesses without a graceful stop."""
         if self.started.is_set() and not self.closed.is_set():
             self._error = self._error or NodeKilledError()
             self.ask_to_stop()
-            if self._crew is not None:
-                self._crew.kill()
+            if self._worker_group is not None:
+                self._worker_group.kill()
 
     def set_log_level(self, level: str) -> None:
-        """Have the workers log from this level on."""
-        self._level = level
+        """Set the log level of all subprocesses."""
+        self._log_level = level
         self._changed.set()
 
     def shut_down(self) -> None:
@@ -160,7 +160,7 @@ class Node:
         self._stopping_tasks = True
 
     def ask_to_stop(self) -> None:
-        """Begin the stop path, without waiting for its end."""
+        """Begin a graceful stop without waiting for it."""
         self._stopping_tasks = False
         if not self.closed.is_set():
             self.stopped.set()
@@ -168,7 +168,7 @@ class Node:
 
     async def _run(self) -> None:
         try:
-            await self._own_state_dir()
+            await self._run_with_lock()
         except SwarmError as error:
             self._error = self._error or error
         except Exception as error:
@@ -179,67 +179,71 @@ class Node:
             self._finish()
             self.closed.set()
 
-    async def _own_state_dir(self) -> None:
+    async def _run_with_lock(self) -> None:
         try:
             refuse_raft_log(self._state_dir, self._certified_role())
             self._state_dir.make()
         except OSError as error:
             msg = f"cannot use the state directory: {error}"
             raise CannotBootError(msg) from error
-        clock = self._means.clock
+        clock = self._dependencies.clock
         async with hold_lock(self._state_dir.lock, clock, self.stopped) as lock:
             if lock is None:
                 return
             quorum = is_shared(self._state_dir.quorum)
             self._facts = replace(self._facts, role=self._certified_role(), quorum=quorum)
             async with keep_report(
-                self._state_dir.node_report, self._describe, self._means.random
+                self._state_dir.node_report, self._describe, self._dependencies.random
             ) as report:
                 self._report_change = report.change
                 async with asyncio.TaskGroup() as group:
-                    watch = group.create_task(self._end_when_lost(lock), name="state directory")
+                    watch = group.create_task(self._watch_state_dir(lock), name="state directory")
                     try:
                         async with Listeners(self._config) as listeners:
-                            await self._live(lock, listeners)
+                            await self._run_workers(lock, listeners)
                     except SwarmError as error:
                         self._error = self._error or error
                         self._finish()
                     finally:
                         watch.cancel()
 
-    async def _end_when_lost(self, lock: int) -> None:
-        await wait_lost(lock, self._state_dir.lock, self._means.clock)
+    async def _watch_state_dir(self, lock: int) -> None:
+        await wait_lost(lock, self._state_dir.lock, self._dependencies.clock)
         self._error = self._error or StateDirLostError(self._state_dir.root)
         self._changed.set()
 
-    async def _live(self, lock: int, listeners: Listeners) -> None:
-        """Have the workers that the plan wants until a stop is asked for or one is given up."""
+    async def _run_workers(self, lock: int, listeners: Listeners) -> None:
+        """Run the planned subprocesses until a stop request or a fatal error."""
         configure = Configure(self._config.to_json(), swarmd.__version__)
         if len(encode(configure)) > MAX_LINE_BYTES:
             longest = plan.longest_option(self._config)
-            msg = f"the options are too long for a worker, {longest} most of all"
+            msg = f"the options are too long to pass to a subprocess; the longest is {longest}"
             raise CannotBootError(msg)
         self._facts = replace(self._facts, web=bool(listeners.descriptors))
 
         def supervisor(name: str) -> Supervisor:
-            return self._supervisor(name, lock, listeners if name == plan.WEB_WORKER else None)
+            return self._create_supervisor(
+                name, lock, listeners if name == plan.WEB_WORKER else None
+            )
 
-        async with WorkerGroup(supervisor, self._changed.set) as crew:
-            self._crew = crew
-            while not (self.stopped.is_set() or self._error or crew.error):
+        async with WorkerGroup(supervisor, self._changed.set) as workers:
+            self._worker_group = workers
+            while not (self.stopped.is_set() or self._error or workers.error):
                 self._changed.clear()
-                crew.apply(plan.config_messages(self._facts, configure, LogLevel(self._level)))
+                workers.apply(
+                    plan.config_messages(self._facts, configure, LogLevel(self._log_level))
+                )
                 self._update_warnings()
-                self._look_whether_ready()
+                self._check_ready()
                 await self._changed.wait()
-            self._move(NodeEvent.STOP if self.stopped.is_set() else NodeEvent.FAIL)
-            await self._stop_tasks(crew)
-            self._means.template.close()
-            await crew.stop()
-        self._error = self._error or crew.error
+            self._transition(NodeEvent.STOP if self.stopped.is_set() else NodeEvent.FAIL)
+            await self._stop_tasks(workers)
+            self._dependencies.template.close()
+            await workers.stop()
+        self._error = self._error or workers.error
         self._finish()
 
-    async def _stop_tasks(self, crew: WorkerGroup) -> None:
+    async def _stop_tasks(self, workers: WorkerGroup) -> None:
         """Wait for the agent to stop the tasks, if requested, while the manager and DNS still run.
 
         Grace periods are unbounded, so there is no timeout. If the agent cannot stop the tasks,
@@ -247,7 +251,7 @@ class Node:
         """
         requested: set[int] = set()
         attempts: set[int] = set()
-        while self._stopping_tasks and not (self._error or crew.error):
+        while self._stopping_tasks and not (self._error or workers.error):
             self._changed.clear()
             agent = self._workers.get(plan.AGENT_WORKER)
             if agent is None or agent.version not in ("", swarmd.__version__):
@@ -258,7 +262,7 @@ class Node:
             if agent.pid and "tasks" in agent.facts:
                 if agent.pid not in requested:
                     requested.add(agent.pid)
-                    crew.send(agent.name, StopTasks())
+                    workers.send(agent.name, StopTasks())
             elif self._facts.locked or not self.ready.is_set():
                 return  # the agent may never start managing tasks
             await self._changed.wait()
@@ -273,28 +277,27 @@ class Node:
         self._warnings = warnings
         self._report_change()
 
-    def _supervisor(self, name: str, lock: int, listeners: Listeners | None) -> Supervisor:
-        means, command = self._means, self._means.command(name)
+    def _create_supervisor(self, name: str, lock: int, listeners: Listeners | None) -> Supervisor:
+        dependencies, command = self._dependencies, self._dependencies.command(name)
+        activation = _activate_immediately if name in plan.OPTIONAL else None
         if listeners:
             command = replace(command, listeners=listeners.descriptors)
         return Supervisor(
             name,
-            means.spawner(command, means.limits, lock, os.environ, means.template),
-            Observers(on_change=self._on_worker, on_message=self._on_message),
-            limits=means.limits,
+            dependencies.spawner(
+                command, dependencies.limits, lock, os.environ, dependencies.template
+            ),
+            Observers(on_change=self._on_worker_change, on_message=self._on_message),
+            limits=dependencies.limits,
             grace_seconds=command.grace_seconds,
-            clock=means.clock,
-            rng=means.random,
-            may_wait=self.ready.is_set,  # before that, the node's start has to fail with it
-            activation=listeners.wait_client
-            if listeners
-            else _now
-            if name in plan.OPTIONAL
-            else None,
-            prepare=partial(means.template.prepare, command.module),
+            clock=dependencies.clock,
+            rng=dependencies.random,
+            may_wait=self.ready.is_set,  # during startup, a full disk is a fatal error
+            activation=listeners.wait_client if listeners else activation,
+            prepare=partial(dependencies.template.prepare, command.module),
         )
 
-    def _on_worker(self, state: WorkerState) -> None:
+    def _on_worker_change(self, state: WorkerState) -> None:
         self._workers[state.name] = state
         self._changed.set()
         self._report_change()
@@ -317,17 +320,17 @@ class Node:
         elif isinstance(message, Networked):
             self._facts = replace(self._facts, networked=message.carries)
             self._changed.set()
-        elif isinstance(message, CertificateRenewed) and self._crew is not None:
-            self._crew.broadcast(worker, message)
+        elif isinstance(message, CertificateRenewed) and self._worker_group is not None:
+            self._worker_group.broadcast(worker, message)
 
-    def _look_whether_ready(self) -> None:
+    def _check_ready(self) -> None:
         running = {name for name, state in self._workers.items() if state.phase is Phase.RUNNING}
         if self._phase is NodePhase.STARTING and not plan.missing(self._facts, running):
-            self._move(NodeEvent.READY)
+            self._transition(NodeEvent.READY)
             self.ready.set()
-            spent = self._means.clock.monotonic() - self._begun_at
+            elapsed = self._dependencies.clock.monotonic() - self._started_monotonic
             facts = {"node": self._facts.node_id, "role": self._facts.role}
-            log.info("node is ready", extra=logs.fields(**facts, seconds=round(spent, 3)))
+            log.info("node is ready", extra=logs.fields(**facts, seconds=round(elapsed, 3)))
 
     def _certified_role(self) -> str:
         try:
@@ -343,8 +346,8 @@ class Node:
         return {
             "version": swarmd.__version__,
             "pid": os.getpid(),
-            "started": self._started,
-            **_supervisord(os.environ),
+            "started": self._started_at,
+            **_supervisord_info(os.environ),
             "control_api": str(self._config.listen_control_api),
             "options": self._config.public_options(),
             "warnings": self._warnings,
@@ -353,21 +356,25 @@ class Node:
 
     def _finish(self) -> None:
         if self._phase in {NodePhase.STARTING, NodePhase.READY}:
-            self._move(NodeEvent.FAIL)
+            self._transition(NodeEvent.FAIL)
         if self._phase is NodePhase.STOPPING:
-            self._move(NodeEvent.END)
+            self._transition(NodeEvent.END)
 
-    def _move(self, event: NodeEvent) -> None:
+    def _transition(self, event: NodeEvent) -> None:
         self._phase = next_phase(self._phase, event)
         self._report_change()
 
 
-async def _now() -> None:
-    """The call of an optional worker that has its work at any time."""
+async def _activate_immediately() -> None:
+    """Activate an optional subprocess that does not wait for a client."""
 
 
-def _supervisord(environment: Mapping[str, str]) -> dict[str, str]:
-    """The supervisord that started this process, and the program's name there."""
-    names = [environment.get(f"SUPERVISOR_{one}_NAME", "") for one in ("GROUP", "PROCESS")]
+def _supervisord_info(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the URL of the supervisord that started this process, and the program name."""
+    names = [environment.get(f"SUPERVISOR_{part}_NAME", "") for part in ("GROUP", "PROCESS")]
     url = environment.get("SUPERVISOR_SERVER_URL", "")
     return {"supervisord": url, "program": ":".join(names) if url else ""}
+
+
+# Aliases for compatibility with 0.2.0.
+Means = Dependencies

@@ -18,7 +18,7 @@ def extend_timeout() -> None:
 
 
 def notify(environment: Mapping[str, str] = os.environ, /, **state: str) -> None:
-    """Send the pairs (READY="1", STATUS="…"), where somebody listens; never fails."""
+    """Send assignments such as READY="1" if NOTIFY_SOCKET is set. Errors are only logged."""
     address = environment.get("NOTIFY_SOCKET", "")
     if not address:
         return

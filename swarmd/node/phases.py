@@ -1,11 +1,11 @@
-"""The phases of a node; what is absent is impossible.
+"""The node's state machine. Transitions that are not listed are invalid.
 
     NEW ─▶ STARTING ─▶ READY
                │         │
                ▼         ▼
                STOPPING ──▶ CLOSED
 
-A worker that dies later does not take a node out of READY: its supervisor is at it.
+The node stays READY if a subprocess exits, because its supervisor restarts it.
 """
 
 import enum
@@ -25,10 +25,10 @@ class NodePhase(enum.StrEnum):
 
 class NodeEvent(enum.Enum):
     START = enum.auto()
-    READY = enum.auto()  # every worker that should run does
-    STOP = enum.auto()  # a stop was asked for
-    FAIL = enum.auto()  # a worker cannot be kept running
-    END = enum.auto()  # nothing is left
+    READY = enum.auto()  # all required subprocesses are running
+    STOP = enum.auto()  # a stop was requested
+    FAIL = enum.auto()  # a subprocess failed permanently
+    END = enum.auto()  # all subprocesses have exited
 
 
 TRANSITIONS: Final[Mapping[NodePhase, Mapping[NodeEvent, NodePhase]]] = {
@@ -43,7 +43,7 @@ TRANSITIONS: Final[Mapping[NodePhase, Mapping[NodeEvent, NodePhase]]] = {
         NodeEvent.FAIL: NodePhase.STOPPING,
     },
     NodePhase.STOPPING: {
-        NodeEvent.STOP: NodePhase.STOPPING,  # any number of callers may stop
+        NodeEvent.STOP: NodePhase.STOPPING,  # stopping is idempotent
         NodeEvent.FAIL: NodePhase.STOPPING,
         NodeEvent.END: NodePhase.CLOSED,
     },
@@ -52,7 +52,12 @@ TRANSITIONS: Final[Mapping[NodePhase, Mapping[NodeEvent, NodePhase]]] = {
 
 
 def next_phase(phase: NodePhase, event: NodeEvent) -> NodePhase:
-    """The phase that the event leads to; raises InvalidMoveError where it cannot come."""
+    """Return the phase after an event, or raise InvalidTransitionError."""
     if event not in TRANSITIONS[phase]:
         raise InvalidTransitionError(phase, event)
     return TRANSITIONS[phase][event]
+
+
+# Aliases for compatibility with 0.2.0.
+MOVES = TRANSITIONS
+after = next_phase

@@ -1,4 +1,4 @@
-"""What is known of a node to the workers that should exist (pure)."""
+"""Decide which subprocesses a node runs, and how they are configured."""
 
 import binascii
 import enum
@@ -26,12 +26,12 @@ ETCD_WORKER: Final = "etcd"
 WEB_WORKER: Final = "web"
 NAMES_WORKER: Final = "names"
 OPTIONAL: Final = frozenset({WEB_WORKER, NAMES_WORKER})
-"""No node waits for one of these, or ends with it."""
+"""Subprocesses that do not affect readiness, and whose failure does not stop the node."""
 STOP_ORDER: Final = (WEB_WORKER, AGENT_WORKER, MANAGER_WORKER, ETCD_WORKER, NAMES_WORKER)
-"""An agent needs a manager to say its last words to, and a manager its store; never the reverse."""
+"""The agent sends its final statuses to the manager, which in turn needs etcd."""
 
-# An X.509 name says the organizational unit, which is the role, as its object id (2.5.4.11) and a
-# short string: its type, its length, its text.
+# The role is the X.509 organizational unit, encoded as OID 2.5.4.11 followed by a type byte, a
+# length byte and the text.
 _ROLE_IN_CERTIFICATE: Final = re.compile(
     rb"\x06\x03\x55\x04\x0b..swarm-(manager|worker)", re.DOTALL
 )
@@ -39,36 +39,36 @@ _PEM: Final = re.compile(rb"-----BEGIN CERTIFICATE-----(.+?)-----END CERTIFICATE
 
 
 class Need(enum.Enum):
-    RUN = enum.auto()  # it does its work
-    WAIT = enum.auto()  # its process is there, and waits for its configuration
-    ON_CALL = enum.auto()  # its process is there while somebody calls; no node waits for it
-    BESIDE = enum.auto()  # it does its work, and no node waits for it
+    RUN = enum.auto()  # required and configured
+    WAIT = enum.auto()  # started, but waiting for its configuration
+    ON_CALL = enum.auto()  # optional, started when a client connects
+    BESIDE = enum.auto()  # optional, always running
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeFacts:
-    """What is known; `role` is empty as long as the node has no certificate."""
+    """The parent's view of the node. `role` is empty until the node has a certificate."""
 
     joins: bool = False
     role: str = ""
     node_id: str = ""
     cluster_id: str = ""
     remote_addr: str = ""
-    quorum: bool = False  # the store is kept together with other managers
-    web: bool = False  # it listens for HTTP
-    networked: bool = False  # it carries networks with services on them
-    locked: str = ""  # why; empty when it is not
+    quorum: bool = False  # the store is shared with other managers
+    web: bool = False  # the node has HTTP listeners
+    networked: bool = False  # the node has overlay networks with services
+    locked: str = ""  # the reason, if the node is locked
     unlock_key: str = field(default="", repr=False)
 
 
 def wanted_workers(facts: NodeFacts) -> Mapping[str, Need]:
-    """The workers that should exist, in the order in which to start them."""
+    """Return the subprocesses to run, in start order."""
     web = {WEB_WORKER: Need.ON_CALL} if facts.web else {}
     names = {NAMES_WORKER: Need.BESIDE} if facts.networked else {}
-    return {**_own_workers(facts), **web, **names}
+    return {**_required_workers(facts), **web, **names}
 
 
-def _own_workers(facts: NodeFacts) -> Mapping[str, Need]:
+def _required_workers(facts: NodeFacts) -> Mapping[str, Need]:
     if facts.locked:
         return {MANAGER_WORKER: Need.RUN, AGENT_WORKER: Need.WAIT}
     if facts.role == MANAGER:
@@ -80,20 +80,20 @@ def _own_workers(facts: NodeFacts) -> Mapping[str, Need]:
 
 
 def missing(facts: NodeFacts, running: Collection[str]) -> str:
-    """Why the node is not ready, in a word or two; empty when it is."""
+    """Return why the node is not ready, or "" if it is."""
     if facts.locked:
         return facts.locked
     if not facts.role:
-        return "has no certificate yet"
-    absent = [name for name in _own_workers(facts) if name not in running]
-    return f"waits for {' and '.join(absent)}" if absent else ""
+        return "waiting for a certificate"
+    absent = [name for name in _required_workers(facts) if name not in running]
+    return f"waiting for {' and '.join(absent)}" if absent else ""
 
 
 def with_identity(facts: NodeFacts, worker: str, news: NodeChanged) -> NodeFacts:
-    """The facts after a worker said this.
+    """Apply the identity that a subprocess reported.
 
-    The agent's word on the role always counts. The manager's only on a first node: one that is
-    being drained after a demotion still takes itself for a manager.
+    The agent is authoritative for the role. The manager's report is only used if no role is known,
+    because a manager that is stopping after a demotion still reports its old role.
     """
     role = news.role if worker == AGENT_WORKER or not facts.role else facts.role
     addr = news.remote_addr or facts.remote_addr
@@ -107,39 +107,39 @@ def with_identity(facts: NodeFacts, worker: str, news: NodeChanged) -> NodeFacts
 
 
 def with_lock(facts: NodeFacts, news: Locked | UnlockKey) -> NodeFacts:
-    """The facts after the manager asked for the unlock key, or said which one it is now."""
+    """Apply the manager's report that it is locked, or its current unlock key."""
     if isinstance(news, Locked):
         return replace(facts, locked=news.reason)
     return replace(facts, locked="", unlock_key=news.key)
 
 
 def role_in_certificate(pem: bytes) -> str:
-    """The role that a node's certificate gives it, without a look at its signatures.
+    """Extract the role from a node certificate without verifying it.
 
-    Empty where it cannot be read: the worker that checks it reports what is wrong.
+    Return "" if it is unreadable. The subprocess that verifies the certificate reports the error.
     """
     block = _PEM.search(pem)
     if block is None:
         return ""
     try:
-        found = _ROLE_IN_CERTIFICATE.search(binascii.a2b_base64(block.group(1)))
+        match = _ROLE_IN_CERTIFICATE.search(binascii.a2b_base64(block.group(1)))
     except binascii.Error:
         return ""
-    return found.group(1).decode() if found else ""
+    return match.group(1).decode() if match else ""
 
 
 def longest_option(config: NodeConfig) -> str:
-    """The flag of the option that takes most room."""
-    names = (one.name for one in fields(config))
+    """Return the flag of the option with the longest value."""
+    names = (option.name for option in fields(config))
     return "--" + max(names, key=lambda name: len(str(getattr(config, name)))).replace("_", "-")
 
 
 def config_messages(
     facts: NodeFacts, configure: Configure, level: LogLevel
 ) -> dict[str, tuple[Down, ...]]:
-    """The messages for each wanted worker; none yet for a worker that has to wait."""
+    """Return the configuration messages for each subprocess. Those that must wait get none."""
     messages: dict[str, tuple[Down, ...]] = {}
-    # The key comes first: a configured worker at once reads the files that it opens.
+    # Send the key first, because a subprocess reads the key file as soon as it is configured.
     key = (UnlockKey(facts.unlock_key),) if facts.unlock_key else ()
     for name, need in wanted_workers(facts).items():
         messages[name] = (*key, configure, level) if need is Need.RUN else ()
@@ -148,3 +148,8 @@ def config_messages(
         if messages[name] and name == AGENT_WORKER and facts.remote_addr:
             messages[name] += (Managers((facts.remote_addr,)),)
     return messages
+
+
+# Aliases for compatibility with 0.2.0.
+with_news = with_identity
+briefs = config_messages

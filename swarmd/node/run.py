@@ -1,4 +1,4 @@
-"""run_node: be a node until a signal ends it; what `swarmd run` does."""
+"""Run a node as the main program, with signal handling and systemd notifications."""
 
 import asyncio
 import os
@@ -24,21 +24,21 @@ async def run_node(
     reload: Callable[[], NodeConfig] | None = None,
     means: Dependencies | None = None,
 ) -> int:
-    """Run a node until it is stopped or fails; the exit status for the process.
+    """Run a node until it stops or fails, and return the process exit status.
 
-    Logs `node is ready` when it is, and as the last line why it ended, after an error. `reload`
-    rereads the options on SIGHUP; the log level is the one that can change while it runs.
+    This logs `node is ready` after startup. After a failure, the last log line has the reason.
+    `reload` is called on SIGHUP to reread the options; only the log level can change at runtime.
     """
     configure_process()
     logs.set_up("swarmd", config.log_level, config.log_format)
-    node, wishes = Node(config, means), RequestQueue()
-    with listen_for_signals(wishes):
+    node, requests = Node(config, means), RequestQueue()
+    with listen_for_signals(requests):
         await node.start()
         try:
             async with asyncio.TaskGroup() as group:
                 background = [
-                    group.create_task(_fulfil(wishes, node, reload or (lambda: config))),
-                    group.create_task(watch_supervisord(wishes, os.environ)),
+                    group.create_task(_handle_requests(requests, node, reload or (lambda: config))),
+                    group.create_task(watch_supervisord(requests, os.environ)),
                     group.create_task(_notify_ready(node)),
                     group.create_task(_notify_stopping(node)),
                 ]
@@ -53,9 +53,11 @@ async def run_node(
     return _exit_status(error)
 
 
-async def _fulfil(wishes: RequestQueue, node: Node, reload: Callable[[], NodeConfig]) -> None:
+async def _handle_requests(
+    requests: RequestQueue, node: Node, reload: Callable[[], NodeConfig]
+) -> None:
     while True:
-        match await wishes.next():
+        match await requests.next():
             case Request.STOP:
                 log.info("stopping the node")
                 node.ask_to_stop()
@@ -64,7 +66,7 @@ async def _fulfil(wishes: RequestQueue, node: Node, reload: Callable[[], NodeCon
                 node.shut_down()
             case Request.KILL:
                 node.kill()
-                # A process can be out of reach even of SIGKILL, in a call to a dead disk, say.
+                # A subprocess in uninterruptible I/O survives SIGKILL, so do not wait for long.
                 asyncio.get_running_loop().call_later(1.0, os._exit, ExitStatus.FAILED)
             case Request.RELOAD:
                 _reload(node, reload)
@@ -76,10 +78,10 @@ def _reload(node: Node, reload: Callable[[], NodeConfig]) -> None:
         config = reload()
         logs.set_up("swarmd", config.log_level, config.log_format)
     except SwarmError as error:
-        log.error(  # noqa: TRY400  the sentence says it all
+        log.error(  # noqa: TRY400 - an expected error needs no traceback
             "cannot reload: keeping the current configuration", extra=logs.fields(reason=error)
         )
-    except Exception:  # a mistake in a hand-edited file must not end the node
+    except Exception:  # an invalid configuration file must not stop the node
         log.exception("cannot reload: keeping the current configuration")
     else:
         node.set_log_level(config.log_level)
@@ -88,15 +90,16 @@ def _reload(node: Node, reload: Callable[[], NodeConfig]) -> None:
 
 
 async def _notify_ready(node: Node) -> None:
-    """systemd ends, tasks and all, what is not ready in time: a node that waits is started, too.
+    """Send READY=1 once the node is ready, or after a timeout.
 
-    It may wait for its unlock key, or for a manager that is down.
+    A node may wait indefinitely for its unlock key or a manager. systemd would kill it and its
+    tasks if it never reported readiness.
     """
     try:
         async with time_limit(READY_TIMEOUT_SECONDS):
             await node.ready.wait()
     except TimeoutError:
-        notify(READY="1", STATUS="not ready yet: `swarmd status` says why")
+        notify(READY="1", STATUS="not ready yet: see `swarmd status`")
         await node.ready.wait()
     notify(READY="1", STATUS="ready")
 
@@ -118,5 +121,9 @@ def _exit_status(error: SwarmError | None) -> ExitStatus:
         log.info("node is stopped")
         return ExitStatus.CLEAN
     notify(STATUS=str(error))
-    log.error("node ended", extra=logs.fields(reason=error))
+    log.error("node failed", extra=logs.fields(reason=error))
     return ExitStatus.CANNOT_BOOT if isinstance(error, CannotBootError) else ExitStatus.FAILED
+
+
+# Aliases for compatibility with 0.2.0.
+PATIENCE_SECONDS = READY_TIMEOUT_SECONDS

@@ -1,4 +1,4 @@
-"""Signals, and a supervisord that is gone, become wishes in a queue; one loop acts on them."""
+"""Convert signals and the exit of supervisord into queued requests."""
 
 import asyncio
 import contextlib
@@ -12,37 +12,37 @@ from typing import Final
 from swarmd.ipc.shutdown import SHUTDOWN_SIGNAL
 from swarmd.supervision.exits import wait_for_exit
 
-_SAME_WISH_SECONDS: Final = 0.25
-"""What comes sooner is the same wish: `timeout`, or a terminal's foreground, signals twice."""
+_DUPLICATE_SIGNAL_SECONDS: Final = 0.25
+"""Signals within this interval count as one, because `timeout` and terminals can send two."""
 
 
 class Request(enum.Enum):
     STOP = enum.auto()
     SHUT_DOWN = enum.auto()  # stop the tasks, then the node
-    KILL = enum.auto()  # a second signal: somebody does not want to wait
+    KILL = enum.auto()  # a second stop signal
     RELOAD = enum.auto()
 
 
 class RequestQueue:
-    """The queue, and the rule that the second stop is a kill."""
+    """Requests from signal handlers, consumed by a single task."""
 
     def __init__(self, monotonic: Callable[[], float] = time.monotonic) -> None:
         self._queue: asyncio.Queue[Request] = asyncio.Queue()
         self._monotonic = monotonic
-        self._stop_asked_at: float | None = None
+        self._stop_requested_at: float | None = None
         self._shutting_down = False
 
     async def next(self) -> Request:
         return await self._queue.get()
 
     def stop(self) -> None:
-        """Somebody wants the node to stop, and wants it more the second time."""
+        """Request a graceful stop the first time, and a kill after that."""
         now = self._monotonic()
-        if self._stop_asked_at is None:
-            self._stop_asked_at = now
+        if self._stop_requested_at is None:
+            self._stop_requested_at = now
             if not self._shutting_down:  # supervisord follows a shutdown request with SIGTERM
                 self._queue.put_nowait(Request.STOP)
-        elif now - self._stop_asked_at >= _SAME_WISH_SECONDS:
+        elif now - self._stop_requested_at >= _DUPLICATE_SIGNAL_SECONDS:
             self._queue.put_nowait(Request.KILL)
 
     def shut_down(self) -> None:
@@ -53,15 +53,15 @@ class RequestQueue:
         self._queue.put_nowait(Request.RELOAD)
 
     def lose_supervisord(self) -> None:
-        """Nobody is in a hurry: it only must not run beside the next one."""
+        """Request a graceful stop that never escalates to a kill."""
         self._queue.put_nowait(Request.STOP)
 
 
 @contextlib.contextmanager
 def listen_for_signals(wishes: RequestQueue) -> Iterator[None]:
-    """Handle the node's signals while the block runs, and ignore them afterwards.
+    """Handle the node's signals during the block, and ignore them afterwards.
 
-    The process is about to exit then: a late Ctrl+C must not tear its last words.
+    The process is then about to exit, and a late Ctrl+C must not interrupt its final log messages.
     """
     loop = asyncio.get_running_loop()
     handlers = {
@@ -81,11 +81,16 @@ def listen_for_signals(wishes: RequestQueue) -> Iterator[None]:
 
 
 async def watch_supervisord(wishes: RequestQueue, environment: Mapping[str, str]) -> None:
-    """Wish to stop when the supervisord that started us is gone; else never return.
+    """Request a stop when the supervisord that started this process exits.
 
-    The next supervisord starts a swarmd of its own, which this one would keep out.
+    Otherwise this node would hold the lock against the one that the next supervisord starts.
     """
     if environment.get("SUPERVISOR_ENABLED"):
         supervisord = os.getppid()
         await wait_for_exit(supervisord)
         wishes.lose_supervisord()
+
+
+# Aliases for compatibility with 0.2.0.
+Wish = Request
+Wishes = RequestQueue

@@ -1,4 +1,4 @@
-"""The workers of a node, as the plan wants them."""
+"""Run a changing set of supervised subprocesses."""
 
 import asyncio
 from collections.abc import Callable, Mapping
@@ -12,16 +12,16 @@ from swarmd.supervision.supervisor import Supervisor, WorkerFatalError, WorkerRe
 
 
 class WorkerGroup:
-    """One supervisor a worker, for an `async with` block that none of them outlives.
+    """An async context manager with one supervisor per subprocess. No subprocess outlives it.
 
-    `changed` is called when one of them ended; it may not raise.
+    `changed` is called when a supervisor finishes, and must not raise.
     """
 
     def __init__(self, make: Callable[[str], Supervisor], changed: Callable[[], None]) -> None:
         self.error: SwarmError | None = None
-        """Why the node cannot go on, as the first worker that was given up says it."""
-        self._make = make
-        self._changed = changed
+        """The first fatal subprocess error, which makes the node stop."""
+        self._create_supervisor = make
+        self._on_change = changed
         self._members: dict[str, tuple[Supervisor, asyncio.Task[None]]] = {}
         self._group = asyncio.TaskGroup()
 
@@ -38,15 +38,18 @@ class WorkerGroup:
         await self._group.__aexit__(kind, error, traceback)
 
     def apply(self, briefs: Mapping[str, tuple[Down, ...]]) -> None:
-        """Run exactly these workers, with these messages; a worker that is stopping ends first."""
+        """Run exactly these subprocesses, each with its configuration messages.
+
+        A subprocess that is stopping must exit before it can be started again.
+        """
         for name, (supervisor, _) in self._members.items():
             if name not in briefs:
                 supervisor.stop()
-        for name, brief in briefs.items():
+        for name, messages in briefs.items():
             if name not in self._members:
                 self._start(name)
             supervisor, _ = self._members[name]
-            supervisor.configure(brief)
+            supervisor.configure(messages)
 
     def send(self, name: str, message: Down) -> None:
         """Send a message to one subprocess, if it is running."""
@@ -55,13 +58,13 @@ class WorkerGroup:
             supervisor.send(message)
 
     def broadcast(self, sender: str, message: Down) -> None:
-        """Pass on what one worker said to the others."""
+        """Forward a message to all subprocesses except its sender."""
         for name, (supervisor, _) in self._members.items():
             if name != sender:
                 supervisor.send(message)
 
     async def stop(self) -> None:
-        """Stop one after the other; returns when all are gone."""
+        """Stop the subprocesses in order, waiting for each to exit."""
         for name in STOP_ORDER:
             if name in self._members:
                 supervisor, task = self._members[name]
@@ -69,20 +72,22 @@ class WorkerGroup:
                 await asyncio.wait([task])
 
     def kill(self) -> None:
-        """End all of them now."""
+        """Kill all subprocesses."""
         for supervisor, _ in self._members.values():
             supervisor.kill()
 
+    tell_others = broadcast  # the name before 0.3.0
+
     def _start(self, name: str) -> None:
-        supervisor = self._make(name)
-        task = self._group.create_task(self._keep(name, supervisor), name=f"keep {name}")
+        supervisor = self._create_supervisor(name)
+        task = self._group.create_task(self._supervise(name, supervisor), name=f"supervise {name}")
         self._members[name] = (supervisor, task)
 
-    async def _keep(self, name: str, supervisor: Supervisor) -> None:
+    async def _supervise(self, name: str, supervisor: Supervisor) -> None:
         try:
             await supervisor.run()
         except (WorkerRefusedError, WorkerFatalError) as error:
             self.error = self.error or error
         finally:
             del self._members[name]
-            self._changed()
+            self._on_change()
