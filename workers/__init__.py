@@ -1,13 +1,11 @@
-"""The programs that the parent starts; each folder is one process.
+"""The subprocesses of a node. Each subpackage is a program that the parent starts.
 
-    workers.manager   the control API, the dispatcher, the CA, the leader's loops, the store
-    workers.etcd      one member of the quorum that keeps the store of several managers
-    workers.agent     a session with a manager, the tasks of this node, their executors
-    workers.web       HTTP, while somebody calls: Docker's Engine API
-    workers.names     names of services, by DNS, where the node carries networks
+    workers.manager   the control API, dispatcher, CA, orchestrators and store
+    workers.etcd      an etcd member, if the cluster has multiple managers
+    workers.agent     the session with a manager, and this node's tasks
+    workers.web       the Docker Engine API and the dashboard, started on demand
+    workers.names     the DNS server for overlay networks
 
-    workers.simulation  all of that in one process, under a virtual clock: `swarmd chaos` starts it
-
-Manager and agent never import each other: they meet on the wire. program.py runs the main of each;
-both are copies of template.py's process, which has imported what they need.
+`swarmd chaos` starts workers.simulation, which runs a cluster in one process on a virtual clock.
+The manager and the agent never import each other; they communicate only through gRPC.
 """

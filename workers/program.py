@@ -1,9 +1,9 @@
-"""Run a worker's main: event loop, pipes to the parent, signals, logs, exit status.
+"""The common runtime of subprocesses: event loop, IPC, signals, logging and exit status.
 
     if __name__ == "__main__":
         run_worker("agent", main)
 
-`main` is cancelled for a stop: on SIGTERM, and when the parent is gone. It cleans up and returns.
+`main` is cancelled on SIGTERM or if the parent exits, and must then clean up and return.
 """
 
 import asyncio
@@ -50,65 +50,67 @@ from swarmd.system.process import configure_process
 
 Main = Callable[[ParentLink], Awaitable[None]]
 log = logs.get_logger(__name__)
-_NO_ROOM: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
-_SQLITE_NO_ROOM: Final = frozenset({"SQLITE_FULL", "SQLITE_IOERR_SHMSIZE"})
+_DISK_FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
+_SQLITE_DISK_FULL: Final = frozenset({"SQLITE_FULL", "SQLITE_IOERR_SHMSIZE"})
 
 
 def run_worker(name: str, main: Main) -> NoReturn:
-    """Be the worker of this name until `main` ends or a stop is asked for.
+    """Run `main` until it returns or a stop is requested, and then exit the process.
 
-    Exits CLEAN after a stop or when `main` returned, CANNOT_BOOT when it raised CannotBootError or
-    CorruptStateError (alone or in a group), else FAILED. Under a parent of another version it fails
-    where it cannot boot: the node's next start, which that brings about, has a parent of this one.
+    The status is CLEAN after a return or a stop, CANNOT_BOOT after CannotBootError or
+    CorruptStateError (also in an exception group), and FAILED otherwise. Under a parent of another
+    version, CANNOT_BOOT becomes FAILED, so that the node restarts with a matching parent.
     """
     logs.set_up(name, "info")
     if STATUS_FD not in os.environ:
-        log.error("workers are started by swarmd, not by hand")
+        log.error("this program must be started by swarmd")
         sys.exit(ExitStatus.USAGE)
     configure_process()
     status = asyncio.run(_run(name, main))
     logging.shutdown()
-    # At once: threads of gRPC and of executors can hold the interpreter's own way out for seconds.
+    # Skip interpreter shutdown, which gRPC and executor threads can delay for seconds.
     os._exit(status)
 
 
 async def _run(name: str, main: Main) -> ExitStatus:
     batch_grpc_events(asyncio.get_running_loop())
-    ends = _Ends(name)
+    pipes = _ParentPipes(name)
     async with asyncio.TaskGroup() as group:
-        alive = group.create_task(_say_alive(ends, float(os.environ.pop(ALIVE_SECONDS, "0.5"))))
-        worker = group.create_task(_work(ends, main))
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, ends.stop.set)
-        asyncio.get_running_loop().add_signal_handler(signal.SIGINT, ends.stop.set)
-        stopper = group.create_task(_cancel_on_stop(ends, worker))
+        heartbeats = group.create_task(
+            _send_heartbeats(pipes, float(os.environ.pop(ALIVE_SECONDS, "0.5")))
+        )
+        worker = group.create_task(_run_main(pipes, main))
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, pipes.stop.set)
+        asyncio.get_running_loop().add_signal_handler(signal.SIGINT, pipes.stop.set)
+        stopper = group.create_task(_cancel_on_stop(pipes, worker))
         status = await worker
-        alive.cancel()
+        heartbeats.cancel()
         stopper.cancel()
     return status
 
 
-class _Ends:
-    """Both pipes, and what came down them."""
+class _ParentPipes:
+    """The pipes to and from the parent, and the configuration received through them."""
 
     def __init__(self, name: str) -> None:
         self.stop = asyncio.Event()
         self.link: asyncio.Future[ParentLink] = asyncio.get_running_loop().create_future()
-        self.parent_version = ""  # as that of every parent before 0.2
+        self.parent_version = ""  # parents before 0.2.0 send no version
         self._name = name
         self._unlock_key = ""
         self._key_file: Path | None = None
-        self._up = LineWriter(int(os.environ.pop(STATUS_FD)))
-        down = _take_stdin()
-        self._down = LineReader(down, self._take, self._parent_is_gone)
-        _keep_from_children()
-        _leave_with_parent(down, float(os.environ.pop(ORPHAN_SECONDS, "4")))
+        self._writer = LineWriter(int(os.environ.pop(STATUS_FD)))
+        stdin_fd = _detach_stdin()
+        self._reader = LineReader(stdin_fd, self._on_line, self._on_parent_exit)
+        _make_lock_non_inheritable()
+        _start_orphan_watchdog(stdin_fd, float(os.environ.pop(ORPHAN_SECONDS, "4")))
 
     def report(self, message: Up) -> None:
-        # A parent that does not read (stopped in a debugger, say) need not hear this twice.
-        if not (isinstance(message, Alive) and self._up.has_pending):
-            self._up.write(messages.encode(message))
+        # Do not queue heartbeats for a parent that is not reading, for example in a debugger.
+        if not (isinstance(message, Alive) and self._writer.has_pending):
+            self._writer.write(messages.encode(message))
 
-    def _take(self, line: bytes) -> None:
+    def _on_line(self, line: bytes) -> None:
         try:
             message = messages.decode_down(line)
         except BadMessageError as error:
@@ -132,7 +134,7 @@ class _Ends:
             config = NodeConfig.from_json(message.config_json)
             logs.set_up(self._name, config.log_level, config.log_format)
         except (ValueError, TypeError, KeyError) as error:
-            reason = f"not this version's configuration: {error!r}"
+            reason = f"invalid configuration from the parent process: {error!r}"
             self.link.set_exception(CannotBootError(reason))
         else:
             self._unlock_key = self._unlock_key or config.unlock_key
@@ -141,13 +143,13 @@ class _Ends:
             self.link.set_result(ParentLink(config, self.report))
 
     def _remember_key(self) -> None:
-        """Whatever of this process reads or writes the node's key file finds it open."""
+        """Cache the unlock key for all code in this process that accesses the key file."""
         if self._key_file is not None:
             key = unlock_key.parse(self._unlock_key) if self._unlock_key else b""
             unlock_key.cache(self._key_file, key)
 
-    def _parent_is_gone(self) -> None:
-        log.warning("parent process is gone: stopping")
+    def _on_parent_exit(self) -> None:
+        log.warning("parent process exited: stopping")
         self.stop.set()
         self._deliver(None)
 
@@ -163,106 +165,106 @@ def _set_log_level(level: str) -> None:
         log.warning("unknown log level", extra=logs.fields(level=level))
 
 
-async def _say_alive(ends: _Ends, period_seconds: float) -> None:
-    """Send heartbeats from the worker's own loop, so that a stuck loop stops sending them."""
+async def _send_heartbeats(pipes: _ParentPipes, period_seconds: float) -> None:
+    """Send heartbeats from the event loop, so that they stop if the loop is blocked."""
     while True:
-        ends.report(Alive(__version__))
+        pipes.report(Alive(__version__))
         await asyncio.sleep(period_seconds)
 
 
-async def _cancel_on_stop(ends: _Ends, worker: asyncio.Task[ExitStatus]) -> None:
-    await ends.stop.wait()
-    ends.report(Stopping())
+async def _cancel_on_stop(pipes: _ParentPipes, worker: asyncio.Task[ExitStatus]) -> None:
+    await pipes.stop.wait()
+    pipes.report(Stopping())
     worker.cancel()
 
 
-async def _work(ends: _Ends, main: Main) -> ExitStatus:
-    """Run main with its link, and turn its end into a status and a last word to the parent."""
+async def _run_main(pipes: _ParentPipes, main: Main) -> ExitStatus:
+    """Run `main` once configured, report any failure, and return the exit status."""
     try:
-        await main(await ends.link)
+        await main(await pipes.link)
     except asyncio.CancelledError:
-        if not ends.stop.is_set():
+        if not pipes.stop.is_set():
             raise
-    except Exception as error:  # noqa: BLE001  the process ends here: every end is reported and logged
-        return _failed(ends, error)
+    except Exception as error:  # noqa: BLE001 - every failure is logged and reported
+        return _report_failure(pipes, error)
     return ExitStatus.CLEAN
 
 
-def _failed(ends: _Ends, error: Exception) -> ExitStatus:
-    final = _first_final(error)
-    if final is not None and ends.parent_version != __version__:
-        explained = f"{final} (under a swarmd of another version: a restart may help)"
-        log.error("cannot boot", extra=logs.fields(reason=explained))
-        ends.report(Failed(explained, transient=_is_full_disk(final)))
+def _report_failure(pipes: _ParentPipes, error: Exception) -> ExitStatus:
+    permanent = _find_permanent_error(error)
+    if permanent is not None and pipes.parent_version != __version__:
+        message = f"{permanent} (under a swarmd of another version: a restart may help)"
+        log.error("cannot boot", extra=logs.fields(reason=message))
+        pipes.report(Failed(message, transient=_is_full_disk(permanent)))
         return ExitStatus.FAILED
-    if final is not None:
-        log.error("cannot boot", extra=logs.fields(reason=final))
-        ends.report(Failed(str(final), cannot_boot=True, transient=_is_full_disk(final)))
+    if permanent is not None:
+        log.error("cannot boot", extra=logs.fields(reason=permanent))
+        pipes.report(Failed(str(permanent), cannot_boot=True, transient=_is_full_disk(permanent)))
         return ExitStatus.CANNOT_BOOT
-    reason = _leaf(error)
-    if isinstance(reason, SwarmError):  # its sentence is written for people: no traceback
+    reason = _primary_error(error)
+    if isinstance(reason, SwarmError):  # an expected error needs no traceback
         log.error("failed", extra=logs.fields(reason=reason))
-        ends.report(Failed(str(reason)))
+        pipes.report(Failed(str(reason)))
     else:
         log.error("failed", exc_info=error)
-        ends.report(Failed(f"{type(reason).__name__}: {reason}"))
+        pipes.report(Failed(f"{type(reason).__name__}: {reason}"))
     return ExitStatus.FAILED
 
 
-def _first_final(error: BaseException) -> BaseException | None:
-    """The error, in a group or alone, that a restart cannot help."""
+def _find_permanent_error(error: BaseException) -> BaseException | None:
+    """Return the first error that a restart cannot fix, searching exception groups."""
     if isinstance(error, BaseExceptionGroup):
-        found = (_first_final(each) for each in error.exceptions)
-        return next((each for each in found if each is not None), None)
+        matches = (_find_permanent_error(nested) for nested in error.exceptions)
+        return next((nested for nested in matches if nested is not None), None)
     return error if isinstance(error, CannotBootError | CorruptStateError) else None
 
 
 def _is_full_disk(error: BaseException | None) -> bool:
-    """Whether the error, or what brought it about, is that of a disk without room."""
+    """Return whether the error or any of its causes indicates a full disk."""
     seen: set[int] = set()
     while error is not None and id(error) not in seen:
         seen.add(id(error))
-        if isinstance(error, OSError) and error.errno in _NO_ROOM:
+        if isinstance(error, OSError) and error.errno in _DISK_FULL:
             return True
         if isinstance(error, ResourceExhaustedError) or (
-            getattr(error, "sqlite_errorname", "") in _SQLITE_NO_ROOM
+            getattr(error, "sqlite_errorname", "") in _SQLITE_DISK_FULL
         ):
             return True
         error = error.__cause__
     return False
 
 
-def _leaf(error: BaseException) -> BaseException:
-    """The first of a group; what nobody expected goes before what has a sentence of ours."""
+def _primary_error(error: BaseException) -> BaseException:
+    """Return the first exception in a group, preferring unexpected ones to SwarmErrors."""
     while isinstance(error, BaseExceptionGroup):
         unexpected = error.split(SwarmError)[1] or error
         error = unexpected.exceptions[0]
     return error
 
 
-def _take_stdin() -> int:
-    """Our own copy of standard input; what the worker starts gets /dev/null instead."""
-    down = os.dup(0)
+def _detach_stdin() -> int:
+    """Return a private copy of standard input, so that child processes get /dev/null."""
+    stdin_fd = os.dup(0)
     null = os.open(os.devnull, os.O_RDONLY)
     os.dup2(null, 0)
     os.close(null)
-    return down
+    return stdin_fd
 
 
-def _keep_from_children() -> None:
-    """The state directory is free when the worker is gone, whatever it started."""
+def _make_lock_non_inheritable() -> None:
+    """Prevent this process's children from keeping the state directory locked."""
     if LOCK_FD in os.environ:
         os.set_inheritable(int(os.environ.pop(LOCK_FD)), False)
 
 
-def _leave_with_parent(down: int, grace_seconds: float) -> None:
-    """However stuck the loop is: the process ends this long after its parent."""
+def _start_orphan_watchdog(stdin_fd: int, grace_seconds: float) -> None:
+    """Force an exit `grace_seconds` after the parent exits, even if the event loop is blocked."""
 
     def guard() -> None:
         poll = select.poll()
-        poll.register(down, 0)  # a hang-up is always reported
+        poll.register(stdin_fd, 0)  # a hang-up is always reported
         poll.poll()
         time.sleep(grace_seconds)
         os._exit(ExitStatus.FAILED)
 
-    threading.Thread(target=guard, name="leave-with-parent", daemon=True).start()
+    threading.Thread(target=guard, name="orphan-watchdog", daemon=True).start()

@@ -1,22 +1,22 @@
-"""The environment variables with which a parent hands a worker its ends of things."""
+"""The environment variables that pass descriptors and timeouts to a subprocess."""
 
 from typing import Final
 
 PREFIX: Final = "SWARMD_"
 STATUS_FD: Final = "SWARMD_STATUS_FD"
-"""The descriptor to report on."""
+"""The pipe for messages to the parent."""
 
 LOCK_FD: Final = "SWARMD_LOCK_FD"
-"""The state directory's lock: as long as a worker has it open, no other parent starts."""
+"""The state directory lock. No other node can start while a subprocess has it open."""
 
 ALIVE_SECONDS: Final = "SWARMD_ALIVE_SECONDS"
-"""How often to say Alive."""
+"""The heartbeat interval."""
 
 ORPHAN_SECONDS: Final = "SWARMD_ORPHAN_SECONDS"
-"""How long the stop path may take once the parent is gone, and nobody is left to kill."""
+"""The time that a subprocess may take to stop after its parent has exited."""
 
 TEMPLATE_FD: Final = "SWARMD_TEMPLATE_FD"
-"""The socket on which the process that workers are copied from is told what to do."""
+"""The socket on which the template process receives requests."""
 
 LISTENERS: Final = "SWARMD_LISTENERS"
-"""The descriptors of listening sockets that the parent holds for this worker, with a space each."""
+"""Space-separated descriptors of the listening sockets inherited from the parent."""

@@ -1,7 +1,7 @@
-"""What is said on the pipes, as frozen dataclasses, to JSON lines and back.
+"""IPC messages and their JSON encoding.
 
-A line with a kind that this side does not know is refused, a field that it does not know is passed
-over: after an upgrade in place, a new worker may run under an old parent.
+Class and field names are part of the protocol. Decoding rejects unknown kinds but ignores unknown
+fields, because a new subprocess may run under an old parent after an in-place upgrade.
 """
 
 import json
@@ -17,19 +17,19 @@ ROLES: Final = (MANAGER, WORKER)
 
 
 class BadMessageError(SwarmError):
-    """The line is no message of this protocol."""
+    """The line is not a valid message."""
 
 
 @dataclass(frozen=True, slots=True)
 class Alive:
-    """The worker's event loop turns; and which version of swarmd it is."""
+    """A heartbeat from the subprocess's event loop, with its swarmd version."""
 
     version: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """The worker does its work."""
+    """The subprocess has started: the manager is serving, or the agent is registered."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,21 +49,21 @@ class NodeChanged:
 
 @dataclass(frozen=True, slots=True)
 class CertificateRenewed:
-    """The certificate files were replaced; goes both ways."""
+    """The certificate files were replaced. The parent forwards this to the other subprocesses."""
 
 
 @dataclass(frozen=True, slots=True)
 class Locked:
-    """The manager's key file is sealed, and it waits for the unlock key; why, in a sentence."""
+    """The key file is encrypted, and the manager is waiting for the unlock key."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class UnlockKey:
-    """The key under which the key file is sealed now, SWMKEY-1-…; empty: under none.
+    """The current unlock key (SWMKEY-1-...), or "" if the key file is not encrypted.
 
-    Goes up from the manager, which knows it first, and down to each worker of the node.
+    The manager sends it to the parent, which forwards it to the other subprocesses.
     """
 
     key: str = field(repr=False)
@@ -71,36 +71,36 @@ class UnlockKey:
 
 @dataclass(frozen=True, slots=True)
 class Quorum:
-    """Whether this manager keeps the store together with others, and so needs an etcd."""
+    """Whether the store is shared with other managers, so that etcd must run."""
 
     shared: bool
 
 
 @dataclass(frozen=True, slots=True)
 class Networked:
-    """Whether this node carries networks on which there are services, whose names are asked."""
+    """Whether the node has overlay networks with services, so that the DNS server must run."""
 
     carries: bool
 
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """Facts for `swarmd status`; each replaces what was said under its name before."""
+    """Values for `swarmd status`. Each replaces the previous value with the same name."""
 
     facts: dict[str, str]
 
 
 @dataclass(frozen=True, slots=True)
 class Stopping:
-    """The worker takes its stop path."""
+    """The subprocess has begun a graceful stop."""
 
 
 @dataclass(frozen=True, slots=True)
 class Failed:
-    """Why the worker exits. With `cannot_boot` there is no use in starting it again.
+    """The reason that the subprocess is about to exit.
 
-    What refused it may pass by itself (`transient`, a full disk): once the node was ready, the
-    worker is started again then, as long as it takes.
+    `cannot_boot` means that a restart will not help. If the cause is also `transient`, such as a
+    full disk, and the node was ready before, the parent keeps retrying anyway.
     """
 
     reason: str
@@ -180,17 +180,17 @@ _DOWN: Final[Mapping[str, type[Down]]] = {
 
 
 def encode(message: Up | Down) -> bytes:
-    """The message as one line, its newline included."""
+    """Encode a message as one line, including the newline."""
     return json.dumps({"kind": type(message).__name__, **asdict(message)}).encode() + b"\n"
 
 
 def decode_up(line: bytes) -> Up:
-    """What a worker said; raises BadMessageError."""
+    """Decode a message from a subprocess, or raise BadMessageError."""
     return _decode(line, _UP)
 
 
 def decode_down(line: bytes) -> Down:
-    """What the parent said; raises BadMessageError."""
+    """Decode a message from the parent, or raise BadMessageError."""
     return _decode(line, _DOWN)
 
 
@@ -205,39 +205,41 @@ def _decode(line: bytes, kinds: Mapping[str, type[_Message]]) -> _Message:
 
 
 def _values(kind: type[Any], record: Mapping[str, Any]) -> dict[str, Any]:
-    """The record's values for this kind's fields, each checked; a field with a default may lack."""
+    """Return the type-checked values of the message's fields that are present in the record."""
     return {
-        one.name: _CHECKS[one.type](record[one.name]) for one in fields(kind) if one.name in record
+        item.name: _CHECKS[item.type](record[item.name])
+        for item in fields(kind)
+        if item.name in record
     }
 
 
-def _text(value: Any) -> str:
+def _check_str(value: Any) -> str:
     if not isinstance(value, str):
         raise TypeError(value)
     return value
 
 
-def _flag(value: Any) -> bool:
+def _check_bool(value: Any) -> bool:
     if not isinstance(value, bool):
         raise TypeError(value)
     return value
 
 
-def _texts(value: Any) -> tuple[str, ...]:
+def _check_list(value: Any) -> tuple[str, ...]:
     if not isinstance(value, list):
         raise TypeError(value)
-    return tuple(_text(item) for item in value)
+    return tuple(_check_str(item) for item in value)
 
 
-def _facts(value: Any) -> dict[str, str]:
+def _check_dict(value: Any) -> dict[str, str]:
     if not isinstance(value, dict):
         raise TypeError(value)
-    return {name: _text(item) for name, item in value.items()}
+    return {name: _check_str(item) for name, item in value.items()}
 
 
 _CHECKS: Final[Mapping[Any, Callable[[Any], Any]]] = {
-    str: _text,
-    bool: _flag,
-    tuple[str, ...]: _texts,
-    dict[str, str]: _facts,
+    str: _check_str,
+    bool: _check_bool,
+    tuple[str, ...]: _check_list,
+    dict[str, str]: _check_dict,
 }

@@ -1,4 +1,4 @@
-"""The worker's end of both pipes, as its main sees it."""
+"""A subprocess's interface to its parent."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -8,9 +8,9 @@ from swarmd.ipc.messages import Down, Up
 
 
 class ParentLink:
-    """The parent's messages to this worker, and this worker's reports to the parent.
+    """The node configuration and a two-way message channel.
 
-    `send` carries a message up; in a test it can be a list's `append`.
+    `send` delivers a message to the parent. Tests can pass a list's `append` method.
     """
 
     def __init__(self, config: NodeConfig, send: Callable[[Up], None]) -> None:
@@ -19,17 +19,17 @@ class ParentLink:
         self._updates: asyncio.Queue[Down | None] = asyncio.Queue()
 
     def report(self, message: Up) -> None:
-        """Tell the parent; never blocks, and does nothing where the parent is gone."""
+        """Send a message without blocking. It is dropped if the parent has exited."""
         self._send(message)
 
     async def updates(self) -> AsyncIterator[Down]:
-        """What the parent says after Configure, as it says it; ends when the parent is gone.
+        """Yield the messages that follow Configure, until the parent exits.
 
-        For one reader. Log levels do not come here: program.py takes them.
+        Only one consumer is supported. workers.program handles LogLevel and UnlockKey itself.
         """
         while (message := await self._updates.get()) is not None:
             yield message
 
     def deliver(self, message: Down | None) -> None:
-        """Pass on what came down the pipe; None at its end."""
+        """Queue a message from the parent, or None at end of file."""
         self._updates.put_nowait(message)

@@ -1,6 +1,7 @@
-"""Lines over a pipe, without blocking; end of file means that the other side is gone.
+"""Non-blocking, line-based I/O on pipes.
 
-Both ends own their descriptor: they make it non-blocking, keep it from grandchildren, and close it.
+The reader and the writer take ownership of their descriptor: they make it non-blocking and
+non-inheritable, and close it.
 """
 
 import asyncio
@@ -12,47 +13,47 @@ from typing import Final
 from swarmd import logs
 
 log = logs.get_logger(__name__)
-_CHUNK: Final = 65536
+_CHUNK_BYTES: Final = 65536
 MAX_LINE_BYTES: Final = 1 << 20
 MAX_PENDING_BYTES: Final = 4 << 20
 
 
 class LineReader:
-    """Calls `on_line` with each line, without its newline, and `on_end` once at end of file.
+    """A reader that calls `on_line` for each line, without the newline, and `on_end` at EOF.
 
-    A line of more than a mebibyte is ignored, and logged. Neither callback may raise. It reads
-    from when it is made, in the running loop, until `close`.
+    It reads on the running event loop from construction until `close`. Lines longer than
+    MAX_LINE_BYTES are logged and skipped. The callbacks must not raise.
     """
 
     def __init__(
         self, descriptor: int, on_line: Callable[[bytes], None], on_end: Callable[[], None]
     ) -> None:
-        _own(descriptor)
+        _configure_descriptor(descriptor)
         self._descriptor = descriptor
         self._on_line = on_line
         self._on_end = on_end
-        self._rest = b""
+        self._partial_line = b""
         self._skipping = False
         self._open = True
         self._loop = asyncio.get_running_loop()
         self._loop.add_reader(descriptor, self._read)
 
     def drain(self) -> None:
-        """Read what already lies in the pipe: the last words of a process that is gone."""
+        """Read all buffered data, such as the final messages of a process that has exited."""
         while self._open and self._read():
             pass
 
     def close(self) -> None:
-        """Stop reading; `on_end` is not called any more."""
+        """Stop reading, without calling `on_end`."""
         if self._open:
             self._open = False
             self._loop.remove_reader(self._descriptor)
             os.close(self._descriptor)
 
     def _read(self) -> bool:
-        """Whether there was something to read."""
+        """Read one chunk, and return whether there was any data."""
         try:
-            chunk = os.read(self._descriptor, _CHUNK)
+            chunk = os.read(self._descriptor, _CHUNK_BYTES)
         except BlockingIOError:
             return False
         except OSError:
@@ -65,57 +66,57 @@ class LineReader:
         return True
 
     def _split(self, chunk: bytes) -> None:
-        *lines, self._rest = (self._rest + chunk).split(b"\n")
+        *lines, self._partial_line = (self._partial_line + chunk).split(b"\n")
         for line in lines:
             if self._skipping or len(line) > MAX_LINE_BYTES:
                 self._skipping = False
-                log.error("ignored a message that is too long", extra=_limit())
+                log.error("ignored a message that is too long", extra=_limit_fields())
             elif self._open:
                 self._on_line(line)
-        if len(self._rest) > MAX_LINE_BYTES:
-            self._rest = b""
+        if len(self._partial_line) > MAX_LINE_BYTES:
+            self._partial_line = b""
             self._skipping = True
 
 
 class LineWriter:
-    """Writes lines at once where the pipe has room, and the rest when it has.
+    """A writer that buffers lines while the pipe is full.
 
-    A reader that is gone is not an error here: the reading side notices it. Nor is one
-    that never reads: beyond 4 MiB of pending lines, further ones are dropped, and the log says so.
+    A closed pipe is not an error, because the reading side detects that the peer has exited. If the
+    buffer would exceed MAX_PENDING_BYTES, lines are dropped and an error is logged.
     """
 
     def __init__(self, descriptor: int) -> None:
-        _own(descriptor)
+        _configure_descriptor(descriptor)
         self._descriptor = descriptor
         self._pending = bytearray()
-        self._drops = False
+        self._dropping = False
         self._open = True
         self._loop = asyncio.get_running_loop()
 
     @property
     def has_pending(self) -> bool:
-        """Whether the other side has not taken everything yet."""
+        """Whether any data is still buffered."""
         return bool(self._pending)
 
     def write(self, line: bytes) -> None:
-        """Send this line, its newline included, after the lines before it."""
+        """Send a line, which must include its newline. Lines are delivered in order."""
         if not self._open:
             return
         if len(self._pending) + len(line) > MAX_PENDING_BYTES:
-            if not self._drops:
+            if not self._dropping:
                 log.error("dropped a message: it is too long, or the reader is not keeping up")
-            self._drops = True
+            self._dropping = True
             return
-        self._drops = False
-        was_behind = self.has_pending
+        self._dropping = False
+        had_pending = self.has_pending
         self._pending += line
-        if not was_behind:
+        if not had_pending:
             self._flush()
         if self.has_pending:
             self._loop.add_writer(self._descriptor, self._flush)
 
     def close(self) -> None:
-        """Let go of the pipe; what is still pending is lost."""
+        """Close the pipe and discard any buffered data."""
         self._pending.clear()
         if self._open:
             self._open = False
@@ -133,10 +134,10 @@ class LineWriter:
             self._loop.remove_writer(self._descriptor)
 
 
-def _limit() -> dict[str, dict[str, int]]:
+def _limit_fields() -> dict[str, dict[str, int]]:
     return logs.fields(most_bytes=MAX_LINE_BYTES)
 
 
-def _own(descriptor: int) -> None:
+def _configure_descriptor(descriptor: int) -> None:
     os.set_blocking(descriptor, False)
     os.set_inheritable(descriptor, False)

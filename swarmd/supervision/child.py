@@ -1,4 +1,4 @@
-"""One worker process: spawn it, hear it, TERM it, KILL it, learn how it ended."""
+"""Spawn a subprocess, exchange messages with it, signal it and collect its exit status."""
 
 import asyncio
 import os
@@ -22,28 +22,28 @@ log = logs.get_logger(__name__)
 
 
 class Child(Protocol):
-    """What a supervisor needs of a process; Process is the real one."""
+    """The process interface that a supervisor uses. `Process` is the real implementation."""
 
     pid: int
 
     def send(self, message: Down) -> None:
-        """Say it down the pipe; nothing happens where the process is gone."""
+        """Send a message. It is dropped if the process has exited."""
 
     def terminate(self) -> None:
-        """Ask it to stop."""
+        """Send SIGTERM."""
 
     def kill(self) -> None:
-        """End it now."""
+        """Send SIGKILL."""
 
     async def wait(self) -> int:
-        """Its exit status, or minus its signal, once all its messages were read."""
+        """Wait for the exit and all messages. Return the status, or the negated signal number."""
 
     async def diagnose_exit(self) -> str:
-        """Why it ended without a report; empty where unknown."""
+        """Return why the process exited without sending a message, or "" if that is unknown."""
 
 
 class Spawn(Protocol):
-    """Starts a child whose words go to `hear`; raises OSError."""
+    """A function that starts a child, or raises OSError."""
 
     def __call__(self, on_message: MessageHandler) -> Child: ...
 
@@ -55,7 +55,7 @@ def spawner(
     environment: Mapping[str, str],
     template: Template,
 ) -> Spawn:
-    """Starts real processes; each holds the lock's descriptor as long as it lives."""
+    """Return a function that starts real processes, which inherit the lock descriptor."""
 
     def spawn(on_message: MessageHandler) -> Child:
         return Process(command, limits, lock, environment, template=template, on_message=on_message)
@@ -64,7 +64,7 @@ def spawner(
 
 
 class Process:
-    """A process of this host, started when this object is made."""
+    """An operating system process, started on construction."""
 
     def __init__(
         self,
@@ -76,18 +76,18 @@ class Process:
         template: Template,
         on_message: MessageHandler,
     ) -> None:
-        self._hear = on_message
+        self._on_message = on_message
         self._command = command
         self._environment = environment
         stdin, down = os.pipe()
         up, status = os.pipe()
         try:
-            handed = (status, lock, *command.listeners)
-            given = worker_environment(environment, limits, status, lock, command.listeners)
-            self._started: ProcessHandle = template.fork(
-                command.module, given, {stdin: 0, **{one: one for one in handed}}
-            ) or subprocess.Popen(  # noqa: S603  our own command line
-                command.argv, stdin=stdin, pass_fds=handed, env=given, start_new_session=True
+            inherited = (status, lock, *command.listeners)
+            env = worker_environment(environment, limits, status, lock, command.listeners)
+            self._handle: ProcessHandle = template.fork(
+                command.module, env, {stdin: 0, **{fd: fd for fd in inherited}}
+            ) or subprocess.Popen(  # noqa: S603 - a fixed command line
+                command.argv, stdin=stdin, pass_fds=inherited, env=env, start_new_session=True
             )
         except BaseException:
             os.close(down)
@@ -96,38 +96,38 @@ class Process:
         finally:
             os.close(stdin)
             os.close(status)
-        self.pid = self._started.pid
-        self._up = LineReader(up, self._take, lambda: None)
-        self._down = LineWriter(down)
-        self._end = asyncio.create_task(self._wait_end(), name=f"end of {self.pid}")
+        self.pid = self._handle.pid
+        self._reader = LineReader(up, self._on_line, lambda: None)
+        self._writer = LineWriter(down)
+        self._exit = asyncio.create_task(self._wait_for_exit(), name=f"wait for {self.pid}")
 
     def send(self, message: Down) -> None:
-        self._down.write(messages.encode(message))
+        self._writer.write(messages.encode(message))
 
     def terminate(self) -> None:
-        self._started.send_signal(signal.SIGTERM)  # has no effect on a reaped process
+        self._handle.send_signal(signal.SIGTERM)  # has no effect on a reaped process
 
     def kill(self) -> None:
-        self._started.send_signal(signal.SIGKILL)
+        self._handle.send_signal(signal.SIGKILL)
 
     async def wait(self) -> int:
-        return await asyncio.shield(self._end)
+        return await asyncio.shield(self._exit)
 
     async def diagnose_exit(self) -> str:
         return await asyncio.to_thread(import_error, self._command, self._environment)
 
-    async def _wait_end(self) -> int:
+    async def _wait_for_exit(self) -> int:
         await wait_for_exit(self.pid)
-        status = self._started.wait()
-        self._up.drain()
-        self._up.close()
-        self._down.close()
+        status = self._handle.wait()
+        self._reader.drain()
+        self._reader.close()
+        self._writer.close()
         return status
 
-    def _take(self, line: bytes) -> None:
+    def _on_line(self, line: bytes) -> None:
         try:
             message = messages.decode_up(line)
         except BadMessageError as error:
-            log.warning("ignored a message from a worker", extra=logs.fields(reason=error))
+            log.warning("ignored a message from a subprocess", extra=logs.fields(reason=error))
             return
-        self._hear(message)
+        self._on_message(message)

@@ -1,4 +1,4 @@
-"""What to execute for a worker, and with which environment."""
+"""The command line and environment of each subprocess."""
 
 import subprocess
 import sys
@@ -18,19 +18,19 @@ from swarmd.supervision.exits import last_error
 from swarmd.supervision.restarts import Limits
 
 _IMPORT_SECONDS: Final = 10.0
-_COPIED: Final = frozenset({"agent", "manager", "etcd", "names"})
+_FORKED: Final = frozenset({"agent", "manager", "etcd", "names"})
 
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """One worker's command line, how long it may take to stop, and what it inherits."""
+    """A subprocess's command line, stop grace period and inherited sockets."""
 
     argv: tuple[str, ...]
     grace_seconds: float = 10.0
     listeners: tuple[int, ...] = ()
-    """Descriptors of listening sockets that the worker gets."""
+    """The descriptors of the listening sockets to inherit."""
     module: str = ""
-    """Where the template makes it, this module of the workers' that it is."""
+    """The module to run if the subprocess is forked from the template."""
 
 
 GRACE_SECONDS: Final[Mapping[str, float]] = {
@@ -43,29 +43,29 @@ GRACE_SECONDS: Final[Mapping[str, float]] = {
 
 
 def worker_command(name: str) -> Command:
-    """How the worker of this name is executed: by our own interpreter.
+    """Return the command that runs a subprocess with the current interpreter.
 
-    -P, so that a directory named workers where swarmd happens to be started is not taken for ours.
+    -P prevents Python from importing an unrelated `workers` package in the working directory.
     """
     module = f"workers.{name}"
     return Command(
         (sys.executable, "-P", "-m", module),
         GRACE_SECONDS[name],
-        module=module if name in _COPIED else "",
+        module=module if name in _FORKED else "",
     )
 
 
 def import_error(command: Command, inherited: Mapping[str, str]) -> str:
-    """What keeps this worker from being imported, in a line; empty where nothing does.
+    """Try to import the subprocess's module, and return the error or "" if there is none.
 
-    A worker that ended without a report left its traceback in the log, where nobody may look.
+    A subprocess that fails this early cannot report the reason, which is then only in the log.
     """
     *interpreter, flag, module = command.argv
     if flag != "-m":
         return ""
     check = f"import importlib; importlib.import_module({module + '.__main__'!r})"
     try:
-        done = subprocess.run(  # noqa: S603  our own interpreter and module
+        result = subprocess.run(  # noqa: S603 - a fixed command line
             [*interpreter, "-c", check],
             env=with_import_path(inherited),
             stdin=subprocess.DEVNULL,
@@ -77,7 +77,7 @@ def import_error(command: Command, inherited: Mapping[str, str]) -> str:
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    return last_error(done.stderr) if done.returncode else ""
+    return last_error(result.stderr) if result.returncode else ""
 
 
 def worker_environment(
@@ -87,7 +87,7 @@ def worker_environment(
     lock: int,
     listeners: Sequence[int] = (),
 ) -> dict[str, str]:
-    """A worker's own environment, and the ends of its pipes."""
+    """Return a subprocess's environment, including its descriptors and timeouts."""
     return {
         **child_environment(inherited),
         STATUS_FD: str(status),

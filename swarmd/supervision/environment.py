@@ -1,4 +1,4 @@
-"""The environment of what the parent starts: its own, without what is its own alone."""
+"""Build the environment of the processes that the parent starts."""
 
 import sysconfig
 from collections.abc import Mapping
@@ -8,28 +8,28 @@ from typing import Final
 import swarmd
 from swarmd.ipc.environment import PREFIX
 
-_KEPT_BACK: Final = ("NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC")
+_SYSTEMD_VARIABLES: Final = ("NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC")
 
 
 def child_environment(inherited: Mapping[str, str]) -> dict[str, str]:
-    """The parent's environment without its options, which may be secrets."""
+    """Return the environment without systemd's variables and options, which may be secret."""
     kept = {
         name: value
         for name, value in inherited.items()
-        if not name.startswith(PREFIX) and name not in _KEPT_BACK
+        if not name.startswith(PREFIX) and name not in _SYSTEMD_VARIABLES
     }
     return {
-        # gRPC's own resolver waits for the DNS server also where /etc/hosts has the name.
+        # gRPC's default resolver waits for DNS even if the name is in /etc/hosts.
         "GRPC_DNS_RESOLVER": "native",
         **with_import_path(kept),
-        "GRPC_ENABLE_FORK_SUPPORT": "0",  # its handlers crash what a worker forks, before exec
+        "GRPC_ENABLE_FORK_SUPPORT": "0",  # gRPC's fork handlers crash children before exec
     }
 
 
 def with_import_path(environment: Mapping[str, str]) -> dict[str, str]:
-    """See to it that a worker runs the same tree as the parent, where that is not installed."""
-    tree = str(Path(swarmd.__file__).resolve().parent.parent)
-    if tree == str(Path(sysconfig.get_path("purelib")).resolve()):
+    """Add the source tree to PYTHONPATH if swarmd is not running from site-packages."""
+    source_root = str(Path(swarmd.__file__).resolve().parent.parent)
+    if source_root == str(Path(sysconfig.get_path("purelib")).resolve()):
         return dict(environment)
-    rest = environment.get("PYTHONPATH", "")
-    return {**environment, "PYTHONPATH": f"{tree}:{rest}" if rest else tree}
+    existing = environment.get("PYTHONPATH", "")
+    return {**environment, "PYTHONPATH": f"{source_root}:{existing}" if existing else source_root}

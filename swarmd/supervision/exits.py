@@ -1,4 +1,4 @@
-"""The ends of processes: to wait for one, and to name it."""
+"""Wait for processes to exit, and describe how they exited."""
 
 import contextlib
 import os
@@ -12,10 +12,9 @@ from swarmd.system import libc
 
 
 async def wait_for_exit(pid: int) -> None:
-    """Return when no process of this id runs, at once where none did.
+    """Wait on a pidfd until the process exits. Return immediately if it does not exist.
 
-    By a descriptor of the process, not by asking again and again. A child stays a zombie until it
-    is waited for, so its id means nobody else meanwhile.
+    The PID of a child cannot be reused until the child is reaped.
     """
     try:
         descriptor = libc.pidfd_open(pid)
@@ -28,7 +27,7 @@ async def wait_for_exit(pid: int) -> None:
 
 
 def has_exited(pid: int) -> bool:
-    """Whether no process of this id runs; a zombie, that nobody waited for yet, does not."""
+    """Return whether the process no longer exists or is a zombie."""
     try:
         descriptor = libc.pidfd_open(pid)
     except ProcessLookupError:
@@ -39,23 +38,25 @@ def has_exited(pid: int) -> bool:
         os.close(descriptor)
 
 
-_PLACE: Final = re.compile(r'\s*File "(.+)", line (\d+)')
+_FRAME: Final = re.compile(r'\s*File "(.+)", line (\d+)')
 
 
-def last_error(said: str) -> str:
-    """The last line that a Python program wrote, and where that happened if it is a traceback's."""
-    lines = [line for line in said.splitlines() if line.strip()]
+def last_error(output: str) -> str:
+    """Return the last line of a program's output, with the source location for a traceback."""
+    lines = [line for line in output.splitlines() if line.strip()]
     if not lines:
         return ""
-    begin = max((at for at, one in enumerate(lines) if one.startswith("Traceback")), default=None)
-    places = [] if begin is None else list(filter(None, map(_PLACE.match, lines[begin:])))
-    if not places or _PLACE.match(lines[-1]):
+    start = max(
+        (index for index, line in enumerate(lines) if line.startswith("Traceback")), default=None
+    )
+    frames = [] if start is None else list(filter(None, map(_FRAME.match, lines[start:])))
+    if not frames or _FRAME.match(lines[-1]):
         return lines[-1]
-    return f"{lines[-1]} ({places[-1][1]}, line {places[-1][2]})"
+    return f"{lines[-1]} ({frames[-1][1]}, line {frames[-1][2]})"
 
 
 def describe_exit(status: int) -> str:
-    """The end of a process for people: a minus stands for a signal."""
+    """Describe an exit status. A negative value is a signal number."""
     if status >= 0:
         return f"exit status {status}"
     name = f"signal {-status}"

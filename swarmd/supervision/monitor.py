@@ -1,4 +1,4 @@
-"""One life of a worker, from spawn to end: what it said, a watchdog beside it, its stop."""
+"""Monitor a single run of a subprocess: its messages, heartbeats and exit."""
 
 import asyncio
 from dataclasses import dataclass
@@ -13,12 +13,12 @@ from swarmd.supervision.exits import describe_exit
 from swarmd.supervision.restarts import Limits
 
 log = logs.get_logger(__name__)
-_OVERSLEPT_SECONDS: Final = 1.0
+_STALL_SECONDS: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class ExitInfo:
-    """How a life ended. `ready_seconds` is None where it never said Ready."""
+    """How a run ended. `ready_seconds` is the time since Ready, or None if it was never sent."""
 
     text: str
     reason: str
@@ -29,55 +29,55 @@ class ExitInfo:
 
 
 class ProcessMonitor:
-    """A child, spawned when this object is made; raises OSError where that fails."""
+    """A child and its watchdog. Construction spawns the child and may raise OSError."""
 
     def __init__(
         self,
         name: str,
         spawn: Spawn,
-        hear: MessageHandler,
+        on_message: MessageHandler,
         *,
         limits: Limits,
         grace_seconds: float,
         clock: Clock,
     ) -> None:
         self._name = name
-        self._hear = hear
+        self._on_message = on_message
         self._limits = limits
         self._grace_seconds = grace_seconds
         self._clock = clock
-        self._heard_at = clock.monotonic()
-        self._spoke = False
+        self._last_message_at = clock.monotonic()
+        self._has_reported = False
         self._ready_at: float | None = None
         self._failed = Failed("")
-        self._told: tuple[Down, ...] = ()
-        self._child = spawn(self._take)
+        self._sent_config: tuple[Down, ...] = ()
+        self._child = spawn(self._handle_message)
 
     @property
     def pid(self) -> int:
         return self._child.pid
 
     def configure(self, messages: tuple[Down, ...]) -> None:
-        """Send the messages that the last call did not have."""
+        """Send the configuration messages that have changed since the last call."""
         for message in messages:
-            if message not in self._told:
+            if message not in self._sent_config:
                 self._child.send(message)
-        self._told = messages
+        self._sent_config = messages
 
     def send(self, message: Down) -> None:
-        """Send it to a configured worker; an unconfigured one gets it with its configuration."""
-        if self._told:
+        """Send a message, unless the child is unconfigured and will load its state later."""
+        if self._sent_config:
             self._child.send(message)
 
     def kill(self) -> None:
         self._child.kill()
 
     async def run(self, stop: asyncio.Event) -> ExitInfo:
-        """Wait for its end, which `stop` brings about. Cancelled, it kills."""
+        """Wait for the child to exit. Stop it once `stop` is set, and kill it on cancellation."""
         try:
             async with asyncio.TaskGroup() as group:
-                watchdog = group.create_task(self._kill_when_silent())
-                stopper = group.create_task(self._end_after(stop))
+                watchdog = group.create_task(self._watch_heartbeats())
+                stopper = group.create_task(self._stop_on_request(stop))
                 status = await self._child.wait()
                 watchdog.cancel()
                 stopper.cancel()
@@ -85,50 +85,53 @@ class ProcessMonitor:
             self._child.kill()
             await self._child.wait()
             raise
-        if status > 0 and not (self._spoke or self._failed.reason or stop.is_set()):
+        if status > 0 and not (self._has_reported or self._failed.reason or stop.is_set()):
             self._failed = Failed(await self._child.diagnose_exit())
-        return self._ending(status)
+        return self._exit_info(status)
 
-    def _take(self, message: Up) -> None:
-        self._spoke = True
-        self._heard_at = self._clock.monotonic()
+    def _handle_message(self, message: Up) -> None:
+        self._has_reported = True
+        self._last_message_at = self._clock.monotonic()
         if isinstance(message, Ready) and self._ready_at is None:
-            self._ready_at = self._heard_at
+            self._ready_at = self._last_message_at
         elif isinstance(message, Failed):
             self._failed = message
-        self._hear(message)
+        self._on_message(message)
 
-    async def _kill_when_silent(self) -> None:
-        """A worker whose loop is stuck, or that never came to have one, is of no use."""
-        while (rest := self._patience - (self._clock.monotonic() - self._heard_at)) > 0:
-            asleep_at = self._clock.monotonic()
-            nap = min(rest, self._limits.alive_seconds)  # its first word shortens our patience
-            await self._clock.sleep(nap)
+    async def _watch_heartbeats(self) -> None:
+        """Kill the child if its event loop is blocked or never starts."""
+        while (remaining := self._timeout - (self._clock.monotonic() - self._last_message_at)) > 0:
+            sleep_start = self._clock.monotonic()
+            # Wake up early, because the first message shortens the timeout.
+            delay = min(remaining, self._limits.alive_seconds)
+            await self._clock.sleep(delay)
             # If this process itself was stopped or starved, heartbeats may be unread: read first.
-            if self._clock.monotonic() - asleep_at - nap > _OVERSLEPT_SECONDS:
-                self._heard_at = self._clock.monotonic()
-        self._failed = Failed(f"sent no heartbeat for {self._patience:g} s")
-        log.error("worker hangs: killing it", extra=logs.fields(worker=self._name, pid=self.pid))
+            if self._clock.monotonic() - sleep_start - delay > _STALL_SECONDS:
+                self._last_message_at = self._clock.monotonic()
+        self._failed = Failed(f"sent no heartbeat for {self._timeout:g} s")
+        log.error(
+            "killing unresponsive subprocess", extra=logs.fields(worker=self._name, pid=self.pid)
+        )
         self._child.kill()
 
     @property
-    def _patience(self) -> float:
-        return self._limits.alive_seconds if self._spoke else self._limits.start_seconds
+    def _timeout(self) -> float:
+        return self._limits.alive_seconds if self._has_reported else self._limits.start_seconds
 
-    async def _end_after(self, stop: asyncio.Event) -> None:
+    async def _stop_on_request(self, stop: asyncio.Event) -> None:
         await stop.wait()
         self._child.terminate()
         await self._clock.sleep(self._grace_seconds)
         log.error(
-            "worker did not stop within its grace period: killing it",
+            "subprocess did not stop within its grace period: killing it",
             extra=logs.fields(worker=self._name, pid=self.pid, seconds=self._grace_seconds),
         )
         self._child.kill()
 
-    def _ending(self, status: int) -> ExitInfo:
-        lived = None if self._ready_at is None else self._clock.monotonic() - self._ready_at
+    def _exit_info(self, status: int) -> ExitInfo:
+        uptime = None if self._ready_at is None else self._clock.monotonic() - self._ready_at
         refused = self._failed.cannot_boot or status == ExitStatus.CANNOT_BOOT
         failed = self._failed
         return ExitInfo(
-            describe_exit(status), failed.reason, refused, failed.transient, lived, status == 0
+            describe_exit(status), failed.reason, refused, failed.transient, uptime, status == 0
         )

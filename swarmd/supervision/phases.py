@@ -1,11 +1,11 @@
-"""The whole life of a worker process, in supervisord's words; what is absent is impossible.
+"""The state machine of a subprocess, using supervisord's state names.
 
     STOPPED ─▶ STARTING ─▶ RUNNING ─▶ STOPPING ─▶ STOPPED
                   │ ▲         │
                   ▼ │         │
-                BACKOFF ◀─────┘        FATAL: given up      EXITED: it said that it cannot boot
+                BACKOFF ◀─────┘        FATAL: too many exits      EXITED: permanent error
 
-A worker leaves STARTING for RUNNING when it says Ready, not when it has a process.
+A subprocess becomes RUNNING when it sends Ready. Transitions that are not listed are invalid.
 """
 
 import enum
@@ -24,19 +24,19 @@ class Phase(enum.StrEnum):
 
 
 class Event(enum.Enum):
-    SPAWNED = enum.auto()  # the start of a process was asked of the system
-    READY = enum.auto()  # the worker says that it does its work
-    EXITED = enum.auto()  # there is no process, or not any more
-    REFUSED = enum.auto()  # it exited, and said that a restart cannot help
-    GAVE_UP = enum.auto()  # it ended too often
-    STOP = enum.auto()  # the node wants it gone
+    SPAWNED = enum.auto()  # a start was initiated
+    READY = enum.auto()  # the subprocess sent Ready
+    EXITED = enum.auto()  # it exited or could not be spawned
+    REFUSED = enum.auto()  # it exited with an error that a restart cannot fix
+    GAVE_UP = enum.auto()  # it exited too many times
+    STOP = enum.auto()  # a stop was requested
 
 
 class InvalidTransitionError(AssertionError):
-    """Our own mistake: this event cannot come in this phase."""
+    """A programming error: the event is not valid in this phase."""
 
     def __init__(self, phase: enum.Enum, event: enum.Enum) -> None:
-        super().__init__(f"{event.name} cannot come in {phase.name}")
+        super().__init__(f"{event.name} is not valid in {phase.name}")
 
 
 TRANSITIONS: Final[Mapping[Phase, Mapping[Event, Phase]]] = {
@@ -48,7 +48,7 @@ TRANSITIONS: Final[Mapping[Phase, Mapping[Event, Phase]]] = {
         Event.STOP: Phase.STOPPING,
     },
     Phase.RUNNING: {
-        Event.READY: Phase.RUNNING,  # it may say so again
+        Event.READY: Phase.RUNNING,  # Ready may be repeated
         Event.EXITED: Phase.BACKOFF,
         Event.REFUSED: Phase.EXITED,
         Event.STOP: Phase.STOPPING,
@@ -59,9 +59,9 @@ TRANSITIONS: Final[Mapping[Phase, Mapping[Event, Phase]]] = {
         Event.STOP: Phase.STOPPED,
     },
     Phase.STOPPING: {
-        Event.READY: Phase.STOPPING,  # ready may cross our stop
+        Event.READY: Phase.STOPPING,  # may race with the stop request
         Event.EXITED: Phase.STOPPED,
-        Event.REFUSED: Phase.STOPPED,  # so may a refusal
+        Event.REFUSED: Phase.STOPPED,  # may race with the stop request
     },
     Phase.EXITED: {},
     Phase.FATAL: {},
@@ -69,7 +69,7 @@ TRANSITIONS: Final[Mapping[Phase, Mapping[Event, Phase]]] = {
 
 
 def next_phase(phase: Phase, event: Event) -> Phase:
-    """The phase that the event leads to; raises InvalidMoveError where it cannot come."""
+    """Return the phase after an event, or raise InvalidTransitionError."""
     if event not in TRANSITIONS[phase]:
         raise InvalidTransitionError(phase, event)
     return TRANSITIONS[phase][event]

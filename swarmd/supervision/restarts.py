@@ -1,9 +1,8 @@
-"""When to start a worker again, and when to give up (pure).
+"""The restart policy for subprocesses.
 
-A start fails when the worker ends before it said Ready. A life is short when it ends before the
-worker settled. A worker that was ready is restarted at once after its first exit; one that keeps
-exiting waits longer each time. A worker that exits too often in a row is given up, and the node
-with it: what started swarmd takes over.
+A failed start is an exit before Ready, and an early exit is one within `stable_seconds` after
+Ready. A subprocess that was ready restarts immediately the first time, and with backoff after that.
+Too many consecutive failures stop the node, leaving recovery to its process manager.
 """
 
 from dataclasses import dataclass
@@ -14,12 +13,12 @@ from swarmd.backoff import Backoff
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
-    """How patient a supervisor is; the defaults are those of production."""
+    """Supervision timeouts and retry limits, with their production defaults."""
 
-    start_seconds: float = 30.0  # from the spawn to the first Alive: interpreter and imports
-    alive_seconds: float = 5.0  # without an Alive, after the first
+    start_seconds: float = 30.0  # until the first heartbeat, including imports
+    alive_seconds: float = 5.0  # between later heartbeats
     alive_period_seconds: float = 0.5
-    orphan_seconds: float = 4.0  # for a worker's stop path when the parent is gone
+    orphan_seconds: float = 4.0  # to stop after the parent has exited
     stable_seconds: float = 10.0
     failed_starts: int = 5
     early_exits: int = 10
@@ -28,38 +27,38 @@ class Limits:
 
 
 class RestartTracker:
-    """Counts the ends of one worker."""
+    """The failure counts and backoff of one subprocess."""
 
     def __init__(self, limits: Limits, rng: Random) -> None:
         self._limits = limits
         self._backoff = Backoff(limits.first_backoff_seconds, limits.max_backoff_seconds, rng)
         self._failed_starts = 0
-        self._short_lives = 0
+        self._early_exits = 0
 
     def after_failed_start(self) -> float | None:
-        """Seconds to wait before the next start; None to give up."""
+        """Return the delay after a failed start, or None to give up."""
         self._failed_starts += 1
         if self._failed_starts >= self._limits.failed_starts:
             return None
         return self._backoff.next()
 
     def after_transient_error(self) -> float:
-        """The delay for a worker that waits for room on the disk; it never gives up."""
+        """Return the delay after an error such as a full disk, which is retried indefinitely."""
         return self._backoff.next()
 
     def after_optional_exit(self, ready_seconds: float | None) -> float:
-        """The delay for a worker that nobody gives up, whatever it does."""
+        """Return the delay for an optional subprocess, which is retried indefinitely."""
         if ready_seconds is not None and ready_seconds >= self._limits.stable_seconds:
             self._backoff.reset()
         return self._backoff.next()
 
     def after_exit(self, ready_seconds: float) -> float | None:
-        """The delay for a worker that had been ready for `seconds`."""
+        """Return the delay for a subprocess that was ready, or None to give up."""
         self._failed_starts = 0
         if ready_seconds >= self._limits.stable_seconds:
-            self._short_lives = 0
+            self._early_exits = 0
             self._backoff.reset()
-        self._short_lives += 1
-        if self._short_lives >= self._limits.early_exits:
+        self._early_exits += 1
+        if self._early_exits >= self._limits.early_exits:
             return None
-        return 0.0 if self._short_lives == 1 else self._backoff.next()
+        return 0.0 if self._early_exits == 1 else self._backoff.next()

@@ -1,4 +1,4 @@
-"""Keep one worker running, restart after restart, until it is to stop."""
+"""Keep one subprocess running until it is stopped."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
@@ -19,16 +19,16 @@ log = logs.get_logger(__name__)
 
 
 class WorkerRefusedError(CannotBootError):
-    """The worker said that starting it again cannot help."""
+    """The subprocess reported an error that a restart cannot fix."""
 
 
 class WorkerFatalError(SwarmError):
-    """The worker ended too often in a row, or only another parent may help it."""
+    """The subprocess failed too many times, or needs a parent of its own version."""
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerState:
-    """What is known of a worker; `since` is wall time, of the last change of `phase`."""
+    """The state of a subprocess. `since` is the Unix time of the last phase change."""
 
     name: str
     phase: Phase = Phase.STOPPED
@@ -43,18 +43,18 @@ class WorkerState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Observers:
-    """Callbacks for a worker's changes of state and its messages. Neither may raise."""
+    """Callbacks for a subprocess's state changes and messages. They must not raise."""
 
     on_change: Callable[[WorkerState], None]
     on_message: Callable[[str, Up], None]
 
 
 async def noop() -> None:
-    """Prepares what needs no preparation."""
+    """Do nothing. This is the default `prepare` hook."""
 
 
 class Supervisor:
-    """The one owner of the worker of this name."""
+    """The owner of one named subprocess across all its restarts."""
 
     def __init__(
         self,
@@ -70,11 +70,11 @@ class Supervisor:
         activation: Callable[[], Awaitable[None]] | None = None,
         prepare: Callable[[], Awaitable[None]] = noop,
     ) -> None:
-        """`may_wait`: whether a worker that a full disk keeps from its start waits for room.
+        """Create a supervisor.
 
-        `prepare` is waited for before each spawn, which then takes no time.
-        `called` makes an optional worker of it: each life begins when that returns, and however
-        often it ends, it is not given up.
+        `may_wait` returns whether to keep retrying after a transient error such as a full disk.
+        `prepare` is awaited before each spawn, so that the spawn itself is fast. `activation` makes
+        the subprocess optional: it is awaited before each start, and failures are never fatal.
         """
         self.state = WorkerState(name, since=clock.now())
         self._spawn = spawn
@@ -84,156 +84,169 @@ class Supervisor:
         self._clock = clock
         self._restarts = RestartTracker(limits, rng)
         self._stop = asyncio.Event()
-        self._life: ProcessMonitor | None = None
-        self._brief: tuple[Down, ...] = ()
+        self._monitor: ProcessMonitor | None = None
+        self._config_messages: tuple[Down, ...] = ()
         self._may_wait = may_wait
-        self._called = activation
+        self._activation = activation
         self._prepare = prepare
-        self._other_version = False
+        self._version_differs = False
 
     @property
     def is_stopping(self) -> bool:
         return self._stop.is_set()
 
     async def run(self) -> None:
-        """Keep it running until `stop`; it is gone when this returns or raises.
+        """Keep the subprocess running until `stop`. It has exited when this returns or raises.
 
-        Raises WorkerRefusedError or WorkerFatalError when it is no use to go on. Cancelled, it
-        kills.
+        Raise WorkerRefusedError or WorkerFatalError on a permanent failure. Cancellation kills the
+        subprocess.
         """
-        while await self._wait_called():
-            ending = await self._live()
+        while await self._wait_for_activation():
+            exit_info = await self._run_once()
             if self._stop.is_set():
-                self._end(Event.EXITED, ending)
+                self._record_exit(Event.EXITED, exit_info)
                 break
-            delay = self._after(ending)
-            if not ending.clean or self._called is None:
-                self._log_restart(ending, delay)
-            await self._pause(delay)
+            delay = self._handle_exit(exit_info)
+            if not exit_info.clean or self._activation is None:
+                self._log_restart(exit_info, delay)
+            await self._back_off(delay)
 
     def stop(self) -> None:
-        """Take the stop path: TERM, the grace period, KILL. `run` returns when it is gone."""
+        """Send SIGTERM, followed by SIGKILL after the grace period."""
         if not self.is_stopping:
             self._stop.set()
             if Event.STOP in TRANSITIONS[self.state.phase]:
-                self._move(Event.STOP)
+                self._transition(Event.STOP)
 
     def kill(self) -> None:
-        """End it now, for good."""
+        """Kill the subprocess without restarting it."""
         self.stop()
-        if self._life is not None:
-            self._life.kill()
+        if self._monitor is not None:
+            self._monitor.kill()
 
     def configure(self, messages: tuple[Down, ...]) -> None:
-        """Send these to every child, to a running one only what is new. Without any, it waits."""
-        self._brief = messages
-        if self._life is not None:
-            self._life.configure(messages)
+        """Set the messages for every future child, and send the changes to the current one.
+
+        A child waits until it has received its configuration.
+        """
+        self._config_messages = messages
+        if self._monitor is not None:
+            self._monitor.configure(messages)
 
     def send(self, message: Down) -> None:
-        """Tell the running child once; a later child has it in its configuration."""
-        if self._life is not None:
-            self._life.send(message)
+        """Send a message to the current child only."""
+        if self._monitor is not None:
+            self._monitor.send(message)
 
-    async def _wait_called(self) -> bool:
-        """Whether there is to be a life now; an optional worker first waits for its call."""
-        if self._called is not None and not self.is_stopping:
+    async def _wait_for_activation(self) -> bool:
+        """Wait until an optional subprocess is needed, and return whether to start it."""
+        if self._activation is not None and not self.is_stopping:
             if self.state.phase is Phase.BACKOFF:
-                self._move(Event.STOP)
-            waits = [asyncio.ensure_future(one) for one in (self._called(), self._stop.wait())]
+                self._transition(Event.STOP)
+            waits = [
+                asyncio.ensure_future(wait) for wait in (self._activation(), self._stop.wait())
+            ]
             try:
                 await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
             finally:
-                for one in waits:
-                    one.cancel()
+                for wait in waits:
+                    wait.cancel()
         return not self.is_stopping
 
-    async def _live(self) -> ExitInfo:
-        self._move(Event.SPAWNED, version="", facts={})
+    async def _run_once(self) -> ExitInfo:
+        self._transition(Event.SPAWNED, version="", facts={})
         await self._prepare()
         if self.is_stopping:
             return ExitInfo("not started", "")
         try:
-            life = ProcessMonitor(
+            monitor = ProcessMonitor(
                 self.state.name,
                 self._spawn,
-                self._hear,
+                self._on_message,
                 limits=self._limits,
                 grace_seconds=self._grace_seconds,
                 clock=self._clock,
             )
         except OSError as error:
             return ExitInfo("not started", str(error))
-        self._life = life
+        self._monitor = monitor
         try:
-            self._change(pid=life.pid)
-            life.configure(self._brief)
-            return await life.run(self._stop)
+            self._update_state(pid=monitor.pid)
+            monitor.configure(self._config_messages)
+            return await monitor.run(self._stop)
         finally:
-            self._life = None
+            self._monitor = None
 
-    def _after(self, ending: ExitInfo) -> float:
-        """Seconds to wait before the next life; raises where there should be none."""
-        if self._called is not None:
-            self._end(Event.EXITED, ending)
-            return 0.0 if ending.clean else self._restarts.after_optional_exit(ending.ready_seconds)
+    def _handle_exit(self, exit_info: ExitInfo) -> float:
+        """Return the restart delay, or raise if the failure is permanent."""
+        if self._activation is not None:
+            self._record_exit(Event.EXITED, exit_info)
+            return (
+                0.0
+                if exit_info.clean
+                else self._restarts.after_optional_exit(exit_info.ready_seconds)
+            )
         name = self.state.name
-        if ending.refused and not (ending.transient and self._may_wait()):
-            self._end(Event.REFUSED, ending)
-            msg = f"{name} cannot boot: {ending.reason or ending.text}"
-            if self._other_version:
-                sentence = f"{msg} (its version is not this swarmd's: a restart may help)"
-                raise WorkerFatalError(sentence)
+        if exit_info.refused and not (exit_info.transient and self._may_wait()):
+            self._record_exit(Event.REFUSED, exit_info)
+            msg = f"{name} cannot boot: {exit_info.reason or exit_info.text}"
+            if self._version_differs:
+                message = f"{msg} (its version differs from the parent's: a restart may help)"
+                raise WorkerFatalError(message)
             raise WorkerRefusedError(msg)
-        self._end(Event.EXITED, ending)
-        delay = self._delay(ending)
+        self._record_exit(Event.EXITED, exit_info)
+        delay = self._restart_delay(exit_info)
         if delay is None:
-            self._move(Event.GAVE_UP)
-            reason = f": {ending.reason}" if ending.reason else ""
-            msg = f"{name} cannot be kept running: {ending.text}{reason}"
+            self._transition(Event.GAVE_UP)
+            reason = f": {exit_info.reason}" if exit_info.reason else ""
+            msg = f"{name} cannot be kept running: {exit_info.text}{reason}"
             raise WorkerFatalError(msg)
         return delay
 
-    def _delay(self, ending: ExitInfo) -> float | None:
-        if ending.refused:
+    def _restart_delay(self, exit_info: ExitInfo) -> float | None:
+        if exit_info.refused:
             return self._restarts.after_transient_error()
-        if ending.ready_seconds is None:
+        if exit_info.ready_seconds is None:
             return self._restarts.after_failed_start()
-        return self._restarts.after_exit(ending.ready_seconds)
+        return self._restarts.after_exit(exit_info.ready_seconds)
 
-    async def _pause(self, seconds: float) -> None:
-        """Ends at once when a stop is asked for."""
+    async def _back_off(self, seconds: float) -> None:
+        """Wait for the restart delay or a stop request."""
         if seconds:
             await wait_event(self._stop, self._clock, seconds)
         if not self.is_stopping:
-            self._change(restarts=self.state.restarts + 1)
+            self._update_state(restarts=self.state.restarts + 1)
 
-    def _hear(self, message: Up) -> None:
+    def _on_message(self, message: Up) -> None:
         if isinstance(message, Ready):
-            self._move(Event.READY, reason="")
+            self._transition(Event.READY, reason="")
         elif isinstance(message, Status):
-            self._change(facts={**self.state.facts, **message.facts})
+            self._update_state(facts={**self.state.facts, **message.facts})
         elif isinstance(message, Alive):
-            self._other_version = message.version != __version__
+            self._version_differs = message.version != __version__
             if message.version != self.state.version:
-                self._change(version=message.version)
+                self._update_state(version=message.version)
         self._observers.on_message(self.state.name, message)
 
-    def _end(self, event: Event, ending: ExitInfo) -> None:
-        self._move(event, pid=None, last_exit=ending.text, reason=ending.reason)
+    def _record_exit(self, event: Event, exit_info: ExitInfo) -> None:
+        self._transition(event, pid=None, last_exit=exit_info.text, reason=exit_info.reason)
 
-    def _move(self, event: Event, **changes: Any) -> None:
+    def _transition(self, event: Event, **changes: Any) -> None:
         phase = next_phase(self.state.phase, event)
         if phase is not self.state.phase:
             changes |= {"phase": phase, "since": self._clock.now()}
-        self._change(**changes)
+        self._update_state(**changes)
 
-    def _change(self, **changes: Any) -> None:
+    def _update_state(self, **changes: Any) -> None:
         self.state = replace(self.state, **changes)
         self._observers.on_change(self.state)
 
-    def _log_restart(self, ending: ExitInfo, delay: float) -> None:
-        facts = {"worker": self.state.name, "exit": ending.text, "restart_seconds": round(delay, 3)}
-        if ending.reason:
-            facts["reason"] = ending.reason
-        log.warning("worker exited", extra=logs.fields(**facts))
+    def _log_restart(self, exit_info: ExitInfo, delay: float) -> None:
+        facts = {
+            "worker": self.state.name,
+            "exit": exit_info.text,
+            "restart_seconds": round(delay, 3),
+        }
+        if exit_info.reason:
+            facts["reason"] = exit_info.reason
+        log.warning("subprocess exited", extra=logs.fields(**facts))

@@ -1,9 +1,7 @@
-"""The process that workers are copied from: their imports are paid once, and kept in memory once.
+"""The client of the template process, a fork server that shares imports among subprocesses.
 
-Its own side is workers/template.py. It belongs to one parent, and starts with its first worker.
-A copy is a child of the parent like any other process that it starts: the template forks twice,
-and an orphan goes to the next process above it that takes orphans, which the parent is for that
-moment. So the end of the template touches no worker.
+The server is in workers/template.py. It forks twice while the parent is a child subreaper, so each
+new process becomes a direct child of the parent and is unaffected if the template exits.
 """
 
 import asyncio
@@ -20,27 +18,28 @@ from typing import Any, Final
 from swarmd import logs
 from swarmd.clock import time_limit
 from swarmd.supervision.template_process import TemplateProcess, source_mtime, start
+from swarmd.system.libc import LIBC
 
 log = logs.get_logger(__name__)
 _IMPORT_SECONDS: Final = 20.0
 _FORK_SECONDS: Final = 2.0
-_END_SECONDS: Final = 1.0
+_EXIT_SECONDS: Final = 1.0
 IDLE_TIMEOUT_SECONDS: Final = 60.0
-"""Without another worker to make. What starts badly fails before; later, its memory counts more."""
-_LONGEST_ANSWER: Final = 1000
-_SET_CHILD_SUBREAPER: Final = 36  # of prctl(2)
+"""Long enough to cover startup failures. After that, saving memory matters more."""
+_MAX_RESPONSE_BYTES: Final = 1000
+_SET_CHILD_SUBREAPER: Final = 36  # see prctl(2)
 _GET_CHILD_SUBREAPER: Final = 37
 
 
 class ForkedProcess:
-    """A child that this process did not execute; what subprocess.Popen is to the others."""
+    """A child forked by the template, with a subset of the subprocess.Popen interface."""
 
     def __init__(self, pid: int) -> None:
         self.pid = pid
         self._status: int | None = None
 
     def send_signal(self, number: int) -> None:
-        if self._status is None:  # until it is waited for, its id means nobody else
+        if self._status is None:  # the PID cannot be reused until it is reaped
             os.kill(self.pid, number)
 
     def wait(self) -> int:
@@ -50,83 +49,89 @@ class ForkedProcess:
 
 
 class Template:
-    """Starts with the first worker that it is to prepare; ends unused, or by `close`."""
+    """A template process that starts on first use, and exits when it is idle or closed."""
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         self._environment = environment
-        self._turn = asyncio.Lock()
-        self._started: TemplateProcess | None = None
+        self._lock = asyncio.Lock()
+        self._server: TemplateProcess | None = None
         self._closed = False
-        self._unused: asyncio.TimerHandle | None = None
+        self._idle_timer: asyncio.TimerHandle | None = None
 
     async def prepare(self, module: str) -> None:
-        """Return when it has imported what this worker needs, or will not.
+        """Wait until the template has imported the module, or has failed.
 
-        Who waits for this makes the copy before anybody else's turn comes.
+        The caller must then call `fork` without yielding to the event loop.
         """
-        async with self._turn:
+        async with self._lock:
             if not module or self._closed:
                 return
-            if self._unused is not None:
-                self._unused.cancel()
-            self._unused = asyncio.get_running_loop().call_later(IDLE_TIMEOUT_SECONDS, self.close)
+            if self._idle_timer is not None:
+                self._idle_timer.cancel()
+            self._idle_timer = asyncio.get_running_loop().call_later(
+                IDLE_TIMEOUT_SECONDS, self.close
+            )
             try:
-                link = self._open()
+                link = self._connect()
                 link.send(json.dumps({"module": module}).encode())
                 async with time_limit(_IMPORT_SECONDS):
-                    _read(await asyncio.get_running_loop().sock_recv(link, _LONGEST_ANSWER))
+                    _parse_response(
+                        await asyncio.get_running_loop().sock_recv(link, _MAX_RESPONSE_BYTES)
+                    )
             except OSError as error:
-                self._give_up(error)
+                self._handle_failure(error)
             except BaseException:
-                self._end()  # its answer would be taken for that to the next question
+                self._stop_server()  # a late response would be matched with the next request
                 raise
 
     def fork(
         self, module: str, environment: Mapping[str, str], descriptors: Mapping[int, int]
     ) -> ForkedProcess | None:
-        """The worker that was prepared; it has our descriptors, each as the number beside it.
+        """Fork the prepared module, or return None if the caller must execute it instead.
 
-        None where there can be no copy: then it is to be executed.
+        `descriptors` maps this process's descriptors to their numbers in the child.
         """
-        if not module or self._started is None or self._turn.locked():
+        if not module or self._server is None or self._lock.locked():
             return None
         try:
-            return _fork(self._started.link, module, environment, descriptors)
+            return _fork(self._server.link, module, environment, descriptors)
         except OSError as error:
-            self._give_up(error)
+            self._handle_failure(error)
             return None
 
     def close(self) -> None:
-        """End it, for good. Its copies live on."""
+        """Stop the template permanently. Forked processes keep running."""
         self._closed = True
-        if self._unused is not None:
-            self._unused.cancel()
-        if self._turn.locked() and self._started is not None:
-            self._started.process.kill()  # who waits for its answer reads its end
+        if self._idle_timer is not None:
+            self._idle_timer.cancel()
+        if self._lock.locked() and self._server is not None:
+            self._server.process.kill()  # the pending `prepare` sees EOF and cleans up
         else:
-            self._end()
+            self._stop_server()
 
-    def _open(self) -> socket.socket:
-        """To the template; to a new one where the code on disk was replaced since it started."""
-        if self._started is not None and self._started.code_mtime != source_mtime():
-            self._end()
-        if self._started is None:
-            self._started = start(self._environment)
-        return self._started.link
+    def _connect(self) -> socket.socket:
+        """Return the template's socket, restarting it if the code on disk has changed."""
+        if self._server is not None and self._server.code_mtime != source_mtime():
+            self._stop_server()
+        if self._server is None:
+            self._server = start(self._environment)
+        return self._server.link
 
-    def _give_up(self, error: OSError) -> None:
+    def _handle_failure(self, error: OSError) -> None:
         if not self._closed:
-            log.warning("cannot copy a worker: executing it", extra=logs.fields(reason=error))
-        self._end()
+            log.warning(
+                "cannot fork a subprocess: executing it instead", extra=logs.fields(reason=error)
+            )
+        self._stop_server()
 
-    def _end(self) -> None:
-        if self._started is not None:
-            process, link, _ = self._started
-            self._started = None
+    def _stop_server(self) -> None:
+        if self._server is not None:
+            process, link, _ = self._server
+            self._server = None
             link.close()
             process.kill()
-            with contextlib.suppress(subprocess.TimeoutExpired):  # a dead disk can hold it
-                process.wait(_END_SECONDS)
+            with contextlib.suppress(subprocess.TimeoutExpired):  # it may be stuck in disk I/O
+                process.wait(_EXIT_SECONDS)
 
 
 def _fork(
@@ -135,7 +140,7 @@ def _fork(
     environment: Mapping[str, str],
     descriptors: Mapping[int, int],
 ) -> ForkedProcess:
-    """Blocks, but no longer than to execute it would: the template is ready for this."""
+    """Request a fork. This blocks, but no longer than an exec, because the template is idle."""
     request = {
         "module": module,
         "environment": dict(environment),
@@ -144,24 +149,24 @@ def _fork(
     with as_subreaper():
         socket.send_fds(link, [json.dumps(request).encode()], list(descriptors))
         if not select.select([link], [], [], _FORK_SECONDS)[0]:
-            raise TimeoutError("it does not answer")
-        return ForkedProcess(_read(link.recv(_LONGEST_ANSWER))["pid"])
+            raise TimeoutError("the template process is not responding")
+        return ForkedProcess(_parse_response(link.recv(_MAX_RESPONSE_BYTES))["pid"])
 
 
-def _read(line: bytes) -> dict[str, Any]:
+def _parse_response(line: bytes) -> dict[str, Any]:
     if not line:
-        raise ConnectionResetError("it has ended")
-    answer: dict[str, Any] = json.loads(line)
-    return answer
+        raise ConnectionResetError("the template process has exited")
+    response: dict[str, Any] = json.loads(line)
+    return response
 
 
 @contextlib.contextmanager
 def as_subreaper() -> Iterator[None]:
-    """Be the parent of what loses its own below us meanwhile."""
-    before, prctl = ctypes.c_int(), ctypes.CDLL(None).prctl
-    prctl(_GET_CHILD_SUBREAPER, ctypes.byref(before), 0, 0, 0)
+    """Adopt orphaned descendants during the block."""
+    previous, prctl = ctypes.c_int(), LIBC.prctl
+    prctl(_GET_CHILD_SUBREAPER, ctypes.byref(previous), 0, 0, 0)
     prctl(_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     try:
         yield
     finally:
-        prctl(_SET_CHILD_SUBREAPER, before.value, 0, 0, 0)
+        prctl(_SET_CHILD_SUBREAPER, previous.value, 0, 0, 0)

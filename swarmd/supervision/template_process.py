@@ -1,4 +1,4 @@
-"""Starting the template's process; light, so that `swarmd run` can do it before its own imports."""
+"""Start the template process. This module has few imports, so `swarmd run` can use it early."""
 
 import os
 import socket
@@ -16,7 +16,7 @@ _ARGV: Final = (sys.executable, "-P", "-m", "workers.template")
 
 
 class TemplateProcess(NamedTuple):
-    """A template, the way to it, and the age of its code."""
+    """A running template, its request socket, and the modification time of its code."""
 
     process: subprocess.Popen[bytes]
     link: socket.socket
@@ -27,31 +27,31 @@ _early: list[TemplateProcess] = []
 
 
 def start_early() -> None:
-    """It imports while this process does; the next `start` gives it."""
+    """Start a template that imports in parallel with this process. `start` returns it later."""
     _early.append(execute(os.environ))
 
 
 def start(environment: Mapping[str, str]) -> TemplateProcess:
-    """The one that started early, or another; raises OSError."""
+    """Return the template that was started early, or start one. May raise OSError."""
     return _early.pop() if _early else execute(environment)
 
 
 def source_mtime() -> int:
-    """Another number once it was replaced."""
+    """Return a timestamp that changes when the installed code is replaced."""
     return Path(swarmd.__file__).stat().st_mtime_ns
 
 
 def execute(environment: Mapping[str, str]) -> TemplateProcess:
-    """Raises OSError."""
-    code = source_mtime()
-    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    ours.setblocking(False)
-    with theirs:
-        process = subprocess.Popen(  # noqa: S603  our own command line
+    """Start a new template process. May raise OSError."""
+    mtime = source_mtime()
+    parent_end, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    parent_end.setblocking(False)
+    with child_end:
+        process = subprocess.Popen(  # noqa: S603 - a fixed command line
             _ARGV,
             stdin=subprocess.DEVNULL,
-            pass_fds=(theirs.fileno(),),
-            env={**child_environment(environment), TEMPLATE_FD: str(theirs.fileno())},
+            pass_fds=(child_end.fileno(),),
+            env={**child_environment(environment), TEMPLATE_FD: str(child_end.fileno())},
             start_new_session=True,
         )
-    return TemplateProcess(process, ours, code)
+    return TemplateProcess(process, parent_end, mtime)
