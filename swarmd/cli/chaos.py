@@ -1,4 +1,4 @@
-"""swarmd chaos: the simulation, in a process of its own; the parent never imports a worker."""
+"""`swarmd chaos`: run the simulation as a subprocess, because swarmd must not import `workers`."""
 
 import subprocess
 import sys
@@ -13,9 +13,9 @@ import click
 )
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
 def chaos(arguments: tuple[str, ...]) -> None:
-    """Simulate a cluster under faults, and check what must always hold."""
+    """Simulate a cluster under faults and check its invariants."""
     command = [sys.executable, "-m", "workers.simulation", *arguments]
     try:
-        sys.exit(subprocess.run(command, check=False).returncode)  # noqa: S603  our own program
+        sys.exit(subprocess.run(command, check=False).returncode)  # noqa: S603 - a fixed program
     except KeyboardInterrupt:
         sys.exit(130)

@@ -1,4 +1,4 @@
-"""Containers and networks of a node that does not run: programs of the agent's end them."""
+"""Clean up a stopped node's containers and networks by running the agent's cleanup programs."""
 
 import os
 import subprocess
@@ -14,22 +14,24 @@ _CONTAINERS: Final = "workers.agent.executors.docker.leftovers"
 _NETWORKS: Final = "workers.agent.networks.leftovers"
 
 
-def clean_up_containers(place: StateDir, verb: Literal["stop", "remove"], deadline: float) -> None:
-    """Stop them, or remove them too; raises UnavailableError, naming the engine that did not."""
-    if place.container_engines.exists():
-        _run((_CONTAINERS, verb, str(place.root)), "containers", deadline)
+def clean_up_containers(
+    state_dir: StateDir, verb: Literal["stop", "remove"], deadline: float
+) -> None:
+    """Stop or remove the containers. Raise UnavailableError if an engine fails."""
+    if state_dir.container_engines.exists():
+        _run((_CONTAINERS, verb, str(state_dir.root)), "containers", deadline)
 
 
-def remove_networks(place: StateDir, deadline: float) -> None:
-    """Take down this host's part of the networks between nodes; raises UnavailableError."""
-    if place.attachments.exists():
-        _run((_NETWORKS, str(place.root)), "networks", deadline)
+def remove_networks(state_dir: StateDir, deadline: float) -> None:
+    """Remove this host's overlay networks, or raise UnavailableError."""
+    if state_dir.attachments.exists():
+        _run((_NETWORKS, str(state_dir.root)), "networks", deadline)
 
 
-def _run(words: tuple[str, ...], what: str, deadline: float) -> None:
+def _run(arguments: tuple[str, ...], resource: str, deadline: float) -> None:
     try:
-        done = subprocess.run(  # noqa: S603  our own program
-            [sys.executable, "-P", "-m", *words],
+        result = subprocess.run(  # noqa: S603 - a fixed program
+            [sys.executable, "-P", "-m", *arguments],
             env=with_import_path(os.environ),
             capture_output=True,
             text=True,
@@ -37,6 +39,6 @@ def _run(words: tuple[str, ...], what: str, deadline: float) -> None:
             check=False,
         )
     except subprocess.TimeoutExpired as error:
-        raise UnavailableError(f"{what} have not stopped in time") from error
-    if done.returncode:
-        raise UnavailableError(f"{what} are left: {done.stderr.strip()}")
+        raise UnavailableError(f"{resource} have not stopped in time") from error
+    if result.returncode:
+        raise UnavailableError(f"{resource} are left: {result.stderr.strip()}")

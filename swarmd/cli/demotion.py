@@ -1,4 +1,4 @@
-"""A manager that leaves its quorum, so that its vote is not missed: it becomes a worker first."""
+"""Demote this manager before it leaves, so that the others keep their quorum."""
 
 import asyncio
 import time
@@ -16,29 +16,26 @@ from swarmd.rpc.channel import dial_control
 from swarmd.state.state_dir import StateDir
 
 _CALL_SECONDS: Final = 15.0
-_LOOK_SECONDS: Final = 0.2
+_POLL_SECONDS: Final = 0.2
 
 
-def step_down(place: StateDir, node_id: str, deadline: float) -> None:
-    """Have the other managers demote this node, and wait until it is a worker.
-
-    Raises UnavailableError with what stands against it.
-    """
-    report = NodeReport.read(place)
+def step_down(state_dir: StateDir, node_id: str, deadline: float) -> None:
+    """Demote this node and wait until it is a worker, or raise UnavailableError."""
+    report = NodeReport.read(state_dir)
     if not report.pid:
-        raise UnavailableError("swarmd does not run here, so the other managers cannot be told")
+        raise UnavailableError("cannot demote this manager: swarmd is not running")
     try:
-        asyncio.run(_ask(Path(report.facts["control_api"]), node_id))
+        asyncio.run(_request_demotion(Path(report.facts["control_api"]), node_id))
     except (grpc.RpcError, SwarmError, OSError, TimeoutError) as error:
         reason = error.details() if isinstance(error, grpc.aio.AioRpcError) else error
-        raise UnavailableError(f"the other managers do not let it go: {reason}") from error
-    while NodeReport.read(place).facts.get("role") != "worker":
+        raise UnavailableError(f"cannot demote this manager: {reason}") from error
+    while NodeReport.read(state_dir).facts.get("role") != "worker":
         if time.monotonic() > deadline:
-            raise UnavailableError("it is a manager still: see `swarmctl node ls`, and its log")
-        time.sleep(_LOOK_SECONDS)
+            raise UnavailableError("demotion timed out: see `swarmctl node ls` and `swarmd logs`")
+        time.sleep(_POLL_SECONDS)
 
 
-async def _ask(path: Path, node_id: str) -> None:
+async def _request_demotion(path: Path, node_id: str) -> None:
     async with time_limit(_CALL_SECONDS), await dial_control(path) as channel:
         control: Any = ControlStub(channel)
         node = (await control.GetNode(api.GetNodeRequest(node_id=node_id))).node

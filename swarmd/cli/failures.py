@@ -1,4 +1,4 @@
-"""How the commands that make a state directory from a file or another swarm report a failure."""
+"""Error reporting for `swarmd restore` and `swarmd import`."""
 
 import contextlib
 from collections.abc import Iterator
@@ -11,9 +11,9 @@ from swarmd.errors import CannotBootError, CorruptStateError, ExitStatus, SwarmE
 
 @contextlib.contextmanager
 def report_failures(source: str | Path | None) -> Iterator[None]:
-    """Print a failure as one sentence; exits with 78 where a second try cannot help.
+    """Print errors without a traceback, and exit with status 78 if a retry cannot help.
 
-    `source` names what is read, for errors that name no file themselves.
+    `source` names the input for errors that have no file name.
     """
     try:
         yield
@@ -21,5 +21,5 @@ def report_failures(source: str | Path | None) -> Iterator[None]:
         raise click.ClickException(f"{error.filename or source}: {error.strerror}") from error
     except SwarmError as error:
         click.echo(f"Error: {error}", err=True)
-        lasting = isinstance(error, CannotBootError | CorruptStateError)
-        raise SystemExit(ExitStatus.CANNOT_BOOT if lasting else ExitStatus.FAILED) from error
+        permanent = isinstance(error, CannotBootError | CorruptStateError)
+        raise SystemExit(ExitStatus.CANNOT_BOOT if permanent else ExitStatus.FAILED) from error

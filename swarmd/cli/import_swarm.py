@@ -1,4 +1,4 @@
-"""swarmd import: this host goes on with the swarm of SwarmKit's or Docker's own managers."""
+"""`swarmd import`: take over a SwarmKit or Docker Swarm cluster."""
 
 import asyncio
 import time
@@ -22,23 +22,23 @@ from swarmd.security import unlock_key
 from swarmd.state.state_dir import StateDir
 from swarmd.store.tables import KINDS
 
-_LEFT_OUT: Final = frozenset({"clusters"})  # there is one, and it is named
+_NOT_COUNTED: Final = frozenset({"clusters"})  # there is always exactly one
 
 
-@click.command("import", short_help="Import a swarm of SwarmKit's or Docker's managers.")
+@click.command("import", short_help="Import a SwarmKit or Docker Swarm cluster.")
 @CONFIG_OPTION
 @click.option(
     "--state-dir",
     "-d",
     "source",
     type=Directory(),
-    help="State directory of a manager that is stopped; Docker's is /var/lib/docker/swarm.",
+    help="State directory of a stopped manager. Docker uses /var/lib/docker/swarm.",
 )
-@click.option("--from-socket", type=Socket(), help="Control socket of a manager that runs.")
+@click.option("--from-socket", type=Socket(), help="Control socket of a running manager.")
 @click.option(
     "--secrets",
     type=click.Path(file_okay=False, exists=True, path_type=Path),
-    help="With --from-socket: a directory with the data of each secret, in a file of its name.",
+    help="With --from-socket, a directory with one file per secret, named after the secret.",
 )
 @click.option(
     "--into",
@@ -47,9 +47,9 @@ _LEFT_OUT: Final = frozenset({"clusters"})  # there is one, and it is named
     envvar="SWARMD_STATE_DIR",
     default=DEFAULT_STATE_DIR,
     show_default=True,
-    help="State directory to make; it has to be empty.",
+    help="Destination state directory. It must be empty.",
 )
-@click.option("--dry-run", is_flag=True, help="Only say what would be imported.")
+@click.option("--dry-run", is_flag=True, help="Show what would be imported, without importing it.")
 def import_swarm(
     *,
     config: Path | None,  # noqa: ARG001
@@ -59,18 +59,21 @@ def import_swarm(
     state_dir: Path,
     dry_run: bool,
 ) -> None:
-    """Import a swarm of SwarmKit's or Docker's managers, with this host as its only manager.
+    """Import a SwarmKit or Docker Swarm cluster, with this host as its only manager.
 
-    From a stopped manager's directory comes everything: its workers keep their certificates, and
-    come back where this host has the address that they know. Asks for the unlock key where that
-    manager is locked, or reads it from standard input. A running manager shows neither its
-    secrets nor its CA's key: that makes a new cluster, which each node has to join. The source
-    is never changed. What does not come over is named, line by line.
+    With --state-dir, everything is imported from a stopped manager. Workers keep their certificates
+    and reconnect if this host has a manager address that they know. If the manager is locked, the
+    unlock key is read from a prompt or from standard input.
+
+    With --from-socket, the state is read from a running manager, which does not reveal its secrets
+    or its CA key. This creates a new cluster that every node must join.
+
+    The source is never modified. Anything that cannot be imported is listed.
     """
     if (source is None) == (from_socket is None):
-        raise click.UsageError("give either --state-dir or --from-socket.")
+        raise click.UsageError("specify either --state-dir or --from-socket.")
     if secrets is not None and from_socket is None:
-        raise click.UsageError("--secrets goes with --from-socket: a state directory has them.")
+        raise click.UsageError("--secrets requires --from-socket: a state directory includes them.")
     with report_failures(source):
         asyncio.run(_import(source, from_socket, secrets, StateDir(state_dir), dry_run=dry_run))
 
@@ -81,48 +84,53 @@ async def _import(
     if not dry_run:
         require_empty(into)
     if source is not None:
-        found = await asyncio.to_thread(
+        cluster = await asyncio.to_thread(
             read_stopped_manager, source, lambda: unlock_key.parse(prompt_for_key())
         )
     else:
         assert socket is not None
-        found = await read_live_manager(socket, secrets, time.time(), SystemRandom())
-    own_id = found.certificates.identity.node_id
-    adapted = adapt(found.store, own_id, found.location, time.time())
+        cluster = await read_live_manager(socket, secrets, time.time(), SystemRandom())
+    own_id = cluster.certificates.identity.node_id
+    adapted = adapt(cluster.store, own_id, cluster.location, time.time())
     if not dry_run:
-        await create_state_dir(into, found, adapted.store)
-    _report(found, adapted, into, dry_run=dry_run)
+        await create_state_dir(into, cluster, adapted.store)
+    _report(cluster, adapted, into, dry_run=dry_run)
 
 
 def _report(
-    found: SourceCluster, adapted: AdaptedCluster, into: StateDir, *, dry_run: bool
+    cluster: SourceCluster, adapted: AdaptedCluster, into: StateDir, *, dry_run: bool
 ) -> None:
-    word = "would import" if dry_run else "imported"
-    click.echo(f"{word} cluster {adapted.cluster.id} from {found.location}")
-    click.echo(f"  {_counts(adapted.store)}")
-    remarks = [*found.notes, *adapted.notes]
-    if remarks:
+    verb = "would import" if dry_run else "imported"
+    click.echo(f"{verb} cluster {adapted.cluster.id} from {cluster.location}")
+    click.echo(f"  {_format_counts(adapted.store)}")
+    notes = [*cluster.notes, *adapted.notes]
+    if notes:
         click.echo("changed by the import:")
-    for remark in remarks:
-        click.echo(f"  {remark}")
+    for note in notes:
+        click.echo(f"  {note}")
     if dry_run:
         return
-    click.echo(f"this host is manager {found.certificates.identity.node_id}, alone; go on with")
-    click.echo(f"  {_start(found, into)}")
+    node_id = cluster.certificates.identity.node_id
+    click.echo(f"this host is manager {node_id}, the only manager; start it with")
+    click.echo(f"  {_start_command(cluster, into)}")
 
 
-def _counts(store: api.StoreSnapshot) -> str:
-    counted = ((kind.table, len(getattr(store, kind.table))) for kind in KINDS)
-    words = (f"{n} {t if n != 1 else t[:-1]}" for t, n in counted if n and t not in _LEFT_OUT)
-    return ", ".join(words)
+def _format_counts(store: api.StoreSnapshot) -> str:
+    counts = ((kind.table, len(getattr(store, kind.table))) for kind in KINDS)
+    parts = (
+        f"{count} {table if count != 1 else table[:-1]}"
+        for table, count in counts
+        if count and table not in _NOT_COUNTED
+    )
+    return ", ".join(parts)
 
 
-def _start(found: SourceCluster, into: StateDir) -> str:
-    words = ["swarmd start"]
+def _start_command(cluster: SourceCluster, into: StateDir) -> str:
+    parts = ["swarmd start"]
     if into.root != DEFAULT_STATE_DIR:
-        words.append(f"--state-dir {into.root}")
-    if found.advertise_address:
-        port = found.advertise_address.rpartition(":")[2]
-        words.append(f"--listen-remote-api 0.0.0.0:{port}")
-        words.append(f"--advertise-remote-api {found.advertise_address}")
-    return " ".join(words)
+        parts.append(f"--state-dir {into.root}")
+    if cluster.advertise_address:
+        port = cluster.advertise_address.rpartition(":")[2]
+        parts.append(f"--listen-remote-api 0.0.0.0:{port}")
+        parts.append(f"--advertise-remote-api {cluster.advertise_address}")
+    return " ".join(parts)

@@ -1,7 +1,7 @@
-"""join.json: which cluster to join and with which token, from the command to the node's start.
+"""Pass the join address and token to the node through join.json.
 
-The file is its owner's alone, so that a token stands on no command line and in no supervisord.conf.
-The node removes it once it has joined.
+The file is private, which keeps the token out of command lines and supervisord.conf. The node
+deletes it after joining.
 """
 
 import json
@@ -22,7 +22,7 @@ VARIABLES: Final = frozenset(
         "SWARMD_AVAILABILITY",
     }
 )
-"""The options that the file carries, as variables."""
+"""The environment variables of the options stored in the file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class JoinSettings:
 
     @classmethod
     def load(cls, state_dir: StateDir) -> Self | None:
-        """What is on disk; raises ClickException for a file that is not one of ours."""
+        """Read the file, or return None if it is missing. Raise ClickException if invalid."""
         try:
             return cls(**json.loads(state_dir.join_settings.read_bytes()))
         except (FileNotFoundError, NotADirectoryError):
@@ -53,7 +53,7 @@ class JoinSettings:
             ) from error
 
     def save(self, state_dir: StateDir) -> None:
-        """Put it on disk; raises OSError."""
+        """Write the file. May raise OSError."""
         make_private(state_dir.root)
         replace_file(state_dir.join_settings, json.dumps(asdict(self)).encode())
 

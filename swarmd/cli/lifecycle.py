@@ -30,9 +30,9 @@ from swarmd.supervision.exits import has_exited, last_error
 
 NO_TIMEOUT: Final = 14 * 86400.0  # finite, because subprocess and threading reject infinity
 _POLL_SECONDS: Final = 0.05
-_END_SECONDS: Final = 10.0
+_EXIT_SECONDS: Final = 10.0
 _TRACEBACK_LINES: Final = 60
-_ENDED: Final = frozenset({"FATAL", "EXITED", "STOPPED", "UNKNOWN", "BACKOFF"})
+_EXITED_STATES: Final = frozenset({"FATAL", "EXITED", "STOPPED", "UNKNOWN", "BACKOFF"})
 _TASK_NAME: Final = re.compile(r"\w+\.[0-9a-z]{25}")  # SLOT.ID
 
 
@@ -61,7 +61,7 @@ def settled_report(state_dir: StateDir, deadline: float) -> NodeReport:
     _wait(
         lambda: not NodeReport.read(state_dir).stopping,
         deadline,
-        "the previous swarmd has not ended",
+        "the previous swarmd has not exited",
     )
     return NodeReport.read(state_dir)
 
@@ -104,7 +104,7 @@ def wait_ready(
     begin: float,
     old_version: str = "",
 ) -> None:
-    """Wait until the node is ready or locked and print the result. `was` is its old version."""
+    """Wait until the node is ready or locked, and print the result."""
     with contextlib.closing(_Progress("starting swarmd")) as progress:
         while True:
             report = NodeReport.read(state_dir)
@@ -114,19 +114,21 @@ def wait_ready(
             if failure := start_failure(supervisord, state_dir):
                 supervisord.stop_program()
                 if not count_tasks(state_dir):
-                    stop_supervisords(state_dir, time.monotonic() + _END_SECONDS)
+                    stop_supervisords(state_dir, time.monotonic() + _EXIT_SECONDS)
                 raise click.ClickException(f"swarmd did not start: {failure.reason}")
             time.sleep(_POLL_SECONDS)
     for warning in report.warnings:
         warn(warning)
     if report.ready:
-        spent = time.monotonic() - begin
+        elapsed = time.monotonic() - begin
         version = (
             f", version {report.facts.get('version')} (was {old_version})" if old_version else ""
         )
-        click.echo(f"swarmd is ready: node {report.facts.get('node_id')} ({spent:.1f} s){version}")
+        click.echo(
+            f"swarmd is ready: node {report.facts.get('node_id')} ({elapsed:.1f} s){version}"
+        )
     elif report.locked:
-        click.echo("swarmd runs, and is locked: unlock it with `swarmd unlock`")
+        click.echo("swarmd is running but locked: unlock it with `swarmd unlock`")
     else:
         reason = report.facts.get("reason") or "no reason given"
         message = f"swarmd is not ready after {timeout:g} s: {reason}; see `swarmd logs`"
@@ -139,7 +141,7 @@ def start_failure(supervisord: sv.Supervisord, state_dir: StateDir) -> StartFail
         info = supervisord.program()
     except UnavailableError:
         return None
-    if info is None or info["statename"] not in _ENDED or not info["start"]:
+    if info is None or info["statename"] not in _EXITED_STATES or not info["start"]:
         return None
     if info["statename"] == "STOPPED":
         return StartFailure("it was stopped by another command", stopped_by_user=True)
@@ -184,7 +186,7 @@ def stop_node(state_dir: StateDir, deadline: float, *, with_tasks: bool = False)
         return False
     elif pid and not report.stopping:  # a second SIGTERM would kill it
         os.kill(pid, signal.SIGTERM)
-    _wait(lambda: _has_ended(supervisord, state_dir), deadline, "swarmd has not stopped")
+    _wait(lambda: _has_stopped(supervisord, state_dir), deadline, "swarmd has not stopped")
     return True
 
 
@@ -210,40 +212,42 @@ def _kill_parent(supervisord: sv.Supervisord, pid: int) -> None:
         os.kill(pid, signal.SIGKILL)
 
 
-def _has_ended(supervisord: sv.Supervisord, place: StateDir) -> bool:
-    """Its lock is free, and its supervisord has noticed: only then can it be started again."""
-    if NodeReport.read(place).alive:
+def _has_stopped(supervisord: sv.Supervisord, state_dir: StateDir) -> bool:
+    """Return whether the lock is free and supervisord has seen the exit, as a restart requires."""
+    if NodeReport.read(state_dir).alive:
         return False
     info = supervisord.program() if supervisord.is_responding() else None
     return info is None or info["statename"] != "STOPPING"
 
 
-def count_tasks(place: StateDir) -> int:
-    """How many host processes of this node's tasks run."""
+def count_tasks(state_dir: StateDir) -> int:
+    """Return the number of running host process tasks."""
     running = ("RUNNING", "STARTING", "STOPPING")
-    infos = (info for one in sv.supervisords(place) for info in one.tasks())
+    infos = (info for supervisord in sv.supervisords(state_dir) for info in supervisord.tasks())
     return sum(info["statename"] in running for info in infos if _TASK_NAME.fullmatch(info["name"]))
 
 
-def stop_tasks(place: StateDir, deadline: float) -> None:
+def stop_tasks(state_dir: StateDir, deadline: float) -> None:
     """Stop the remaining host processes, each with its grace period."""
-    for supervisord in sv.supervisords(place):
+    for supervisord in sv.supervisords(state_dir):
         try:
-            _within(deadline, functools.partial(supervisord.call, "swarmd.stopAllTasks"))
+            _call_with_deadline(
+                deadline, functools.partial(supervisord.call, "swarmd.stopAllTasks")
+            )
         except xmlrpc.client.Fault as fault:
             message = f"the supervisord at {supervisord.socket_path} cannot stop tasks: {fault}"
             raise UnavailableError(message) from fault
-    _wait(lambda: count_tasks(place) == 0, deadline, "tasks have not stopped")
+    _wait(lambda: count_tasks(state_dir) == 0, deadline, "tasks have not stopped")
 
 
-def _within(deadline: float, call: Callable[[], Any]) -> None:
-    """Make a call that answers when all is done, and give up waiting for it at the deadline."""
+def _call_with_deadline(deadline: float, call: Callable[[], Any]) -> None:
+    """Run a blocking call in a thread, and stop waiting for it at the deadline."""
     outcome: Future[Any] = Future()
 
     def run() -> None:
         try:
             outcome.set_result(call())
-        except Exception as error:  # noqa: BLE001 - raised again where the caller waits
+        except Exception as error:  # noqa: BLE001 - re-raised in the calling thread
             outcome.set_exception(error)
 
     threading.Thread(target=run, daemon=True).start()
@@ -264,7 +268,7 @@ def stop_supervisords(state_dir: StateDir, deadline: float) -> None:
         if in_unit or (conf is not None and state_dir.root in conf.parents):
             # Not `systemctl stop`, which would also stop the containers.
             supervisord.call("supervisor.shutdown")
-            _wait(functools.partial(has_exited, pid), deadline, "supervisord has not ended")
+            _wait(functools.partial(has_exited, pid), deadline, "supervisord has not exited")
         if in_unit:
             _wait(lambda: not _unit_is_active(state_dir), deadline, "the unit has not stopped")
     if unit and not _unit_is_active(state_dir):
@@ -285,19 +289,19 @@ def _wait(condition: Callable[[], bool], deadline: float, failure: str) -> None:
 
 
 class _Progress:
-    """One line on a terminal, rewritten; nothing where there is no terminal."""
+    """A progress line that is updated in place, shown only on a terminal."""
 
-    def __init__(self, what: str) -> None:
-        self._what = what
-        self._begin = time.monotonic()
-        self._on = sys.stderr.isatty()
+    def __init__(self, title: str) -> None:
+        self._title = title
+        self._started_at = time.monotonic()
+        self._enabled = sys.stderr.isatty()
 
     def show(self, detail: str) -> None:
-        if self._on:
-            spent = time.monotonic() - self._begin
-            text = f"{self._what} … {spent:.1f} s" + (f" ({detail})" if detail else "")
+        if self._enabled:
+            elapsed = time.monotonic() - self._started_at
+            text = f"{self._title} … {elapsed:.1f} s" + (f" ({detail})" if detail else "")
             click.echo(f"\r\033[K{text}", nl=False, err=True)
 
     def close(self) -> None:
-        if self._on:
+        if self._enabled:
             click.echo("\r\033[K", nl=False, err=True)

@@ -1,18 +1,18 @@
-"""This node's tasks as supervisord tells of them, and what they make of each service (pure)."""
+"""Summarize this node's tasks from supervisord's process list."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, Self
 
-_LIVES: Final = frozenset({"RUNNING", "STARTING", "STOPPING", "BACKOFF"})
-_ENDED: Final = "EXITED"  # by itself; one that was told to is STOPPED
+_ACTIVE_STATES: Final = frozenset({"RUNNING", "STARTING", "STOPPING", "BACKOFF"})
+_EXITED: Final = "EXITED"  # a process that was stopped on request is STOPPED instead
 _TAIL_BYTES: Final = 4096
 
 
 @dataclass(frozen=True, slots=True)
 class LocalTask:
-    """One program of a supervisord; an `id` only tasks have."""
+    """A supervisord program. `id` is empty if it is not a task."""
 
     service: str
     slot: str
@@ -26,9 +26,9 @@ class LocalTask:
 
     @classmethod
     def from_process_info(cls, info: Mapping[str, Any]) -> Self:
-        """From supervisord's own words; a task is called SERVICE:SLOT.ID there."""
+        """Convert supervisord's process info, in which a task is named SERVICE:SLOT.ID."""
         slot, _, task_id = str(info["name"]).rpartition(".")
-        ended = info["statename"] == _ENDED
+        ended = info["statename"] == _EXITED
         return cls(
             service=info["group"],
             slot=slot or task_id,
@@ -43,12 +43,12 @@ class LocalTask:
 
     @property
     def ended(self) -> bool:
-        """Whether it ran and has ended."""
-        return self.state not in _LIVES and self.started_at > 0
+        """Whether the process has started and is no longer running."""
+        return self.state not in _ACTIVE_STATES and self.started_at > 0
 
     @property
     def label(self) -> str:
-        """As `service ps` has it; a global service has one task on a node, and no slots."""
+        """SERVICE.SLOT, or just the service name for a global service."""
         return f"{self.service}.{self.slot}" if self.slot.isdecimal() else self.service
 
     @property
@@ -57,46 +57,46 @@ class LocalTask:
 
 
 def summarize_services(
-    tasks: Iterable[LocalTask], measured: Mapping[int, tuple[float, int]]
+    tasks: Iterable[LocalTask], usage: Mapping[int, tuple[float, int]]
 ) -> list[dict[str, Any]]:
-    """A row for each service: how many of its slots here run, what they use, its last failure."""
+    """Return each service's local replica counts, resource usage and last failure."""
     services: dict[str, list[LocalTask]] = {}
     for task in tasks:
         services.setdefault(task.service, []).append(task)
-    return [_service(name, found, measured) for name, found in sorted(services.items())]
+    return [_summarize(name, members, usage) for name, members in sorted(services.items())]
 
 
-def _service(
-    name: str, tasks: list[LocalTask], measured: Mapping[int, tuple[float, int]]
+def _summarize(
+    name: str, tasks: list[LocalTask], usage: Mapping[int, tuple[float, int]]
 ) -> dict[str, Any]:
     newest = {
         task.slot: task
         for task in sorted(tasks, key=lambda task: (not task.ended, task.started_at))
     }
-    former = [task for task in tasks if task.state == _ENDED and task is not newest[task.slot]]
-    use = [measured[task.pid] for task in tasks if task.pid in measured]
+    replaced = [task for task in tasks if task.state == _EXITED and task is not newest[task.slot]]
+    samples = [usage[task.pid] for task in tasks if task.pid in usage]
     failed = max((task for task in tasks if task.failed), key=lambda t: t.ended_at, default=None)
     return {
         "name": name,
         "running": len({task.slot for task in tasks if task.state == "RUNNING"}),
         "wanted": len({task.slot for task in tasks if not task.ended}),
-        "restarts": len(former),
-        "cpu_percent": round(sum(cpu for cpu, _ in use), 1) if use else None,
-        "memory_bytes": sum(memory for _, memory in use) if use else None,
+        "restarts": len(replaced),
+        "cpu_percent": round(sum(cpu for cpu, _ in samples), 1) if samples else None,
+        "memory_bytes": sum(memory for _, memory in samples) if samples else None,
         "last_failure": failed
         and {"task": failed.id, "exit_code": failed.exit_code, "at": failed.ended_at},
     }
 
 
 def last_line(directory: Path) -> str:
-    """What a task wrote last, to stderr before stdout; for a terminal, whatever is in it."""
+    """Return a task's last line of stderr, or else stdout, with control characters replaced."""
     for name in ("stderr.log", "stdout.log"):
         try:
             with (directory / name).open("rb") as file:
                 file.seek(max(0, file.seek(0, 2) - _TAIL_BYTES))
-                said = file.read().decode(errors="replace")
+                tail = file.read().decode(errors="replace")
         except OSError:
             continue
-        if lines := [line.strip() for line in said.splitlines() if line.strip()]:
-            return "".join(letter if letter.isprintable() else "·" for letter in lines[-1])
+        if lines := [line.strip() for line in tail.splitlines() if line.strip()]:
+            return "".join(char if char.isprintable() else "·" for char in lines[-1])
     return ""

@@ -1,4 +1,4 @@
-"""What swarmd and its workers logged under supervisord: the file, its end, and what follows."""
+"""`swarmd logs`: print and follow the log that supervisord writes for the node."""
 
 import os
 import re
@@ -19,11 +19,18 @@ _POLL_SECONDS: Final = 0.05
 _RECORD: Final = re.compile(r'\d{4}-\S+\s+\w+\s+(\w+)|\{.*?"process": "(\w+)"')
 
 
-@click.command(short_help="Show what swarmd and its workers logged.")
+@click.command(short_help="Show the node's log.")
 @CONFIG_OPTION
 @STATE_DIR_OPTION
-@click.option("-f", "--follow", is_flag=True, help="Go on with what is written from now on.")
-@click.option("-n", "--lines", type=click.IntRange(min=0), default=100, show_default=True)
+@click.option("-f", "--follow", is_flag=True, help="Follow the log output.")
+@click.option(
+    "-n",
+    "--lines",
+    type=click.IntRange(min=0),
+    default=100,
+    show_default=True,
+    help="Number of lines to show from the end of the log.",
+)
 @click.option(
     "--worker",
     type=click.Choice(("swarmd", *sorted(STOP_ORDER))),
@@ -36,22 +43,22 @@ def logs(
     lines: int,
     worker: str | None,
 ) -> None:
-    """Show what swarmd and its workers logged under supervisord."""
-    place = StateDir(state_dir)
-    path = log_path(place)
+    """Show the log of swarmd and its subprocesses when running under supervisord."""
+    directory = StateDir(state_dir)
+    path = log_path(directory)
     if not path.is_file():
-        path = _told_log(place) or path
+        path = _external_log_path(directory) or path
     if not path.is_file():
-        message = f"there is no {path}: a swarmd run in the foreground logs to its own terminal"
+        message = f"{path} does not exist: in the foreground, swarmd logs to its terminal"
         raise click.ClickException(message)
-    wanted = _of_worker(worker)
-    shown = [line for line in last_lines(path, lines if worker is None else -1) if wanted(line)]
-    for line in shown[len(shown) - min(lines, len(shown)) :]:
+    matches = _process_filter(worker)
+    selected = [line for line in last_lines(path, lines if worker is None else -1) if matches(line)]
+    for line in selected[len(selected) - min(lines, len(selected)) :]:
         click.echo(line)
     if not follow:
         return
     try:
-        for line in filter(wanted, _following(path)):
+        for line in filter(matches, _follow(path)):
             click.echo(line)
     except KeyboardInterrupt:
         raise SystemExit(ExitStatus.INTERRUPTED) from None
@@ -61,16 +68,16 @@ def log_path(state_dir: StateDir) -> Path:
     return state_dir.root / "log" / "swarmd.log"
 
 
-def _told_log(place: StateDir) -> Path | None:
-    """Where a supervisord of the operator's own writes it."""
-    from swarmd.cli.supervisord import find_supervisord  # noqa: PLC0415  few ask
+def _external_log_path(state_dir: StateDir) -> Path | None:
+    """Return the log path configured in the operator's own supervisord, if any."""
+    from swarmd.cli.supervisord import find_supervisord  # noqa: PLC0415 - rarely needed
 
-    supervisord = find_supervisord(place, NodeReport.read(place).facts)
-    found = supervisord.program() if supervisord.is_responding() else None
-    return Path(found["logfile"]) if found and found["logfile"] else None
+    supervisord = find_supervisord(state_dir, NodeReport.read(state_dir).facts)
+    info = supervisord.program() if supervisord.is_responding() else None
+    return Path(info["logfile"]) if info and info["logfile"] else None
 
 
-def _of_worker(worker: str | None) -> Callable[[str], bool]:
+def _process_filter(worker: str | None) -> Callable[[str], bool]:
     """Return a filter for one process's records, including continuation lines (tracebacks)."""
     if worker is None:
         return lambda _: True
@@ -86,7 +93,7 @@ def _of_worker(worker: str | None) -> Callable[[str], bool]:
 
 
 def last_lines(path: Path, count: int) -> list[str]:
-    """The last lines of a file, or all of them for -1; none when there is no file."""
+    """Return the last `count` lines, or all of them for -1. A missing file has no lines."""
     try:
         lines = path.read_text(encoding="utf-8", errors="replace").splitlines()
     except FileNotFoundError:
@@ -94,18 +101,18 @@ def last_lines(path: Path, count: int) -> list[str]:
     return lines if count < 0 else lines[len(lines) - min(count, len(lines)) :]
 
 
-def _following(path: Path) -> Iterator[str]:
-    """Lines as they are added, over supervisord's rotations; until Ctrl+C."""
+def _follow(path: Path) -> Iterator[str]:
+    """Yield new lines indefinitely, reopening the file when it is rotated."""
     file = path.open(encoding="utf-8", errors="replace")
     file.seek(0, os.SEEK_END)
-    part = ""
+    partial = ""
     while True:
-        piece = file.readline()
-        if piece.endswith("\n"):
-            yield (part + piece).rstrip("\n")
-            part = ""
-        elif piece:
-            part += piece
+        chunk = file.readline()
+        if chunk.endswith("\n"):
+            yield (partial + chunk).rstrip("\n")
+            partial = ""
+        elif chunk:
+            partial += chunk
         elif _was_rotated(path, file.fileno()):
             file.close()
             file = path.open(encoding="utf-8", errors="replace")

@@ -1,4 +1,4 @@
-"""The swarmd command: a click group; alone, or as `run`, it is the node in the foreground."""
+"""The root `swarmd` command group, and `swarmd run`."""
 
 import asyncio
 import difflib
@@ -23,12 +23,12 @@ from swarmd.cli.options import (
 )
 from swarmd.config import NodeConfig
 from swarmd.errors import InvalidArgumentError
+from swarmd.shell_completion import completion_command
 from swarmd.state.state_dir import StateDir
 from swarmd.system.stdio import guard_stdio
 
-_LATE: Final = {
+_LAZY_COMMANDS: Final = {
     "chaos": "swarmd.cli.chaos",
-    "completion": "swarmd.cli.completion",
     "doctor": "swarmd.cli.doctor.command",
     "import": "swarmd.cli.import_swarm",
     "join": "swarmd.cli.membership",
@@ -49,31 +49,31 @@ _FUNCTIONS: Final = {"import": "import_swarm", "supervisord-config": "supervisor
 
 
 class LazyGroup(click.Group):
-    """A group whose commands are imported when asked for.
+    """A group that imports its commands on demand.
 
-    The parent of a node is this program, and stays for as long as the node: what only the other
-    commands need (rich, grpc, supervisor) would double its memory.
+    This program is also the node's long-lived parent process. The other commands' dependencies
+    (rich, grpc, supervisor) would double its memory use.
     """
 
     def main(self, *args: Any, **options: Any) -> Any:
-        """click's own, wherever its output goes."""
+        """Run the command, handling closed streams and output errors."""
         with guard_stdio():
             return super().main(*args, **options)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Every command, imported or not."""
-        return sorted({*super().list_commands(ctx), *_LATE})
+        """Return all command names without importing the commands."""
+        return sorted({*super().list_commands(ctx), *_LAZY_COMMANDS})
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """The command, imported now where it was not yet."""
-        if cmd_name not in _LATE:
+        """Return a command, importing it if necessary."""
+        if cmd_name not in _LAZY_COMMANDS:
             return super().get_command(ctx, cmd_name)
-        module = importlib.import_module(_LATE[cmd_name])
-        found: click.Command = getattr(module, _FUNCTIONS.get(cmd_name, cmd_name))
-        return found
+        module = importlib.import_module(_LAZY_COMMANDS[cmd_name])
+        command: click.Command = getattr(module, _FUNCTIONS.get(cmd_name, cmd_name))
+        return command
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """click's own; a command that follows reads the settings file itself."""
+        """Apply the saved options, and leave the configuration file to any subcommand."""
         os.environ.update(supervised_options(os.environ))
         ctx.meta[COMMAND_FOLLOWS] = bool(args) and not args[0].startswith("-")
         return super().parse_args(ctx, args)
@@ -81,18 +81,18 @@ class LazyGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """click's own; raises UsageError with the command that was meant."""
+        """Resolve a command name, suggesting similar ones if it is unknown."""
         if self.get_command(ctx, args[0]) is None and not args[0].startswith("-"):
             names = self.list_commands(ctx)
-            begin = [name for name in names if name.startswith(args[0])]
-            near = begin or difflib.get_close_matches(args[0], names, n=1)
-            meant = " or ".join(map(repr, near))
-            hint = f" Did you mean {meant}?" if near else " `swarmd --help` lists them."
+            prefixed = [name for name in names if name.startswith(args[0])]
+            matches = prefixed or difflib.get_close_matches(args[0], names, n=1)
+            suggestions = " or ".join(map(repr, matches))
+            hint = f" Did you mean {suggestions}?" if matches else " `swarmd --help` lists them."
             ctx.fail(f"No such command {args[0]!r}.{hint}")
         return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: click.Context) -> Any:
-        """click's own; whose node it is, is told to who may not look after it."""
+        """Run the command, and explain permission errors."""
         try:
             return super().invoke(ctx)
         except PermissionError as error:
@@ -100,13 +100,17 @@ class LazyGroup(click.Group):
             raise click.ClickException(message) from error
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """The commands; the options of a node would push them off the screen."""
+        """List the commands, and omit the long list of node options."""
         self.format_commands(ctx, formatter)
-        own = [one for one in self.get_params(ctx) if {"--version", "--help"} & set(one.opts)]
+        common = [
+            param for param in self.get_params(ctx) if {"--version", "--help"} & set(param.opts)
+        ]
         with formatter.section("Options"):
-            formatter.write_dl([record for one in own if (record := one.get_help_record(ctx))])
+            formatter.write_dl(
+                [record for param in common if (record := param.get_help_record(ctx))]
+            )
         formatter.write_paragraph()
-        formatter.write_text("`swarmd run --help` lists the options of a node.")
+        formatter.write_text("Run `swarmd run --help` for the node options.")
 
 
 @click.group(
@@ -118,18 +122,17 @@ class LazyGroup(click.Group):
 @node_options
 @click.pass_context
 def main(ctx: click.Context, /, **values: Any) -> None:
-    """Run a node of a swarm cluster. Alone, swarmd does what `swarmd run` does."""
+    """Run and manage a swarm node. The default command is `swarmd run`."""
     if ctx.invoked_subcommand is None:
         _run(ctx)
     if ctx.invoked_subcommand != "run" and signal.getsignal(signal.SIGINT) is signal.SIG_DFL:
-        signal.signal(
-            signal.SIGINT, signal.default_int_handler
-        )  # these commands clean up after Ctrl+C
+        # These commands need KeyboardInterrupt to clean up.
+        signal.signal(signal.SIGINT, signal.default_int_handler)
     for name in values:
         if ctx.get_parameter_source(name) == ParameterSource.COMMANDLINE:
             flag = "--" + name.replace("_", "-")
             raise click.UsageError(
-                f"{flag} stands before the command: put it behind {ctx.invoked_subcommand}."
+                f"{flag} must follow the command: put it after {ctx.invoked_subcommand}."
             )
 
 
@@ -137,7 +140,7 @@ def main(ctx: click.Context, /, **values: Any) -> None:
 @node_options
 @click.pass_context
 def run(ctx: click.Context, /, **_: Any) -> None:
-    """Run the node in the foreground, until Ctrl+C."""
+    """Run the node in the foreground."""
     _run(ctx)
 
 
@@ -147,15 +150,18 @@ def version() -> None:
     click.echo(f"swarmd {__version__}")
 
 
+main.add_command(completion_command("swarmd"))
+
+
 @main.command("help", hidden=True)
 @click.pass_context
 def show_help(ctx: click.Context) -> None:
-    """Like --help, for users who type `help`."""
+    """Show the main help screen."""
     click.echo(ctx.find_root().get_help())
 
 
 def _run(ctx: click.Context) -> None:
-    # Here, and not above: the other commands have no use for the parent's code.
+    # Imported here because the other commands do not need it.
     from swarmd.node import run_node  # noqa: PLC0415
 
     values = with_join_settings(ctx)

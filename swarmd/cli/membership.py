@@ -1,4 +1,4 @@
-"""join and leave: which cluster a node is of."""
+"""`swarmd join` and `swarmd leave`."""
 
 import os
 import shutil
@@ -47,15 +47,15 @@ from swarmd.supervision.environment import child_environment
 from swarmd.supervision.exits import last_error
 
 
-@click.command(short_help="Have this node join a cluster.")
+@click.command(short_help="Join a cluster.")
 @node_options
-@click.option("--force", is_flag=True, help="Leave the cluster that this node is of now.")
+@click.option("--force", is_flag=True, help="Leave the current cluster and delete its local state.")
 @timeout_option(90, "the node is ready")
 @click.pass_context
 def join(ctx: click.Context, /, force: bool, timeout: float, **values: Any) -> None:
-    """Have this node join a cluster, and wait until it is ready there.
+    """Join a cluster and wait until the node is ready.
 
-    It goes on under supervisord, with the options of its last start and those given here.
+    The node runs under supervisord, with its saved options and the options given here.
     """
     config = node_config(values)
     state_dir = StateDir(config.state_dir)
@@ -71,8 +71,8 @@ def join(ctx: click.Context, /, force: bool, timeout: float, **values: Any) -> N
     if member and not force:
         role = "the manager" if member.role == MANAGER else "a worker"
         raise click.ClickException(
-            f"this node is {role} of cluster {member.cluster_id}: `swarmd leave` first, or give"
-            " --force"
+            f"this node is {role} of cluster {member.cluster_id}: run `swarmd leave` first, or"
+            " use --force"
         )
     for warning in source_warnings(ctx):
         preflight.warn(warning)
@@ -144,7 +144,7 @@ def _switch_cluster(config: NodeConfig, member: Identity, timeout: float) -> Non
         _enroll(replace(config, state_dir=staging.root), timeout)
         if (enrolled := membership(staging)) and enrolled.role == MANAGER:
             preflight.check_listeners(config, report, manager=True)
-        _as_worker(state_dir, member, time.monotonic() + timeout, force=True)
+        _demote_if_needed(state_dir, member, time.monotonic() + timeout, force=True)
         _leave(state_dir, member, shutdown_deadline(timeout), force=True)
         JoinSettings.from_config(config).save(state_dir)
         staging.root_ca.parent.replace(state_dir.root_ca.parent)
@@ -169,126 +169,129 @@ def _enroll(config: NodeConfig, timeout: float) -> None:
         raise UnavailableError(f"{reason}. Nothing was changed") from error
 
 
-@click.command(short_help="Leave the cluster, and forget what this node was.")
+@click.command(short_help="Leave the cluster.")
 @CONFIG_OPTION
 @STATE_DIR_OPTION
 @click.option(
-    "--force", "-f", is_flag=True, help="Also when that ends the cluster, or leaves containers."
+    "--force",
+    "-f",
+    is_flag=True,
+    help="Leave even if this destroys the cluster, or if demotion or container removal fails.",
 )
 @timeout_option(60, "the node has stopped")
 def leave(config: Path | None, state_dir: Path, force: bool, timeout: float) -> None:  # noqa: ARG001
-    """Leave the cluster: stop this node and its tasks, and forget what it was.
+    """Leave the cluster: stop the node and its tasks, and delete its cluster state.
 
-    The next start makes a cluster of its own, or joins one.
+    The next start creates a new cluster or joins another one.
     """
-    place = StateDir(state_dir)
-    member = membership(place)
-    if member is None and not place.cluster_state_paths():
+    directory = StateDir(state_dir)
+    member = membership(directory)
+    if member is None and not directory.cluster_state_paths():
         raise click.ClickException("this node is not in a cluster")
     deadline = time.monotonic() + timeout
-    is_copy = "is a copy" in NodeReport.read(place).refused
+    is_copy = "is a copy" in NodeReport.read(directory).refused
     try:
-        member = _as_worker(place, member, deadline, force=force)
-        _leave(place, member, shutdown_deadline(timeout), force=force)
+        member = _demote_if_needed(directory, member, deadline, force=force)
+        _leave(directory, member, shutdown_deadline(timeout), force=force)
     except (UnavailableError, OSError) as error:
         raise click.ClickException(str(error)) from error
     if member is None:
-        click.echo("this node no longer joins a cluster")
+        click.echo("cancelled the pending join")
         return
     click.echo(f"node {member.node_id} left cluster {member.cluster_id}")
     if is_copy:
-        click.echo("the host that has this node keeps it: leave it in the list")
+        click.echo("the original host still runs this node: do not remove it from the cluster")
     elif member.role != MANAGER:
         click.echo(f"its managers list it as Down until `swarmctl node remove {member.node_id}`")
 
 
-def _as_worker(
-    place: StateDir, member: Identity | None, deadline: float, *, force: bool
+def _demote_if_needed(
+    state_dir: StateDir, member: Identity | None, deadline: float, *, force: bool
 ) -> Identity | None:
-    """Demote one of several managers before it leaves, so that the quorum does not count on it."""
-    if member is None or member.role != MANAGER or not _others(place):
+    """Demote one of several managers before it leaves, to remove it from the quorum."""
+    if member is None or member.role != MANAGER or not _has_other_managers(state_dir):
         return member
     try:
-        step_down(place, member.node_id, deadline)
+        step_down(state_dir, member.node_id, deadline)
     except UnavailableError as error:
         if not force:
-            raise UnavailableError(f"{error}. Give --force to leave all the same") from error
+            raise UnavailableError(f"{error}. Use --force to leave anyway") from error
         click.echo(
-            f"Warning: {error}. Have another manager forget this one: `swarmctl node demote"
+            f"Warning: {error}. On another manager, run `swarmctl node demote"
             f" {member.node_id}`, then `swarmctl node remove`",
             err=True,
         )
         return member
-    return membership(place)
+    return membership(state_dir)
 
 
-def _others(place: StateDir) -> bool:
-    """Whether other managers keep the store together with this one."""
+def _has_other_managers(state_dir: StateDir) -> bool:
+    """Return whether the store is shared with other managers."""
     try:
-        quorum = QuorumFile.load(place.quorum)
+        quorum = QuorumFile.load(state_dir.quorum)
     except CorruptStateError:
         return True
     return quorum is not None and len(quorum.members) > 1
 
 
-def membership(place: StateDir) -> Identity | None:
-    """This node's identity, by its certificate; None where there is no readable certificate."""
+def membership(state_dir: StateDir) -> Identity | None:
+    """Return the identity in this node's certificate, or None if it is missing or invalid."""
     try:
-        found = parse_identity(parse_chain(place.node_certificate.read_bytes())[0])
+        identity = parse_identity(parse_chain(state_dir.node_certificate.read_bytes())[0])
     except (FileNotFoundError, NotADirectoryError, BadCertificateError):
         return None
-    return replace(found, role=WORKER) if place.stays_worker.exists() else found
+    return replace(identity, role=WORKER) if state_dir.stays_worker.exists() else identity
 
 
-def _refuse_same_cluster(place: StateDir, digest_of_root: str) -> None:
-    """A node changes its role where it is, whichever token it is given."""
-    member = membership(place)
-    if member is None or not place.root_ca.exists():
+def _refuse_same_cluster(state_dir: StateDir, root_digest: str) -> None:
+    """Refuse to rejoin the current cluster. Roles are changed with promote and demote."""
+    member = membership(state_dir)
+    if member is None or not state_dir.root_ca.exists():
         return
-    if digest(place.root_ca.read_bytes()) != digest_of_root:
+    if digest(state_dir.root_ca.read_bytes()) != root_digest:
         return
     manager = member.role == MANAGER
     change = "demote" if manager else "promote"
     raise click.ClickException(
-        f"this node is a {'manager' if manager else 'worker'} of that cluster already: `swarmctl"
-        f" node {change} {member.node_id}` on a manager changes that; to join it again, `swarmd"
-        " leave` first, or give --force"
+        f"this node is already a {'manager' if manager else 'worker'} of that cluster. To change"
+        f" its role, run `swarmctl node {change} {member.node_id}` on a manager. To join again, run"
+        " `swarmd leave` first, or use --force"
     )
 
 
-def _refuse_foreground(place: StateDir) -> None:
-    report = NodeReport.read(place)
-    supervisord = sv.find_supervisord(place, report.facts)
+def _refuse_foreground(state_dir: StateDir) -> None:
+    report = NodeReport.read(state_dir)
+    supervisord = sv.find_supervisord(state_dir, report.facts)
     if report.pid and not (supervisord.is_responding() and supervisord.program()):
         raise click.ClickException(
-            f"swarmd runs in the foreground (pid {report.pid}): stop it, `swarmd leave`, and run it"
-            " again with --join-addr and --join-token"
+            f"swarmd is running in the foreground (pid {report.pid}): stop it, run `swarmd leave`,"
+            " and start it again with --join-addr and --join-token"
         )
 
 
-def _leave(place: StateDir, member: Identity | None, deadline: float, *, force: bool) -> None:
-    if not force and (place.store.exists() or (member and member.role == MANAGER)):
+def _leave(state_dir: StateDir, member: Identity | None, deadline: float, *, force: bool) -> None:
+    if not force and (state_dir.store.exists() or (member and member.role == MANAGER)):
         raise click.ClickException(
-            "this node is its cluster's manager: without it the cluster is lost, with all its"
-            " services and secrets. Give --force if that is meant"
+            "this node is the cluster's only manager: if it leaves, the cluster is lost, with all"
+            " its services and secrets. Use --force to leave anyway"
         )
-    stop_node(place, deadline, with_tasks=True)
-    _end_containers(place, deadline, force=force)
-    stop_tasks(place, deadline)
-    stop_supervisords(place, deadline)
-    remove_networks(place, deadline)
-    for path in place.cluster_state_paths():
+    stop_node(state_dir, deadline, with_tasks=True)
+    _remove_containers(state_dir, deadline, force=force)
+    stop_tasks(state_dir, deadline)
+    stop_supervisords(state_dir, deadline)
+    remove_networks(state_dir, deadline)
+    for path in state_dir.cluster_state_paths():
         if path.is_dir():
             shutil.rmtree(path)
         else:
             path.unlink()
-    place.node_report.unlink(missing_ok=True)
+    state_dir.node_report.unlink(missing_ok=True)
 
 
-def _end_containers(place: StateDir, deadline: float, *, force: bool) -> None:
+def _remove_containers(state_dir: StateDir, deadline: float, *, force: bool) -> None:
     try:
-        clean_up_containers(place, "remove", deadline)
+        clean_up_containers(state_dir, "remove", deadline)
     except UnavailableError as error:
         if not force:
-            raise UnavailableError(f"{error}. Try again, or give --force to leave them") from error
+            raise UnavailableError(f"{error}. Try again, or use --force to leave them") from error
         click.echo(f"Warning: {error}", err=True)

@@ -1,4 +1,4 @@
-"""What the parent last wrote of itself and its workers, and whether that parent lives."""
+"""Read a node's status report, and check whether the node is running."""
 
 import fcntl
 import json
@@ -9,19 +9,19 @@ from typing import Any, Final, Self
 from swarmd.state.state_dir import StateDir
 from swarmd.supervision.exits import has_exited
 
-_KILLED: Final = "its parent was killed, and its workers leave"
+_KILLED: Final = "its parent was killed, and its subprocesses are stopping"
 
 
 @dataclass(frozen=True, slots=True)
 class NodeReport:
-    """run/node.json of a state directory; `alive` comes from the lock, not from the file's age."""
+    """The content of run/node.json. `alive` indicates whether the state directory is locked."""
 
     alive: bool
     facts: dict[str, Any] = field(default_factory=dict)
 
     @classmethod
     def read(cls, state_dir: StateDir) -> Self:
-        """The report as it is now; an unreadable one counts as none. Raises PermissionError."""
+        """Read the report, treating an invalid one as empty. May raise PermissionError."""
         try:
             facts = json.loads(state_dir.node_report.read_bytes())
         except (FileNotFoundError, NotADirectoryError, json.JSONDecodeError):
@@ -33,7 +33,7 @@ class NodeReport:
 
     @property
     def refused(self) -> str:
-        """Why the managers do not take this host for its node; empty where they do."""
+        """The reason that the managers reject this host's node identity, if they do."""
         return self.fact("agent", "refused")
 
     def fact(self, subprocess: str, name: str) -> str:
@@ -73,17 +73,17 @@ class NodeReport:
 
     @property
     def stopping(self) -> bool:
-        """Whether it is on its way out: the directory is free soon, and nobody starts by itself."""
+        """Whether the node is exiting and will soon release the state directory."""
         return self.alive and self.facts.get("phase") in ("stopping", "stopped")
 
     @property
     def pid(self) -> int:
-        """The parent's process id; 0 when none lives."""
+        """The parent's PID, or 0 if it is not running."""
         return int(self.facts.get("pid", 0)) if self.alive else 0
 
 
 def is_locked(state_dir: StateDir) -> bool:
-    """Whether a swarmd, or a worker that one left behind, owns this state directory now."""
+    """Return whether a node or one of its orphaned subprocesses holds the lock."""
     try:
         descriptor = os.open(state_dir.lock, os.O_RDONLY)
     except (FileNotFoundError, NotADirectoryError):
@@ -97,24 +97,24 @@ def is_locked(state_dir: StateDir) -> bool:
     return False
 
 
-def describe_stale_node(place: StateDir) -> str:
-    """In a sentence, the process that runs with a directory that was at this path before.
+def describe_stale_node(state_dir: StateDir) -> str:
+    """Describe a node whose state directory at this path was removed or hidden by a mount.
 
-    It was removed since, or something was mounted over it. Empty where there is none.
+    Return "" if there is no such process.
     """
-    lock = os.path.realpath(place.lock)
+    lock = os.path.realpath(state_dir.lock)
     for pid in (int(name) for name in os.listdir("/proc") if name.isdigit()):  # noqa: PTH208
-        if _holds(pid, (lock, f"{lock} (deleted)")):
+        if _has_open(pid, (lock, f"{lock} (deleted)")):
             return (
-                f"pid {pid} is a swarmd of another directory that was at {place.root} before this"
-                f" one: `kill {pid}` ends it"
+                f"pid {pid} is a swarmd that still uses a previous directory at {state_dir.root}:"
+                f" stop it with `kill {pid}`"
             )
     return ""
 
 
-def _holds(pid: int, links: tuple[str, ...]) -> bool:
+def _has_open(pid: int, links: tuple[str, ...]) -> bool:
     directory = f"/proc/{pid}/fd"
     try:
-        return any(os.readlink(f"{directory}/{one}") in links for one in os.listdir(directory))  # noqa: PTH115, PTH208
+        return any(os.readlink(f"{directory}/{fd}") in links for fd in os.listdir(directory))  # noqa: PTH115, PTH208
     except OSError:
-        return False  # it ended meanwhile, or is not ours
+        return False  # the process has exited or belongs to another user

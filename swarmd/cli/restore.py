@@ -1,4 +1,4 @@
-"""swarmd restore: this host goes on with the cluster of a backup, as its only manager."""
+"""`swarmd restore`: restore a cluster from a backup."""
 
 import asyncio
 import sys
@@ -30,10 +30,10 @@ from swarmd.store.consistency import find_inconsistencies
 from swarmd.store.recovery import RestorePlan
 from swarmd.text import first_line
 
-_NAMES: Final = {SecretKind.PASSPHRASE: "Passphrase", SecretKind.RECOVERY_KEY: "Recovery key"}
+_PROMPTS: Final = {SecretKind.PASSPHRASE: "Passphrase", SecretKind.RECOVERY_KEY: "Recovery key"}
 
 
-@click.command(short_help="Go on with the cluster of a backup on this host.")
+@click.command(short_help="Restore a cluster from a backup.")
 @CONFIG_OPTION
 @STATE_DIR_OPTION
 @click.argument("file", type=click.File("rb"))
@@ -43,9 +43,9 @@ _NAMES: Final = {SecretKind.PASSPHRASE: "Passphrase", SecretKind.RECOVERY_KEY: "
     metavar="FILE",
     help="Read the passphrase or recovery key from this file's first line (- is standard input).",
 )
-@click.option("--force", is_flag=True, help="Move aside what this state directory has of a node.")
+@click.option("--force", is_flag=True, help="Move any existing node state aside.")
 @click.option(
-    "--dry-run", is_flag=True, help="Only say what the backup holds, and whether it is whole."
+    "--dry-run", is_flag=True, help="Verify and summarize the backup without restoring it."
 )
 def restore(  # noqa: PLR0917
     config: Path | None,  # noqa: ARG001
@@ -55,115 +55,118 @@ def restore(  # noqa: PLR0917
     force: bool,
     dry_run: bool,
 ) -> None:
-    """Go on with the cluster of a backup, with this host as its only manager.
+    """Restore a cluster from a backup, with this host as its only manager.
 
-    FILE is what `swarmctl backup` wrote (- is standard input). The state directory must hold no
-    node. Asks for the passphrase or the recovery key, or reads it from standard input. Afterwards
-    `swarmd start`: workers come back by the addresses that they know.
+    FILE is a backup created by `swarmctl backup`, or - for standard input. The state directory must
+    not contain a node. The passphrase or recovery key is read from a prompt or from standard input.
+
+    Run `swarmd start` afterwards. Workers reconnect to the manager addresses that they know.
     """
-    place = StateDir(state_dir)
+    directory = StateDir(state_dir)
     with report_failures(file.name):
         if not dry_run:
-            _check_free(place, force=force)
-        restored = _read(file, passphrase_file)
-        _say_what(restored)
-        _say_who_runs(restored)
+            _check_unused(directory, force=force)
+        plan = _read_backup(file, passphrase_file)
+        _print_summary(plan)
+        _warn_about_running_managers(plan)
         if not dry_run:
-            asyncio.run(_restore(restored, place, force=force))
+            asyncio.run(_restore(plan, directory, force=force))
 
 
-def _check_free(place: StateDir, *, force: bool) -> None:
-    there = place.cluster_state_paths()
-    if there and not force:
+def _check_unused(state_dir: StateDir, *, force: bool) -> None:
+    existing = state_dir.cluster_state_paths()
+    if existing and not force:
+        names = ", ".join(path.name for path in existing)
         raise click.ClickException(
-            f"{place.root} holds a node already ({', '.join(one.name for one in there)}): give "
-            "another --state-dir, `swarmd leave` first, or --force to move that aside"
+            f"{state_dir.root} already contains a node ({names}): use another --state-dir, run"
+            " `swarmd leave` first, or use --force to move it aside"
         )
-    if running := count_tasks(place):
+    if running := count_tasks(state_dir):
         raise click.ClickException(
-            f"{running} tasks of the node in {place.root} still run: `swarmd stop --tasks` first"
+            f"{running} tasks of the node in {state_dir.root} are still running: run"
+            " `swarmd stop --tasks` first"
         )
 
 
-def _read(file: BinaryIO, passphrase_file: Any) -> RestorePlan:
+def _read_backup(file: BinaryIO, passphrase_file: Any) -> RestorePlan:
     if file is sys.stdin.buffer and passphrase_file is None:
-        raise click.UsageError("with the backup on standard input, give --passphrase-file.")
-    head = BackupHeader.read(file, file.name)
-    secret = _secret(head.kind, passphrase_file)
+        raise click.UsageError("--passphrase-file is required if the backup is on standard input.")
+    header = BackupHeader.read(file, file.name)
+    secret = _read_secret(header.kind, passphrase_file)
     try:
-        return recovery.read_backup(file, head, secret, time.time(), SystemRandom())
+        return recovery.read_backup(file, header, secret, time.time(), SystemRandom())
     except PermissionDeniedError:
-        if head.kind is not SecretKind.PASSPHRASE:
+        if header.kind is not SecretKind.PASSPHRASE:
             raise
-    # The first release took the byte-order mark of a passphrase's file for a letter of it.
-    return recovery.read_backup(file, head, BOM_UTF8 + secret, time.time(), SystemRandom())
+    # Version 0.1.0 treated a byte order mark in the passphrase file as part of the passphrase.
+    return recovery.read_backup(file, header, BOM_UTF8 + secret, time.time(), SystemRandom())
 
 
-def _secret(kind: SecretKind, file: Any) -> bytes:
+def _read_secret(kind: SecretKind, file: Any) -> bytes:
     if file is not None:
         text = first_line(file)
     elif sys.stdin.isatty():
-        text = click.prompt(_NAMES[kind], hide_input=True, err=True)
+        text = click.prompt(_PROMPTS[kind], hide_input=True, err=True)
     else:
         text = sys.stdin.readline()
     text = text.rstrip("\r\n")
     return encode_passphrase(text) if kind is SecretKind.PASSPHRASE else recovery_key.parse(text)
 
 
-def _say_what(restored: RestorePlan) -> None:
-    info = restored.info
+def _print_summary(plan: RestorePlan) -> None:
+    info = plan.info
     taken = datetime.fromtimestamp(times.seconds(info.taken_at), UTC)
     when = f"{taken:%Y-%m-%d %H:%M:%S} UTC"
     click.echo(f"cluster {info.cluster_id} as of {when} (version {info.version})")
     counts = (f"{kind} {count}" for kind, count in sorted(info.counts.items()) if count)
     click.echo(f"  {', '.join(counts)}")
-    for finding in find_inconsistencies(restored.original):
+    for finding in find_inconsistencies(plan.original):
         click.echo(f"Warning: {finding}", err=True)
 
 
-def _say_who_runs(restored: RestorePlan) -> None:
-    """The managers of then, if they were not lost after all."""
-    known = {one.id: one.manager_status.addr for one in restored.takeover.removed}
-    with ThreadPoolExecutor() as asking:
-        shown = asking.map(fetch_identity, known.values())
-    for (name, address), there in zip(known.items(), shown, strict=True):
-        if there is not None and there.node_id == name:
+def _warn_about_running_managers(plan: RestorePlan) -> None:
+    """Warn about managers from the backup that are still reachable."""
+    addresses = {node.id: node.manager_status.addr for node in plan.takeover.removed}
+    with ThreadPoolExecutor() as pool:
+        identities = pool.map(fetch_identity, addresses.values())
+    for (node_id, address), identity in zip(addresses.items(), identities, strict=True):
+        if identity is not None and identity.node_id == node_id:
             click.echo(
-                f"Warning: manager {name} still runs at {address}. With two clusters, each task"
-                " runs twice: end that one first (`swarmd stop --tasks` on its hosts)",
+                f"Warning: manager {node_id} is still running at {address}, so every task would run"
+                " twice. Stop the old cluster first with `swarmd stop --tasks` on its hosts",
                 err=True,
             )
 
 
-async def _restore(restored: RestorePlan, place: StateDir, *, force: bool) -> None:
-    make_private(place.root)
-    async with hold_lock(place.lock, SystemClock(), asyncio.Event()):
-        _check_free(place, force=force)
-        made = await recovery.stage(restored, place)
-        aside = recovery.install_staged(made, place)
-    if aside is not None:
-        click.echo(f"what was in {place.root} is in {aside} now: delete it once all is well")
-    _say_who(restored)
+async def _restore(plan: RestorePlan, state_dir: StateDir, *, force: bool) -> None:
+    make_private(state_dir.root)
+    async with hold_lock(state_dir.lock, SystemClock(), asyncio.Event()):
+        _check_unused(state_dir, force=force)
+        staged = await recovery.stage(plan, state_dir)
+        old_state = recovery.install_staged(staged, state_dir)
+    if old_state is not None:
+        click.echo(f"moved the previous state to {old_state}: delete it after checking the restore")
+    _print_next_steps(plan)
 
 
-def _say_who(restored: RestorePlan) -> None:
-    after = restored.takeover
-    click.echo(f"this host is manager {after.node.id}, alone; go on with `swarmd start`")
-    if after.removed:
-        click.echo(f"  removed, its tasks replaced: {_named(after.removed)}")
+def _print_next_steps(plan: RestorePlan) -> None:
+    takeover = plan.takeover
+    click.echo(f"this host is manager {takeover.node.id}, the only manager; run `swarmd start`")
+    if takeover.removed:
+        click.echo(f"  removed managers (tasks are replaced): {_format_nodes(takeover.removed)}")
         click.echo(
-            "  should one of these come back: `swarmd leave --force` there, before it meets a"
-            " worker; then `swarmd join`"
+            "  if one of them recovers, run `swarmd leave --force` on it before a worker connects"
+            " to it, then `swarmd join`"
         )
-    if after.demoted:
-        click.echo(f"  stays a worker, as promoting it had only begun: {_named(after.demoted)}")
-    addresses = sorted({one.manager_status.addr for one in after.removed} - {""})
+    if takeover.demoted:
+        click.echo(f"  kept as workers (promotion incomplete): {_format_nodes(takeover.demoted)}")
+    addresses = sorted({node.manager_status.addr for node in takeover.removed} - {""})
     if addresses:
         click.echo(
-            f"  workers look for a manager at {', '.join(addresses)}: have this host answer at one"
-            " of these, or start them with --join-addr and the worker's token"
+            f"  workers look for a manager at {', '.join(addresses)}: give this host one of these"
+            " addresses, or start them with --join-addr and the worker token"
         )
 
 
-def _named(nodes: Sequence[api.Node]) -> str:
-    return ", ".join(f"{one.id} ({one.description.hostname or 'no name'})" for one in nodes)
+def _format_nodes(nodes: Sequence[api.Node]) -> str:
+    return ", ".join(f"{node.id} ({node.description.hostname or 'no name'})" for node in nodes)

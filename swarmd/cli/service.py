@@ -1,4 +1,4 @@
-"""start, stop, restart, reload: swarmd as a service of the supervisord beside it."""
+"""`swarmd start`, `stop`, `restart` and `reload`."""
 
 import os
 import signal
@@ -39,20 +39,20 @@ def shutdown_deadline(timeout: float) -> float:
     return time.monotonic() + (timeout if explicit else lifecycle.NO_TIMEOUT)
 
 
-def timeout_option(seconds: float, what: str) -> Callable[[Any], Any]:
+def timeout_option(seconds: float, condition: str) -> Callable[[Any], Any]:
     return click.option(
         "--timeout",
         type=click.FloatRange(min=0, min_open=True),
         callback=lambda _ctx, _param, value: min(lifecycle.NO_TIMEOUT, value),
         default=seconds,
         show_default=True,
-        help=f"Seconds to wait until {what}.",
+        help=f"Seconds to wait until {condition}.",
     )
 
 
 @click.command(short_help="Start the node under supervisord.")
 @node_options
-@click.option("--forget-options", is_flag=True, help="Keep no option of the last start.")
+@click.option("--forget-options", is_flag=True, help="Discard the options saved by earlier starts.")
 @timeout_option(60, "the node is ready")
 @click.pass_context
 def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values: Any) -> None:
@@ -63,13 +63,13 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
     """
     config = node_config(values)
     state_dir = StateDir(config.state_dir)
-    given = environment(ctx)
+    explicit = environment(ctx)
     report = lifecycle.settled_report(state_dir, time.monotonic() + timeout)
     supervisord = sv.find_supervisord(state_dir, report.facts)
     _warn_about_sources(ctx, state_dir)
     join = (
         None
-        if VARIABLES.isdisjoint(given) or not config.join_addr
+        if VARIABLES.isdisjoint(explicit) or not config.join_addr
         else JoinSettings.from_config(config)
     )
     if state_dir.node_certificate.exists() and config.join_addr:
@@ -79,18 +79,19 @@ def start(ctx: click.Context, /, forget_options: bool, timeout: float, **values:
     elif is_explicit(ctx, "availability") and not config.join_addr:
         warn("--availability has no effect without --join-addr: use `swarmctl node drain`")
     if report.alive:
-        _require_same_options(config, report, given, forget=forget_options)
+        _require_same_options(config, report, explicit, forget=forget_options)
     if report.ready:
-        click.echo(f"swarmd runs already: pid {report.pid}, node {report.facts.get('node_id')}")
+        node_id = report.facts.get("node_id")
+        click.echo(f"swarmd is already running: pid {report.pid}, node {node_id}")
         return
     with lifecycle.report_errors():
         if report.alive:
             lifecycle.wait_ready(supervisord, state_dir, timeout, begin=time.monotonic())
             return
         previous = {} if forget_options else saved_options(state_dir)
-        if kept := previous.keys() - given.keys():
-            click.echo(f"with {flags(kept)} as at the last start", err=True)
-        saved = preflight.options_to_save(previous | given)
+        if kept := previous.keys() - explicit.keys():
+            click.echo(f"using saved options: {flags(kept)}", err=True)
+        saved = preflight.options_to_save(previous | explicit)
         preflight.check_start(state_dir, saved, join)
         _prepare_state_dir(config, join)
         try:
@@ -110,7 +111,7 @@ def _prepare_state_dir(config: NodeConfig, join: JoinSettings | None) -> None:
     try:
         make_private(state_dir.root)
     except PermissionError as error:
-        message = f"{error.filename} may not be written: start as root, or give another --state-dir"
+        message = f"{error.filename} is not writable: start as root, or use another --state-dir"
         raise click.ClickException(message) from error
     if join:
         join.save(state_dir)
@@ -131,14 +132,14 @@ def _warn_about_sources(ctx: click.Context, state_dir: StateDir) -> None:
 
 
 def _require_same_options(
-    config: NodeConfig, report: NodeReport, given: Mapping[str, str], *, forget: bool
+    config: NodeConfig, report: NodeReport, explicit: Mapping[str, str], *, forget: bool
 ) -> None:
     """Fail if the running node does not have the requested options."""
     state_dir = StateDir(config.state_dir)
     saved, running = options_before(state_dir), report.facts.get("options", {})
     requested = config.public_options()
     different = set()
-    for variable, value in preflight.options_to_save(given).items():
+    for variable, value in preflight.options_to_save(explicit).items():
         name = option_name(variable)
         if saved.get(variable) != value and (
             name not in running or running[name] != requested[name]
@@ -148,7 +149,7 @@ def _require_same_options(
         different.add("force_new_cluster")
     if config.join_addr and not report.ready and running.get("join_addr") != config.join_addr:
         different.add("join_addr")
-    if forget and last_options(state_dir).keys() - given.keys():
+    if forget and last_options(state_dir).keys() - explicit.keys():
         different.add("forget_options")
     if different:
         raise click.ClickException(
@@ -157,62 +158,64 @@ def _require_same_options(
         )
 
 
-@click.command(short_help="Stop the node; its tasks go on.")
+@click.command(short_help="Stop the node and leave its tasks running.")
 @CONFIG_OPTION
 @STATE_DIR_OPTION
-@click.option("--tasks", is_flag=True, help="Stop this node's tasks too; without it they go on.")
-@timeout_option(60, "it has stopped (with --tasks, the default is no limit)")
+@click.option("--tasks", is_flag=True, help="Also stop this node's tasks.")
+@timeout_option(60, "the node has stopped (with --tasks, the default is no limit)")
 def stop(config: Path | None, state_dir: Path, tasks: bool, timeout: float) -> None:  # noqa: ARG001
-    """Stop the node cleanly, and wait until it has stopped.
+    """Stop the node gracefully and wait until it has exited.
 
-    Its tasks go on, and the next start adopts them, unless --tasks is given.
+    Without --tasks, the tasks keep running and the next start adopts them.
     """
-    place = StateDir(state_dir)
+    directory = StateDir(state_dir)
     deadline = shutdown_deadline(timeout) if tasks else time.monotonic() + timeout
     with lifecycle.report_errors():
-        running = lifecycle.count_tasks(place)
-        ran = (lifecycle.shut_down if tasks else lifecycle.stop_node)(place, deadline)
-        left = lifecycle.count_tasks(place)
-        if not left:
-            lifecycle.stop_supervisords(place, deadline)
-    click.echo("swarmd is stopped" if ran else "swarmd is not running")
-    if left:
-        goes = "1 task goes" if left == 1 else f"{left} tasks go"
-        them = "it" if left == 1 else "them"
-        click.echo(f"{goes} on: `swarmd start` adopts {them}, `swarmd stop --tasks` ends {them}")
-    elif running and not ran:
-        click.echo("1 task ended" if running == 1 else f"{running} tasks ended")
-    if not ran and (holder := describe_stale_node(place)):
+        running = lifecycle.count_tasks(directory)
+        was_running = (lifecycle.shut_down if tasks else lifecycle.stop_node)(directory, deadline)
+        remaining = lifecycle.count_tasks(directory)
+        if not remaining:
+            lifecycle.stop_supervisords(directory, deadline)
+    click.echo("swarmd is stopped" if was_running else "swarmd is not running")
+    if remaining:
+        count, them = ("1 task is", "it") if remaining == 1 else (f"{remaining} tasks are", "them")
+        click.echo(
+            f"{count} still running: `swarmd start` adopts {them}, `swarmd stop --tasks` stops"
+            f" {them}"
+        )
+    elif running and not was_running:
+        click.echo("1 task stopped" if running == 1 else f"{running} tasks stopped")
+    if not was_running and (holder := describe_stale_node(directory)):
         raise click.ClickException(holder)
 
 
-@click.command(short_help="Stop the node and start it again; its tasks go on.")
+@click.command(short_help="Restart the node without stopping its tasks.")
 @CONFIG_OPTION
 @STATE_DIR_OPTION
 @timeout_option(60, "the node is ready again")
 def restart(config: Path | None, state_dir: Path, timeout: float) -> None:
-    """Stop the node and start it again, with the options it was started with; its tasks go on.
+    """Restart the node with its saved options, without stopping its tasks.
 
-    What starts is the version whose command this is.
+    The node restarts with the same version as this command, which completes an upgrade.
     """
-    place = StateDir(state_dir)
-    report = NodeReport.read(place)
-    supervisord = sv.find_supervisord(place, report.facts)
+    directory = StateDir(state_dir)
+    report = NodeReport.read(directory)
+    supervisord = sv.find_supervisord(directory, report.facts)
     with lifecycle.report_errors():
-        if not supervisord.is_responding() and (report.alive or not find_unit(place)):
-            raise click.ClickException(_why_no_restart(report, place))
-        saved = saved_options(place)
-        if preflight.uses_saved_options(place):
-            _warn_about_other_config(config, preflight.parse_options(place, saved))
-            next_config = preflight.check_start(place, saved)
+        if not supervisord.is_responding() and (report.alive or not find_unit(directory)):
+            raise click.ClickException(_restart_error(report, directory))
+        saved = saved_options(directory)
+        if preflight.uses_saved_options(directory):
+            _warn_about_other_config(config, preflight.parse_options(directory, saved))
+            next_config = preflight.check_start(directory, saved)
             preflight.check_listeners(
                 next_config, report, manager=report.facts.get("role") == MANAGER
             )
         if saved:
-            click.echo(f"with {flags(saved)} as at the last start", err=True)
-        lifecycle.stop_node(place, time.monotonic() + timeout)
-        was = str(report.facts.get("version", ""))
-        lifecycle.start_node(supervisord, place, saved, timeout, old_version=was)
+            click.echo(f"using saved options: {flags(saved)}", err=True)
+        lifecycle.stop_node(directory, time.monotonic() + timeout)
+        old_version = str(report.facts.get("version", ""))
+        lifecycle.start_node(supervisord, directory, saved, timeout, old_version=old_version)
 
 
 def _warn_about_other_config(config: Path | None, node_context: click.Context) -> None:
@@ -224,20 +227,20 @@ def _warn_about_other_config(config: Path | None, node_context: click.Context) -
         warn(f"the node does not read {config}: run `swarmd stop`, then `swarmd start --config`")
 
 
-def _why_no_restart(report: NodeReport, place: StateDir) -> str:
-    if pid := sv.supervisord_pid(place):
-        return sv.unreachable_message(pid, supervisord_socket(place.root))
+def _restart_error(report: NodeReport, state_dir: StateDir) -> str:
+    if pid := sv.supervisord_pid(state_dir):
+        return sv.unreachable_message(pid, supervisord_socket(state_dir.root))
     if report.pid:
-        who = report.facts.get("supervisord") or "a terminal, or another program"
-        return f"swarmd (pid {report.pid}) was started by {who}: have that restart it"
-    return f"no supervisord runs swarmd for {place.root}: `swarmd start` starts one"
+        starter = report.facts.get("supervisord") or "a terminal or another program"
+        return f"swarmd (pid {report.pid}) was started by {starter}: restart it from there"
+    return f"no supervisord runs swarmd for {state_dir.root}: run `swarmd start`"
 
 
-@click.command(short_help="Read the configuration file again: the log level.")
+@click.command(short_help="Reload the configuration file.")
 @CONFIG_OPTION
 @STATE_DIR_OPTION
 def reload(config: Path | None, state_dir: Path) -> None:
-    """Have the node read its configuration file again: the log level can change while it runs."""
+    """Reload the configuration file. Only the log level can change without a restart."""
     report = NodeReport.read(StateDir(state_dir))
     if not report.pid:
         click.echo("swarmd is not running", err=True)
@@ -245,7 +248,7 @@ def reload(config: Path | None, state_dir: Path) -> None:
     if report.facts.get("supervisord") and preflight.uses_saved_options(StateDir(state_dir)):
         _check_reload(StateDir(state_dir), config, report)
     os.kill(report.pid, signal.SIGHUP)
-    click.echo(f"swarmd (pid {report.pid}) reads its configuration again")
+    click.echo(f"swarmd (pid {report.pid}) is reloading its configuration")
 
 
 def _check_reload(state_dir: StateDir, config: Path | None, report: NodeReport) -> None:

@@ -1,7 +1,4 @@
-"""The TOML file that --config names: its text, its keys, and the type of each value.
-
-Whatever is wrong with it is said by file and key: nobody typed a flag.
-"""
+"""Read and validate the TOML configuration file. Errors name the file and key, not a flag."""
 
 import tomllib
 from collections.abc import Iterable, Mapping
@@ -14,15 +11,13 @@ from swarmd.config import NodeConfig
 from swarmd.errors import ExitStatus
 from swarmd.text import NotTextError, decode
 
-_MOST_BYTES: Final = 1 << 20
-_KNOWN: Final = frozenset({*NodeConfig.__dataclass_fields__, "join_token_file"})
-_PAIRS: Final = frozenset(
-    {"label", "csi_plugin"}
-)  # options that a TOML table can hold as well as a list
+_MAX_BYTES: Final = 1 << 20
+_KNOWN_KEYS: Final = frozenset({*NodeConfig.__dataclass_fields__, "join_token_file"})
+_TABLE_OPTIONS: Final = frozenset({"label", "csi_plugin"})  # accept a table as well as a list
 
 
 class SettingsFileError(click.ClickException):
-    """What is wrong, in which file."""
+    """The configuration file is unreadable or invalid."""
 
     exit_code = ExitStatus.USAGE
 
@@ -31,27 +26,27 @@ class SettingsFileError(click.ClickException):
 
 
 def read_settings(path: Path) -> dict[str, Any]:
-    """The file's settings, each by its flag's name with underscores; raises SettingsFileError."""
+    """Return the file's values by option name, or raise SettingsFileError."""
     settings: dict[str, Any] = {}
     for key, value in _parse(path).items():
         name = key.lower().replace("-", "_")
         if name in settings:
-            raise SettingsFileError(path, f"{key} is there twice")
+            raise SettingsFileError(path, f"{key} is set twice")
         settings[name] = value
     return settings
 
 
 def unknown_keys(settings: Iterable[str]) -> list[str]:
-    """The keys that are not options of this version."""
-    return [name.replace("_", "-") for name in settings if name not in _KNOWN]
+    """Return the keys that this version does not support."""
+    return [name.replace("_", "-") for name in settings if name not in _KNOWN_KEYS]
 
 
 def _parse(path: Path) -> dict[str, Any]:
     try:
         with path.open("rb") as file:
-            data = file.read(_MOST_BYTES + 1)
-        if len(data) > _MOST_BYTES:
-            raise SettingsFileError(path, "is larger than any settings file")
+            data = file.read(_MAX_BYTES + 1)
+        if len(data) > _MAX_BYTES:
+            raise SettingsFileError(path, f"the file is larger than {_MAX_BYTES} bytes")
         text = decode(data).replace("\r\n", "\n").replace("\r", "\n")
         return tomllib.loads(text)
     except OSError as error:
@@ -63,42 +58,42 @@ def _parse(path: Path) -> dict[str, Any]:
 
 
 def check(path: Path, ctx: click.Context, settings: Mapping[str, Any]) -> dict[str, Any]:
-    """The settings as the options of this command take them; raises SettingsFileError."""
+    """Convert the values for this command's options, or raise SettingsFileError."""
     options = {option.name: option for option in ctx.command.params}
-    taken = dict(settings)
+    converted = dict(settings)
     for name, value in settings.items():
         option = options.get(name)
         if not isinstance(option, click.Option) or option.is_eager:
             continue
         key = name.replace("_", "-")
         try:
-            taken[name] = _typed(option, value)
-            option.process_value(ctx, taken[name])
+            converted[name] = _convert(option, value)
+            option.process_value(ctx, converted[name])
         except click.BadParameter as error:
             raise SettingsFileError(path, f"{key}: {error.message}") from error
-    return taken
+    return converted
 
 
-def _typed(option: click.Option, value: Any) -> Any:
-    """The value where its type can be meant; raises click.BadParameter."""
+def _convert(option: click.Option, value: Any) -> Any:
+    """Convert a TOML value to the option's input type, or raise click.BadParameter."""
     if option.multiple:
-        return _texts(value, pairs=option.name in _PAIRS)
+        return _to_strings(value, pairs=option.name in _TABLE_OPTIONS)
     if option.is_flag:
         if not isinstance(value, bool):
             raise click.BadParameter(f"{value!r} is neither true nor false")
         return value
     if isinstance(option.type, click.IntRange) and isinstance(value, float) and value.is_integer():
         value = int(value)
-    return str(_number_or_text(value))  # parsed like a flag, so that 1.5 is not truncated to 1
+    return str(_check_scalar(value))  # parsed like a flag, so that 1.5 is not truncated to 1
 
 
-def _texts(value: Any, *, pairs: bool) -> list[str]:
+def _to_strings(value: Any, *, pairs: bool) -> list[str]:
     if pairs and isinstance(value, dict):
-        return [f"{name}={_number_or_text(one)}" for name, one in value.items()]
-    return [str(_number_or_text(one)) for one in (value if isinstance(value, list) else [value])]
+        return [f"{name}={_check_scalar(item)}" for name, item in value.items()]
+    return [str(_check_scalar(item)) for item in (value if isinstance(value, list) else [value])]
 
 
-def _number_or_text(value: Any) -> Any:
+def _check_scalar(value: Any) -> Any:
     if isinstance(value, bool) or not isinstance(value, str | int | float):
         raise click.BadParameter(f'{value} is not text: write it in quotes, as "…"')
     return value

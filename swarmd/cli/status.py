@@ -1,7 +1,7 @@
-"""swarmd status: what runs on this node, in what state, as a table or JSON.
+"""`swarmd status`: collect the state of this node.
 
-It asks several sources: the parent's report in the state directory, psutil for each process,
-supervisord for the tasks, the control API for leadership. Any of them may be down.
+The sources are the node's report file, psutil, supervisord and the control API. Any of them may be
+unavailable.
 """
 
 import asyncio
@@ -40,35 +40,35 @@ from swarmd.rpc.channel import dial_control
 from swarmd.state.state_dir import StateDir, supervisord_socket
 
 _API_SECONDS: Final = 2.0
-_MOST_HELD: Final = 10
-_NO_QUORUM: Final = "no quorum: more than half of the managers have to run and reach each other"
+_MAX_BREAKERS: Final = 10
+_NO_QUORUM: Final = "no quorum: more than half of the managers must be running and reachable"
 _CPU_SECONDS: Final = 0.1
 _WATCH_SECONDS: Final = 1.0
 _PROBE_BYTES: Final = 1 << 20
 _FIRST_VERSION: Final = "0.1.0"  # its plugin has no getPlugin
-_KILLED: Final = "it was killed, or its host went down; `swarmd start` has it back, tasks and all"
+_KILLED: Final = "it was killed, or its host went down; `swarmd start` recovers it and its tasks"
 
 
-@click.command(short_help="Show the node, its services, processes and tasks.")
+@click.command(short_help="Show the status of the node and its tasks.")
 @CONFIG_OPTION
 @STATE_DIR_OPTION
-@click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
-@click.option("--watch", is_flag=True, help="Refresh it each second, until Ctrl+C.")
-@click.option("--all", "ended", is_flag=True, help="Show tasks that ended too.")
+@click.option("--json", "as_json", is_flag=True, help="Print the status as JSON.")
+@click.option("--watch", is_flag=True, help="Refresh every second until interrupted.")
+@click.option("--all", "ended", is_flag=True, help="Include tasks that have exited.")
 def status(config: Path | None, state_dir: Path, as_json: bool, watch: bool, ended: bool) -> None:  # noqa: ARG001
-    """Show the node, the services that have tasks on it, its processes and its tasks.
+    """Show the status of this node and its services, processes and tasks.
 
-    Exit status: 0 ready, 3 stopped, 4 running but not ready.
+    Exit status: 0 if the node is ready, 3 if it is stopped, 4 if it is running but not ready.
     """
-    place = StateDir(state_dir)
+    directory = StateDir(state_dir)
     try:
         if watch and not as_json:
-            status_page.watch(lambda: gather(place), _WATCH_SECONDS, ended=ended)
-        facts = gather(place)
+            status_page.watch(lambda: gather(directory), _WATCH_SECONDS, ended=ended)
+        facts = gather(directory)
         while watch:
             click.echo(json.dumps(facts))
             time.sleep(_WATCH_SECONDS)
-            facts = gather(place)
+            facts = gather(directory)
     except KeyboardInterrupt:
         raise SystemExit(ExitStatus.INTERRUPTED) from None
     if as_json:
@@ -79,21 +79,27 @@ def status(config: Path | None, state_dir: Path, as_json: bool, watch: bool, end
 
 
 def exit_status(state: str) -> ExitStatus:
-    """What `swarmd status` exits with."""
+    """Return the exit status for a node state."""
     known = {"ready": ExitStatus.CLEAN, "stopped": ExitStatus.STOPPED}
     return known.get(state, ExitStatus.DEGRADED)
 
 
-def gather(place: StateDir) -> dict[str, Any]:
-    """Everything that status shows; raises PermissionError for another user's state directory."""
-    report = NodeReport.read(place)
+def gather(state_dir: StateDir) -> dict[str, Any]:
+    """Collect the status. Raise PermissionError for another user's state directory."""
+    report = NodeReport.read(state_dir)
     facts = report.facts
-    processes = [_parent(report), *facts.get("processes", [])] if report.alive else []
-    supervisords = list(sv.supervisords(place))
-    tasks = [LocalTask.from_process_info(info) for one in supervisords for info in one.tasks()]
-    measured = _measure([one["pid"] for one in processes], [task.pid for task in tasks])
-    state, reason = _state(report, place)
-    quorum: dict[str, str] = next((one["facts"] for one in processes if one["name"] == "etcd"), {})
+    processes = [_parent_process(report), *facts.get("processes", [])] if report.alive else []
+    supervisords = list(sv.supervisords(state_dir))
+    tasks = [
+        LocalTask.from_process_info(info)
+        for supervisord in supervisords
+        for info in supervisord.tasks()
+    ]
+    usage = _measure([process["pid"] for process in processes], [task.pid for task in tasks])
+    state, reason = _state(report, state_dir)
+    quorum: dict[str, str] = next(
+        (process["facts"] for process in processes if process["name"] == "etcd"), {}
+    )
     if state == "ready" and report.refused:
         state, reason = "degraded", report.refused
     if state == "ready" and quorum.get("quorum", "").startswith("none"):
@@ -102,12 +108,12 @@ def gather(place: StateDir) -> dict[str, Any]:
     manager_error = report.fact("agent", "manager_error")
     if manager_error and facts.get("role") == "worker" and state in ("ready", "starting"):
         state, reason = "degraded" if state == "ready" else state, manager_error
-    unit = find_unit(place)
+    unit = find_unit(state_dir)
     return {
         "state": state,
         "reason": reason,
         "warnings": [warning for warning in report.warnings if warning != reason],
-        "local_restarts": int(_of_agent("local_restarts", processes) or 0),
+        "local_restarts": int(_agent_fact("local_restarts", processes) or 0),
         "unit": unit and {"name": UNIT, "state": unit.active_state, "enabled": unit.enabled},
         "node": {
             "id": facts.get("node_id", ""),
@@ -116,134 +122,140 @@ def gather(place: StateDir) -> dict[str, Any]:
             **_leadership(facts if report.alive else {}),
         },
         "quorum": quorum,
-        "networks": _of_agent("networks", processes),
-        "ports": _of_agent("ports", processes),
+        "networks": _agent_fact("networks", processes),
+        "ports": _agent_fact("ports", processes),
         "control_api": facts.get("control_api", ""),
-        "state_dir": str(place.root),
+        "state_dir": str(state_dir.root),
         "versions": _versions(facts, processes, supervisords) if report.alive else {},
-        "services": _services(place, tasks, measured),
-        "processes": [_row(one, measured) for one in processes],
-        "tasks": [_task_row(one, measured) for one in tasks],
+        "services": _services(state_dir, tasks, usage),
+        "processes": [_process_row(process, usage) for process in processes],
+        "tasks": [_task_row(task, usage) for task in tasks],
     }
 
 
-def _state(report: NodeReport, place: StateDir) -> tuple[str, str]:
-    """What the parent says of itself, and why where it is not ready."""
+def _state(report: NodeReport, state_dir: StateDir) -> tuple[str, str]:
+    """Return the node's state, and the reason if it is not ready."""
     if not report.alive:
-        return "stopped", describe_stale_node(place) or _why_stopped(report.facts)
+        return "stopped", describe_stale_node(state_dir) or _stop_reason(report.facts)
     if report.ready:
-        wrong = _lost_supervisord(place) or _full_disk(place)
-        return ("degraded", wrong) if wrong else ("ready", "")
+        problem = _check_supervisord(state_dir) or _check_disk(state_dir)
+        return ("degraded", problem) if problem else ("ready", "")
     return report.facts.get("phase", "degraded"), report.facts.get("reason", "")
 
 
-def _why_stopped(facts: dict[str, Any]) -> str:
+def _stop_reason(facts: dict[str, Any]) -> str:
     if not facts or facts.get("phase") == "stopped":
         return str(facts.get("reason", ""))
     return _KILLED
 
 
-def _lost_supervisord(place: StateDir) -> str:
-    """A supervisord whose socket was removed runs tasks that nobody can stop or replace."""
-    pid, socket = sv.supervisord_pid(place), supervisord_socket(place.root)
+def _check_supervisord(state_dir: StateDir) -> str:
+    """Return an error if supervisord's socket was removed, so that tasks cannot be controlled."""
+    pid, socket = sv.supervisord_pid(state_dir), supervisord_socket(state_dir.root)
     return sv.unreachable_message(pid, socket) if pid and not socket.exists() else ""
 
 
-def _full_disk(place: StateDir) -> str:
-    """What the node would answer to each change: it serves meanwhile, and says so to nobody."""
-    written = (place.node_report.parent, place.store.parent, place.etcd)  # each may be a mount
-    for directory in filter(Path.is_dir, written):
+def _check_disk(state_dir: StateDir) -> str:
+    """Return an error if the disk is full or read-only. The node only notices on a write."""
+    directories = (
+        state_dir.node_report.parent,
+        state_dir.store.parent,
+        state_dir.etcd,
+    )  # each may be a mount
+    for directory in filter(Path.is_dir, directories):
         try:
             with tempfile.TemporaryFile(dir=directory) as probe:
                 os.posix_fallocate(probe.fileno(), 0, _PROBE_BYTES)
         except OSError as error:
             if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EROFS):
-                return f"nothing can be written in {directory}: {error.strerror}"
+                return f"cannot write to {directory}: {error.strerror}"
     return ""
 
 
-def _of_agent(fact: str, processes: list[dict[str, Any]]) -> str:
-    """What the agent says of networks, `carried` or why this node carries none, and of published
-    ports that are not open here; empty where it says nothing.
-    """
-    found = (one["facts"].get(fact, "") for one in processes if one["name"] == "agent")
-    return str(next(found, ""))
+def _agent_fact(fact: str, processes: list[dict[str, Any]]) -> str:
+    """Return a status value reported by the agent, or "" if there is none."""
+    values = (process["facts"].get(fact, "") for process in processes if process["name"] == "agent")
+    return str(next(values, ""))
 
 
 def _versions(
     facts: dict[str, Any], processes: list[dict[str, Any]], supervisords: list[sv.Supervisord]
 ) -> dict[str, str]:
-    """Of each process by name, and of the plugin that runs tasks: all as they were started."""
-    workers = {one["name"]: one.get("version", "") for one in processes if one["pid"]}
-    found = {**workers, "swarmd": str(facts.get("version", ""))}
-    for one in supervisords:
+    """Return the running version of each process and of the supervisord plugin."""
+    workers = {
+        process["name"]: process.get("version", "") for process in processes if process["pid"]
+    }
+    versions = {**workers, "swarmd": str(facts.get("version", ""))}
+    for supervisord in supervisords:
         with contextlib.suppress(UnavailableError):
             try:
-                found["supervisord's plugin"] = json.loads(one.call("swarmd.getPlugin"))["version"]
+                versions["supervisord's plugin"] = json.loads(supervisord.call("swarmd.getPlugin"))[
+                    "version"
+                ]
             except xmlrpc.client.Fault:
-                found["supervisord's plugin"] = _FIRST_VERSION
-    return found
+                versions["supervisord's plugin"] = _FIRST_VERSION
+    return versions
 
 
 def _services(
-    place: StateDir, tasks: list[LocalTask], measured: dict[int, tuple[float, int]]
+    state_dir: StateDir, tasks: list[LocalTask], usage: dict[int, tuple[float, int]]
 ) -> list[dict[str, Any]]:
-    rows = summarize_services([task for task in tasks if task.id], measured)
+    rows = summarize_services([task for task in tasks if task.id], usage)
     for row in rows:
         if failure := row["last_failure"]:
-            failure["said"] = last_line(place.tasks / failure["task"])
+            failure["said"] = last_line(state_dir.tasks / failure["task"])
     return rows
 
 
-def _parent(report: NodeReport) -> dict[str, Any]:
+def _parent_process(report: NodeReport) -> dict[str, Any]:
     since = report.facts.get("started")
     return {"name": "swarmd", "state": "RUNNING", "pid": report.pid, "since": since, "restarts": 0}
 
 
-def _row(one: dict[str, Any], measured: dict[int, tuple[float, int]]) -> dict[str, Any]:
-    cpu, memory = measured.get(one["pid"], (None, None))
-    lives = one["state"] in ("RUNNING", "STARTING", "STOPPING") and one.get("since")
+def _process_row(process: dict[str, Any], usage: dict[int, tuple[float, int]]) -> dict[str, Any]:
+    cpu, memory = usage.get(process["pid"], (None, None))
+    is_running = process["state"] in ("RUNNING", "STARTING", "STOPPING") and process.get("since")
     return {
-        "name": one["name"],
-        "state": one["state"],
-        "pid": one["pid"] or None,
-        "uptime_seconds": round(time.time() - one["since"], 1) if lives else None,
-        "restarts": one.get("restarts", 0),
+        "name": process["name"],
+        "state": process["state"],
+        "pid": process["pid"] or None,
+        "uptime_seconds": round(time.time() - process["since"], 1) if is_running else None,
+        "restarts": process.get("restarts", 0),
         "cpu_percent": cpu,
         "memory_bytes": memory,
-        "reason": one.get("reason") or "",
+        "reason": process.get("reason") or "",
     }
 
 
-def _task_row(task: LocalTask, measured: dict[int, tuple[float, int]]) -> dict[str, Any]:
+def _task_row(task: LocalTask, usage: dict[int, tuple[float, int]]) -> dict[str, Any]:
     name = f"{task.slot}.{task.id}" if task.id else task.slot
-    one = {
+    process = {
         "name": f"{task.service}:{name}",
         "state": task.state,
         "pid": task.pid,
         "since": task.started_at or None,
         "reason": task.description,
     }
-    further = {"id": task.id, "task": task.label, "ended": task.ended}
-    return {**_row(one, measured), **further, "exit_code": task.exit_code}
+    details = {"id": task.id, "task": task.label, "ended": task.ended}
+    return {**_process_row(process, usage), **details, "exit_code": task.exit_code}
 
 
 def _measure(pids: list[int], tasks: list[int]) -> dict[int, tuple[float, int]]:
-    """CPU in percent of a core over a short while, and resident bytes, by process id.
+    """Sample CPU usage (percent of one core) and resident bytes, by PID.
 
-    A task is often a shell that waits: what it started counts too.
+    A task's usage includes its descendants, because its main process is often just a shell.
     """
-    trees = {pid: [pid] for pid in pids if pid} | _trees(tasks)
-    each = _measure_each([pid for tree in trees.values() for pid in tree])
-    found = {}
+    trees = {pid: [pid] for pid in pids if pid} | _process_trees(tasks)
+    by_pid = _measure_each([pid for tree in trees.values() for pid in tree])
+    usage = {}
     for pid, tree in trees.items():
-        if use := [each[one] for one in tree if one in each]:
-            found[pid] = (sum(cpu for cpu, _ in use), sum(memory for _, memory in use))
-    return found
+        if samples := [by_pid[member] for member in tree if member in by_pid]:
+            usage[pid] = (sum(cpu for cpu, _ in samples), sum(memory for _, memory in samples))
+    return usage
 
 
-def _trees(roots: list[int]) -> dict[int, list[int]]:
-    """Each process with all that descend from it."""
+def _process_trees(roots: list[int]) -> dict[int, list[int]]:
+    """Return the PIDs of each root process and all its descendants."""
     children: dict[int, list[int]] = {}
     for process in psutil.process_iter(["ppid"]) if any(roots) else ():
         children.setdefault(process.info["ppid"], []).append(process.pid)
@@ -263,60 +275,62 @@ def _measure_each(pids: list[int]) -> dict[int, tuple[float, int]]:
         except psutil.Error:
             processes.pop(pid, None)
     time.sleep(_CPU_SECONDS if processes else 0)
-    found = {}
+    usage = {}
     for pid, process in processes.items():
         try:
-            found[pid] = (process.cpu_percent(), process.memory_info().rss)
+            usage[pid] = (process.cpu_percent(), process.memory_info().rss)
         except psutil.Error:
-            continue  # it ended while we measured: its row says so next time
-    return found
+            continue  # it exited during the sample
+    return usage
 
 
 def _leadership(facts: dict[str, Any]) -> dict[str, Any]:
-    """What only the manager knows; `manager` says why where it does not answer."""
+    """Return the fields that come from the manager. On failure, `manager` contains the error."""
     path = facts.get("control_api")
     if not path or facts.get("role") != "manager":
         return {}
     try:
-        node, held, warnings = asyncio.run(_own_node(Path(path), facts.get("node_id", "")))
+        node, suspended, warnings = asyncio.run(
+            _query_manager(Path(path), facts.get("node_id", ""))
+        )
     except (SwarmError, grpc.RpcError, TimeoutError) as error:
         reason = error.details() if isinstance(error, grpc.aio.AioRpcError) else str(error)
-        within = f"nothing within {_API_SECONDS:g} s"
-        return {"leader": None, "manager": f"does not answer: {reason or within}"}
+        timed_out = f"timed out after {_API_SECONDS:g} s"
+        return {"leader": None, "manager": f"not responding: {reason or timed_out}"}
     return {
         "hostname": node.description.hostname,
         "leader": node.manager_status.leader,
         "availability": enum_name(api.NodeSpec.Availability, node.spec.availability).lower(),
-        "held": held,
+        "held": suspended,
         "warnings": warnings,
     }
 
 
-async def _own_node(path: Path, node_id: str) -> tuple[api.Node, list[str], list[str]]:
-    """The node as its manager knows it; of the cluster, held services, and what else is wrong."""
+async def _query_manager(path: Path, node_id: str) -> tuple[api.Node, list[str], list[str]]:
+    """Return this node's object, the open circuit breakers and the cluster's warnings."""
     async with time_limit(_API_SECONDS), await dial_control(path) as channel:
         control: Any = ControlStub(channel)
         node = (await control.GetNode(api.GetNodeRequest(node_id=node_id))).node
-        held = [line async for line in _held(channel, control)]
-        return node, held, await _warnings(channel, node_id)
+        suspended = [line async for line in _describe_breakers(channel, control)]
+        return node, suspended, await _warnings(channel, node_id)
 
 
 async def _warnings(channel: grpc.aio.Channel, node_id: str) -> list[str]:
     condition: Any = ConditionStub(channel)
     try:
-        found = await condition.GetCondition(GetConditionRequest(node_ids=[node_id]))
+        response = await condition.GetCondition(GetConditionRequest(node_ids=[node_id]))
     except grpc.aio.AioRpcError as error:
         if error.code() is grpc.StatusCode.UNIMPLEMENTED:  # its manager, or the leader, is older
             return []
         raise
-    return [f"{one.sentence}: `{one.command}`" for one in found.warnings]
+    return [f"{warning.sentence}: `{warning.command}`" for warning in response.warnings]
 
 
-async def _held(channel: grpc.aio.Channel, control: Any) -> AsyncIterator[str]:
+async def _describe_breakers(channel: grpc.aio.Channel, control: Any) -> AsyncIterator[str]:
     governor: Any = GovernorStub(channel)
     reply = await governor.ListBreakers(ListBreakersRequest())
-    for one in reply.breakers[:_MOST_HELD]:
-        service = (await control.GetService(api.GetServiceRequest(service_id=one.id))).service
-        yield f"{service.spec.annotations.name} is {breakers.describe(one, time.time())}"
-    if len(reply.breakers) > _MOST_HELD:
-        yield f"and {len(reply.breakers) - _MOST_HELD} more services"
+    for breaker in reply.breakers[:_MAX_BREAKERS]:
+        service = (await control.GetService(api.GetServiceRequest(service_id=breaker.id))).service
+        yield f"{service.spec.annotations.name} is {breakers.describe(breaker, time.time())}"
+    if len(reply.breakers) > _MAX_BREAKERS:
+        yield f"and {len(reply.breakers) - _MAX_BREAKERS} more services"

@@ -1,4 +1,4 @@
-"""What `swarmd status` prints: the node, its services, its processes and tasks, in 80 columns."""
+"""Render the output of `swarmd status` for an 80-column terminal."""
 
 import time
 from collections.abc import Callable
@@ -27,47 +27,47 @@ _STYLES: Final = {
 
 def watch(gather: Callable[[], dict[str, Any]], seconds: float, *, ended: bool) -> NoReturn:
     """Redraw the page until Ctrl+C."""
-    with Live(_page(gather(), ended=ended), console=_console(), auto_refresh=False) as live:
+    with Live(_render(gather(), ended=ended), console=_console(), auto_refresh=False) as live:
         while True:
             time.sleep(seconds)
-            live.update(_page(gather(), ended=ended), refresh=True)
+            live.update(_render(gather(), ended=ended), refresh=True)
 
 
 def show(facts: dict[str, Any], *, ended: bool) -> None:
-    """Print the page; `ended` tasks are on it only when asked for."""
+    """Print the status, including exited tasks if `ended` is set."""
     console = _console()
     with console.capture() as captured:
-        console.print(_page(facts, ended=ended))
-    # A table pads its last column, which a pipe would carry along.
+        console.print(_render(facts, ended=ended))
+    # Remove the padding that tables add after their last column.
     click.echo("\n".join(line.rstrip() for line in captured.get().splitlines()), color=True)
 
 
 def _console() -> Console:
-    """As wide as the terminal; a pipe gets every line whole."""
+    """Create a console that wraps lines only on a terminal."""
     console = Console(highlight=False)
     if not console.is_terminal:
         console.width = _PIPE_WIDTH
     return console
 
 
-def _page(facts: dict[str, Any], *, ended: bool) -> Group:
-    parts: list[Any] = [_head(facts)]
+def _render(facts: dict[str, Any], *, ended: bool) -> Group:
+    parts: list[Any] = [_summary(facts)]
     if facts["services"]:
         parts += ["", _services(facts["services"]), *_failures(facts["services"])]
     if facts["processes"]:
         parts += ["", _processes(facts["processes"])]
-    live = [task for task in facts["tasks"] if ended or not task["ended"]]
-    if live:
-        parts += ["", _tasks(live)]
-    if hidden := len(facts["tasks"]) - len(live):
-        parts += [f"and {hidden} that ended: `swarmd status --all`"]
+    visible = [task for task in facts["tasks"] if ended or not task["ended"]]
+    if visible:
+        parts += ["", _tasks(visible)]
+    if hidden := len(facts["tasks"]) - len(visible):
+        parts += [f"{hidden} exited (not shown): use `swarmd status --all`"]
     return Group(*parts)
 
 
-def _head(facts: dict[str, Any]) -> Table:
+def _summary(facts: dict[str, Any]) -> Table:
     node = facts["node"]
     role = node["role"] + (", leader" if node.get("leader") else "")
-    head = Table.grid(padding=(0, 2))
+    table = Table.grid(padding=(0, 2))
     state = Text(facts["state"], style=_STYLES.get(facts["state"], ""))
     pairs = {
         "state": state if not facts["reason"] else Text.assemble(state, f": {facts['reason']}"),
@@ -87,8 +87,8 @@ def _head(facts: dict[str, Any]) -> Table:
     }
     for name, value in pairs.items():
         if value:
-            head.add_row(name, Text(value) if isinstance(value, str) else value)
-    return head
+            table.add_row(name, Text(value) if isinstance(value, str) else value)
+    return table
 
 
 def _unit(unit: dict[str, Any] | None) -> str:
@@ -99,27 +99,31 @@ def _unit(unit: dict[str, Any] | None) -> str:
 
 
 def _version(versions: dict[str, str]) -> str:
-    """The parent's, and whose is another: each runs what it was started with."""
-    own = versions.get("swarmd", "")
-    others = [f"{name} {one or 'before 0.2'}" for name, one in versions.items() if one != own]
-    return f"{own} ({', '.join(others)})" if others else own
+    """Format the parent's version, followed by any processes that run a different one."""
+    parent = versions.get("swarmd", "")
+    others = [
+        f"{name} {version or 'before 0.2'}"
+        for name, version in versions.items()
+        if version != parent
+    ]
+    return f"{parent} ({', '.join(others)})" if others else parent
 
 
-def _ports(said: str) -> str:
-    return f"published ones not open here: {said}" if said else ""
+def _ports(status: str) -> str:
+    return f"not open on this node: {status}" if status else ""
 
 
-def _networks(said: str) -> str:
-    """Where all is as usual, nothing."""
-    return "" if said in ("", "carried") else f"none between nodes: {said}"
+def _networks(status: str) -> str:
+    """Format the reason that overlay networks are unavailable, if they are."""
+    return "" if status in ("", "carried") else f"overlay networks unavailable: {status}"
 
 
 def _quorum(facts: dict[str, str]) -> str:
-    """The part that this manager's etcd has, and how it is, in a line."""
-    shown = dict(facts)
-    part = shown.pop("quorum", "")
+    """Format the role and health of this manager's etcd member."""
+    details = dict(facts)
+    role = details.pop("quorum", "")
     return "; ".join(
-        filter(None, (part, *(f"{name} {value}" for name, value in shown.items() if value)))
+        filter(None, (role, *(f"{name} {value}" for name, value in details.items() if value)))
     )
 
 
@@ -130,7 +134,7 @@ def _services(services: list[dict[str, Any]]) -> Table:
             row["name"],
             f"{row['running']}/{row['wanted']}",
             str(row["restarts"]),
-            *_use(row),
+            *_usage(row),
             _failure(row["last_failure"]),
         )
     return table
@@ -143,7 +147,7 @@ def _failure(failure: dict[str, Any] | None) -> str:
 
 
 def _failures(services: list[dict[str, Any]]) -> list[Text]:
-    """What each wrote last before it failed, in a line that the terminal's width may cut."""
+    """Format the last output line of each failed service, truncated to the terminal width."""
     return [
         Text(f"  {row['name']}: {row['last_failure']['said']}", no_wrap=True, overflow="ellipsis")
         for row in services
@@ -155,10 +159,16 @@ def _processes(rows: list[dict[str, Any]]) -> Table:
     table = _table("PROCESS", "STATE", "PID", "UPTIME", "RESTARTS", "CPU", "MEMORY", "")
     for row in rows:
         state = Text(row["state"], style=_STYLES.get(row["state"], ""))
-        lived = _duration(row["uptime_seconds"])
+        uptime = _duration(row["uptime_seconds"])
         restarts = str(row["restarts"])
         table.add_row(
-            row["name"], state, str(row["pid"] or "-"), lived, restarts, *_use(row), row["reason"]
+            row["name"],
+            state,
+            str(row["pid"] or "-"),
+            uptime,
+            restarts,
+            *_usage(row),
+            row["reason"],
         )
     return table
 
@@ -167,16 +177,16 @@ def _tasks(rows: list[dict[str, Any]]) -> Table:
     table = _table("TASK", "ID", "STATE", "PID", "UPTIME", "CPU", "MEMORY")
     for row in rows:
         state = Text(_task_state(row), style=_STYLES.get(row["state"], ""))
-        lived = _duration(row["uptime_seconds"])
-        short = row["id"][:_SHORT_ID]
-        table.add_row(row["task"], short, state, str(row["pid"] or "-"), lived, *_use(row))
+        uptime = _duration(row["uptime_seconds"])
+        short_id = row["id"][:_SHORT_ID]
+        table.add_row(row["task"], short_id, state, str(row["pid"] or "-"), uptime, *_usage(row))
     return table
 
 
 def _task_state(row: dict[str, Any]) -> str:
     if row["exit_code"] is not None:
         return f"exit {row['exit_code']}"
-    return "waits" if row["state"] == "STOPPED" and not row["ended"] else str(row["state"])
+    return "waiting" if row["state"] == "STOPPED" and not row["ended"] else str(row["state"])
 
 
 def _table(first: str, *names: str) -> Table:
@@ -187,7 +197,7 @@ def _table(first: str, *names: str) -> Table:
     return table
 
 
-def _use(row: dict[str, Any]) -> tuple[str, str]:
+def _usage(row: dict[str, Any]) -> tuple[str, str]:
     cpu, memory = row["cpu_percent"], row["memory_bytes"]
     return (
         "-" if cpu is None else f"{cpu:.1f} %",

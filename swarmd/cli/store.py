@@ -1,4 +1,4 @@
-"""swarmd store: look at a manager's store, whether it runs or not; nothing is changed."""
+"""`swarmd store`: inspect a manager's store without modifying it."""
 
 import asyncio
 import json
@@ -27,22 +27,22 @@ from swarmd.store.backend import Row, Snapshot
 from swarmd.store.consistency import decode_objects, find_inconsistencies
 from swarmd.store.etcd import EtcdBackend, EtcdClient, EtcdLease
 from swarmd.store.redaction import REDACTED
-from swarmd.store.redaction import redact as redacted
+from swarmd.store.redaction import redact as redact_object
 from swarmd.store.rows import is_known
 from swarmd.store.tables import ALL_KINDS, KIND_BY_NAME
 
 _KINDS: Final = tuple(kind.name for kind in ALL_KINDS)
 _SETTLE_SECONDS: Final = 3.0
-_LEASE_SECONDS: Final = 1  # none is asked for
+_LEASE_SECONDS: Final = 1  # the lease is never acquired
 
 
-def _options(command: Any) -> Any:
+def _store_options(command: Any) -> Any:
     for option in (
         click.option(
             "--unlock-key-file",
             type=click.File("r"),
             metavar="FILE",
-            help="Of a locked manager: read its unlock key from there (- is standard input).",
+            help="Read a locked manager's unlock key from this file (- for standard input).",
         ),
         STATE_DIR_OPTION,
         CONFIG_OPTION,
@@ -58,28 +58,28 @@ _redact_option = click.option(
     is_flag=False,
     flag_value=True,
     show_default=True,
-    help="Keep back keys, payloads of secrets and configs, and values of environment variables;"
-    " --redact=false shows them.",
+    help="Redact keys, secret and config data, and environment variable values."
+    " Use --redact=false to show them.",
 )
 _format_option = click.option(
     "--format",
-    "form",
+    "output_format",
     type=click.Choice(("text", "json")),
     default="text",
     show_default=True,
-    help="Protobuf's text form, or one JSON object a line.",
+    help="Output format: protobuf text, or one JSON object per line.",
 )
 
 
-class _SaysWhy(click.Group):
-    """Reports every failure of its commands as one sentence."""
+class _StoreGroup(click.Group):
+    """A command group that reports errors without a traceback."""
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run it; exits with 78 where the store cannot be read."""
+        """Run a command, and exit with status 78 if the store cannot be read."""
         try:
             return super().invoke(ctx)
         except BrokenPipeError:
-            raise  # the reader closed the pipe, as `head` does: click ends quietly
+            raise  # Click exits quietly if a reader such as `head` closes the pipe
         except SwarmError as error:
             reason = str(error)
         except OSError as error:
@@ -88,135 +88,148 @@ class _SaysWhy(click.Group):
         sys.exit(ExitStatus.CANNOT_BOOT)
 
 
-@click.group(short_help="Look at the store of this node's manager.", cls=_SaysWhy)
+@click.group(short_help="Inspect this manager's store.", cls=_StoreGroup)
 def store() -> None:
-    """Look at the store of this node's manager, while it runs or not. Nothing is changed."""
+    """Inspect this manager's store without modifying it.
 
-
-@store.command()
-@_options
-def check(config: Path | None, state_dir: Path, unlock_key_file: Any) -> None:  # noqa: ARG001
-    """Read all of it, and say what does not fit together.
-
-    Exit status: 0 where all is well, 1 where something does not fit, 78 where it cannot be read.
+    A single manager does not need to be running. Multiple managers need a quorum.
     """
-    place = StateDir(state_dir)
-    loaded = _load(place, unlock_key_file)
-    found = find_inconsistencies(loaded, str(place.root))
-    if found and is_locked(place):  # what is being written just now may come right by itself
-        time.sleep(_SETTLE_SECONDS)
-        later = find_inconsistencies(_load(place, None), str(place.root))
-        found = [one for one in found if one in later]
-    for finding in found:
-        click.echo(finding)
-    newer = Counter(row.kind for row in loaded.rows if not is_known(row))
-    for kind, count in sorted(newer.items()):
-        click.echo(f"{kind}: {count} kept unread, as only a newer swarmd knows this kind")
-    said = f"{len(loaded.rows)} objects, version {loaded.version}"
-    click.echo(f"{said}: {f'{len(found)} do not fit' if found else 'sound'}")
-    sys.exit(ExitStatus.FAILED if found else ExitStatus.CLEAN)
 
 
 @store.command()
-@click.option("--kind", "kinds", multiple=True, type=click.Choice(_KINDS), help="Only these kinds.")
+@_store_options
+def check(config: Path | None, state_dir: Path, unlock_key_file: Any) -> None:  # noqa: ARG001
+    """Check the store for inconsistencies.
+
+    Exit status: 0 if the store is consistent, 1 if it is not, 78 if it cannot be read.
+    """
+    directory = StateDir(state_dir)
+    snapshot = _load(directory, unlock_key_file)
+    problems = find_inconsistencies(snapshot, str(directory.root))
+    if problems and is_locked(directory):  # a running manager may be about to resolve them
+        time.sleep(_SETTLE_SECONDS)
+        later = find_inconsistencies(_load(directory, None), str(directory.root))
+        problems = [problem for problem in problems if problem in later]
+    for problem in problems:
+        click.echo(problem)
+    newer = Counter(row.kind for row in snapshot.rows if not is_known(row))
+    for kind, count in sorted(newer.items()):
+        click.echo(f"{kind}: {count} not checked, because this kind requires a newer swarmd")
+    summary = f"{len(snapshot.rows)} objects, version {snapshot.version}"
+    click.echo(f"{summary}: {f'{len(problems)} inconsistent' if problems else 'OK'}")
+    sys.exit(ExitStatus.FAILED if problems else ExitStatus.CLEAN)
+
+
+@store.command()
+@click.option(
+    "--kind",
+    "kinds",
+    multiple=True,
+    type=click.Choice(_KINDS),
+    help="Print only objects of this kind. Can be repeated.",
+)
 @_format_option
 @_redact_option
-@_options
+@_store_options
 def dump(  # noqa: PLR0917
     config: Path | None,  # noqa: ARG001
     state_dir: Path,
     unlock_key_file: Any,
     kinds: tuple[str, ...],
-    form: str,
+    output_format: str,
     redact: bool,
 ) -> None:
-    """Print every object, kind by kind."""
-    place = StateDir(state_dir)
-    loaded = _load(place, unlock_key_file)
-    objects = decode_objects(loaded, str(place.root))
+    """Print all objects, grouped by kind."""
+    directory = StateDir(state_dir)
+    snapshot = _load(directory, unlock_key_file)
+    objects = decode_objects(snapshot, str(directory.root))
     for kind in kinds or _KINDS:
-        for one in objects[kind].values():
-            click.echo(_shown(kind, redacted(one) if redact else one, form))
-    for row in loaded.rows:
+        for obj in objects[kind].values():
+            click.echo(_format_object(kind, redact_object(obj) if redact else obj, output_format))
+    for row in snapshot.rows:
         if not kinds and not is_known(row):
-            click.echo(_shown_unread(row, form, redact=redact))
+            click.echo(_format_unknown(row, output_format, redact=redact))
 
 
 @store.command(name="object")
 @click.argument("kind", type=click.Choice(_KINDS))
-@click.argument("which", metavar="ID|NAME")
+@click.argument("reference", metavar="ID|NAME")
 @_format_option
 @_redact_option
-@_options
+@_store_options
 def object_(  # noqa: PLR0917
     config: Path | None,  # noqa: ARG001
     state_dir: Path,
     unlock_key_file: Any,
     kind: str,
-    which: str,
-    form: str,
+    reference: str,
+    output_format: str,
     redact: bool,
 ) -> None:
-    """Print one object: by its id, the beginning of it, or its name."""
-    place = StateDir(state_dir)
-    objects = decode_objects(_load(place, unlock_key_file), str(place.root))[kind]
+    """Print one object, selected by ID, ID prefix or name."""
+    directory = StateDir(state_dir)
+    objects = decode_objects(_load(directory, unlock_key_file), str(directory.root))[kind]
     names = KIND_BY_NAME[kind].indexes.get("name", lambda _: ())
-    found = [objects[which]] if which in objects else []
-    found = found or [one for one in objects.values() if which.lower() in names(one)]
-    found = found or [one for one in objects.values() if one.id.startswith(which)]
-    if len(found) != 1:
-        many = f"{len(found)} of them begin with that" if found else "not found"
-        raise click.ClickException(f"{kind} {which}: {many}")
-    click.echo(_shown(kind, redacted(found[0]) if redact else found[0], form))
+    matches = [objects[reference]] if reference in objects else []
+    matches = matches or [obj for obj in objects.values() if reference.lower() in names(obj)]
+    matches = matches or [obj for obj in objects.values() if obj.id.startswith(reference)]
+    if len(matches) != 1:
+        reason = f"ambiguous prefix ({len(matches)} matches)" if matches else "not found"
+        raise click.ClickException(f"{kind} {reference}: {reason}")
+    click.echo(
+        _format_object(kind, redact_object(matches[0]) if redact else matches[0], output_format)
+    )
 
 
-def _shown(kind: str, one: Any, form: str) -> str:
-    if form == "json":
-        shown = MessageToDict(one, preserving_proto_field_name=True)
-        return json.dumps({"kind": kind, "object": shown})
-    text = MessageToString(one, as_utf8=True, indent=2)
+def _format_object(kind: str, obj: Any, output_format: str) -> str:
+    if output_format == "json":
+        record = MessageToDict(obj, preserving_proto_field_name=True)
+        return json.dumps({"kind": kind, "object": record})
+    text = MessageToString(obj, as_utf8=True, indent=2)
     return f"{kind} {{\n{text}}}"
 
 
-def _shown_unread(row: Row, form: str, *, redact: bool) -> str:
-    """An object of a kind that is not known here: nobody can tell what in it is secret."""
+def _format_unknown(row: Row, output_format: str, *, redact: bool) -> str:
+    """Format an object of an unknown kind. Any part may be secret, so all of it is redacted."""
     data = REDACTED if redact else b64encode(row.data or b"").decode()
-    if form == "json":
+    if output_format == "json":
         return json.dumps({"kind": row.kind, "object": {"id": row.id, "data": data}})
     return f'{row.kind} {{\n  id: "{row.id}"\n  data: "{data}"\n}}'
 
 
-def _load(place: StateDir, unlock_key_file: Any) -> Snapshot:
-    """Everything, read once; raises SwarmError or OSError."""
-    return asyncio.run(_read(place, unlock_key_file))
+def _load(state_dir: StateDir, unlock_key_file: Any) -> Snapshot:
+    """Read a snapshot of the store. May raise SwarmError or OSError."""
+    return asyncio.run(_read(state_dir, unlock_key_file))
 
 
-async def _read(place: StateDir, unlock_key_file: Any) -> Snapshot:
-    quorum = QuorumFile.load(place.quorum)
-    if quorum is None and not place.store.exists():
-        raise CannotBootError(f"{place.root} has no store: is this node a manager?")
-    sealer = _sealer(place, unlock_key_file)
+async def _read(state_dir: StateDir, unlock_key_file: Any) -> Snapshot:
+    quorum = QuorumFile.load(state_dir.quorum)
+    if quorum is None and not state_dir.store.exists():
+        raise CannotBootError(f"{state_dir.root} has no store: is this node a manager?")
+    cipher = _load_cipher(state_dir, unlock_key_file)
     if quorum is None:
-        backend = SqliteBackend(place.store, sealer)
+        backend = SqliteBackend(state_dir.store, cipher)
         try:
             return await backend.read_snapshot()
         finally:
             await backend.close()
-    if sealer is None:
-        raise key_file.corrupt_file_error(place.node_key, "it holds no data key")
-    return await _read_etcd(place, quorum, sealer)
+    if cipher is None:
+        raise key_file.corrupt_file_error(state_dir.node_key, "it holds no data key")
+    return await _read_etcd(state_dir, quorum, cipher)
 
 
-def _sealer(place: StateDir, unlock_key_file: Any) -> RecordCipher | None:
-    """What opens the store; raises LockedError where that takes an unlock key."""
-    if not place.node_key.exists():
+def _load_cipher(state_dir: StateDir, unlock_key_file: Any) -> RecordCipher | None:
+    """Return the cipher that decrypts the store, unlocking the key file if necessary."""
+    if not state_dir.node_key.exists():
         return None
     if unlock_key_file is not None:
-        key_file.unlock(place.node_key, unlock_key.parse(_first_line(unlock_key_file)))
-    elif key_file.is_encrypted(place.node_key) and not unlock_key.get_cached(place.node_key):
-        key_file.unlock(place.node_key, unlock_key.parse(_ask()))
-    keys = data_key.read_data_keys(place.node_key)
-    return keys.make_cipher(place.node_key) if keys else None
+        key_file.unlock(state_dir.node_key, unlock_key.parse(_first_line(unlock_key_file)))
+    elif key_file.is_encrypted(state_dir.node_key) and not unlock_key.get_cached(
+        state_dir.node_key
+    ):
+        key_file.unlock(state_dir.node_key, unlock_key.parse(_prompt_for_key()))
+    keys = data_key.read_data_keys(state_dir.node_key)
+    return keys.make_cipher(state_dir.node_key) if keys else None
 
 
 def _first_line(file: Any) -> str:
@@ -228,23 +241,23 @@ def _first_line(file: Any) -> str:
         ) from error
 
 
-def _ask() -> str:
+def _prompt_for_key() -> str:
     if not sys.stdin.isatty():
-        raise CannotBootError("this manager's key file is locked: give --unlock-key-file")
+        raise CannotBootError("this manager's key file is locked: use --unlock-key-file")
     return str(click.prompt("Unlock key", hide_input=True, err=True))
 
 
-async def _read_etcd(place: StateDir, quorum: QuorumFile, sealer: RecordCipher) -> Snapshot:
-    """What the managers keep together; their etcd has to run, and to have a quorum."""
-    clock, random = SystemClock(), SystemRandom()
-    client = EtcdClient(place.etcd / "client:0")
-    lease = EtcdLease(client, quorum.node_id, _LEASE_SECONDS, clock, random)
+async def _read_etcd(state_dir: StateDir, quorum: QuorumFile, cipher: RecordCipher) -> Snapshot:
+    """Read the store from etcd, which must be running and have a quorum."""
+    clock, rng = SystemClock(), SystemRandom()
+    client = EtcdClient(state_dir.etcd / "client:0")
+    lease = EtcdLease(client, quorum.node_id, _LEASE_SECONDS, clock, rng)
     try:
-        return await EtcdBackend(client, lease, sealer, clock, random).load()
+        return await EtcdBackend(client, lease, cipher, clock, rng).load()
     except UnavailableError as error:
         raise UnavailableError(
-            f"{place.root} keeps the store in etcd with other managers: more than half of them have"
-            f" to run, this one too ({error})"
+            f"the store of {state_dir.root} is in etcd: more than half of the managers must be"
+            f" running, including this one ({error})"
         ) from error
     finally:
         await client.close()

@@ -1,7 +1,7 @@
-"""The supervisord that runs swarmd: the file it is started with, and its XML-RPC.
+"""Configure, start and control the supervisord that runs swarmd.
 
-`swarmd start` takes the project's supervisord.conf, puts the state directory's paths and the given
-options in, and keeps the result in the state directory, so that `supervisorctl -c` can use it too.
+`swarmd start` fills in the shipped supervisord.conf with the node's paths and options. The result
+is saved in the state directory, where `supervisorctl -c` can also use it.
 """
 
 import configparser
@@ -43,45 +43,46 @@ _SHIPPED: Final = ("supervisord.conf", "../supervisord.conf")  # in a package; i
 
 
 def shipped_conf() -> Path:
-    """This host's supervisord.conf, else the project's; raises UnavailableError without either."""
+    """Return the installed supervisord.conf or else the packaged one, or raise UnavailableError."""
     package = Path(__file__).resolve().parents[1]
     for path in (_INSTALLED, *(package / name for name in _SHIPPED)):
         if path.is_file():
             return path.resolve()
-    message = f"supervisord.conf is neither in {package} nor beside it: install swarmd again"
+    message = f"supervisord.conf not found in {package} or its parent: reinstall swarmd"
     raise UnavailableError(message)
 
 
 def render(shipped: str, state_dir: StateDir, variables: Mapping[str, str]) -> str:
-    """The shipped configuration, for this state directory and these SWARMD_* options.
+    """Fill in the shipped configuration with a state directory and SWARMD_* variables.
 
-    Raises click.UsageError for what supervisord's own configuration cannot hold.
+    Raise click.UsageError for a value that supervisord's syntax cannot represent.
     """
     root = str(state_dir.root)
     if "%" in root:
-        # It expands some values once and others twice, so that no spelling serves all of them.
-        raise click.UsageError(f"{root}: supervisord takes no path with a percent sign")
+        # supervisord expands some values once and others twice, so no escaping works for all.
+        raise click.UsageError(f"{root}: supervisord does not support paths with a percent sign")
     conf = configparser.RawConfigParser(inline_comment_prefixes=(";",))
     conf.read_string(shipped)
     for section in conf.sections():
         for key, value in conf.items(section):
-            moved = value.replace("/var/lib/swarmd", _value(root))
+            moved = value.replace("/var/lib/swarmd", _escape(root))
             conf.set(section, key, moved)
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    socket = _value(str(supervisord_socket(state_dir.root)))
+    socket = _escape(str(supervisord_socket(state_dir.root)))
     conf.set("unix_http_server", "file", socket)
     conf.set("supervisorctl", "serverurl", f"unix://{socket}")
     if os.getuid() == 0:
         conf.set("supervisord", "user", "root")
     else:
-        conf.remove_option(
-            "supervisord", "user"
-        )  # it keeps its user: `su` may leave other names in the environment
+        # Keep the current user. After `su`, the environment may name a different one.
+        conf.remove_option("supervisord", "user")
     conf.set("supervisord", "minfds", str(min(conf.getint("supervisord", "minfds"), hard)))
     program = f"program:{PROGRAM}"
-    conf.set(program, "command", _value(shlex.join([*_this_command(), "run"])))
-    given = {**variables, "SWARMD_STATE_DIR": str(state_dir.root)}
-    pairs = (f'{name}="{_quoted(name, value)}"' for name, value in sorted(given.items()))
+    conf.set(program, "command", _escape(shlex.join([*_swarmd_command(), "run"])))
+    environment = {**variables, "SWARMD_STATE_DIR": str(state_dir.root)}
+    pairs = (
+        f'{name}="{_escape_quoted(name, value)}"' for name, value in sorted(environment.items())
+    )
     conf.set(program, "environment", ",".join(pairs))
     lines = []
     for section in conf.sections():
@@ -89,42 +90,42 @@ def render(shipped: str, state_dir: StateDir, variables: Mapping[str, str]) -> s
     return "\n".join(lines) + "\n"
 
 
-def _this_command() -> list[str]:
-    """The command as it was called: an upgrade points that link to the new release."""
-    called = Path(sys.argv[0]).absolute()
-    if called.name == PROGRAM and os.access(called, os.X_OK) and called.is_file():
-        return [str(called)]
+def _swarmd_command() -> list[str]:
+    """Return this command without resolving symlinks, which an upgrade points elsewhere."""
+    executable = Path(sys.argv[0]).absolute()
+    if executable.name == PROGRAM and os.access(executable, os.X_OK) and executable.is_file():
+        return [str(executable)]
     return [sys.executable, "-m", "swarmd"]
 
 
-def _value(text: str) -> str:
+def _escape(text: str) -> str:
     try:
         return supervisor_value(text)
     except ValueError as error:
-        raise click.UsageError(f"supervisord's configuration cannot hold this: {error}") from error
+        raise click.UsageError(f"invalid value for supervisord's configuration: {error}") from error
 
 
-def _quoted(name: str, text: str) -> str:
-    """A value between double quotes. supervisord has no escape for a quote within them."""
+def _escape_quoted(name: str, text: str) -> str:
+    """Escape a value for use in double quotes. supervisord cannot escape the quotes themselves."""
     if '"' in text or text != text.strip("'"):
         flag = name.removeprefix("SWARMD_").lower().replace("_", "-")
         raise click.UsageError(
-            f"--{flag}: supervisord's configuration cannot hold {text!r}, for its quotes:"
-            " put it into a file, and give --config"
+            f"--{flag}: supervisord's configuration cannot represent the quotes in {text!r}:"
+            " set the option in the --config file"
         )
-    return _value(text)
+    return _escape(text)
 
 
 @dataclass(frozen=True, slots=True)
 class Supervisord:
-    """One supervisord, by its unix socket; every call is blocking, and raises UnavailableError."""
+    """A blocking XML-RPC client. Calls raise UnavailableError if supervisord is unreachable."""
 
     socket_path: Path
     name: str = PROGRAM
-    """What swarmd is called there."""
+    """The program name of swarmd in this supervisord."""
 
     def is_responding(self) -> bool:
-        """Whether one runs there, with our plugin or without."""
+        """Return whether supervisord is running, with or without the swarmd plugin."""
         try:
             self.call("supervisor.getState")
         except (UnavailableError, xmlrpc.client.Fault):  # a fault means that it is shutting down
@@ -132,7 +133,7 @@ class Supervisord:
         return True
 
     def call(self, method: str, *arguments: Any) -> Any:
-        """One XML-RPC call; a fault of the method itself is raised as xmlrpc.client.Fault."""
+        """Call an XML-RPC method. An error in the method raises xmlrpc.client.Fault."""
         transport = SupervisorTransport(None, None, f"unix://{self.socket_path}")
         proxy = xmlrpc.client.ServerProxy("http://127.0.0.1", transport=transport)
         call: Any = proxy
@@ -141,13 +142,13 @@ class Supervisord:
         try:
             return call(*arguments)
         except (OSError, HTTPException, xmlrpc.client.ProtocolError, ValueError) as error:
-            message = f"no supervisord answers at {self.socket_path}: {error}"
+            message = f"cannot reach supervisord at {self.socket_path}: {error}"
             raise UnavailableError(message) from error
         finally:
             transport.close()
 
     def program(self) -> dict[str, Any] | None:
-        """Supervisor's own words on the program swarmd, or None when it has no such program."""
+        """Return the process info of swarmd, or None if there is no such program."""
         try:
             info: dict[str, Any] = self.call("supervisor.getProcessInfo", self.name)
         except xmlrpc.client.Fault:
@@ -155,65 +156,65 @@ class Supervisord:
         return info
 
     def stop_program(self) -> None:
-        """Have it stopped; returns before it has ended."""
+        """Stop swarmd without waiting for it to exit."""
         try:
             self.call("supervisor.stopProcess", self.name, False)
         except xmlrpc.client.Fault as fault:
-            if fault.faultCode != Faults.NOT_RUNNING:  # somebody else stopped it meanwhile
+            if fault.faultCode != Faults.NOT_RUNNING:  # another command may have stopped it
                 raise
 
     def tasks(self) -> list[dict[str, Any]]:
-        """Supervisor's own words on every other program: this node's tasks."""
+        """Return the process info of all programs except swarmd."""
         infos: list[dict[str, Any]] = self.call("supervisor.getAllProcessInfo")
         return [info for info in infos if info["name"] != PROGRAM]
 
     def conf(self) -> Path | None:
-        """The file it was started with; None where that is unknown."""
-        import psutil  # noqa: PLC0415 - two commands ask
+        """Return the configuration file on supervisord's command line, if any."""
+        import psutil  # noqa: PLC0415 - rarely needed
 
         try:
             command = psutil.Process(self.call("supervisor.getPID")).cmdline()
         except psutil.Error:
             return None
-        follows = dict(itertools.pairwise(command))
-        path = follows.get("-c") or follows.get("--configuration")
+        next_argument = dict(itertools.pairwise(command))
+        path = next_argument.get("-c") or next_argument.get("--configuration")
         return Path(path) if path else None
 
 
-def find_supervisord(place: StateDir, facts: Mapping[str, Any]) -> Supervisord:
-    """The supervisord that runs swarmd, or ran it last; else the one that `swarmd start` makes.
+def find_supervisord(state_dir: StateDir, facts: Mapping[str, Any]) -> Supervisord:
+    """Return the supervisord that last ran swarmd, or else the one that `swarmd start` creates.
 
-    `facts` are those of the node's report. One of the operator's own may run it, beside programs
-    that are none of ours.
+    `facts` is the node's report. It may name the operator's own supervisord, which also runs
+    unrelated programs.
     """
-    url, ours = str(facts.get("supervisord", "")), supervisord_socket(place.root)
+    url, default_socket = str(facts.get("supervisord", "")), supervisord_socket(state_dir.root)
     path = Path(url.removeprefix("unix://"))
-    own_sockets = (ours.resolve(), place.own_supervisord_socket.resolve())
+    own_sockets = (default_socket.resolve(), state_dir.own_supervisord_socket.resolve())
     if url.startswith("unix://") and path.resolve() not in own_sockets:
-        found = Supervisord(path, str(facts.get("program") or PROGRAM))
-        if found.is_responding() and found.program():
-            return found
-    return Supervisord(ours)
+        external = Supervisord(path, str(facts.get("program") or PROGRAM))
+        if external.is_responding() and external.program():
+            return external
+    return Supervisord(default_socket)
 
 
-def supervisords(place: StateDir) -> Iterator[Supervisord]:
-    """Those that may run tasks: the one that runs swarmd, and the one that the agent started."""
-    for path in (supervisord_socket(place.root), place.own_supervisord_socket):
+def supervisords(state_dir: StateDir) -> Iterator[Supervisord]:
+    """Yield the running supervisords that may have tasks: the node's and the agent's."""
+    for path in (supervisord_socket(state_dir.root), state_dir.own_supervisord_socket):
         supervisord = Supervisord(path)
         if supervisord.is_responding():
             yield supervisord
 
 
 def launch(state_dir: StateDir) -> Supervisord:
-    """Start a supervisord for this state directory; returns when it answers.
+    """Start supervisord, which starts swarmd, and wait until it responds.
 
-    Its conf starts the program too. Raises UnavailableError with its own words when it fails.
+    Raise UnavailableError with supervisord's error message if it fails.
     """
     supervisord = Supervisord(make_socket_directory(state_dir.root))
-    if _is_there_already(supervisord, state_dir):
+    if _is_already_running(supervisord, state_dir):
         return supervisord
     command = [sys.executable, "-m", "supervisor.supervisord", "-c", str(conf_path(state_dir))]
-    done = subprocess.run(  # noqa: S603 - our own interpreter and our own file
+    result = subprocess.run(  # noqa: S603 - a fixed program
         command,
         cwd="/",
         env=without_options(),
@@ -222,21 +223,21 @@ def launch(state_dir: StateDir) -> Supervisord:
         text=True,
         check=False,
     )
-    if done.returncode and supervisord.is_responding():
-        return supervisord  # of another start, a moment before ours
+    if result.returncode and supervisord.is_responding():
+        return supervisord  # a concurrent `swarmd start` launched it first
     deadline = time.monotonic() + _BOOT_SECONDS
-    while done.returncode == 0 and time.monotonic() < deadline:
+    while result.returncode == 0 and time.monotonic() < deadline:
         if supervisord.is_responding():
             return supervisord
         time.sleep(_POLL_SECONDS)
-    reason = _reason(done.stderr or done.stdout)
+    reason = _error_line(result.stderr or result.stdout)
     raise UnavailableError(f"supervisord did not start with {conf_path(state_dir)}: {reason}")
 
 
-def _is_there_already(supervisord: Supervisord, state_dir: StateDir) -> bool:
-    """Whether another start was quicker; a second supervisord would run every task twice.
+def _is_already_running(supervisord: Supervisord, state_dir: StateDir) -> bool:
+    """Return whether supervisord is running. A second one would run every task twice.
 
-    Raises UnavailableError for a supervisord that cannot be reached any more.
+    Raise UnavailableError if it is running but unreachable.
     """
     deadline = time.monotonic() + _BOOT_SECONDS
     while pid := supervisord_pid(state_dir):
@@ -249,8 +250,8 @@ def _is_there_already(supervisord: Supervisord, state_dir: StateDir) -> bool:
 
 
 def supervisord_pid(state_dir: StateDir) -> int:
-    """The process id of a supervisord that `swarmd start` made and that lives; 0 without one."""
-    import psutil  # noqa: PLC0415 - few ask
+    """Return the PID of the running supervisord that `swarmd start` created, or 0."""
+    import psutil  # noqa: PLC0415 - rarely needed
 
     try:
         pid = int((state_dir.root / "supervisord.pid").read_text())
@@ -260,45 +261,45 @@ def supervisord_pid(state_dir: StateDir) -> int:
 
 
 def unreachable_message(pid: int, socket: Path) -> str:
-    """What happened, and the only way out."""
+    """Explain how to recover after supervisord's socket was removed."""
     return (
-        f"supervisord (pid {pid}) runs, but its socket {socket} was removed, and nobody can reach"
-        f" it: `kill {pid}` ends it with swarmd and all tasks; `swarmd start` then starts a new one"
+        f"supervisord (pid {pid}) is unreachable because its socket {socket} was removed: run"
+        f" `kill {pid}`, which also stops swarmd and all tasks, and then `swarmd start`"
     )
 
 
 def _wait_stopped(supervisord: Supervisord) -> None:
-    """An end that is under way takes at most what the conf allows; raises UnavailableError."""
+    """Wait for a stop that is in progress. Raise UnavailableError after a timeout."""
     deadline = time.monotonic() + _STOP_SECONDS
     while (info := supervisord.program()) and info["statename"] == "STOPPING":
         if time.monotonic() > deadline:
-            raise UnavailableError(f"swarmd does not finish stopping: {info['description']}")
+            raise UnavailableError(f"timed out waiting for swarmd to stop: {info['description']}")
         time.sleep(_POLL_SECONDS)
 
 
-def _reason(said: str) -> str:
-    """The line with the error: supervisord's help, or a traceback's middle, stands around it."""
-    lines = [line for line in said.splitlines() if line.strip() and "For help" not in line]
+def _error_line(output: str) -> str:
+    """Extract the error from output that may include usage text or a traceback."""
+    lines = [line for line in output.splitlines() if line.strip() and "For help" not in line]
     errors = [line for line in lines if line.startswith("Error")]
-    return (errors or lines or ["it said nothing"])[-1]
+    return (errors or lines or ["no output"])[-1]
 
 
 def make_log_directory(state_dir: StateDir) -> None:
-    """supervisord starts nothing whose log has no directory; raises OSError."""
+    """Create the log directory, which supervisord requires. May raise OSError."""
     make_private(state_dir.root)
     (state_dir.root / "log").mkdir(mode=0o700, exist_ok=True)
 
 
 def write_conf(state_dir: StateDir, variables: Mapping[str, str]) -> None:
-    """Put the configuration and the directories that it names in place; raises OSError."""
+    """Write the configuration and create its directories. May raise OSError."""
     make_log_directory(state_dir)
     shipped = shipped_conf()
     text = render(shipped.read_text(encoding="utf-8"), state_dir, variables)
-    told = variables.get(ADVERTISED, "")
-    for host in filter(is_local_address, (told, split_host_port(told)[0])):
+    advertised = variables.get(ADVERTISED, "")
+    for host in filter(is_local_address, (advertised, split_host_port(advertised)[0])):
         text += f"\n[{PROGRAM}]\n{OWN_HOST}={host}\n"  # supervisord does not read it
-    head = f"; Generated by each `swarmd start`: change {shipped} instead, or give it options.\n"
-    replace_file(conf_path(state_dir), (head + text).encode())
+    header = f"; Generated by each `swarmd start`: change {shipped} instead, or give it options.\n"
+    replace_file(conf_path(state_dir), (header + text).encode())
 
 
 def start_program(supervisord: Supervisord, state_dir: StateDir) -> None:
@@ -314,6 +315,6 @@ def start_program(supervisord: Supervisord, state_dir: StateDir) -> None:
         if info["statename"] == "BACKOFF":
             supervisord.call("supervisor.stopProcess", PROGRAM)
         _wait_stopped(supervisord)
-        # Only a program that is added again takes changed settings.
+        # Changed settings only apply after the program is removed and added again.
         supervisord.call("supervisor.removeProcessGroup", PROGRAM)
-    supervisord.call("supervisor.addProcessGroup", PROGRAM)  # its conf starts it
+    supervisord.call("supervisor.addProcessGroup", PROGRAM)  # autostart is enabled

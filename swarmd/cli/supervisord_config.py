@@ -1,4 +1,4 @@
-"""swarmd supervisord-config: the program swarmd, for a supervisord of the operator's own."""
+"""`swarmd supervisord-config`: print a program section for an existing supervisord."""
 
 import configparser
 from typing import Any
@@ -11,38 +11,40 @@ from swarmd.cli.options import environment, node_config, node_options
 from swarmd.errors import UnavailableError
 from swarmd.state.state_dir import StateDir
 
-_HEAD = """\
-; A node of a swarm cluster. Put this where your supervisord includes files from, then:
+_HEADER = """\
+; Runs a swarmd node. Save this file in supervisord's include directory, then run:
 ;     supervisorctl update
-; The node's tasks are programs of a supervisord of their own: `swarmd status` shows them.
+; The node's tasks run under a separate supervisord. Use `swarmd status` to list them.
 """
 
 
-@click.command("supervisord-config", short_help="Print a [program:swarmd] for your supervisord.")
+@click.command("supervisord-config", short_help="Print a program section for your own supervisord.")
 @node_options
 @click.pass_context
 def supervisord_config(ctx: click.Context, /, **values: Any) -> None:
-    """Print a [program:swarmd] for a supervisord that you have already.
+    """Print a [program:swarmd] section for an existing supervisord.
+
+    Accepts the options of `swarmd run`, and creates the log directory. Example:
 
     swarmd supervisord-config > /etc/supervisor/conf.d/swarmd.conf
-
-    Takes the options of `swarmd run`, and makes the state directory for the log.
     """
-    place = StateDir(node_config(values).state_dir)
-    given = environment(ctx)
-    if "SWARMD_JOIN_TOKEN" in given:
-        raise click.UsageError("the token would lie in that file: give --join-token-file")
-    if FORCE_NEW_CLUSTER in given:
+    state_dir = StateDir(node_config(values).state_dir)
+    variables = environment(ctx)
+    if "SWARMD_JOIN_TOKEN" in variables:
+        raise click.UsageError("--join-token would be saved in the file: use --join-token-file")
+    if FORCE_NEW_CLUSTER in variables:
         raise click.UsageError("--force-new-cluster applies once: pass it to `swarmd start`")
     conf = configparser.RawConfigParser()
     try:
-        conf.read_string(sv.render(sv.shipped_conf().read_text(encoding="utf-8"), place, given))
-        sv.make_log_directory(place)
+        conf.read_string(
+            sv.render(sv.shipped_conf().read_text(encoding="utf-8"), state_dir, variables)
+        )
+        sv.make_log_directory(state_dir)
     except PermissionError as error:
-        message = f"{error.filename} may not be written: run this as root, or give --state-dir"
+        message = f"{error.filename} is not writable: run this as root, or use --state-dir"
         raise click.ClickException(message) from error
     except (OSError, UnavailableError) as error:
         raise click.ClickException(str(error)) from error
     section = f"program:{PROGRAM}"
     lines = (f"{name}={value}" for name, value in conf.items(section))
-    click.echo("\n".join([f"{_HEAD}[{section}]", *lines]))
+    click.echo("\n".join([f"{_HEADER}[{section}]", *lines]))

@@ -1,4 +1,4 @@
-"""swarmd unlock: give a locked node its unlock key."""
+"""`swarmd unlock`: send the unlock key to a locked manager."""
 
 import asyncio
 import sys
@@ -20,14 +20,14 @@ from swarmd.state.state_dir import StateDir
 _CALL_SECONDS: Final = 20.0
 
 
-@click.command(short_help="Unlock this node's manager, after a start with autolock.")
+@click.command(short_help="Unlock a locked manager.")
 @CONFIG_OPTION
 @STATE_DIR_OPTION
 def unlock(config: Path | None, state_dir: Path) -> None:  # noqa: ARG001
-    """Unlock this node's manager, after a start with autolock.
+    """Unlock this manager after it has restarted with autolock enabled.
 
-    Asks for the key (`swarmctl cluster unlock-key` shows it, on a manager that is not locked), or
-    reads it from standard input: echo "$KEY" | swarmd unlock
+    The key is read from a prompt or from standard input. To show it, run `swarmctl cluster
+    unlock-key` on an unlocked manager.
     """
     report = NodeReport.read(StateDir(state_dir))
     if not report.alive:
@@ -45,7 +45,7 @@ def unlock(config: Path | None, state_dir: Path) -> None:  # noqa: ARG001
 
 
 def prompt_for_key() -> str:
-    """The unlock key as its owner has it: typed in, or from standard input."""
+    """Read the unlock key from a terminal prompt or from standard input."""
     if sys.stdin.isatty():
         return str(click.prompt("Unlock key", hide_input=True))
     return sys.stdin.readline()

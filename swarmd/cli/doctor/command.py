@@ -1,7 +1,6 @@
 """Run the checks and print their findings."""
 
 import json
-import subprocess
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import asdict
 from pathlib import Path
@@ -71,7 +70,7 @@ def _run_checks(state_dir: StateDir, config_file: Path | None) -> Iterator[tuple
         try:
             for finding in check(config):
                 yield name, finding
-        except (SwarmError, OSError, psutil.Error, subprocess.TimeoutExpired) as cause:
+        except (SwarmError, OSError, psutil.Error) as cause:
             yield name, skipped(f"cannot run this check: {cause}")
 
 

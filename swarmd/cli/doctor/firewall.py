@@ -10,7 +10,6 @@ import os
 import re
 import shutil
 import socket
-import subprocess
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -20,10 +19,10 @@ from typing import Final, Self
 
 from swarmd.errors import SwarmError
 from swarmd.system import libc
+from swarmd.system.commands import run
 
 _CLONE_NEWNET: Final = 0x40000000
 _PROBE_TIMEOUT: Final = 2.5  # allows for an ARP retry on the new link
-_COMMAND_TIMEOUT: Final = 20.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,10 +73,10 @@ class Rules:
         has_iptables, has_nft = shutil.which("iptables-save"), shutil.which("nft")
         if not (has_iptables or has_nft):
             raise SwarmError("neither nft nor iptables-save is installed")
-        iptables = _run("iptables-save") if has_iptables else ""
-        listing = _run("nft", "list", "tables") if has_nft else ""
+        iptables = run("iptables-save") if has_iptables else ""
+        listing = run("nft", "list", "tables") if has_nft else ""
         tables = {
-            f"{family} {name}": _run("nft", "list", "table", family, name)
+            f"{family} {name}": run("nft", "list", "table", family, name)
             for family, name in re.findall(r"^table (ip|inet) (\S+)", listing, re.MULTILINE)
             # nft also lists the tables of iptables-nft, but cannot load them.
             if not (family == "ip" and f"*{name}\n" in iptables)
@@ -87,9 +86,9 @@ class Rules:
     def load(self) -> None:
         """Install the rules in the calling thread's network namespace."""
         if self.iptables:
-            _run("iptables-restore", stdin=self.iptables)
+            run("iptables-restore", stdin=self.iptables)
         if self.nftables:
-            _run("nft", "-f", "-", stdin="".join(self.nftables.values()))
+            run("nft", "-f", "-", stdin="".join(self.nftables.values()))
 
     def allow_command(self, port: Port) -> str:
         """Return the command that opens the port in the firewall that the host uses."""
@@ -132,7 +131,7 @@ def _accepts(rules: Rules, path: NetworkPath, port: Port) -> bool:
         libc.check(libc.LIBC.unshare(_CLONE_NEWNET))
         client = stack.enter_context(socket.socket(type=kind))
         peer = ("name", path.interface, "netns", f"/proc/{os.getpid()}/fd/{server_namespace}")
-        _run("ip", "link", "add", "probe", "type", "veth", "peer", *peer)
+        run("ip", "link", "add", "probe", "type", "veth", "peer", *peer)
         _configure("probe", path.peer, path.local)
 
         libc.check(libc.LIBC.setns(server_namespace, _CLONE_NEWNET))
@@ -143,8 +142,8 @@ def _accepts(rules: Rules, path: NetworkPath, port: Port) -> bool:
 
 
 def _configure(interface: str, address: str, peer: str) -> None:
-    _run("ip", "address", "add", address, "peer", peer, "dev", interface)
-    _run("ip", "link", "set", interface, "up")
+    run("ip", "address", "add", address, "peer", peer, "dev", interface)
+    run("ip", "link", "set", interface, "up")
 
 
 def _reaches(client: socket.socket, server: socket.socket) -> bool:
@@ -160,12 +159,3 @@ def _reaches(client: socket.socket, server: socket.socket) -> bool:
     except OSError:
         return False
     return True
-
-
-def _run(*command: str, stdin: str = "") -> str:
-    result = subprocess.run(  # noqa: S603
-        command, input=stdin, capture_output=True, text=True, timeout=_COMMAND_TIMEOUT, check=False
-    )
-    if result.returncode:
-        raise SwarmError(f"{command[0]} failed: {result.stderr.strip()}")
-    return result.stdout
