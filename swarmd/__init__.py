@@ -1,25 +1,13 @@
-"""swarmd: SwarmKit's node daemon, as a supervisor-style process manager.
+"""SwarmKit's node daemon, implemented as a supervisor-style process manager.
 
-The rooms, from the top down; imports only point down:
+The public API consists of `Node` and `NodeConfig`, which embed a node in another program, and the
+`swarmd.api` package. Everything else may move between releases.
 
-    cli, ctl       the commands: swarmd, swarmctl
-    node           the life of one node: the parent process
-    supervision    one worker process, kept in its wanted state
-    csi            the way to storage plugins
-    rpc            gRPC served and dialled: ports, HTTP/2, authorization
-    store          objects, transactions, watch, backends
-    ipc            the words that parent and worker exchange over pipes
-    security       certificates, keys, join tokens
-    docker_json    Docker's JSON, and the objects of the wire
-    api            the objects of the wire, and pure questions about them
-
-The files beside this one are the base: the standard library only, and never grpc.
-
-Public are `Node` and `NodeConfig`, which run a node inside another program (docs/reference/python-api.md), and
-the messages and questions of `swarmd.api`. All else may move.
+The subpackages form layers that only import downwards; docs/architecture.md describes them. The
+modules directly in this package are the lowest layer and never import gRPC.
 """
 
-TYPE_CHECKING = False  # not typing's: its import delays our handling of Ctrl+C
+TYPE_CHECKING = False  # importing typing would delay the Ctrl+C handling in __main__
 if TYPE_CHECKING:
     from swarmd.config import NodeConfig
     from swarmd.node.node import Node
@@ -32,10 +20,10 @@ _PUBLIC = {"Node": "swarmd.node.node", "NodeConfig": "swarmd.config"}
 
 
 def __getattr__(name: str) -> object:
-    """Load them when they are asked for: no command pays for what it does not use."""
+    """Import the public classes lazily, so that other commands start quickly."""
     if name not in _PUBLIC:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from importlib import import_module  # noqa: PLC0415
 
-    found: object = getattr(import_module(_PUBLIC[name]), name)
-    return found
+    value: object = getattr(import_module(_PUBLIC[name]), name)
+    return value

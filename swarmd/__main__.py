@@ -1,27 +1,25 @@
-"""The swarmd command, `python -m swarmd` too.
+"""Entry point of `swarmd` and `python -m swarmd`.
 
-Ctrl+C while Python still imports would end in a traceback: until there is something to stop, it
-ends the process as it ends any other.
+SIGINT is reset to its default action, so that Ctrl+C during imports prints no traceback.
 """
 
 import signal
 import sys
 
-if (
-    signal.getsignal(signal.SIGINT) is signal.default_int_handler
-):  # otherwise the parent process has set it
+# Leave the signal alone if the parent process chose to ignore it.
+if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
 def run() -> None:
-    """The command line, as the program `swarmd`."""
+    """Run the command line."""
     if sys.argv[1:2] == ["run"]:
-        # The parent speaks no TLS. asyncio does without, and has OpenSSL's 5 MiB left out.
+        # The parent process does not use TLS. Keeping asyncio from loading OpenSSL saves 5 MiB.
         sys.modules["ssl"] = None  # type: ignore[assignment]
         from swarmd.supervision.template_process import start_early  # noqa: PLC0415
 
         start_early()
-    from swarmd.cli.main import main  # noqa: PLC0415  that is what may be interrupted
+    from swarmd.cli.main import main  # noqa: PLC0415 - must follow the SIGINT reset
 
     main(prog_name="swarmd")
 

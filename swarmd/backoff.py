@@ -1,4 +1,4 @@
-"""The next delay of a retry: exponential, jittered, with a ceiling."""
+"""Exponential backoff with jitter."""
 
 from dataclasses import dataclass, field
 from random import Random
@@ -6,9 +6,9 @@ from random import Random
 
 @dataclass(slots=True)
 class Backoff:
-    """Delays in seconds: `first`, then `factor` times more each, up to `ceiling`.
+    """Retry delays in seconds, starting at `first` and growing by `factor` up to `ceiling`.
 
-    Each is drawn between half of that and all of it, so that many retries do not fall together.
+    Jitter reduces each delay by up to half, so that clients do not all retry at once.
     """
 
     first: float
@@ -18,12 +18,12 @@ class Backoff:
     failures: int = field(default=0, init=False)
 
     def next(self) -> float:
-        """The delay after one more failure."""
-        # The exponent is bounded: 2.0**2000 overflows, and the ceiling is long reached by then.
-        whole = min(self.ceiling, self.first * self.factor ** min(self.failures, 64))
+        """Record a failure and return the next delay."""
+        # Limit the exponent to avoid an overflow. The ceiling is reached much earlier.
+        delay = min(self.ceiling, self.first * self.factor ** min(self.failures, 64))
         self.failures += 1
-        return whole * self.random.uniform(0.5, 1.0)
+        return delay * self.random.uniform(0.5, 1.0)
 
     def reset(self) -> None:
-        """The thing works again: the next delay is a first one."""
+        """Return to the initial delay after a success."""
         self.failures = 0

@@ -1,7 +1,4 @@
-"""Time behind one protocol, so that tests and simulations bring their own.
-
-Long work in batches: between them the event loop serves others and sends heartbeats.
-"""
+"""A replaceable clock for tests and simulations, and asyncio helpers for waiting and yielding."""
 
 import asyncio
 import time
@@ -11,20 +8,20 @@ from typing import Final, Protocol, TypeVar
 
 
 class Clock(Protocol):
-    """All times are in seconds, as floats."""
+    """A source of time. All values are in seconds."""
 
     def now(self) -> float:
-        """Wall time since the Unix epoch: for what people and other hosts read."""
+        """Return the Unix time, for display and for timestamps that other hosts read."""
 
     def monotonic(self) -> float:
-        """Time that only goes forward: for deadlines and durations."""
+        """Return monotonic time, for deadlines and durations."""
 
     async def sleep(self, seconds: float) -> None:
-        """Return after `seconds`; ends at once when cancelled."""
+        """Sleep for the given time, or until cancelled."""
 
 
 class SystemClock:
-    """This host's clocks."""
+    """The operating system's clock."""
 
     def now(self) -> float:
         return time.time()
@@ -38,10 +35,10 @@ class SystemClock:
 
 @asynccontextmanager
 async def time_limit(seconds: float | None) -> AsyncIterator[None]:
-    """`asyncio.timeout` that also works while a cancelled task cleans up.
+    """Apply a timeout like `asyncio.timeout`, even during the cleanup of a cancelled task.
 
-    There, Debian 12's Python 3.11.2 raises CancelledError in the place of TimeoutError, and what
-    was to happen after the timeout, such as a kill, is skipped. 3.11.3 mends that.
+    In that case Python 3.11.2 (Debian 12) raises CancelledError instead of TimeoutError, which
+    skips the caller's timeout handling. Python 3.11.3 fixes the bug.
     """
     task = asyncio.current_task()
     assert task is not None
@@ -56,7 +53,7 @@ async def time_limit(seconds: float | None) -> AsyncIterator[None]:
 
 
 async def wait_readable(descriptor: int) -> None:
-    """Return once there is something to read or accept. Nothing is lost if this is cancelled."""
+    """Wait until the descriptor is readable. Cancellation loses no data."""
     loop, readable = asyncio.get_running_loop(), asyncio.Event()
     loop.add_reader(descriptor, readable.set)
     try:
@@ -66,7 +63,7 @@ async def wait_readable(descriptor: int) -> None:
 
 
 async def wait_event(event: asyncio.Event, clock: Clock, seconds: float | None) -> None:
-    """Return once the event is set, or after `seconds`; None waits for the event alone."""
+    """Wait until the event is set or the timeout expires. None means no timeout."""
     if seconds is None or event.is_set():
         await event.wait()
         return
@@ -79,15 +76,15 @@ async def wait_event(event: asyncio.Event, clock: Clock, seconds: float | None) 
 
 
 T = TypeVar("T")
-BATCH_SIZE: Final = 200  # at some 20 µs for each, others wait for milliseconds
+BATCH_SIZE: Final = 200  # at about 20 µs per item, a batch takes a few milliseconds
 
 
 async def iter_cooperatively(items: Iterable[T], batch_size: int = BATCH_SIZE) -> AsyncIterator[T]:
-    """Each item; between every `most` of them the event loop runs.
+    """Yield each item, letting other tasks such as heartbeats run between batches.
 
-    What is iterated must not change meanwhile: a list that a view gave does not.
+    The collection must not change during iteration. Lists returned by a store view are safe.
     """
-    for number, one in enumerate(items):
-        if number and number % batch_size == 0:
+    for index, item in enumerate(items):
+        if index and index % batch_size == 0:
             await asyncio.sleep(0)
-        yield one
+        yield item

@@ -1,4 +1,4 @@
-"""NodeConfig: the options of one node, built once from flags, environment and file."""
+"""The configuration of a node."""
 
 import json
 import socket
@@ -8,10 +8,10 @@ from typing import Any, Final, Self
 
 DEFAULT_STATE_DIR: Final = Path("/var/lib/swarmd")
 DEFAULT_CONTROL_SOCKET: Final = Path("/var/run/swarmd.sock")
-ENGINE_API_SOCKET: Final = "swarmd-docker.sock"  # beside the control socket
+ENGINE_API_SOCKET: Final = "swarmd-docker.sock"  # in the directory of the control socket
 ENGINE_API_TLS_FILES: Final = ("ca.pem", "cert.pem", "key.pem")
 DEFAULT_REMOTE_API: Final = "0.0.0.0:4242"
-_LATER: Final = (
+_ADDED_AFTER_0_1: Final = (
     "control_group",
     "default_addr_pool",
     "default_addr_pool_mask_length",
@@ -40,7 +40,7 @@ def flag_name(option: str) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConfig:
-    """The options of `swarmd run`, each named as its flag; ticks are in seconds."""
+    """The options of `swarmd run`. Fields are named after the flags, and ticks are in seconds."""
 
     hostname: str = field(default_factory=socket.gethostname)
     state_dir: Path = DEFAULT_STATE_DIR
@@ -82,29 +82,33 @@ class NodeConfig:
         return dict(json.loads(json.dumps(options, default=str)))
 
     def to_json(self) -> str:
-        """One line, for the pipe to a worker. Never log it: it can hold a token and a key.
+        """Serialize the options for a subprocess. Never log the result: it may contain secrets.
 
-        A worker of 0.1.0, which runs when that is put back, refuses options that it does not know:
-        it is options those that came later only where somebody gave them.
+        After a downgrade, a 0.1.0 subprocess rejects unknown options, so newer options are only
+        included if they are set.
         """
         options = asdict(self)
-        for name in _LATER:
+        for name in _ADDED_AFTER_0_1:
             if not options[name]:
                 del options[name]
         return json.dumps(options, default=str)
 
     @classmethod
     def from_json(cls, text: str) -> Self:
-        """The other end of `to_json`, of any version: an option that it lacks has its default.
+        """Parse the output of any release's `to_json`, using defaults for missing options.
 
-        Raises ValueError or TypeError when it is not that.
+        Raise ValueError or TypeError for invalid input.
         """
-        given: dict[str, Any] = json.loads(text)
-        if not isinstance(given, dict):
-            raise TypeError(given)
-        known = {one.name: given[one.name] for one in fields(cls) if one.name in given}
+        options: dict[str, Any] = json.loads(text)
+        if not isinstance(options, dict):
+            raise TypeError(options)
+        known = {item.name: options[item.name] for item in fields(cls) if item.name in options}
         for name in {"state_dir", "listen_control_api"} & known.keys():
             known[name] = Path(known[name])
         for name in LIST_OPTIONS & known.keys():
             known[name] = tuple(known[name])
         return cls(**known)
+
+
+# Aliases for compatibility with 0.2.0.
+MANY = LIST_OPTIONS

@@ -1,31 +1,29 @@
-"""The error tree. A class carries the status, an instance the sentence.
+"""The exception hierarchy and exit statuses. Each exception class maps to a gRPC status.
 
-    SwarmError
-    ├─ InvalidArgumentError        the caller's fault: names the field
-    ├─ NotFoundError               no such object
-    ├─ AlreadyExistsError          a name or id is taken
-    │  └─ NameConflictError        … a name, in the store
-    ├─ FailedPreconditionError     sound, but not in this state of the cluster
-    ├─ OutOfSequenceError          the object changed since it was read
-    ├─ UnimplementedError          not there yet, with a sentence
-    ├─ PermissionDeniedError       the caller's certificate may not do this
-    ├─ UnauthenticatedError        the caller showed no certificate that counts
-    ├─ UnavailableError            not now: try again, or another manager
-    │  ├─ NotLeaderError           … this manager follows: another one writes
-    │  └─ NoHttp2Error             … its TLS does not answer ALPN: a tunnel helps
-    ├─ ResourceExhaustedError      a limit was reached
-    │  └─ TooLargeError            … which no waiting helps against
-    ├─ CorruptStateError           a state file cannot be trusted; names the file
-    └─ CannotBootError             do not retry: a bad flag, a corrupt state, a port in use
-
-`ExitStatus` says what a process's end means to its parent.
+SwarmError
+├─ InvalidArgumentError        invalid input; the message names the field
+├─ NotFoundError               the object does not exist
+├─ AlreadyExistsError          a name or ID is in use
+│  └─ NameConflictError
+├─ FailedPreconditionError     the request is not allowed in the current state
+├─ OutOfSequenceError          the object changed since it was read
+├─ UnimplementedError          the feature is not supported
+├─ PermissionDeniedError       the client's certificate does not permit the request
+├─ UnauthenticatedError        the client presented no valid certificate
+├─ UnavailableError            a temporary failure; retry, or use another manager
+│  ├─ NotLeaderError
+│  └─ NoHttp2Error
+├─ ResourceExhaustedError      a limit was reached
+│  └─ TooLargeError
+├─ CorruptStateError           a state file is damaged; the message names the file
+└─ CannotBootError             a permanent startup failure, such as a port conflict
 """
 
 import enum
 
 
 class Status(enum.IntEnum):
-    """gRPC's status codes, by their numbers on the wire."""
+    """gRPC status codes."""
 
     OK = 0
     CANCELLED = 1
@@ -47,19 +45,19 @@ class Status(enum.IntEnum):
 
 
 class ExitStatus(enum.IntEnum):
-    """Exit statuses of swarmd and its workers; 2 is click's, for a flag that does not parse."""
+    """Exit statuses of swarmd and its subprocesses. USAGE matches Click's usage errors."""
 
     CLEAN = 0
     FAILED = 1
     USAGE = 2
     STOPPED = 3  # LSB's "program is not running", from `swarmd status`
-    DEGRADED = 4  # `swarmd status`: runs, but is not ready
+    DEGRADED = 4  # from `swarmd status`: running but not ready
     CANNOT_BOOT = 78  # sysexits' EX_CONFIG: retrying cannot help
-    INTERRUPTED = 130  # 128 and SIGINT: Ctrl+C ended what goes on until then
+    INTERRUPTED = 130  # 128 + SIGINT
 
 
 class SwarmError(Exception):
-    """The root: its status is what a gRPC client sees, its text is a sentence for people."""
+    """The base class of expected errors, with a gRPC status and a message for users."""
 
     status = Status.UNKNOWN
 
@@ -80,7 +78,7 @@ class AlreadyExistsError(SwarmError):
 
 
 class NameConflictError(AlreadyExistsError):
-    """Another object of this kind has that name, compared without case."""
+    """Another object of this kind has the same name, ignoring case."""
 
     def __init__(self, kind: str, name: str) -> None:
         super().__init__(f"name conflicts with an existing object: {kind} {name}")
@@ -91,7 +89,7 @@ class FailedPreconditionError(SwarmError):
 
 
 class OutOfSequenceError(SwarmError):
-    """SwarmKit's clients know it by this code and this sentence."""
+    """A version conflict. SwarmKit clients match this exact status and message."""
 
     status = Status.UNKNOWN
 
@@ -116,19 +114,19 @@ class UnavailableError(SwarmError):
 
 
 class NotLeaderError(UnavailableError):
-    """This manager does not lead, or no longer leads; nothing was changed."""
+    """This manager is not the leader. Nothing was changed."""
 
     def __init__(self) -> None:
-        super().__init__("this manager does not lead now: try again, or another manager")
+        super().__init__("this manager is not the leader: try again, or use another manager")
 
 
 class NoHttp2Error(UnavailableError):
-    """The manager's TLS does not offer HTTP/2, which gRPC asks for."""
+    """The manager does not negotiate HTTP/2 with ALPN, so gRPC needs a tunnel to reach it."""
 
     def __init__(self) -> None:
         super().__init__(
-            "its TLS does not offer HTTP/2 (ALPN), like that of every SwarmKit manager that renewed"
-            " its certificate"
+            "its TLS does not offer HTTP/2 (ALPN), which is normal for a SwarmKit manager that has"
+            " renewed its certificate"
         )
 
 
@@ -137,7 +135,7 @@ class ResourceExhaustedError(SwarmError):
 
 
 class TooLargeError(ResourceExhaustedError):
-    """More than can ever be taken at once: to try again is no use."""
+    """The request exceeds a fixed size limit, so retrying cannot help."""
 
 
 class CorruptStateError(SwarmError):
@@ -145,6 +143,6 @@ class CorruptStateError(SwarmError):
 
 
 class CannotBootError(SwarmError):
-    """The process ends with `ExitStatus.CANNOT_BOOT`, and its parent does not start it again."""
+    """The process exits with `ExitStatus.CANNOT_BOOT` and is not restarted."""
 
     status = Status.FAILED_PRECONDITION

@@ -1,4 +1,4 @@
-"""New object ids: SwarmKit's, 25 characters of base 36 made from 17 random bytes."""
+"""Object IDs in SwarmKit's format: 25 base-36 digits derived from 17 random bytes."""
 
 from random import Random
 from typing import Final
@@ -6,18 +6,18 @@ from typing import Final
 _DIGITS: Final = "0123456789abcdefghijklmnopqrstuvwxyz"
 LENGTH: Final = 25
 _RANDOM_BYTES: Final = 17
-_HIGH_BIT: Final = 0x80  # keeps every id at full length
+_HIGH_BIT: Final = 0x80  # guarantees enough digits
 
 
 def new_id(random: Random) -> str:
-    """A fresh id; `random` is `random.SystemRandom()` outside tests and simulations."""
+    """Generate an ID. Outside tests and simulations, pass `random.SystemRandom()`."""
     raw = bytearray(random.randbytes(_RANDOM_BYTES))
     raw[0] |= _HIGH_BIT
-    return base36(bytes(raw))[1 : LENGTH + 1]  # the first digit is far from evenly spread
+    return base36(bytes(raw))[1 : LENGTH + 1]  # the first digit is not uniformly distributed
 
 
 def base36(raw: bytes) -> str:
-    """The bytes as one big-endian number in lower-case base 36, without leading zeros."""
+    """Encode big-endian bytes in lowercase base 36, without leading zeros."""
     number = int.from_bytes(raw, "big")
     digits = []
     while number:

@@ -1,9 +1,9 @@
-"""Logging set-up: an event and key=value pairs a line, or one JSON object a line.
+"""Structured logging, as text with key=value pairs or as JSON lines.
 
     log = get_logger(__name__)
     log.info("node is ready", extra=fields(node="f5l…", seconds=0.42))
 
-The standard library's logging serves: the parent stays small, and structlog would cost it 5 MiB.
+This uses the standard library because structlog would add 5 MiB to the parent process.
 """
 
 import json
@@ -22,44 +22,44 @@ LEVELS: Final = {
     "panic": logging.CRITICAL,
 }
 _FIELDS: Final = "swarmd_fields"
-_QUOTED: Final = frozenset(' "=\n\t')
+_NEEDS_QUOTING: Final = frozenset(' "=\n\t')
 
 
 def get_logger(name: str) -> logging.Logger:
-    """The logger of a module; its name is shown as the line's `module`."""
+    """Return a module's logger. Debug records include its name as `module`."""
     return logging.getLogger(name)
 
 
 def fields(**pairs: Any) -> dict[str, dict[str, Any]]:
-    """What a log call takes as `extra`, to put key=value pairs behind the event."""
+    """Build the `extra` argument that adds key=value pairs to a log record."""
     return {_FIELDS: pairs}
 
 
 def set_up(process: str, level: str, form: str = "text") -> None:
-    """Log to stderr from this level on, each line naming the process: swarmd, manager or agent.
+    """Configure logging to standard error, tagging each record with the process name.
 
-    `form` is text or json. May be called again, to change either. Raises KeyError for an unknown
-    level.
+    `form` is "text" or "json". Call this again to change the settings. An unknown level raises
+    KeyError.
     """
     handler = logging.StreamHandler(sys.stderr)
-    handler.setFormatter(_JsonLines(process) if form == "json" else _TextLines(process))
+    handler.setFormatter(_JsonFormatter(process) if form == "json" else _TextFormatter(process))
     root = logging.getLogger()
     root.handlers[:] = [handler]
     root.setLevel(LEVELS[level])
-    # At debug level gRPC tells of its own loop, and hpack of every header: no help to anybody.
+    # These libraries are too verbose at debug level: hpack logs every header.
     for library in ("grpc", "hpack"):
         logging.getLogger(library).setLevel(logging.INFO)
     logging.captureWarnings(capture=True)
 
 
-class _Lines(logging.Formatter):
+class _Formatter(logging.Formatter):
     def __init__(self, process: str) -> None:
         super().__init__()
         self.process = process
 
-    def facts(self, record: logging.LogRecord) -> dict[str, Any]:
+    def to_dict(self, record: logging.LogRecord) -> dict[str, Any]:
         stamp = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
-        facts = {
+        entry = {
             "time": f"{stamp}.{int(record.msecs):03d}Z",
             "level": record.levelname.lower(),
             "process": self.process,
@@ -67,27 +67,27 @@ class _Lines(logging.Formatter):
             **getattr(record, _FIELDS, {}),
         }
         if record.levelno <= logging.DEBUG:
-            facts["module"] = record.name
+            entry["module"] = record.name
         if record.exc_info:
-            facts["traceback"] = self.formatException(record.exc_info)
-        return facts
+            entry["traceback"] = self.formatException(record.exc_info)
+        return entry
 
 
-class _TextLines(_Lines):
+class _TextFormatter(_Formatter):
     def format(self, record: logging.LogRecord) -> str:
-        facts = self.facts(record)
-        head = [facts.pop(name) for name in ("time", "level", "process", "event")]
-        traceback = facts.pop("traceback", "")
-        pairs = [f"{key}={_word(value)}" for key, value in facts.items()]
+        entry = self.to_dict(record)
+        head = [entry.pop(name) for name in ("time", "level", "process", "event")]
+        traceback = entry.pop("traceback", "")
+        pairs = [f"{key}={_quote(value)}" for key, value in entry.items()]
         line = f"{head[0]} {head[1]:<7} {head[2]:<7} {head[3]}"
         return " ".join([line, *pairs]) + (f"\n{traceback}" if traceback else "")
 
 
-class _JsonLines(_Lines):
+class _JsonFormatter(_Formatter):
     def format(self, record: logging.LogRecord) -> str:
-        return json.dumps(self.facts(record), default=str)
+        return json.dumps(self.to_dict(record), default=str)
 
 
-def _word(value: Any) -> str:
+def _quote(value: Any) -> str:
     text = str(value)
-    return json.dumps(text) if not text or _QUOTED & set(text) else text
+    return json.dumps(text) if not text or _NEEDS_QUOTING & set(text) else text

@@ -1,4 +1,4 @@
-"""The login of an image's registry, as Docker's own configuration has it."""
+"""Read registry credentials from Docker's client configuration."""
 
 import base64
 import json
@@ -11,21 +11,23 @@ _SECTIONS: Final = ("auths", "credsStore", "credHelpers")
 
 
 class RegistryLoginError(SwarmError):
-    """The configuration, or a credential helper, is broken: the sentence says how."""
+    """The configuration is invalid, or a credential helper failed."""
 
 
 def header(image: str) -> str:
-    """As engines want it; empty for none. Otherwise as `login`."""
-    found = login(image)
-    return base64.urlsafe_b64encode(json.dumps(found).encode()).decode() if found else ""
+    """Return the result of `login` as an X-Registry-Auth value, or "" if there is none."""
+    credentials = login(image)
+    return (
+        base64.urlsafe_b64encode(json.dumps(credentials).encode()).decode() if credentials else ""
+    )
 
 
 def login(image: str) -> dict[str, str]:
-    """In the words of the API, as `username` and `password`; empty for none.
+    """Return the Engine API credentials for an image's registry, or an empty dict.
 
-    Blocks, as it asks credential helpers; raises RegistryLoginError.
+    This blocks while credential helpers run, and raises RegistryLoginError on failure.
     """
-    # Here, and not above: it takes as long to import as all the rest, and few commands ask.
+    # The Docker SDK doubles the import time, and few commands need it.
     from docker import auth  # noqa: PLC0415
     from docker.errors import DockerException  # noqa: PLC0415
     from docker.utils.config import find_config_file  # noqa: PLC0415
@@ -42,19 +44,19 @@ def login(image: str) -> dict[str, str]:
 
 
 def _read(path: Path) -> dict[str, Any]:
-    """With each login in the form that the SDK knows: `auth`. Docker itself takes `username` too.
+    """Read the file, converting `username` and `password` to the `auth` field that the SDK needs.
 
-    Empty for a file of the oldest kind, which is no JSON: the SDK reads that by itself.
+    Return an empty dict for the legacy non-JSON format, which the SDK reads itself.
     """
     text = path.read_text(encoding="utf-8-sig")
     if path.name == ".dockercfg" and not text.lstrip().startswith("{"):
         return {}
-    found: dict[str, Any] = json.loads(text)
-    logins = found.get("auths") if any(name in found for name in _SECTIONS) else found
+    config: dict[str, Any] = json.loads(text)
+    logins = config.get("auths") if any(name in config for name in _SECTIONS) else config
     for login in (logins or {}).values():
         if isinstance(login, dict) and not login.get("auth"):
             login.pop("auth", None)
             if login.get("username"):
                 plain = f"{login['username']}:{login.get('password', '')}"
                 login["auth"] = base64.b64encode(plain.encode()).decode()
-    return found
+    return config

@@ -1,11 +1,11 @@
-"""Who asks for names: the tasks of this node, by the address from which, or at which, they ask.
+"""Map IP addresses to the local tasks that send DNS queries.
 
-The agent notes each task that it prepares, and the server of names looks it up: managers tell of
-tasks once they are healthy, and a task asks long before. The note is in the task's own directory,
-and goes with it; a link leads there from each address.
+The agent registers each task while preparing it, and the DNS server looks it up. Service discovery
+cannot be used for this: it only lists healthy tasks, and tasks resolve names earlier. The record is
+stored in the task's directory and deleted with it. Each address is a symlink to the record:
 
-    worker/names/10.20.0.7      a container, by the address that it asks from
-    worker/names/127.83.4.9     a host process, by a loopback address of its own that it asks at
+    worker/names/10.20.0.7      a container, by the source address of its queries
+    worker/names/127.83.4.9     a host process, by its dedicated loopback name server address
 """
 
 import json
@@ -20,40 +20,40 @@ from typing import Final
 from swarmd.state.state_dir import PRIVATE_DIR, swap_file
 
 LOOPBACK: Final = "127.83.0.0/16"
-"""Host processes ask there; no other program has any of these."""
-_NUMBERS: Final = 1 << 16
-_NOTE: Final = "asks.json"
+"""The range reserved for the name server addresses of host processes."""
+_ADDRESS_COUNT: Final = 1 << 16
+_RECORD_FILE: Final = "asks.json"
 
 
 @dataclass(frozen=True, slots=True)
 class DnsClient:
-    """Its stack, or nothing, and the ids of its networks, in the order in which names go."""
+    """A task's stack name, if any, and its network IDs in search order."""
 
     stack: str = ""
     networks: Sequence[str] = ()
 
 
 class DnsClients:
-    """The links in one directory; every call is short."""
+    """The directory of address symlinks. All operations are fast."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._lock = threading.Lock()
 
-    def register(self, task: Path, asker: DnsClient, addresses: Sequence[str]) -> None:
-        """`task` is its directory. Whoever had an address before has it no more; raises OSError."""
-        target = self._written(task, asker)
+    def register(self, task_dir: Path, client: DnsClient, addresses: Sequence[str]) -> None:
+        """Register a task's addresses, replacing any previous owner. May raise OSError."""
+        target = self._write_record(task_dir, client)
         with self._lock:
             for address in addresses:
                 self._link(address, target)
 
-    def register_process(self, task: Path, asker: DnsClient) -> str:
-        """The address at which this host process asks, the same each time; raises OSError."""
-        target = self._written(task, asker)
-        first = zlib.crc32(task.name.encode())
+    def register_process(self, task_dir: Path, client: DnsClient) -> str:
+        """Register a host process and return its stable name server address. May raise OSError."""
+        target = self._write_record(task_dir, client)
+        first = zlib.crc32(task_dir.name.encode())
         with self._lock:
-            for step in range(_NUMBERS):
-                high, low = divmod((first + step) % _NUMBERS, 256)
+            for step in range(_ADDRESS_COUNT):
+                high, low = divmod((first + step) % _ADDRESS_COUNT, 256)
                 address = f"127.83.{high}.{low}"
                 link = self._directory / address
                 if not link.exists() or str(link.readlink()) == target:
@@ -62,23 +62,23 @@ class DnsClients:
         raise OSError(f"{self._directory}: no address is free")
 
     def find(self, address: str) -> DnsClient | None:
-        """Who that is; None for a stranger."""
+        """Return the client registered for an address, or None."""
         try:
-            with open(f"{self._directory}/{address}", "rb", buffering=0) as note:  # noqa: PTH123  asked for each name
-                known = json.loads(note.read())
-            return DnsClient(str(known["stack"]), [str(one) for one in known["networks"]])
+            with open(f"{self._directory}/{address}", "rb", buffering=0) as file:  # noqa: PTH123 - hot path
+                record = json.loads(file.read())
+            return DnsClient(str(record["stack"]), [str(network) for network in record["networks"]])
         except (OSError, ValueError, KeyError, TypeError):
             return None
 
-    def _written(self, task: Path, asker: DnsClient) -> str:
-        for directory in (self._directory, task):
+    def _write_record(self, task_dir: Path, client: DnsClient) -> str:
+        for directory in (self._directory, task_dir):
             directory.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
-        note = task / _NOTE
-        swap_file(note, json.dumps(asdict(asker)).encode())
-        return os.path.relpath(note, self._directory)
+        path = task_dir / _RECORD_FILE
+        swap_file(path, json.dumps(asdict(client)).encode())
+        return os.path.relpath(path, self._directory)
 
     def _link(self, address: str, target: str) -> None:
-        fresh = self._directory / ".new"
-        fresh.unlink(missing_ok=True)
-        fresh.symlink_to(target)
-        fresh.replace(self._directory / address)
+        temporary = self._directory / ".new"
+        temporary.unlink(missing_ok=True)
+        temporary.symlink_to(target)
+        temporary.replace(self._directory / address)

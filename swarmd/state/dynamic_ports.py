@@ -1,8 +1,8 @@
-"""The ports that this node chose for its host processes, by where others ask for them.
+"""The dynamic ports that this node has assigned to host processes.
 
-The agent notes them before a process starts, and the server of names leads there who asks at the
-process's own address and its service's port. Managers tell of a task once it runs, and no more once
-it is to stop: too late for the first who come by its name, too soon for the last.
+The agent records them before a process starts, and the DNS subprocess redirects the task's address
+and service port to them. Service discovery alone is not enough: it adds a task too late for its
+first clients, and removes it too early for its last.
 """
 
 import contextlib
@@ -14,45 +14,48 @@ from pathlib import Path
 from swarmd.state.state_dir import swap_file
 
 PortMappings = Mapping[tuple[str, int], int]
-"""The port at which a task listens, by its address and the port of its service."""
+"""Maps a task's address and its service's target port to the port it listens on."""
 
 
 class DynamicPorts:
-    """The notes in one file; every call is short."""
+    """The file that stores the mappings of each task. All operations are fast."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._lock = threading.Lock()
 
-    def record(self, task_id: str, chosen: PortMappings) -> None:
-        """Whoever had one of the addresses before has it no more; raises OSError."""
+    def record(self, task_id: str, mappings: PortMappings) -> None:
+        """Record a task's mappings, replacing any previous owner. May raise OSError."""
         with self._lock:
             others = {
-                one: {key: port for key, port in ports.items() if key not in chosen}
-                for one, ports in self._read().items()
+                other_id: {key: port for key, port in ports.items() if key not in mappings}
+                for other_id, ports in self._read().items()
             }
-            self._write(others | {task_id: chosen})
+            self._write(others | {task_id: mappings})
 
     def remove(self, task_id: str) -> None:
-        """Raises OSError."""
+        """Remove a task's mappings. May raise OSError."""
         with self._lock:
-            known = self._read()
-            if known.pop(task_id, None) is not None:
-                self._write(known)
+            by_task = self._read()
+            if by_task.pop(task_id, None) is not None:
+                self._write(by_task)
 
     @property
     def all(self) -> PortMappings:
-        """Of all tasks that are still on this host."""
+        """The mappings of all tasks on this host."""
         return {key: port for ports in self._read().values() for key, port in ports.items()}
 
     def _read(self) -> dict[str, PortMappings]:
-        """Nothing where the file cannot be read: what managers tell is enough for most."""
-        found: dict[str, PortMappings] = {}
+        """Read the file, ignoring errors: service discovery covers most connections."""
+        by_task: dict[str, PortMappings] = {}
         with contextlib.suppress(OSError, ValueError, TypeError, AttributeError):
             for task_id, ports in json.loads(self._path.read_bytes()).items():
-                found[task_id] = {(address, asked): port for address, asked, port in ports}
-        return found
+                by_task[task_id] = {(address, target): port for address, target, port in ports}
+        return by_task
 
-    def _write(self, known: Mapping[str, PortMappings]) -> None:
-        told = {one: [[*key, port] for key, port in ports.items()] for one, ports in known.items()}
-        swap_file(self._path, json.dumps(told).encode())
+    def _write(self, by_task: Mapping[str, PortMappings]) -> None:
+        records = {
+            task_id: [[*key, port] for key, port in ports.items()]
+            for task_id, ports in by_task.items()
+        }
+        swap_file(self._path, json.dumps(records).encode())

@@ -1,4 +1,4 @@
-"""Where each file of a node lives on disk, and how one is replaced atomically."""
+"""The paths in a node's state directory, and atomic file replacement."""
 
 import contextlib
 import os
@@ -12,34 +12,34 @@ PRIVATE_DIR: Final = 0o700
 _OTHERS_WRITE: Final = 0o022
 _READABLE_DIR: Final = 0o755
 PRIVATE_FILE: Final = 0o600
-MAX_SOCKET_PATH_BYTES: Final = 107  # bytes of a unix socket's path; the kernel's
-_TEMPORARY_SUFFIX: Final = 9
+MAX_SOCKET_PATH_BYTES: Final = 107  # the kernel's limit for Unix sockets
+_TEMPORARY_SUFFIX_BYTES: Final = 9
 
 
 @dataclass(frozen=True, slots=True)
 class StateDir:
-    """The names below one state directory; SwarmKit's own names where it has the file too."""
+    """The paths in a state directory. Files that SwarmKit also has use the same names."""
 
     root: Path
 
     @property
     def lock(self) -> Path:
-        """Held by the one parent that owns this directory."""
+        """The lock file held by the running node."""
         return self.root / "swarmd.lock"
 
     @property
     def node_report(self) -> Path:
-        """What the parent last said of itself and its workers (JSON), for `swarmd status`."""
+        """The status of the parent and its subprocesses (JSON), for `swarmd status`."""
         return self.root / "run" / "node.json"
 
     @property
     def remotes(self) -> Path:
-        """The managers this node knows (SwarmKit's file)."""
+        """The list of known managers, in SwarmKit's format."""
         return self.root / "state.json"
 
     @property
     def join_settings(self) -> Path:
-        """Which cluster to join and with which token, until that is done: in no process list."""
+        """The address and token of a pending join, kept out of the process list."""
         return self.root / "join.json"
 
     @property
@@ -66,94 +66,97 @@ class StateDir:
 
     @property
     def etcd(self) -> Path:
-        """The etcd of this manager, where several keep the store together: its own directory."""
+        """The etcd directory, used if the cluster has multiple managers."""
         return self.root / "etcd"
 
     @property
     def quorum(self) -> Path:
-        """Which managers those are (JSON); without it, this one keeps the store alone."""
+        """The etcd membership (JSON). Without it, the manager uses SQLite."""
         return self.etcd / "quorum.json"
 
     @property
     def tasks_db(self) -> Path:
-        """The agent's memory of its tasks."""
+        """The agent's task database."""
         return self.root / "worker" / "tasks.db"
 
     @property
     def attachments(self) -> Path:
-        """This node's own addresses on the networks that it carries: an api.Node with no more."""
+        """This node's overlay network attachments, stored as an otherwise empty api.Node."""
         return self.root / "worker" / "attachments"
 
     @property
     def wireguard_key(self) -> Path:
-        """This node's private key on encrypted networks, as `wg genkey` writes one."""
+        """This node's private key for encrypted networks, in the format of `wg genkey`."""
         return self.root / "worker" / "wireguard.key"
 
     @property
     def discovery(self) -> Path:
-        """Where services are, as a manager last told it: a complete swarmd.v1.FollowResponse."""
+        """The last service discovery snapshot, as a complete swarmd.v1.FollowResponse."""
         return self.root / "worker" / "discovery"
 
     @property
     def dns_clients(self) -> Path:
-        """Which tasks ask for names from which address (swarmd/state/dns_clients.py)."""
+        """The directory that maps the addresses of DNS queries to tasks."""
         return self.root / "worker" / "names"
 
     @property
     def dynamic_ports(self) -> Path:
-        """Where host processes listen whose ports this node chose (swarmd/state/dynamic_ports.py)."""
+        """The dynamic ports assigned to host processes."""
         return self.root / "worker" / "chosen-ports"
 
     @property
     def stays_worker(self) -> Path:
-        """Why this node is no manager, though its certificate is a manager's; else not there."""
+        """If present, the reason that this node runs as a worker despite a manager certificate."""
         return self.root / "worker" / "stays-worker"
 
     @property
     def container_owner(self) -> Path:
-        """The name that marks this node's containers."""
+        """The owner name that this node's containers are labeled with."""
         return self.root / "worker" / "containers-of"
 
     @property
     def container_engines(self) -> Path:
-        """The addresses of all engines that may have some, a line each."""
+        """The addresses of the engines that may have this node's containers, one per line."""
         return self.root / "worker" / "containers-at"
 
     @property
     def container_engines_seen(self) -> Path:
-        """The engines' last descriptions of themselves (JSON, by address)."""
+        """The last known description of each engine (JSON, by address)."""
         return self.root / "worker" / "engines-seen.json"
 
     @property
     def tasks(self) -> Path:
-        """A directory a task: its output and its files."""
+        """The parent of the per-task directories for logs and files."""
         return self.root / "tasks"
 
     @property
     def volumes(self) -> Path:
-        """Where cluster volumes are mounted, below the name of their plugin."""
+        """The mount points of cluster volumes, grouped by plugin."""
         return self.root / "csi"
 
     @property
     def supervisor(self) -> Path:
-        """The supervisord that a swarmd started by hand brings along."""
+        """The directory of the supervisord that the agent starts if none is available."""
         return self.root / "supervisor"
 
     @property
     def own_supervisord_socket(self) -> Path:
-        """The socket of that supervisord."""
+        """The socket of the supervisord that the agent starts."""
         return supervisord_socket(self.supervisor)
 
     def cluster_state_paths(self) -> list[Path]:
-        """What a node keeps of its cluster and its tasks, without its logs and options."""
-        places = (self.root_ca, self.store, self.quorum, self.tasks_db, self.tasks / "any")
-        directories = [one.parent for one in places]
+        """Return the existing paths with cluster or task state, excluding logs and options."""
+        files = (self.root_ca, self.store, self.quorum, self.tasks_db, self.tasks / "any")
+        directories = [path.parent for path in files]
         directories += self.root.glob(f"{self.etcd.name}.gone.*")
-        with_content = [one for one in directories if one.is_dir() and any(one.iterdir())]
-        return [*with_content, *(one for one in (self.remotes, self.join_settings) if one.exists())]
+        with_content = [path for path in directories if path.is_dir() and any(path.iterdir())]
+        return [
+            *with_content,
+            *(path for path in (self.remotes, self.join_settings) if path.exists()),
+        ]
 
     def make(self) -> None:
-        """Create every directory, private to its owner; raises OSError."""
+        """Create all directories with owner-only access. May raise OSError."""
         make_private(self.root)
         for path in (self.node_report, self.root_ca, self.store, self.tasks_db):
             path.parent.mkdir(mode=PRIVATE_DIR, exist_ok=True)
@@ -162,63 +165,72 @@ class StateDir:
 
 
 def make_private(directory: Path) -> None:
-    """Create it where it is missing, its owner's alone, and what is missing above it; or OSError.
+    """Create an owner-only directory and any missing parents. May raise OSError.
 
-    Private whatever the umask: a user who can write to the parent could replace the directory.
+    The modes are restricted regardless of the umask, because a user who can write to a parent could
+    replace the directory.
     """
-    for above in reversed(directory.parents):
-        if not above.exists():
-            above.mkdir(mode=_READABLE_DIR, exist_ok=True)
+    for parent in reversed(directory.parents):
+        if not parent.exists():
+            parent.mkdir(mode=_READABLE_DIR, exist_ok=True)
     directory.mkdir(mode=PRIVATE_DIR, exist_ok=True)
-    found = directory.stat()
-    mode = stat.S_IMODE(found.st_mode)
-    if mode & _OTHERS_WRITE and not mode & stat.S_ISVTX and found.st_uid == os.getuid():
+    info = directory.stat()
+    mode = stat.S_IMODE(info.st_mode)
+    if mode & _OTHERS_WRITE and not mode & stat.S_ISVTX and info.st_uid == os.getuid():
         directory.chmod(mode & ~_OTHERS_WRITE)
 
 
 def supervisord_socket(directory: Path) -> Path:
-    """Where a supervisord of this directory listens: in it, or in a short one where that is long.
+    """Return the socket path for a supervisord that uses this directory.
 
-    The kernel takes 107 bytes, and supervisord binds to `path.pid` first, then links it. The short
-    one is in a place where anybody may take any name: where that happened, ours has a longer name.
+    supervisord first binds to PATH.PID, which must fit the kernel's limit. If it does not, the
+    socket goes in the temporary directory. If another user has taken the default name there, a
+    random suffix is used.
     """
     path = directory / "supervisord.sock"
-    if len(os.fsencode(path)) + _TEMPORARY_SUFFIX <= MAX_SOCKET_PATH_BYTES:
+    if len(os.fsencode(path)) + _TEMPORARY_SUFFIX_BYTES <= MAX_SOCKET_PATH_BYTES:
         return path
-    import hashlib  # noqa: PLC0415  it brings OpenSSL along, which the parent is spared
+    import hashlib  # noqa: PLC0415 - avoids loading OpenSSL in the parent process
 
-    short = hashlib.sha256(os.fsencode(directory)).hexdigest()[:12]
-    usual = Path(tempfile.gettempdir()) / f"swarmd-{os.getuid()}-{short}"
-    ours = (found for found in (usual, *usual.parent.glob(f"{usual.name}.*")) if _is_own(found))
-    return next(ours, usual) / path.name
+    digest = hashlib.sha256(os.fsencode(directory)).hexdigest()[:12]
+    default = Path(tempfile.gettempdir()) / f"swarmd-{os.getuid()}-{digest}"
+    owned = (
+        candidate
+        for candidate in (default, *default.parent.glob(f"{default.name}.*"))
+        if _is_owned_directory(candidate)
+    )
+    return next(owned, default) / path.name
 
 
-def _is_own(path: Path) -> bool:
+def _is_owned_directory(path: Path) -> bool:
     try:
-        found = path.lstat()
+        info = path.lstat()
     except OSError:
         return False
-    return stat.S_ISDIR(found.st_mode) and found.st_uid == os.getuid()
+    return stat.S_ISDIR(info.st_mode) and info.st_uid == os.getuid()
 
 
 def make_socket_directory(directory: Path) -> Path:
-    """That socket's path, in a directory that is there and is this user's alone; raises OSError."""
+    """Create a private directory for supervisord's socket, and return the socket path.
+
+    Raise OSError if that is not possible.
+    """
     socket = supervisord_socket(directory)
     if socket.parent == directory:
         directory.mkdir(mode=PRIVATE_DIR, parents=True, exist_ok=True)
         return socket
     with contextlib.suppress(FileExistsError):
         socket.parent.mkdir(mode=PRIVATE_DIR)
-    if not _is_own(socket.parent):
-        another = tempfile.mkdtemp(prefix=f"{socket.parent.name}.", dir=socket.parent.parent)
-        return Path(another) / socket.name
+    if not _is_owned_directory(socket.parent):
+        fallback = tempfile.mkdtemp(prefix=f"{socket.parent.name}.", dir=socket.parent.parent)
+        return Path(fallback) / socket.name
     if socket.parent.lstat().st_mode & 0o077:
         raise PermissionError(f"{socket.parent} is not a private directory of this user")
     return socket
 
 
 def replace_file(path: Path, data: bytes, mode: int = PRIVATE_FILE) -> None:
-    """Put `data` at `path` whole or not at all, and on disk before this returns; raises OSError."""
+    """Replace a file atomically and durably. May raise OSError."""
     descriptor, temporary = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
     try:
         with os.fdopen(descriptor, "wb") as file:
@@ -239,12 +251,12 @@ def replace_file(path: Path, data: bytes, mode: int = PRIVATE_FILE) -> None:
 
 
 def swap_file(path: Path, data: bytes) -> None:
-    """Whole or not at all to whoever reads it; after a crash of the host it may be missing.
+    """Replace a file atomically without syncing it, so that a host crash may lose it.
 
-    Quicker than `replace_file`, for what is written often and found out again. One writer at a
-    time; raises OSError.
+    This is faster than `replace_file`, for data that changes often and can be rebuilt. It supports
+    one writer at a time and may raise OSError.
     """
-    fresh = path.with_name(f".{path.name}.new")
-    fresh.touch(PRIVATE_FILE)
-    fresh.write_bytes(data)
-    fresh.replace(path)
+    temporary = path.with_name(f".{path.name}.new")
+    temporary.touch(PRIVATE_FILE)
+    temporary.write_bytes(data)
+    temporary.replace(path)

@@ -1,4 +1,4 @@
-"""Paths and values as the programs that read them want them spelt."""
+"""Escape paths and values for gRPC and supervisord."""
 
 import functools
 import os
@@ -7,18 +7,18 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-_NOTHING: Final = "%(here).0s"
-"""What supervisord expands to no letter at all, wherever it expands anything."""
+_EMPTY_EXPANSION: Final = "%(here).0s"
+"""An expression that supervisord expands to an empty string."""
 
 _BEFORE_COMMENT: Final = re.compile(r"(?<=\s)(?=[#;])")
-"""Where a # or ; follows any kind of space: pasted names may have no-break ones."""
+"""Matches between whitespace, including no-break spaces, and a comment character."""
 
 
 def grpc_target(socket: Path | str) -> str:
-    """The target of a unix socket, for channels and servers: gRPC reads it as a URI.
+    """Return the gRPC target URI of a Unix socket.
 
-    To gRPC a comma parts two addresses, however it is spelt. So a directory that has one is named
-    by a descriptor, which stays open; the socket's own name cannot have one.
+    gRPC treats even an escaped comma as an address separator. A directory that contains one is
+    therefore referenced through a descriptor that stays open. The file name must not contain one.
     """
     path = Path(socket)
     if "," in str(path.parent):
@@ -32,16 +32,16 @@ def _open_directory(path: Path) -> int:
 
 
 def supervisor_value(text: str) -> str:
-    """The text as a value in a supervisord.conf, which reads it back as it was.
+    """Escape a value for supervisord.conf.
 
-    A percent sign begins an expansion there, and a space with # or ; behind it a comment. Raises
-    ValueError for what no spelling carries: line ends, and quotes around the whole.
+    A percent sign starts an expansion, and # or ; after whitespace starts a comment. Raise
+    ValueError for control characters, which cannot be escaped.
     """
-    if any(ord(letter) < ord(" ") for letter in text):
-        raise ValueError(f"{text!r} has a line end or another control character")
-    return _BEFORE_COMMENT.sub(_NOTHING, text.replace("%", "%%"))
+    if any(ord(char) < ord(" ") for char in text):
+        raise ValueError(f"{text!r} contains a line break or another control character")
+    return _BEFORE_COMMENT.sub(_EMPTY_EXPANSION, text.replace("%", "%%"))
 
 
 def from_supervisor_value(value: str) -> str:
-    """What `supervisor_value` was given."""
-    return value.replace(_NOTHING, "").replace("%%", "%")
+    """Reverse `supervisor_value`."""
+    return value.replace(_EMPTY_EXPANSION, "").replace("%%", "%")

@@ -1,4 +1,4 @@
-"""Which etcd there is on this host."""
+"""Find the etcd executable and check its version."""
 
 import functools
 import re
@@ -11,10 +11,10 @@ from typing import Final
 
 from swarmd.errors import CannotBootError
 
-MIN_VERSION: Final = (3, 4)  # the first with learners, by which a manager joins without risk
+MIN_VERSION: Final = (3, 4)  # the first with learners, which let a manager join safely
 _VERSION: Final = re.compile(r"etcd Version: (\d+)\.(\d+)\.(\d+)")
-_ANSWER_SECONDS: Final = 10
-_asking = threading.Lock()
+_TIMEOUT_SECONDS: Final = 10
+_version_lock = threading.Lock()
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,9 +26,9 @@ class EtcdProgram:
 
 
 def find_etcd() -> EtcdProgram:
-    """The path of a recent enough etcd; raises CannotBootError with what to install.
+    """Find a supported etcd, or raise CannotBootError with installation instructions.
 
-    Blocks while it is asked for its version: once, as long as the file is the same.
+    This blocks while `etcd --version` runs. The result is cached until the file changes.
     """
     path = shutil.which("etcd")
     if path is None:
@@ -38,33 +38,30 @@ def find_etcd() -> EtcdProgram:
         )
         raise CannotBootError(message)
     try:
-        found = Path(path).stat()
-        with _asking:
-            version = _version_of(path, found.st_mtime_ns, found.st_size)
+        info = Path(path).stat()
+        with _version_lock:
+            version = _read_version(path, info.st_mtime_ns, info.st_size)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise CannotBootError(f"{path} does not report its version: {error}") from error
     if not version or tuple(map(int, version.split(".")[:2])) < MIN_VERSION:
-        oldest = ".".join(map(str, MIN_VERSION))
-        shown = version or "of an unknown version"
-        raise CannotBootError(f"{path} is etcd {shown}: {oldest} or newer is needed")
+        minimum = ".".join(map(str, MIN_VERSION))
+        description = version or "of an unknown version"
+        raise CannotBootError(f"{path} is etcd {description}: {minimum} or newer is needed")
     return EtcdProgram(path, version)
 
 
 def require_etcd(store: str) -> EtcdProgram:
-    """Like `find_etcd`, but refuses under `--store sqlite`; `store` is this node's --store.
-
-    Raises CannotBootError also where that option forbids it.
-    """
+    """Find etcd like `find_etcd`, but raise CannotBootError if the --store option is sqlite."""
     if store == "sqlite":
         raise CannotBootError(
-            "managers keep the store together in etcd, and this node was started with "
+            "multiple managers require etcd, but this node was started with "
             "--store sqlite: start it without that option"
         )
     return find_etcd()
 
 
 def etcd_unavailable_reason(store: str) -> str:
-    """What `shared_etcd` raises, as a sentence; empty where it does not."""
+    """Return the error message of `require_etcd`, or "" if etcd can be used."""
     try:
         require_etcd(store)
     except CannotBootError as error:
@@ -73,9 +70,9 @@ def etcd_unavailable_reason(store: str) -> str:
 
 
 @functools.lru_cache(maxsize=1)
-def _version_of(path: str, _mtime: int, _size: int) -> str:
-    """The program's version, empty where it prints none; raises OSError, TimeoutExpired."""
-    asked = [path, "--version"]
-    done = subprocess.run(asked, capture_output=True, check=False, timeout=_ANSWER_SECONDS)  # noqa: S603
-    found = _VERSION.search(done.stdout.decode(errors="replace"))
-    return ".".join(found.groups()) if found else ""
+def _read_version(path: str, _mtime: int, _size: int) -> str:
+    """Return the version that the program prints, if any. May raise OSError or TimeoutExpired."""
+    command = [path, "--version"]
+    result = subprocess.run(command, capture_output=True, check=False, timeout=_TIMEOUT_SECONDS)  # noqa: S603
+    match = _VERSION.search(result.stdout.decode(errors="replace"))
+    return ".".join(match.groups()) if match else ""

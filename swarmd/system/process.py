@@ -1,24 +1,25 @@
-"""What each process of a node asks of the kernel for itself, before it does anything else."""
+"""Process-wide settings that each of a node's processes applies at startup."""
 
-import ctypes
 import os
 import resource
 from typing import Final
 
-_DESCRIPTORS: Final = 65536  # as supervisord.conf asks for, so that tasks have what they always had
+from swarmd.system.libc import LIBC
+
+_MAX_OPEN_FILES: Final = 65536  # matches minfds in supervisord.conf; tasks inherit it
 _OTHERS_WRITE: Final = 0o022
 _SET_DUMPABLE: Final = 4  # PR_SET_DUMPABLE of prctl(2)
 
 
 def configure_process() -> None:
-    """Use the descriptors that the host allows, leave no memory on disk, let nobody else write.
+    """Raise the open file limit, disable core dumps, and remove write access from other users.
 
-    None of it can fail for long: what the host refuses stays as it was.
+    The open file limit is only raised as far as the hard limit allows.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    most = _DESCRIPTORS if hard == resource.RLIM_INFINITY else min(_DESCRIPTORS, hard)
-    if soft != resource.RLIM_INFINITY and soft < most:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (most, hard))
-    # A core dump would hold the unlock key and the CA's. root may still look in, with py-spy too.
-    ctypes.CDLL(None).prctl(_SET_DUMPABLE, 0, 0, 0, 0)
+    limit = _MAX_OPEN_FILES if hard == resource.RLIM_INFINITY else min(_MAX_OPEN_FILES, hard)
+    if soft != resource.RLIM_INFINITY and soft < limit:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+    # A core dump would contain the unlock key and the CA key. root can still attach a debugger.
+    LIBC.prctl(_SET_DUMPABLE, 0, 0, 0, 0)
     os.umask(os.umask(_OTHERS_WRITE) | _OTHERS_WRITE)

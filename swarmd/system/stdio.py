@@ -1,4 +1,4 @@
-"""Where a command prints: output that is closed, or on a full disk, is no traceback."""
+"""Handle closed standard streams and output errors without a traceback."""
 
 import errno
 import os
@@ -8,20 +8,20 @@ from contextlib import contextmanager
 from typing import Final
 
 _STREAMS: Final = (("stdin", "r"), ("stdout", "w"), ("stderr", "w"))
-_FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
+_WRITE_ERRORS: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 
 
 @contextmanager
 def guard_stdio() -> Iterator[None]:
-    """Have streams to read and print to; what takes no more ends it with 1 and a line."""
+    """Replace closed streams with /dev/null, and exit with status 1 if writing output fails."""
     for name, mode in _STREAMS:
-        if getattr(sys, name) is None:  # as with `>&-`: the next file would get its number
-            setattr(sys, name, open(os.devnull, mode))  # noqa: PTH123, SIM115  open to the end
+        if getattr(sys, name) is None:  # after `>&-`, the next open file would reuse the descriptor
+            setattr(sys, name, open(os.devnull, mode))  # noqa: PTH123, SIM115 - stays open
     try:
         yield
     except OSError as error:
-        if error.errno not in _FULL or error.filename is not None:
+        if error.errno not in _WRITE_ERRORS or error.filename is not None:
             raise
-        sys.stderr.write(f"Error: cannot write it all: {error.strerror}\n")
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Python tries once more
+        sys.stderr.write(f"Error: cannot write output: {error.strerror}\n")
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Python flushes at exit
         raise SystemExit(1) from error
