@@ -1,11 +1,11 @@
-# Sourced by the scripts beside it: a virtual environment with a Python that swarmd can use.
+# Shared functions for the deploy scripts: install packages and create virtual environments.
 
 say() {
   if [ -t 2 ] && [ -z "${NO_COLOR-}" ]; then printf '\033[1m==> %s\033[0m\n' "$*" >&2; else printf '==> %s\n' "$*" >&2; fi
 }
 die() { printf '%s\n' "$*" >&2; exit 1; }
 
-# need_packages COMMAND PACKAGE…: run each COMMAND; install the PACKAGE of those that fail as root, or name the command to run.
+# need_packages [COMMAND PACKAGE]…: install each PACKAGE whose COMMAND fails. Without root, print the install command.
 need_packages() {
   local missing=()
   while [ $# -gt 0 ]; do
@@ -22,13 +22,13 @@ need_packages() {
   fi
 }
 
-# The system's Python, which every user may run and the system keeps; one's own may lie in a home directory.
-# Debian's is also built with optimizations that pyenv leaves out, and needs a quarter less time.
+# Prefer the system's Python, because another one may be in a home directory that other users cannot read.
+# Debian's build also has optimizations that pyenv omits, and takes about 25% less time.
 system_python() {
   if /usr/bin/python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then echo /usr/bin/python3; else echo python3; fi
 }
 
-# make_venv DIRECTORY [PYTHON]: made anew where its own Python does not work any more, as after a release upgrade.
+# make_venv DIRECTORY [PYTHON]: create a virtual environment, or recreate one that an OS upgrade has broken.
 make_venv() {
   local python=${2-python3}
   need_packages "command -v $python" python3
@@ -37,10 +37,10 @@ make_venv() {
   "$1/bin/python" -m pip --version >/dev/null 2>&1 || "$python" -m venv --clear "$1"
 }
 
-# pip_install DIRECTORY ARGUMENT…: pip of that environment.
+# pip_install DIRECTORY ARGUMENT…: run pip install in a virtual environment.
 pip_install() { "$1/bin/python" -m pip --disable-pip-version-check install --quiet "${@:2}"; }
 
-# install_locked DIRECTORY FILE [-e]: this clone's swarmd, with the exact versions that FILE has of all that it needs.
+# install_locked DIRECTORY FILE [-e]: install this checkout with the dependency versions in a lock file.
 install_locked() {
   pip_install "$1" --require-hashes --requirement "$2"
   pip_install "$1" --no-deps --no-build-isolation "${@:3}" .
