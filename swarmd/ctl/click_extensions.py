@@ -209,7 +209,9 @@ class AliasedGroup(click.Group):
                 command = self.commands[name]
                 summary = command.get_short_help_str(limit=formatter.width)
                 sections.setdefault(_DEFAULT_SECTION, []).append((name, summary))
-        for title, records in sections.items():
+        for title, records in sorted(
+            sections.items(), key=lambda item: item[0] != _DEFAULT_SECTION
+        ):
             with formatter.section(title):
                 formatter.write_dl(sorted(records) if title == _DEFAULT_SECTION else records)
 

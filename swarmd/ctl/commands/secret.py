@@ -40,7 +40,7 @@ def _build_group(kind: str) -> click.Group:  # noqa: C901 - defines five command
     @group.command(
         help=f"Create a {kind} from a file or standard input",
         examples=f"""
-        printf "a secret" | swarmctl {kind} create my_{kind} -
+        printf "some data" | swarmctl {kind} create my_{kind} -
         swarmctl {kind} create --label env=dev my_{kind} ./{kind}.json
         """,
     )

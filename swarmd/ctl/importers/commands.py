@@ -124,7 +124,10 @@ def from_supervisor(file: Path, run_as: str) -> Draft:
 )
 @click.argument("units", nargs=-1, required=True, type=click.Path(), shell_complete=complete_files)
 @click.option(
-    "--run-as", default="", metavar="USER", help="Convert units of this user's systemctl --user"
+    "--run-as",
+    default="",
+    metavar="USER",
+    help="Convert the user units (systemctl --user) of this account",
 )
 @_timezone_option
 @_converter
@@ -148,7 +151,8 @@ def from_systemd(units: tuple[str, ...], run_as: str, timezone: str) -> Draft:
 @click.option(
     "--system/--user",
     default=None,
-    help="Whether entries have a user column [default: in /etc/crontab and /etc/cron.d]",
+    help="Expect a user column in each entry; disable with --user "
+    "[default: enabled for /etc/crontab and /etc/cron.d]",
 )
 @click.option(
     "--run-as",

@@ -59,7 +59,7 @@ _SPECIAL_DURATIONS: Final = {
 
 
 def quiet_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    return click.option("-q", "--quiet", is_flag=True, help="Only display IDs")(command)
+    return click.option("-q", "--quiet", is_flag=True, help="Print only IDs")(command)
 
 
 def is_terminal() -> bool:

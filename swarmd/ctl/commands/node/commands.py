@@ -81,7 +81,7 @@ def node() -> None:
     examples="""
     swarmctl node ls --filter role=manager
     swarmctl node ls --format '{{.Hostname}} {{.Status}} {{.TLSStatus}}'
-    swarmctl node ls --format 'table {{.Hostname}}\t{{.CPUPerc}}\t{{.MemUsage}}'
+    swarmctl node ls --format 'table {{.Hostname}}\\t{{.CPUPerc}}\\t{{.MemUsage}}'
     """
 )
 @filter_option(_FILTERS)
@@ -297,7 +297,7 @@ async def pause(control: Control, names: tuple[str, ...]) -> None:
 @_nodes_argument
 @with_control
 async def drain(control: Control, names: tuple[str, ...]) -> None:
-    """Move all tasks off nodes and stop scheduling new ones"""
+    """Move tasks off nodes and stop scheduling new ones"""
     await _set_field(control, names, "availability", _Availability.DRAIN, "drained")
 
 

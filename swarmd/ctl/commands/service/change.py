@@ -150,7 +150,8 @@ async def update(
 ) -> int:
     """Update a service
 
-    Settings that you do not specify keep their current values.
+    Settings that you do not specify keep their current values. List flags such as --env, --label
+    and --constraint replace the whole list; use their -add and -rm variants to edit it.
     """
     service = await resolve(control, "service", service_name)
     if flags["rollback"] and not _has_other_flags(flags):
