@@ -1,4 +1,4 @@
-"""swarmctl stack against a real node: compose files of host services."""
+"""Tests for `swarmctl stack` with host processes on a real node."""
 
 import json
 import subprocess
@@ -32,16 +32,16 @@ secrets: {key: {file: ./key.txt}}
 configs: {site: {file: ./site.txt}}
 networks: {back: {}}
 """
-ONE_PORT = "services: {web: {deploy: {replicas: 1}}}"  # two tasks of a node cannot share a port
+ONE_REPLICA = "services: {web: {deploy: {replicas: 1}}}"  # tasks cannot share a host port
 JSON = ("--format", "json")
 LIVE = ("--filter", "desired-state=running")
 
 
 @pytest.fixture
 def node() -> Iterator[RealNode]:
-    with RealNode() as one:
-        one.run()
-        yield one
+    with RealNode() as node:
+        node.run()
+        yield node
 
 
 @pytest.fixture
@@ -49,115 +49,119 @@ def files(tmp_path: Path) -> Path:
     (tmp_path / "key.txt").write_text("a secret\n")
     (tmp_path / "site.txt").write_text("a site\n")
     (tmp_path / "base.yml").write_text(BASE)
-    (tmp_path / "one.yml").write_text(ONE_PORT)
+    (tmp_path / "one.yml").write_text(ONE_REPLICA)
     return tmp_path
 
 
-def said(done: "subprocess.CompletedProcess[str]") -> list[str]:
-    assert 0 == done.returncode, done.stderr
-    return done.stdout.splitlines()
+def output_lines(result: "subprocess.CompletedProcess[str]") -> list[str]:
+    assert 0 == result.returncode, result.stderr
+    return result.stdout.splitlines()
 
 
-def stack(node: RealNode, *words: str) -> "subprocess.CompletedProcess[str]":
-    return node.ctl("stack", *words)
+def stack(node: RealNode, *args: str) -> "subprocess.CompletedProcess[str]":
+    return node.ctl("stack", *args)
 
 
-def deploy(node: RealNode, *words: str) -> "subprocess.CompletedProcess[str]":
-    return stack(node, "deploy", *words)
+def deploy(node: RealNode, *args: str) -> "subprocess.CompletedProcess[str]":
+    return stack(node, "deploy", *args)
 
 
-def refused(done: "subprocess.CompletedProcess[str]") -> str:
-    assert 1 == done.returncode
-    return done.stderr.splitlines()[-1]
+def error_line(result: "subprocess.CompletedProcess[str]") -> str:
+    assert 1 == result.returncode
+    return result.stderr.splitlines()[-1]
 
 
-def tasks(node: RealNode, service: str) -> set[str]:
-    """The live tasks of a service, by id."""
-    wanted = api.TaskState.RUNNING
+def active_task_ids(node: RealNode, service: str) -> set[str]:
+    """Return the IDs of the service's tasks whose desired state is RUNNING."""
+    running = api.TaskState.RUNNING
     return {
-        one.id
-        for one in node.tasks()
-        if one.service_annotations.name == service and one.desired_state == wanted
+        task.id
+        for task in node.tasks()
+        if task.service_annotations.name == service and task.desired_state == running
     }
 
 
-def test_a_stack_is_deployed_left_alone_changed_pruned_and_removed(node: RealNode, files: Path):
-    both = ("-c", f"{files}/base.yml", "-c", f"{files}/one.yml", "shop")
-    done = deploy(node, *both)
+def test_stack_is_deployed_redeployed_updated_pruned_and_removed(node: RealNode, files: Path):
+    args = ("-c", f"{files}/base.yml", "-c", f"{files}/one.yml", "shop")
+    result = deploy(node, *args)
     assert [
         "Creating network shop_back",
         "Creating secret shop_key",
         "Creating config shop_site",
         "Creating service shop_web",
         "Creating service shop_worker",
-    ] == said(done)
+    ] == output_lines(result)
     warnings = ("build (worker)", "shop_back", "no routing mesh", "18080 is not forwarded")
-    for expected, line in zip(warnings, done.stderr.splitlines(), strict=True):
+    for expected, line in zip(warnings, result.stderr.splitlines(), strict=True):
         assert expected in line
-    first = {name: tasks(node, f"shop_{name}") for name in ("web", "worker")}
-    assert [1, 1] == [len(ids) for ids in first.values()]
-    logged = said(node.ctl("service", "logs", "--raw", "shop_web"))
+    initial_tasks = {name: active_task_ids(node, f"shop_{name}") for name in ("web", "worker")}
+    assert [1, 1] == [len(ids) for ids in initial_tasks.values()]
+    logged = output_lines(node.ctl("service", "logs", "--raw", "shop_web"))
     assert ["a secret", "hello"] == logged
 
-    again = said(deploy(node, *both))
-    assert all(line.startswith("Unchanged service") for line in again)
-    assert first == {name: tasks(node, f"shop_{name}") for name in first}
+    redeployed = output_lines(deploy(node, *args))
+    assert all(line.startswith("Unchanged service") for line in redeployed)
+    assert initial_tasks == {name: active_task_ids(node, f"shop_{name}") for name in initial_tasks}
 
     (files / "more.yml").write_text("services: {web: {environment: {GREETING: bye}}}")
-    changed = said(deploy(node, *both[:-1], "-c", f"{files}/more.yml", "shop"))
+    changed = output_lines(deploy(node, *args[:-1], "-c", f"{files}/more.yml", "shop"))
     assert ["Updating", "Unchanged"] == [line.split()[0] for line in changed]
-    assert first["worker"] == tasks(node, "shop_worker")
-    assert first["web"].isdisjoint(tasks(node, "shop_web"))
-    names = [json.loads(one)["Name"] for one in said(stack(node, "services", "shop", *JSON))]
+    assert initial_tasks["worker"] == active_task_ids(node, "shop_worker")
+    assert initial_tasks["web"].isdisjoint(active_task_ids(node, "shop_web"))
+    names = [
+        json.loads(line)["Name"] for line in output_lines(stack(node, "services", "shop", *JSON))
+    ]
     assert ["shop_web", "shop_worker"] == names
-    shown = [json.loads(one)["Name"] for one in said(stack(node, "ps", "shop", *JSON, *LIVE))]
-    assert ["shop_web.1", "shop_worker.1"] == shown
+    task_names = [
+        json.loads(line)["Name"] for line in output_lines(stack(node, "ps", "shop", *JSON, *LIVE))
+    ]
+    assert ["shop_web.1", "shop_worker.1"] == task_names
 
     (files / "less.yml").write_text("services: {worker: {image: host, command: sleep 1000}}")
-    less = said(deploy(node, "-c", f"{files}/less.yml", "--prune", "shop"))
-    assert "Removing service shop_web" in less
+    pruned = output_lines(deploy(node, "-c", f"{files}/less.yml", "--prune", "shop"))
+    assert "Removing service shop_web" in pruned
     assert [{"Name": "shop", "Services": "1"}] == [
-        json.loads(line) for line in said(stack(node, "ls", *JSON))
+        json.loads(line) for line in output_lines(stack(node, "ls", *JSON))
     ]
-    done = stack(node, "rm", "--detach=false", "shop", "nothing")
+    result = stack(node, "rm", "--detach=false", "shop", "nothing")
     assert [
         "Removing service shop_worker",
         "Removing secret shop_key",
         "Removing config shop_site",
         "Removing network shop_back",
-    ] == said(done)
-    assert ["Nothing found in stack: nothing"] == done.stderr.splitlines()
-    assert all(one.status.state > api.TaskState.RUNNING for one in node.tasks())
-    wait(lambda: not node.tasks(), "the end of what was known of the tasks")
+    ] == output_lines(result)
+    assert ["Nothing found in stack: nothing"] == result.stderr.splitlines()
+    assert all(task.status.state > api.TaskState.RUNNING for task in node.tasks())
+    wait(lambda: not node.tasks(), "the tasks to be deleted")
 
 
-def test_what_goes_wrong_is_one_line_with_the_name(node: RealNode, files: Path):
+def test_errors_name_the_affected_object(node: RealNode, files: Path):
     path = files / "f.yml"
 
-    def said_of(text: str, *flags: str) -> str:
+    def deploy_error(text: str, *flags: str) -> str:
         path.write_text(text)
-        return refused(deploy(node, "-c", str(path), *flags, "bad"))
+        return error_line(deploy(node, "-c", str(path), *flags, "bad"))
 
     quick = "deploy: {update_config: {monitor: 100ms}}"
-    assert f"{path}:1: services.web: unknown key 'imag'" in said_of("services: {web: {imag: host}}")
-    nowhere = (
+    assert f"{path}:1: services.web: unknown key 'imag'" in deploy_error(
+        "services: {web: {imag: host}}"
+    )
+    missing_secret = (
         "services: {web: {image: host, command: a, secrets: [s]}}\nsecrets: {s: {external: true}}"
     )
-    assert "external secret not found: s; create it first" in said_of(nowhere)
+    assert "external secret not found: s; create it first" in deploy_error(missing_secret)
     broken = f"services: {{web: {{image: host, command: nosuch, {quick}}}}}"
     path.write_text(broken)
     failed = deploy(node, "-c", str(path), "bad")
     assert failed.stderr.splitlines()[0].startswith("bad_web: service failed: ")
-    little = "deploy: {resources: {limits: {memory: 1k}}}"
-    unsound = f"services: {{web: {{image: host, command: sleep 1, {little}}}}}"
-    assert "failed to update service bad_web: " in said_of(unsound)
-    assert "nothing found in stack: none" in refused(stack(node, "ps", "none"))
-    said(stack(node, "rm", "bad"))
+    tiny_limit = "deploy: {resources: {limits: {memory: 1k}}}"
+    invalid = f"services: {{web: {{image: host, command: sleep 1, {tiny_limit}}}}}"
+    assert "failed to update service bad_web: " in deploy_error(invalid)
+    assert "nothing found in stack: none" in error_line(stack(node, "ps", "none"))
+    output_lines(stack(node, "rm", "bad"))
 
 
-def test_a_changed_file_makes_a_version_that_its_services_read_and_can_go_back_from(
-    node: RealNode, files: Path
-):
+def test_changed_config_creates_version_that_can_be_rolled_back(node: RealNode, files: Path):
     path = files / "v.yml"
     path.write_text("""
 services:
@@ -171,20 +175,20 @@ configs: {c: {file: site.txt}}
 
     def deploy_with(text: str) -> list[str]:
         (files / "site.txt").write_text(text)
-        return said(deploy(node, "-c", str(path), "v"))
+        return output_lines(deploy(node, "-c", str(path), "v"))
 
     def logs() -> str:
         return node.ctl("service", "logs", "--raw", "v_web").stdout
 
     deploy_with("one\n")
-    assert "Creating config v_c.2: its data is another" in deploy_with("two\n")
+    assert "Creating config v_c.2: its data has changed" in deploy_with("two\n")
     assert not [line for line in deploy_with("two\n") if line.startswith("Creating")]
     wait(lambda: "two" in logs(), "the new text")
     assert 0 == node.ctl("service", "rollback", "v_web").returncode
     wait(lambda: 2 == logs().count("one"), "the old text again")
     (files / "site.txt").write_text("three\n")
-    done = node.ctl("config", "update", "v_c", str(files / "site.txt"))
-    assert "v_c.3 is read by v_web\n" == done.stderr
+    result = node.ctl("config", "update", "v_c", str(files / "site.txt"))
+    assert "v_c.3 is used by v_web\n" == result.stderr
     wait(lambda: "three" in logs(), "the third text")
-    said(stack(node, "rm", "--detach=false", "v"))
+    output_lines(stack(node, "rm", "--detach=false", "v"))
     assert "v_c" not in node.ctl("config", "ls").stdout

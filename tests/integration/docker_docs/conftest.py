@@ -1,4 +1,4 @@
-"""A manager's control API over a store in memory, on a real control socket, and swarmctl at it."""
+"""Fixtures that run swarmctl against a real control API with an in-memory store."""
 
 import asyncio
 import json
@@ -26,39 +26,39 @@ from workers.manager.control.server import ControlServicer
 
 
 class Swarm:
-    """`docker …` → `swarmctl …`, word for word; nothing runs here, so it never waits."""
+    """A runner that executes `docker` command lines with swarmctl. It detaches, as no tasks run."""
 
     def __init__(self, socket: Path) -> None:
         self.socket = socket
 
     def run(self, line: str, data: str = "") -> Result:
-        words = shlex.split(line.removeprefix("$ "))
-        assert "docker" == words.pop(0)
-        if words[:1] == ["service"] and words[1] in ("create", "update", "scale", "rollback"):
-            words.insert(2, "--detach")
-        if words[:2] == ["stack", "deploy"]:
-            words.insert(2, "--detach")
-        never = {"SWARM_RESOLVE_IMAGE": "never"}  # no test asks a registry of the world
-        runner = CliRunner(env=never)
-        return runner.invoke(main, ["--socket", str(self.socket), *words], input=data)
+        args = shlex.split(line.removeprefix("$ "))
+        assert "docker" == args.pop(0)
+        if args[:1] == ["service"] and args[1] in ("create", "update", "scale", "rollback"):
+            args.insert(2, "--detach")
+        if args[:2] == ["stack", "deploy"]:
+            args.insert(2, "--detach")
+        environment = {"SWARM_RESOLVE_IMAGE": "never"}  # never contact a public registry
+        runner = CliRunner(env=environment)
+        return runner.invoke(main, ["--socket", str(self.socket), *args], input=data)
 
     def __call__(self, line: str, data: str = "") -> str:
-        done = self.run(line, data)
-        assert 0 == done.exit_code, done.output
-        return done.stdout
+        result = self.run(line, data)
+        assert 0 == result.exit_code, result.output
+        return result.stdout
 
-    def refused(self, line: str) -> str:
-        done = self.run(line)
-        assert done.exit_code
-        return done.stderr
+    def expect_error(self, line: str) -> str:
+        result = self.run(line)
+        assert result.exit_code
+        return result.stderr
 
-    def inspect(self, name: str, kind: str = "service") -> "Shape":
-        (found,) = json.loads(self(f"docker {kind} inspect --format json {name}"))
-        return Shape(found)
+    def inspect(self, name: str, kind: str = "service") -> "JsonObject":
+        (document,) = json.loads(self(f"docker {kind} inspect --format json {name}"))
+        return JsonObject(document)
 
 
-class Shape(dict[str, Any]):
-    """An object; `["Spec.Mode.Replicated"]` is a path into it, None where it ends early."""
+class JsonObject(dict[str, Any]):
+    """A dict that also accepts dotted paths as keys, and returns None for a missing path."""
 
     def __missing__(self, path: str) -> Any:
         value: Any = dict(self)
@@ -87,14 +87,13 @@ def swarm(network_driver: str) -> Iterator[Swarm]:
             yield swarm
         finally:
             serving.cancel()
-            asyncio.run_coroutine_threadsafe(_idle(), loop).result(30)
+            asyncio.run_coroutine_threadsafe(_wait_for_cancelled_tasks(), loop).result(30)
             loop.call_soon_threadsafe(loop.stop)
             thread.join(30)
             loop.close()
 
 
-async def _idle() -> None:
-    """Wait until what was cancelled has ended."""
+async def _wait_for_cancelled_tasks() -> None:
     others = asyncio.all_tasks() - {asyncio.current_task()}
     await asyncio.gather(*others, return_exceptions=True)
 

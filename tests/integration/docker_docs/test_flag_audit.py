@@ -43,12 +43,12 @@ REMOVAL_KEYS = {"x=1": "x", "target=/x": "/x"}
 # These control the command itself, or have tests of their own.
 NOT_SAMPLED = {
     *OPTIONS,
-    "words",
+    "positional",
     "service_name",
     "name",
     "detach",
     "quiet",
-    "most_seconds",
+    "timeout_seconds",
     "rollback",
     "env_file",
     "with_registry_auth",
@@ -66,7 +66,7 @@ def sample(param: click.Option) -> str:
     return f"{flag} {REMOVAL_KEYS.get(value, value) if param.name.endswith('_rm') else value}"
 
 
-def stored(swarm: Swarm, name: str = "web") -> dict[str, object]:
+def stored_spec(swarm: Swarm, name: str = "web") -> dict[str, object]:
     return json.loads(swarm(f"docker service inspect --format proto {name}"))[0]["spec"]
 
 
@@ -81,13 +81,13 @@ def test_every_service_flag_changes_the_stored_spec(swarm: Swarm, command: click
         swarm(f"docker service create --name web {mode} nginx")
         if name.endswith("_rm"):
             swarm(f"docker service update {sample(params[name.replace('_rm', '_add')])} web")
-        before = stored(swarm)
+        before = stored_spec(swarm)
         if command is change.create:
             swarm("docker service rm web")
             swarm(f"docker service create --name web {mode} {sample(param)} nginx")
         else:
             swarm(f"docker service update {sample(param)} web")
-        assert before != stored(swarm), sample(param)
+        assert before != stored_spec(swarm), sample(param)
         swarm("docker service rm web")
 
 
@@ -210,9 +210,9 @@ def test_changed_stack_network_is_reported(swarm: Swarm):
 @pytest.mark.parametrize("flag", ["--label a=b", "--replicas 2", "--pin", "--update-delay 1s"])
 def test_updating_a_stack_service_keeps_its_task_spec(swarm: Swarm, flag: str):
     swarm("docker stack deploy -c - s", "services: {web: {image: nginx}}")
-    before = stored(swarm, "s_web")["task"]
+    before = stored_spec(swarm, "s_web")["task"]
     swarm(f"docker service update {flag} s_web")
-    assert before == stored(swarm, "s_web")["task"]
+    assert before == stored_spec(swarm, "s_web")["task"]
     swarm("docker service update --restart-delay 1s s_web")
     assert "any" == swarm.inspect("s_web")["Spec.TaskTemplate.RestartPolicy.Condition"]
 

@@ -1,4 +1,4 @@
-"""Every flag of Docker's pages is one of ours, with the same short form."""
+"""swarmctl accepts every documented Docker flag, including its short form."""
 
 import re
 import shlex
@@ -77,56 +77,62 @@ FLAGS = {
 
 
 @pytest.mark.parametrize("command", FLAGS)
-def test_a_command_has_each_flag_of_dockers(command: str) -> None:
-    ours: click.Command = main
-    for word in command.split():
-        assert isinstance(ours, click.Group)
-        found = ours.get_command(click.Context(ours), word)
-        assert found is not None
-        ours = found
-    options = [{*one.opts, *one.secondary_opts} for one in ours.params]
+def test_command_accepts_all_docker_flags(command: str) -> None:
+    current: click.Command = main
+    for name in command.split():
+        assert isinstance(current, click.Group)
+        subcommand = current.get_command(click.Context(current), name)
+        assert subcommand is not None
+        current = subcommand
+    options = [{*param.opts, *param.secondary_opts} for param in current.params]
     for flag in filter(None, FLAGS[command].split(", ")):
         assert any(set(flag.split()) <= names for names in options), flag
 
 
-def _commands(group: click.Command, path: tuple[str, ...] = ()) -> list[tuple[str, ...]]:
+def _command_paths(group: click.Command, path: tuple[str, ...] = ()) -> list[tuple[str, ...]]:
     if not isinstance(group, click.Group):
         return [path]
-    found = {name: _command(group, name) for name in group.list_commands(click.Context(group))}
-    return [one for name, command in found.items() for one in _commands(command, (*path, name))]
+    subcommands = {
+        name: _subcommand(group, name) for name in group.list_commands(click.Context(group))
+    }
+    return [
+        leaf
+        for name, command in subcommands.items()
+        for leaf in _command_paths(command, (*path, name))
+    ]
 
 
-def _command(group: click.Command, name: str) -> click.Command:
-    """Imported, where it is not yet."""
+def _subcommand(group: click.Command, name: str) -> click.Command:
+    """Return a subcommand, importing it if necessary."""
     assert isinstance(group, click.Group)
-    found = group.get_command(click.Context(group), name)
-    assert found is not None
-    return found
+    subcommand = group.get_command(click.Context(group), name)
+    assert subcommand is not None
+    return subcommand
 
 
-@pytest.mark.parametrize("path", _commands(main), ids=" ".join)
-def test_each_example_of_a_help_is_one_that_is_understood(
-    path: tuple[str, ...], tmp_path: Path
-) -> None:
-    there = tmp_path / "file"  # for each that an example takes for granted
-    there.touch()
+@pytest.mark.parametrize("path", _command_paths(main), ids=" ".join)
+def test_help_examples_parse(path: tuple[str, ...], tmp_path: Path) -> None:
+    placeholder = tmp_path / "file"  # replaces the files that examples refer to
+    placeholder.touch()
     command: click.Command = main
     for name in path:
-        command = _command(command, name)
+        command = _subcommand(command, name)
     for line in getattr(command, "examples", "").strip().splitlines():
-        typed = re.sub(r'^eval "\$\((.*?)\)".*| > [\w.-]+$', r"\1", line)
-        piped = [shlex.split(part) for part in typed.split(" | ")]
-        ours = [rest for first, *rest in piped if first == "swarmctl"]
-        assert ours, line
-        for words in ours:
-            _parse(main, [str(there) if one.startswith(("./", "/")) else one for one in words])
+        command_line = re.sub(r'^eval "\$\((.*?)\)".*| > [\w.-]+$', r"\1", line)
+        pipeline = [shlex.split(part) for part in command_line.split(" | ")]
+        invocations = [rest for first, *rest in pipeline if first == "swarmctl"]
+        assert invocations, line
+        for args in invocations:
+            _parse(main, [str(placeholder) if arg.startswith(("./", "/")) else arg for arg in args])
 
 
-def _parse(command: click.Command, words: list[str]) -> None:
-    """Raises UsageError for a flag or a command that is none."""
-    with command.make_context(command.name, words) as context:  # which closes what it opened
+def _parse(command: click.Command, args: list[str]) -> None:
+    """Parse a command line without running it. Raise UsageError for unknown flags or commands."""
+    with command.make_context(command.name, args) as context:  # closes any opened files
         if not isinstance(command, click.Group):
             return
-        name, found, rest = command.resolve_command(context, context._protected_args + context.args)
-        assert found is not None, name
-        _parse(found, rest)
+        name, subcommand, rest = command.resolve_command(
+            context, context._protected_args + context.args
+        )
+        assert subcommand is not None, name
+        _parse(subcommand, rest)

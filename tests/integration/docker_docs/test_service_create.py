@@ -1,4 +1,4 @@
-"""The examples of `docker service create`'s page, each with what it asks for."""
+"""Examples from the `docker service create` reference, with the expected specs."""
 
 import pytest
 
@@ -231,15 +231,15 @@ EXAMPLES = [
 
 @pytest.mark.timeout(120)
 @pytest.mark.parametrize("network_driver", ["overlay"])
-def test_each_example_asks_for_what_the_page_says(swarm: Swarm) -> None:
+def test_examples_produce_documented_specs(swarm: Swarm) -> None:
     for line, expected in EXAMPLES:
         swarm(line)
-        found = swarm.inspect("redis")
-        assert expected == {path: found[path] for path in expected}, line
+        service = swarm.inspect("redis")
+        assert expected == {path: service[path] for path in expected}, line
         swarm("docker service rm redis")
 
 
-def test_secrets_and_configs_are_references(swarm: Swarm) -> None:
+def test_secret_and_config_references(swarm: Swarm) -> None:
     for name in ("ssh-key", "app-key", "secret.json"):
         swarm(f"docker secret create {name} -", data="secret")
     swarm("docker config create redis-conf -", data="port 1")
@@ -253,7 +253,7 @@ def test_secrets_and_configs_are_references(swarm: Swarm) -> None:
         "source=redis-conf,target=/etc/redis/redis.conf,mode=0400 redis:7.4.1"
     )
     (plain,) = swarm.inspect("redis")[f"{CONTAINER}.Secrets"]
-    files = [one["File"] for one in swarm.inspect("two")[f"{CONTAINER}.Secrets"]]
+    files = [secret["File"] for secret in swarm.inspect("two")[f"{CONTAINER}.Secrets"]]
     (config,) = swarm.inspect("three")[f"{CONTAINER}.Configs"]
     assert {"Name": "secret.json", "UID": "0", "GID": "0", "Mode": 0o444} == plain["File"]
     assert [
@@ -270,18 +270,18 @@ def test_networks_are_attached_by_name(swarm: Swarm) -> None:
     swarm("docker network create my-network")
     swarm("docker service create --replicas 3 --network my-network --name my-web nginx")
     swarm("docker service create --network name=my-network,alias=web1 --name two nginx")
-    (one,) = swarm.inspect("two")["Spec.TaskTemplate.Networks"]
-    assert ["web1"] == one["Aliases"]
-    refused = swarm.refused("docker network create --driver overlay other")
-    assert "no node here has the network driver overlay" in refused
+    (attachment,) = swarm.inspect("two")["Spec.TaskTemplate.Networks"]
+    assert ["web1"] == attachment["Aliases"]
+    error = swarm.expect_error("docker network create --driver overlay other")
+    assert "no node here has the network driver overlay" in error
 
 
-def test_a_service_without_a_name_gets_one_of_its_image(swarm: Swarm) -> None:
+def test_default_name_is_derived_from_image(swarm: Swarm) -> None:
     swarm("docker service create nginx:alpine")
     assert swarm("docker service ls --format '{{.Name}}'").startswith("nginx-")
 
 
-def test_a_port_of_the_routing_mesh_is_warned_of(swarm: Swarm) -> None:
-    done = swarm.run("docker service create --name web -p 8080:80 nginx")
-    assert "there is no routing mesh" in done.stderr
-    assert "mode=host" in done.stderr
+def test_publishing_without_routing_mesh_warns(swarm: Swarm) -> None:
+    result = swarm.run("docker service create --name web -p 8080:80 nginx")
+    assert "there is no routing mesh" in result.stderr
+    assert "mode=host" in result.stderr

@@ -1,4 +1,4 @@
-"""The examples of Docker's pages of stacks: `docker stack deploy|ls|services|config|rm`."""
+"""Examples from the `docker stack` reference and tutorial."""
 
 import json
 from pathlib import Path
@@ -37,18 +37,18 @@ def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def names(swarm: Swarm, stack: str) -> list[str]:
+def service_names(swarm: Swarm, stack: str) -> list[str]:
     return swarm(f"docker stack services --format {{{{.Name}}}} {stack}").split()
 
 
-def test_the_tutorials_stack_is_deployed_looked_at_and_removed(swarm: Swarm):
-    done = swarm.run("docker stack deploy --compose-file compose.yml stackdemo")
+def test_tutorial_stack_lifecycle(swarm: Swarm):
+    result = swarm.run("docker stack deploy --compose-file compose.yml stackdemo")
     assert [
         "Creating service stackdemo_redis",
         "Creating service stackdemo_web",
-    ] == done.stdout.splitlines()
-    assert "unsupported option build (web)" in done.stderr
-    assert ["stackdemo_redis", "stackdemo_web"] == names(swarm, "stackdemo")
+    ] == result.stdout.splitlines()
+    assert "unsupported option build (web)" in result.stderr
+    assert ["stackdemo_redis", "stackdemo_web"] == service_names(swarm, "stackdemo")
     assert [
         "Removing service stackdemo_redis",
         "Removing service stackdemo_web",
@@ -56,28 +56,28 @@ def test_the_tutorials_stack_is_deployed_looked_at_and_removed(swarm: Swarm):
     assert "Nothing found in stack: stackdemo\n" == swarm.run("docker stack rm stackdemo").stderr
 
 
-def test_a_file_may_come_from_standard_input(swarm: Swarm):
-    said = swarm("docker stack deploy --compose-file - vossibility", data=VOSSIBILITY)
-    assert "Creating network vossibility_default" == said.splitlines()[0]
-    assert ["vossibility_app", "vossibility_db"] == names(swarm, "vossibility")
+def test_deploy_reads_standard_input(swarm: Swarm):
+    output = swarm("docker stack deploy --compose-file - vossibility", data=VOSSIBILITY)
+    assert "Creating network vossibility_default" == output.splitlines()[0]
+    assert ["vossibility_app", "vossibility_db"] == service_names(swarm, "vossibility")
 
 
 def test_several_files_are_merged(swarm: Swarm):
     swarm("docker stack deploy -c docker-compose.yml -c docker-compose.prod.yml vossibility")
-    assert 3 == len(names(swarm, "vossibility"))
+    assert 3 == len(service_names(swarm, "vossibility"))
     app = swarm.inspect("vossibility_app")
     assert 5 == app["Spec.Mode.Replicated.Replicas"]
     assert "my/app" == app["Spec"]["Labels"]["com.docker.stack.image"]
-    shown = swarm("docker stack config -c docker-compose.yml -c docker-compose.prod.yml")
-    assert "      replicas: 5\n" in shown
+    output = swarm("docker stack config -c docker-compose.yml -c docker-compose.prod.yml")
+    assert "      replicas: 5\n" in output
 
 
 def test_stacks_are_listed(swarm: Swarm):
     swarm("docker stack deploy -c docker-compose.yml vossibility")
     swarm("docker stack deploy -c compose.yml myapp")
-    listed = swarm("docker stack ls").splitlines()
+    lines = swarm("docker stack ls").splitlines()
     assert [["NAME", "SERVICES"], ["myapp", "2"], ["vossibility", "2"]] == [
-        line.split() for line in listed
+        line.split() for line in lines
     ]
     assert "myapp: 2\nvossibility: 2\n" == swarm(
         "docker stack ls --format '{{.Name}}: {{.Services}}'"
@@ -94,14 +94,14 @@ def test_services_of_a_stack_are_filtered(swarm: Swarm):
     ).splitlines()
     assert 3 == len(swarm("docker stack services -q myapp").split())
     assert "Nothing found in stack: none\n" == swarm.run("docker stack services none").stderr
-    assert "nothing found in stack: none" in swarm.refused("docker stack ps none")
+    assert "nothing found in stack: none" in swarm.expect_error("docker stack ps none")
 
 
-def test_prune_removes_what_the_file_does_not_have(swarm: Swarm):
+def test_prune_removes_services_missing_from_file(swarm: Swarm):
     swarm("docker stack deploy -c docker-compose.yml -c docker-compose.prod.yml vossibility")
-    said = swarm("docker stack deploy --prune -c docker-compose.yml vossibility")
-    assert "Removing service vossibility_logs" == said.splitlines()[0]
-    assert ["vossibility_app", "vossibility_db"] == names(swarm, "vossibility")
+    output = swarm("docker stack deploy --prune -c docker-compose.yml vossibility")
+    assert "Removing service vossibility_logs" == output.splitlines()[0]
+    assert ["vossibility_app", "vossibility_db"] == service_names(swarm, "vossibility")
 
 
 def test_several_stacks_are_removed(swarm: Swarm):

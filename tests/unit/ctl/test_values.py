@@ -1,4 +1,4 @@
-"""What the text of a flag means."""
+"""Tests for parsing flag values."""
 
 import click
 import pytest
@@ -19,7 +19,7 @@ def strings(*texts: str) -> list[str]:
     return flatten(Strings().convert(text, None, None) for text in texts)
 
 
-def test_a_list_is_comma_separated_and_repeats():
+def test_list_is_comma_separated_and_repeatable():
     assert ["a", "b", "c"] == strings("a,b", "c")
 
 
@@ -37,7 +37,7 @@ def test_a_line_break_is_part_of_a_value():
         ("A=1,B=2", ("A=1", "B=2")),
         ("LIST=a,b", ("LIST=a,b",)),
         ("A=1,B=2,c", ("A=1,B=2,c",)),
-        ("A=1\n2,B=3", ("A=1\n2,B=3",)),  # a file's text
+        ("A=1\n2,B=3", ("A=1\n2,B=3",)),  # multi-line file contents
         ("A", ("A",)),
         ("A=", ("A=",)),
         ("PEERS=a=http://a:2380,b=http://b:2380", ("PEERS=a=http://a:2380,b=http://b:2380",)),
@@ -49,23 +49,23 @@ def test_a_line_break_is_part_of_a_value():
         ('"A=1,B=2",C=3', ("A=1,B=2", "C=3")),
     ],
 )
-def test_a_flag_is_one_pair_unless_each_piece_is_plainly_one(text: str, expected: tuple[str, ...]):
+def test_value_is_split_only_if_every_part_is_a_plain_pair(text: str, expected: tuple[str, ...]):
     assert expected == PairStrings().convert(text, None, None)
 
 
-def test_that_a_flag_was_parted_is_told_without_its_values(capsys: pytest.CaptureFixture[str]):
+def test_split_notice_does_not_reveal_values(capsys: pytest.CaptureFixture[str]):
     option = click.Option(["-e", "--env"])
     PairStrings().convert("USER=ann,PASSWORD=hush", option, None)
-    said = capsys.readouterr().err
-    assert said.startswith("--env is read as 2 values, USER and PASSWORD; ")
-    assert "hush" not in said
+    notice = capsys.readouterr().err
+    assert notice.startswith("--env is read as 2 values, USER and PASSWORD; ")
+    assert "hush" not in notice
 
 
 def test_labels_are_pairs():
     assert {"a": "1", "b": "x=y"} == parse_pairs(["a=1", "b=x=y"], "--label")
 
 
-def test_a_label_without_a_value_is_refused():
+def test_pair_without_value_is_rejected():
     with pytest.raises(click.BadParameter, match="'a' is not KEY=VALUE"):
         parse_pairs(["a"], "--label")
 
@@ -83,7 +83,7 @@ def test_sizes_are_powers_of_1024(text: str, expected: int):
 
 
 @pytest.mark.parametrize("text", ["", "m", "-1", "1x", "1.5.2g"])
-def test_what_is_no_size_is_refused(text: str):
+def test_invalid_size_is_rejected(text: str):
     with pytest.raises(click.BadParameter, match="is not a size"):
         parse_bytes(text, "--memory-limit")
 
@@ -91,14 +91,14 @@ def test_what_is_no_size_is_refused(text: str):
 @pytest.mark.parametrize(
     ("text", "seconds"), [("5s", 5), ("1h30m", 5400), ("300ms", 0.3), ("0s", 0), ("-1s", -1)]
 )
-def test_durations_are_gos(text: str, seconds: float):
+def test_durations_use_go_syntax(text: str, seconds: float):
     assert seconds == parse_duration(text, "--restart-delay").ToTimedelta().total_seconds()
 
 
 @pytest.mark.parametrize(
     "text", ["5 parsecs", "5", "", "1mm", "1d", "2w", "1y", "1h 2m", "9999999h"]
 )
-def test_what_go_takes_for_no_duration_is_refused(text: str):
+def test_invalid_duration_is_rejected(text: str):
     with pytest.raises(click.BadParameter, match="a duration"):
         parse_duration(text, "--restart-delay")
 
@@ -108,6 +108,6 @@ def test_cpus_are_counted_in_billionths():
 
 
 @pytest.mark.parametrize("text", ["0.0000000001", "many", "nan", "inf", "1e30", "1e9999999"])
-def test_what_is_no_number_of_cores_is_refused(text: str):
+def test_invalid_cpu_count_is_rejected(text: str):
     with pytest.raises(click.BadParameter):
         parse_nano_cpus(text, "--cpu-limit")

@@ -1,4 +1,4 @@
-"""What a registry's answer makes of a spec."""
+"""Tests for applying registry lookups to service specs."""
 
 import pytest
 
@@ -7,41 +7,44 @@ from swarmd.ctl.client.image_digests import apply_lookup
 from swarmd.ctl.client.registry import ResolvedImage
 
 OLD, NEW = "sha256:" + "0" * 64, "sha256:" + "1" * 64
-HERE = ("linux", "amd64")
+AMD64 = ("linux", "amd64")
 
 
-def spec(image: str, *platforms: tuple[str, str]) -> api.ServiceSpec:
-    one = api.ServiceSpec()
-    one.task.container.image = image
+def make_spec(image: str, *platforms: tuple[str, str]) -> api.ServiceSpec:
+    spec = api.ServiceSpec()
+    spec.task.container.image = image
     for os, architecture in platforms:
-        one.task.placement.platforms.add(os=os, architecture=architecture)
-    return one
+        spec.task.placement.platforms.add(os=os, architecture=architecture)
+    return spec
 
 
-PINNED = spec(f"app:latest@{OLD}", HERE)
+PINNED = make_spec(f"app:latest@{OLD}", AMD64)
 
 
 @pytest.mark.parametrize(
-    ("image", "there", "answer", "becomes"),
+    ("image", "current", "result", "expected"),
     [
-        ("app", None, ResolvedImage(NEW, (HERE,)), spec(f"app:latest@{NEW}", HERE)),
-        ("r:5/app:1", None, ResolvedImage(NEW), spec(f"r:5/app:1@{NEW}")),
-        ("app", PINNED, ResolvedImage(NEW), spec(f"app:latest@{NEW}")),
+        ("app", None, ResolvedImage(NEW, (AMD64,)), make_spec(f"app:latest@{NEW}", AMD64)),
+        ("r:5/app:1", None, ResolvedImage(NEW), make_spec(f"r:5/app:1@{NEW}")),
+        ("app", PINNED, ResolvedImage(NEW), make_spec(f"app:latest@{NEW}")),
         ("app", PINNED, ResolvedImage(OLD), PINNED),
-        ("app", PINNED, "r is silent", PINNED),
-        ("app:2", PINNED, "r is silent", spec("app:2")),
-        ("app", spec("app:latest"), "r is silent", spec("app")),
-        ("app", None, "r is silent", spec("app")),
+        ("app", PINNED, "timeout", PINNED),
+        ("app:2", PINNED, "timeout", make_spec("app:2")),
+        ("app", make_spec("app:latest"), "timeout", make_spec("app")),
+        ("app", None, "timeout", make_spec("app")),
     ],
     ids=[
-        *("new", "with its own registry", "moved", "unmoved", "silent", "another tag"),
-        *("never pinned", "new, and silent"),
+        *("new", "private registry", "digest changed", "digest unchanged", "timeout"),
+        *("timeout with new tag", "timeout without digest", "timeout on create"),
     ],
 )
-def test_an_image_is_pinned_or_left(
-    image: str, there: api.ServiceSpec | None, answer: ResolvedImage | str, becomes: api.ServiceSpec
+def test_lookup_result_is_applied(
+    image: str,
+    current: api.ServiceSpec | None,
+    result: ResolvedImage | str,
+    expected: api.ServiceSpec,
 ):
-    wanted = spec(image)
-    said = apply_lookup(wanted, there, answer)
-    assert becomes == wanted
-    assert said.startswith("r is silent: ") == isinstance(answer, str)
+    spec = make_spec(image)
+    warning = apply_lookup(spec, current, result)
+    assert expected == spec
+    assert warning.startswith("timeout: ") == isinstance(result, str)

@@ -1,4 +1,4 @@
-"""A change that meets the manager's own writes goes through; one that meets another's does not."""
+"""Tests for retrying updates that race with other writes."""
 
 import grpc
 import pytest
@@ -9,8 +9,8 @@ from swarmd.ctl.client.updating import send_update
 from swarmd.errors import OutOfSequenceError
 
 
-class Store:
-    """A node whose version moves on a few times before an update arrives."""
+class FakeStore:
+    """A store whose node is modified just before each of the first `writes` updates."""
 
     def __init__(self, writes: int, *, relabelled: bool = False) -> None:
         self.node = api.Node()
@@ -25,21 +25,21 @@ class Store:
             if self.relabelled:
                 self.node.spec.annotations.labels["zone"] = "a"
         if version != self.node.meta.version:
-            nothing = aio.Metadata()
-            sentence = str(OutOfSequenceError())
-            raise aio.AioRpcError(grpc.StatusCode.UNKNOWN, nothing, nothing, details=sentence)
+            metadata = aio.Metadata()
+            details = str(OutOfSequenceError())
+            raise aio.AioRpcError(grpc.StatusCode.UNKNOWN, metadata, metadata, details=details)
         return "done"
 
     async def read(self) -> api.Node:
         return self.node
 
 
-async def test_writes_of_the_status_are_no_conflict():
-    store = Store(writes=3)
+async def test_update_is_retried_after_status_writes():
+    store = FakeStore(writes=3)
     assert "done" == await send_update(store.send, store.read, api.Version(index=1), api.NodeSpec())
 
 
-async def test_another_change_of_the_spec_is_one():
-    store = Store(writes=1, relabelled=True)
+async def test_concurrent_spec_change_is_a_conflict():
+    store = FakeStore(writes=1, relabelled=True)
     with pytest.raises(aio.AioRpcError):
         await send_update(store.send, store.read, api.Version(index=1), api.NodeSpec())

@@ -1,4 +1,4 @@
-"""The lines of many tasks, by time."""
+"""Tests for sorting log messages from multiple tasks."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -7,42 +7,42 @@ from swarmd import api
 from swarmd.ctl.commands.service.log_order import NO_BUFFERING, LogSorter
 
 
-def message(task: str, at: int, data: bytes) -> api.LogMessage:
-    one = api.LogMessage(context=api.LogContext(task_id=task), data=data)
-    one.timestamp.seconds = at
-    return one
+def message(task: str, seconds: int, data: bytes) -> api.LogMessage:
+    entry = api.LogMessage(context=api.LogContext(task_id=task), data=data)
+    entry.timestamp.seconds = seconds
+    return entry
 
 
-def ordered(found: list[api.LogMessage], window: int = 1000) -> list[bytes]:
-    order = LogSorter(window)
-    shown = [ready for one in found for ready in order.add(one)]
-    return [one.data for one in [*shown, *order.drain()]]
+def sort_messages(messages: list[api.LogMessage], window: int = 1000) -> list[bytes]:
+    sorter = LogSorter(window)
+    output = [ready for entry in messages for ready in sorter.add(entry)]
+    return [entry.data for entry in [*output, *sorter.drain()]]
 
 
-def test_lines_of_two_tasks_are_shown_by_time():
-    a = [message("a", at, b"a%d\n" % at) for at in (1, 3, 5)]
-    b = [message("b", at, b"b%d\n" % at) for at in (2, 4)]
-    assert [b"a1\n", b"b2\n", b"a3\n", b"b4\n", b"a5\n"] == ordered([*a, *b])
-    assert [b"a1\n", b"a3\n", b"a5\n", b"b2\n", b"b4\n"] == ordered([*a, *b], NO_BUFFERING)
+def test_lines_are_sorted_by_timestamp():
+    a = [message("a", seconds, b"a%d\n" % seconds) for seconds in (1, 3, 5)]
+    b = [message("b", seconds, b"b%d\n" % seconds) for seconds in (2, 4)]
+    assert [b"a1\n", b"b2\n", b"a3\n", b"b4\n", b"a5\n"] == sort_messages([*a, *b])
+    assert [b"a1\n", b"a3\n", b"a5\n", b"b2\n", b"b4\n"] == sort_messages([*a, *b], NO_BUFFERING)
 
 
-def test_a_line_that_comes_in_pieces_stays_whole():
-    pieces = [message("a", 1, b"half, "), message("a", 3, b"and half\n")]
-    assert [b"half, ", b"and half\n", b"b\n"] == ordered([*pieces, message("b", 2, b"b\n")])
+def test_line_fragments_stay_together():
+    fragments = [message("a", 1, b"half, "), message("a", 3, b"and half\n")]
+    assert [b"half, ", b"and half\n", b"b\n"] == sort_messages(
+        [*fragments, message("b", 2, b"b\n")]
+    )
 
 
 LINES = st.lists(st.tuples(st.sampled_from("abc"), st.integers(0, 9), st.booleans()), max_size=30)
 
 
 @given(LINES, st.integers(-1, 40))
-def test_nothing_is_lost_and_each_task_keeps_its_order(
-    lines: list[tuple[str, int, bool]], window: int
-):
-    found = [
-        message(task, at, f"{task}{number}{'' if cut else chr(10)}".encode())
-        for number, (task, at, cut) in enumerate(lines)
+def test_all_messages_are_kept_in_per_task_order(lines: list[tuple[str, int, bool]], window: int):
+    messages = [
+        message(task, seconds, f"{task}{number}{'' if partial else chr(10)}".encode())
+        for number, (task, seconds, partial) in enumerate(lines)
     ]
-    shown = ordered(found, window)
+    output = sort_messages(messages, window)
     for task in "abc":
-        own = [one.data for one in found if one.context.task_id == task]
-        assert own == [data for data in shown if data.startswith(task.encode())]
+        expected = [entry.data for entry in messages if entry.context.task_id == task]
+        assert expected == [data for data in output if data.startswith(task.encode())]

@@ -1,4 +1,4 @@
-"""What the flags of swarmctl's logs commands mean, and how lines are put together."""
+"""Tests for log flags and log output."""
 
 import click
 import pytest
@@ -13,17 +13,17 @@ NOW = 1_700_000_000.0
 
 
 @pytest.mark.parametrize(("text", "number"), [("all", 0), ("0", -1), ("1", -2), ("100", -101)])
-def test_tail_is_told_in_swarmkit_s_way(text: str, number: int):
+def test_tail_uses_swarmkit_encoding(text: str, number: int):
     assert number == subscription_options(FLAGS | {"tail": text}).tail
 
 
 @pytest.mark.parametrize("text", ["", "-1", "1.5", "few"])
-def test_a_tail_is_a_number_or_all(text: str):
+def test_invalid_tail_is_rejected(text: str):
     with pytest.raises(click.BadParameter):
         subscription_options(FLAGS | {"tail": text})
 
 
-def test_streams_go_by_name():
+def test_streams_are_selected_by_name():
     options = subscription_options(FLAGS | {"streams": ("stderr",)})
     assert [api.LogStream.LOG_STREAM_STDERR] == options.streams
 
@@ -40,26 +40,26 @@ def test_streams_go_by_name():
         ("500ms", NOW - 0.5),
     ],
 )
-def test_since_is_a_time_or_so_long_ago(text: str, seconds: float):
-    found: Timestamp = logs._since(text, NOW)
-    assert seconds == pytest.approx(found.ToNanoseconds() / 1e9)
+def test_since_accepts_timestamps_and_durations(text: str, seconds: float):
+    timestamp: Timestamp = logs._parse_since(text, NOW)
+    assert seconds == pytest.approx(timestamp.ToNanoseconds() / 1e9)
 
 
 @pytest.mark.parametrize("text", ["2023-14-14", "yesterday", "-"])
-def test_another_since_is_named(text: str):
+def test_invalid_since_is_rejected(text: str):
     with pytest.raises(click.BadParameter, match="is not a"):
-        logs._since(text, NOW)
+        logs._parse_since(text, NOW)
 
 
-class Names:
-    """A task's id alone in front."""
+class TaskIdPrefixes:
+    """A prefix formatter that uses only the task ID."""
 
-    async def of(self, message: api.LogMessage) -> bytes:
+    async def format(self, message: api.LogMessage) -> bytes:
         return message.context.task_id.encode() + b": "
 
 
-async def test_a_line_in_pieces_has_one_name_and_no_other_task_s_line_in_it(capfdbinary):
-    printer = TextPrinter(Names())
+async def test_partial_lines_are_prefixed_once_and_not_interleaved(capfdbinary):
+    printer = TextPrinter(TaskIdPrefixes())
     for task, text in (("a", b"be"), ("a", b"gun\n"), ("a", b"cut"), ("b", b"x\n"), ("a", b"end")):
         await printer.show(api.LogMessage(context=api.LogContext(task_id=task), data=text))
     printer.close()

@@ -1,4 +1,4 @@
-"""swarmctl stack config: files as one, which can be read again."""
+"""Tests for `swarmctl stack config`."""
 
 from pathlib import Path
 
@@ -16,7 +16,7 @@ services:
     env_file: web.env
     ports: ["80:80"]
 """
-SHOWN = """services:
+EXPECTED = """services:
   web:
     command:
     - echo
@@ -33,8 +33,8 @@ version: '3.13'
 """
 
 
-def config(*words: str, given: str = "") -> Result:
-    return CliRunner().invoke(main, ["stack", "config", *words], input=given)
+def config(*args: str, stdin: str = "") -> Result:
+    return CliRunner().invoke(main, ["stack", "config", *args], input=stdin)
 
 
 @pytest.fixture
@@ -44,17 +44,17 @@ def path(tmp_path: Path) -> str:
     return str(tmp_path / "compose.yml")
 
 
-def test_files_are_shown_filled_in_and_in_their_long_form(path: str):
-    done = config("-c", path)
-    assert SHOWN == done.stdout
-    assert "warning: ignoring unsupported option build (web)\n" == done.stderr
+def test_output_is_interpolated_and_uses_long_syntax(path: str):
+    result = config("-c", path)
+    assert EXPECTED == result.stdout
+    assert "warning: ignoring unsupported option build (web)\n" == result.stderr
 
 
-def test_what_is_shown_is_read_as_the_same():
-    assert SHOWN == config("-c", "-", given=SHOWN).stdout
+def test_output_round_trips():
+    assert EXPECTED == config("-c", "-", stdin=EXPECTED).stdout
 
 
-def test_paths_still_lead_there_for_a_reader_in_another_directory(
+def test_paths_are_absolute_if_file_is_in_another_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     text = (
@@ -62,22 +62,22 @@ def test_paths_still_lead_there_for_a_reader_in_another_directory(
         "configs: {c: {file: c.conf}}\n"
     )
     (tmp_path / "compose.yml").write_text(text)
-    shown = config("-c", str(tmp_path / "compose.yml")).stdout
-    assert f"working_dir: {tmp_path}\n" in shown
-    assert f"source: {tmp_path}/data\n" in shown
-    assert f"file: {tmp_path}/c.conf\n" in shown
+    output = config("-c", str(tmp_path / "compose.yml")).stdout
+    assert f"working_dir: {tmp_path}\n" in output
+    assert f"source: {tmp_path}/data\n" in output
+    assert f"file: {tmp_path}/c.conf\n" in output
     monkeypatch.chdir(tmp_path)
     assert "working_dir: .\n" in config("-c", "compose.yml").stdout
 
 
-def test_variables_can_stay_as_they_are(path: str):
-    shown = config("-c", path, "--skip-interpolation").stdout
-    assert "- $$HOME\n" in shown
-    assert "- ${X:-x}\n" in shown
+def test_skip_interpolation_keeps_variables(path: str):
+    output = config("-c", path, "--skip-interpolation").stdout
+    assert "- $$HOME\n" in output
+    assert "- ${X:-x}\n" in output
 
 
-def test_an_error_is_one_line(path: str):
-    done = config("-c", path, "-c", "/nowhere/compose.yml")
-    assert 1 == done.exit_code
-    assert "Error: cannot read /nowhere/compose.yml: No such file or directory\n" == done.stderr
-    assert "Error: standard input:1: must be a mapping" in config("-c", "-", given="[]").stderr
+def test_errors_are_reported_on_one_line(path: str):
+    result = config("-c", path, "-c", "/nowhere/compose.yml")
+    assert 1 == result.exit_code
+    assert "Error: cannot read /nowhere/compose.yml: No such file or directory\n" == result.stderr
+    assert "Error: standard input:1: must be a mapping" in config("-c", "-", stdin="[]").stderr

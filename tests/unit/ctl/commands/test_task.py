@@ -1,10 +1,10 @@
-"""Which tasks of a large service are shown."""
+"""Tests for sampling the tasks of a large service."""
 
 from swarmd import api
 from swarmd.ctl.commands.task import sample_tasks
 
 
-def test_of_tasks_that_fail_alike_a_few_are_shown_and_errors_come_first():
+def test_sample_limits_similar_tasks_and_lists_errors_first():
     def task(state: api.TaskState.ValueType, err: str = "") -> api.Task:
         return api.Task(status=api.TaskStatus(state=state, err=err))
 

@@ -1,4 +1,4 @@
-"""Volume flags into a spec, and a volume as people see it."""
+"""Tests for building and displaying volume specs."""
 
 from typing import Any
 
@@ -13,13 +13,13 @@ Scope = api.VolumeAccessMode.Scope
 Sharing = api.VolumeAccessMode.Sharing
 
 
-def made(*words: str) -> api.VolumeSpec:
-    given = create.make_context("create", [*words, "data"]).params
-    return volume_spec.build_spec(given["named"], given, {"key": "id"})
+def parse_spec(*args: str) -> api.VolumeSpec:
+    flags = create.make_context("create", [*args, "data"]).params
+    return volume_spec.build_spec(flags["name_argument"], flags, {"key": "id"})
 
 
-def test_the_defaults_are_dockers() -> None:
-    spec = made("-d", "ebs")
+def test_defaults_match_docker() -> None:
+    spec = parse_spec("-d", "ebs")
     assert ("data", "ebs") == (spec.annotations.name, spec.driver.name)
     assert (Scope.SINGLE_NODE, Sharing.NONE) == (spec.access_mode.scope, spec.access_mode.sharing)
     assert "block" == spec.access_mode.WhichOneof("access_type")
@@ -27,8 +27,8 @@ def test_the_defaults_are_dockers() -> None:
     assert not spec.HasField("capacity_range")
 
 
-def test_every_flag_has_its_place() -> None:
-    spec = made(
+def test_every_flag_is_applied() -> None:
+    spec = parse_spec(
         *("-d", "ebs", "-o", "a=b", "-o", "c=d,e", "--label", "x=y", "--group", "g"),
         *("--type", "mount", "--scope", "multi", "--sharing", "onewriter"),
         *("--availability", "pause", "--required-bytes", "10G", "--limit-bytes", "1t"),
@@ -44,14 +44,16 @@ def test_every_flag_has_its_place() -> None:
         spec.capacity_range.required_bytes,
         spec.capacity_range.limit_bytes,
     )
-    where = spec.AccessibilityRequirements
-    assert [{"region": "R1", "zone": "Z1"}] == [dict(one.segments) for one in where.requisite]
-    assert [{"zone": "Z2"}] == [dict(one.segments) for one in where.preferred]
-    assert [("key", "id")] == [(one.key, one.secret) for one in spec.secrets]
+    requirements = spec.AccessibilityRequirements
+    assert [{"region": "R1", "zone": "Z1"}] == [
+        dict(topology.segments) for topology in requirements.requisite
+    ]
+    assert [{"zone": "Z2"}] == [dict(topology.segments) for topology in requirements.preferred]
+    assert [("key", "id")] == [(ref.key, ref.secret) for ref in spec.secrets]
 
 
 @pytest.mark.parametrize(
-    ("words", "reason"),
+    ("args", "reason"),
     [
         (["-d", "e", "--topology-required", "zone"], "'zone' is not KEY=VALUE"),
         (["-d", "e", "--required-bytes", "much"], "'much' is not a size"),
@@ -59,20 +61,20 @@ def test_every_flag_has_its_place() -> None:
         (["-d", "e", "--scope", "some"], "'some' is not one of"),
     ],
 )
-def test_what_cannot_be_meant_is_told(words: list[str], reason: str) -> None:
+def test_invalid_flag_value_is_rejected(args: list[str], reason: str) -> None:
     with pytest.raises(click.UsageError, match=reason):
-        made(*words)
+        parse_spec(*args)
 
 
 @pytest.mark.parametrize(
     ("argument", "flag", "driver", "reason"),
     [
         (None, None, "e", "a volume needs a name"),
-        ("data", None, None, "name it by --driver"),
-        ("data", "data", "e", "one name"),
+        ("data", None, None, "use --driver"),
+        ("data", "data", "e", "conflicts with the VOLUME argument"),
     ],
 )
-def test_a_volume_has_a_name_and_a_plugin(
+def test_one_name_and_a_driver_are_required(
     argument: str | None, flag: str | None, driver: str | None, reason: str
 ) -> None:
     with pytest.raises(click.UsageError, match=reason):
@@ -80,34 +82,34 @@ def test_a_volume_has_a_name_and_a_plugin(
     assert "data" == volume_spec.new_volume_name("data", None, "e")
 
 
-def volume(count: int = 0, **fields: Any) -> api.Volume:
-    built = api.Volume(id="v", spec={"annotations": {"name": "data"}, "driver": {"name": "e"}})
-    built.MergeFrom(api.Volume(**fields))
+def make_volume(count: int = 0, **fields: Any) -> api.Volume:
+    volume = api.Volume(id="v", spec={"annotations": {"name": "data"}, "driver": {"name": "e"}})
+    volume.MergeFrom(api.Volume(**fields))
     for number in range(count):
-        built.publish_status.add(node_id=f"n{number}", message="why")
-    return built
+        volume.publish_status.add(node_id=f"n{number}", message="why")
+    return volume
 
 
-MADE = {"volume_info": {"volume_id": "disk"}}
+CREATED = {"volume_info": {"volume_id": "disk"}}
 
 
 @pytest.mark.parametrize(
-    ("one", "status"),
+    ("volume", "status"),
     [
-        (volume(), "pending creation"),
-        (volume(**MADE), "created"),
-        (volume(1, **MADE), "in use (1 node)"),
-        (volume(2, **MADE), "in use (2 nodes)"),
-        (volume(pending_delete=True, **MADE), "pending removal"),
+        (make_volume(), "pending creation"),
+        (make_volume(**CREATED), "created"),
+        (make_volume(1, **CREATED), "in use (1 node)"),
+        (make_volume(2, **CREATED), "in use (2 nodes)"),
+        (make_volume(pending_delete=True, **CREATED), "pending removal"),
     ],
 )
-def test_how_far_it_is_is_said_in_dockers_words(one: api.Volume, status: str) -> None:
-    assert status == volume_spec.volume_fields(one)["Status"]
+def test_status_matches_docker(volume: api.Volume, status: str) -> None:
+    assert status == volume_spec.volume_fields(volume)["Status"]
 
 
-def test_the_page_says_what_went_wrong_and_where() -> None:
-    one = volume(1, **MADE)
-    one.spec.annotations.indices.add(key="swarmd.failure", val="error deleting volume: no")
-    page = volume_spec.volume_details(one, {"n0": "host-0"})
-    assert "error deleting volume: no" == page["Error"]
-    assert {"host-0": "pending-publish why"} == page["Nodes"]
+def test_details_include_error_and_node_status() -> None:
+    volume = make_volume(1, **CREATED)
+    volume.spec.annotations.indices.add(key="swarmd.failure", val="error deleting volume: no")
+    details = volume_spec.volume_details(volume, {"n0": "host-0"})
+    assert "error deleting volume: no" == details["Error"]
+    assert {"host-0": "pending-publish why"} == details["Nodes"]

@@ -1,4 +1,4 @@
-"""Whatever a file holds: specs, or one clear error; and what `stack config` writes is the same."""
+"""Property tests: any input produces specs or a ComposeError, and `stack config` round-trips."""
 
 import contextlib
 import json
@@ -18,7 +18,7 @@ from swarmd.ctl.compose.stack import build_stack
 from swarmd.ctl.compose.yaml_writer import write
 from tests.support.compose import make_context, project
 
-SURROUNDINGS = make_context({"f": b"A=1\nB\n"}, HOME="/home/me", A="1", B="yes", C="$x")
+CONTEXT = make_context({"f": b"A=1\nB\n"}, HOME="/home/me", A="1", B="yes", C="$x")
 TEXTS = st.one_of(
     st.sampled_from(
         ["", "a", "f", "yes", "0o17", "1e3", "08", "$$", "${A}", "$B", "${C:-d}", "a=b", "1:2", " "]
@@ -33,45 +33,50 @@ JUNK = st.recursive(
 NAMES = st.sampled_from(["web", "db", "a.b", "default"])
 
 
-def _fields(shape: validators.Fields) -> st.SearchStrategy[Any]:
-    keys = {key: st.deferred(lambda one=one: like(one)) for key, one in shape.known.items()}
-    required = {key: keys.pop(key) for key in shape.required}
-    some = st.lists(st.sampled_from(sorted(keys)), max_size=5, unique=True) if keys else st.just([])
-    return some.flatmap(
+def _fields(validator: validators.Fields) -> st.SearchStrategy[Any]:
+    keys = {
+        key: st.deferred(lambda field=field: values_for(field))
+        for key, field in validator.known.items()
+    }
+    required = {key: keys.pop(key) for key in validator.required}
+    optional_keys = (
+        st.lists(st.sampled_from(sorted(keys)), max_size=5, unique=True) if keys else st.just([])
+    )
+    return optional_keys.flatmap(
         lambda chosen: st.fixed_dictionaries(required | {key: keys[key] for key in chosen})
     )
 
 
-LIKE: dict[type, Callable[[Any], st.SearchStrategy[Any]]] = {
+STRATEGIES: dict[type, Callable[[Any], st.SearchStrategy[Any]]] = {
     validators.Text: lambda s: st.sampled_from(s.choices) if s.choices else TEXTS,
     validators.Integer: lambda s: st.integers(s.minimum, min(s.maximum, 1 << 40)) | st.just("${A}"),
     validators.Number: lambda _: st.floats(0, 1),
     validators.Boolean: lambda _: st.booleans() | st.just("${B}"),
     validators.Duration: lambda _: st.sampled_from(["5s", "1m30s", "1h", "0s", "1.5ms"]),
     validators.Size: lambda _: st.integers(0, 1 << 40) | st.sampled_from(["1k", "1.5G", "64mb"]),
-    validators.ListOf: lambda s: st.lists(like(s.item), max_size=3),
-    validators.MapOf: lambda s: st.dictionaries(NAMES, like(s.item), max_size=3),
+    validators.ListOf: lambda s: st.lists(values_for(s.item), max_size=3),
+    validators.MapOf: lambda s: st.dictionaries(NAMES, values_for(s.item), max_size=3),
     validators.Pairs: lambda _: (
         st.dictionaries(st.text(min_size=1, max_size=5), TEXTS | st.none(), max_size=3)
         | st.lists(st.from_regex("[a-z]{1,3}(=[^\0$]{0,5})?", fullmatch=True), max_size=3)
     ),
-    service_options.Labels: lambda _: like(validators.Pairs()),
+    service_options.Labels: lambda _: values_for(validators.Pairs()),
     service_options.OptionValue: lambda s: st.just(s.option.example) | TEXTS,
     validators.Fields: _fields,
-    validators.OneOf: lambda s: st.one_of(*map(like, s.validators.values())),
-    validators.Converted: lambda s: like(s.shape),
+    validators.OneOf: lambda s: st.one_of(*map(values_for, s.validators.values())),
+    validators.Converted: lambda s: values_for(s.validator),
 }
 
 
-def like(shape: validators.Validator) -> st.SearchStrategy[Any]:
-    """Values that the shape mostly takes."""
-    return LIKE[type(shape)](shape)
+def values_for(validator: validators.Validator) -> st.SearchStrategy[Any]:
+    """Return a strategy for values that the validator usually accepts."""
+    return STRATEGIES[type(validator)](validator)
 
 
-def refuses_or_gives_specs(text: str) -> None:
+def build_or_reject(text: str) -> None:
     with contextlib.suppress(ComposeError):
-        found = load([("f.yml", text.encode())], SURROUNDINGS)
-        build_stack("st", found, SURROUNDINGS)
+        loaded = load([("f.yml", text.encode())], CONTEXT)
+        build_stack("st", loaded, CONTEXT)
 
 
 _BOUNDED = settings(
@@ -82,57 +87,57 @@ _BOUNDED = settings(
 
 
 @_BOUNDED
-@given(like(FILE))
-def test_a_file_of_known_keys_gives_specs_or_one_error(value: Any):
-    refuses_or_gives_specs(yaml.safe_dump(value))
+@given(values_for(FILE))
+def test_known_keys_raise_only_compose_errors(value: Any):
+    build_or_reject(yaml.safe_dump(value))
 
 
 @_BOUNDED
-@given(like(FILE), st.data())
-def test_junk_anywhere_gives_one_error(value: Any, data: st.DataObject):
-    at = value
-    while isinstance(at, dict | list) and at:
-        key = data.draw(st.sampled_from(sorted(at) if isinstance(at, dict) else range(len(at))))
-        if not isinstance(at[key], dict | list) or data.draw(st.booleans()):
-            at[key] = data.draw(JUNK)
+@given(values_for(FILE), st.data())
+def test_corrupted_value_raises_only_compose_errors(value: Any, data: st.DataObject):
+    node = value
+    while isinstance(node, dict | list) and node:
+        key = data.draw(
+            st.sampled_from(sorted(node) if isinstance(node, dict) else range(len(node)))
+        )
+        if not isinstance(node[key], dict | list) or data.draw(st.booleans()):
+            node[key] = data.draw(JUNK)
             break
-        at = at[key]
-    refuses_or_gives_specs(yaml.safe_dump(value))
+        node = node[key]
+    build_or_reject(yaml.safe_dump(value))
 
 
 @_BOUNDED
 @given(st.binary(max_size=200) | st.text(max_size=200).map(lambda text: text.encode()))
-def test_any_bytes_are_read_or_refused(data: bytes):
+def test_arbitrary_bytes_raise_only_compose_errors(data: bytes):
     with contextlib.suppress(ComposeError):
         yaml_reader.read("f.yml", data)
 
 
 @_BOUNDED
 @given(st.text(alphabet="ab:{}[]&*!|>-?,#'\"\n\t <$1", max_size=80))
-def test_any_yaml_is_read_or_refused(text: str):
-    refuses_or_gives_specs(text)
-    refuses_or_gives_specs(f"services:\n  a:\n    image: host\n    {text}")
+def test_arbitrary_yaml_raises_only_compose_errors(text: str):
+    build_or_reject(text)
+    build_or_reject(f"services:\n  a:\n    image: host\n    {text}")
 
 
 @_BOUNDED
-@given(like(FILE))
-def test_what_config_writes_is_the_same_project(value: Any):
+@given(values_for(FILE))
+def test_written_project_round_trips(value: Any):
     try:
-        first = load([("f.yml", yaml.safe_dump(value).encode())], SURROUNDINGS).value
+        first = load([("f.yml", yaml.safe_dump(value).encode())], CONTEXT).value
     except ComposeError:
         return
-    assert first == load([("again.yml", write(first).encode())], SURROUNDINGS).value
+    assert first == load([("again.yml", write(first).encode())], CONTEXT).value
 
 
 @given(st.lists(st.text(alphabet=st.characters(exclude_characters="\0"))))
-def test_words_are_split_as_they_were_quoted(words: list[str]):
-    quoted = " ".join('"' + w.replace("\\", "\\\\").replace('"', '\\"') + '"' for w in words)
-    assert words == short_syntax.split_command(quoted)
+def test_quoted_arguments_round_trip(args: list[str]):
+    quoted = " ".join('"' + arg.replace("\\", "\\\\").replace('"', '\\"') + '"' for arg in args)
+    assert args == short_syntax.split_command(quoted)
 
 
 @pytest.mark.parametrize("text", ["yes", "0o17", "1e3", "08", "~", "a: b", "#x", "é\u2028", "null"])
-def test_text_stays_text(text: str):
-    written = write(
-        project(f"services: {{a: {{image: host, hostname: {json.dumps(text)}}}}}").value
-    )
-    assert text == project(written).section("services")["a"]["hostname"]
+def test_ambiguous_strings_keep_their_type(text: str):
+    output = write(project(f"services: {{a: {{image: host, hostname: {json.dumps(text)}}}}}").value)
+    assert text == project(output).section("services")["a"]["hostname"]

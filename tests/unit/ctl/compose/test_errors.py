@@ -1,4 +1,4 @@
-"""What is wrong with a file: one sentence, with its line, its place and what was meant."""
+"""Compose errors include the line, the key path and a suggested fix."""
 
 import pytest
 
@@ -8,27 +8,33 @@ from tests.support.compose import make_context, project, service_error, stack_er
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         ("imagee: x", "3: services.web: unknown key 'imagee'; did you mean 'image'?"),
         ("deploy: {replica: 1}", "services.web.deploy: unknown key 'replica'; did you mean 'repl"),
-        ("logging: {zzz: 1}", "services.web.logging: unknown key 'zzz'; known here: driver, opt"),
+        ("logging: {zzz: 1}", "services.web.logging: unknown key 'zzz'; valid keys: driver, opt"),
         ("ports: 80", "services.web.ports: must be a list, not 80"),
         ("ports: ['80:x']", "services.web.ports[0]: '80:x' is not [[IP:]HOST:]CONTAINER[/PROTOC"),
-        ("ports: ['1-2:1-3']", "services.web.ports[0]: the ranges of '1-2:1-3' are not of one le"),
+        (
+            "ports: ['1-2:1-3']",
+            "services.web.ports[0]: the port ranges in '1-2:1-3' have different lengths",
+        ),
         ("ports: ['80:80/icmp']", "'icmp' is not tcp, udp or sctp"),
         ("ports: ['70000']", "'70000' is not"),
         ("ports: [true]", "services.web.ports[0]: 'True' is not"),
         ("ports: [{published: 80}]", "services.web.ports[0]: target is missing"),
-        ("user: 1000", "services.web.user: must be text, not 1000: put it in quotes"),
-        ("environment: {A: true}", "environment.A: must be text or a number, not true: put it in"),
-        ("environment: {A: [1]}", "environment.A: must be text or a number, not a list"),
-        ("tty: 'yes'", "services.web.tty: must be true or false, not the text 'yes'"),
-        ('command: "a \'b"', "services.web.command: a quote is not closed in"),
+        ("user: 1000", "services.web.user: must be a string, not 1000: put it in quotes"),
+        (
+            "environment: {A: true}",
+            "environment.A: must be a string or a number, not true: put it in",
+        ),
+        ("environment: {A: [1]}", "environment.A: must be a string or a number, not a list"),
+        ("tty: 'yes'", "services.web.tty: must be true or false, not the string 'yes'"),
+        ('command: "a \'b"', "services.web.command: unterminated quote in"),
         ("deploy: {mode: swarm}", "must be one of replicated, global, replicated-job, global-job"),
         ("deploy: {replicas: -1}", "services.web.deploy.replicas: must be between 0 and"),
-        ("deploy: {replicas: 'x'}", "deploy.replicas: must be a whole number, not the text 'x'"),
-        ("deploy: {mode: global, replicas: 1}", "replicas do not go with mode global"),
+        ("deploy: {replicas: 'x'}", "deploy.replicas: must be an integer, not the string 'x'"),
+        ("deploy: {mode: global, replicas: 1}", "replicas cannot be used with mode global"),
         (
             "stop_grace_period: 1mm",
             "'1mm' is not a duration such as 300ms, 5s or 1h30m",
@@ -44,34 +50,34 @@ from tests.support.compose import make_context, project, service_error, stack_er
             "deploy: {resources: {limits: {cpus: 9999999999}}}",
             "'9999999999' is not a number of cores such as 0.5",
         ),
-        ("healthcheck: {test: a, disable: true}", "test and disable do not go together"),
+        ("healthcheck: {test: a, disable: true}", "test and disable cannot be used together"),
         ("restart: sometimes", "'sometimes' is not one of no, always, unless-stopped, on-failure"),
         ("extra_hosts: [nohost]", "services.web.extra_hosts: 'nohost' is not HOST:IP"),
-        ("secrets: [none]", "secrets[0]: there is no secret none under the top-level secrets"),
+        ("secrets: [none]", "secrets[0]: secret none is not defined in the top-level secrets"),
         ("credential_spec: {file: a, registry: b}", "only one of file, registry may be given"),
-        ("networks: [none-such]", "there is no network none-such under the top-level networks"),
+        ("networks: [none-such]", "network none-such is not defined in the top-level networks"),
         ("extends: {service: a}", "extends is not supported: use an anchor (&name) and a merge"),
         ("mem_limit: 1g", "mem_limit is not supported: set resource limits in deploy.resources"),
         ("env_file: none.env", "env_file[0]: cannot read /srv/none.env: No such file or directory"),
-        ('hostname: "a\\0b"', "services.web.hostname: holds a zero byte"),
+        ('hostname: "a\\0b"', "services.web.hostname: contains a NUL byte"),
         ("stop_grace_period: 9999999999h", "stop_grace_period"),
     ],
 )
-def test_what_is_wrong_is_told_with_its_place(text: str, sentence: str):
-    assert sentence in service_error(text)
+def test_invalid_service_is_rejected(text: str, message: str):
+    assert message in service_error(text)
 
 
-def test_a_stack_that_no_service_can_be_called_after_is_refused():
+def test_invalid_stack_name_is_rejected():
     with pytest.raises(ComposeError) as caught:
         build_stack("läden", project("services: {web: {image: host}}"), make_context())
     assert str(caught.value).startswith("'läden' is not a valid stack name: letters and digits")
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         ("[]", "0.yml:1: must be a mapping, not a list"),
-        ("services: {}", "0.yml: there is no service in it"),
+        ("services: {}", "0.yml: no services are defined"),
         ("services: {'a b': {image: host}}", "services: 'a b' is not a valid name here"),
         ("services: {a.b: {image: host}}", "invalid name st_a.b"),
         (f"services: {{{'a' * 70}: {{image: host}}}}", "has over 63 characters"),
@@ -79,10 +85,10 @@ def test_a_stack_that_no_service_can_be_called_after_is_refused():
         ("service: {}", "unknown key 'service'; did you mean 'services'?"),
         (
             "version: '2.4'\nservices: {a: {foo: 1}}",
-            "0.yml:1: version: the format '2.4' is not sup",
+            "0.yml:1: version: version '2.4' is not supported",
         ),
         ("version: 3", "version: must be one of 3, 3.0"),
     ],
 )
-def test_what_is_wrong_with_a_file_is_told(text: str, sentence: str):
-    assert sentence in stack_error(text)
+def test_invalid_file_is_rejected(text: str, message: str):
+    assert message in stack_error(text)

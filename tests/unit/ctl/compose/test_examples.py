@@ -1,4 +1,4 @@
-"""The examples of Docker's documentation of stacks and of the format, and of our own, as specs."""
+"""The Compose examples in Docker's documentation and in the manual produce the expected specs."""
 
 import re
 from collections.abc import Callable
@@ -11,9 +11,9 @@ from tests.support.paths import ROOT
 
 Condition = api.RestartPolicy.RestartCondition
 Mount = api.Mount.Type
-Facts = Callable[[dict[str, api.ServiceSpec]], object]
+Extractor = Callable[[dict[str, api.ServiceSpec]], object]
 
-EXAMPLES: dict[str, tuple[str, Facts, object]] = {
+EXAMPLES: dict[str, tuple[str, Extractor, object]] = {
     "stackdemo": (
         """
         services:
@@ -134,9 +134,9 @@ EXAMPLES: dict[str, tuple[str, Facts, object]] = {
                   memory: 20M
         """,
         lambda s: [
-            (one.nano_cpus, one.memory_bytes)
+            (amounts.nano_cpus, amounts.memory_bytes)
             for resources in [s["st_redis"].task.resources]
-            for one in (resources.limits, resources.reservations)
+            for amounts in (resources.limits, resources.reservations)
         ],
         [(500_000_000, 50 << 20), (250_000_000, 20 << 20)],
     ),
@@ -200,8 +200,8 @@ EXAMPLES: dict[str, tuple[str, Facts, object]] = {
             external: true
         """,
         lambda s: [
-            (one.secret_name, one.file.name, one.file.uid, one.file.mode)
-            for one in s["st_redis"].task.container.secrets
+            (ref.secret_name, ref.file.name, ref.file.uid, ref.file.mode)
+            for ref in s["st_redis"].task.container.secrets
         ],
         [
             ("my_other_secret", "my_other_secret", "0", 0o444),
@@ -233,9 +233,9 @@ EXAMPLES: dict[str, tuple[str, Facts, object]] = {
           dbdata:
         """,
         lambda s: [
-            (one.type, one.source)
+            (mount.type, mount.source)
             for name in ("st_web", "st_db")
-            for one in s[name].task.container.mounts
+            for mount in s[name].task.container.mounts
         ],
         [
             (Mount.VOLUME, "st_mydata"),
@@ -268,17 +268,17 @@ EXAMPLES: dict[str, tuple[str, Facts, object]] = {
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_an_example_of_dockers_becomes_what_its_text_says(name: str):
-    text, facts, expected = EXAMPLES[name]
-    found = stack(text, files={"my_secret.txt": b"s"}).services
-    assert expected == facts(found)
+def test_docker_example(name: str):
+    text, extract, expected = EXAMPLES[name]
+    services = stack(text, files={"my_secret.txt": b"s"}).services
+    assert expected == extract(services)
 
 
-def test_our_own_example_is_a_stack():
+def test_manual_example():
     (text,) = re.findall(
         "```yaml\n(.*?)```", (ROOT / "docs/workloads/stacks.md").read_text(), re.DOTALL
     )
-    found = stack(text, files={"key.txt": b"k", "web.env": b"A=1\n"})
-    assert {"st_web", "st_cache", "st_migrate"} == set(found.services)
-    assert "replicated_job" == found.services["st_migrate"].WhichOneof("mode")
-    assert 1 == len(found.notices)
+    result = stack(text, files={"key.txt": b"k", "web.env": b"A=1\n"})
+    assert {"st_web", "st_cache", "st_migrate"} == set(result.services)
+    assert "replicated_job" == result.services["st_migrate"].WhichOneof("mode")
+    assert 1 == len(result.notices)

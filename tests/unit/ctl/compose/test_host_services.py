@@ -1,4 +1,4 @@
-"""What no host process can be is refused with its line."""
+"""Tests for validating host processes in Compose files."""
 
 import pytest
 
@@ -13,7 +13,7 @@ def check(service: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("service", "sentence"),
+    ("service", "message"),
     [
         ("image: host", "0.yml:3: services.web.command: a host process needs a command or args"),
         (
@@ -30,14 +30,14 @@ def check(service: str) -> None:
         ),
     ],
 )
-def test_it_is_refused(service: str, sentence: str):
+def test_unsupported_setting_is_rejected_with_line(service: str, message: str):
     with pytest.raises(ComposeError) as caught:
         check(service)
-    assert sentence == str(caught.value)
+    assert message == str(caught.value)
 
 
 @pytest.mark.parametrize(
     "service", ["image: a", "{image: host, entrypoint: a}", "{image: a, logging: {driver: syslog}}"]
 )
-def test_any_other_service_may_be(service: str):
+def test_valid_service_is_accepted(service: str):
     check(service)

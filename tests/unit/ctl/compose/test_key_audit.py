@@ -102,24 +102,24 @@ configs:
 )
 
 
-def deployed(document: dict[str, Any]) -> Stack:
+def build(document: dict[str, Any]) -> Stack:
     cluster = replace(make_context({"f": b"A=1"}), network_drivers={"overlay"})
     return build_stack("st", load([("f.yml", json.dumps(document).encode())], cluster), cluster)
 
 
-def keys(shape: validators.Validator, prefix: KeyPath = ()) -> Iterator[KeyPath]:
+def keys(validator: validators.Validator, prefix: KeyPath = ()) -> Iterator[KeyPath]:
     """Yield the path of each supported key, with "*" for names and list positions."""
-    match shape:
+    match validator:
         case validators.Fields():
-            for key in sorted(shape.known.keys() - {"version", "x-swarmd"}):
+            for key in sorted(validator.known.keys() - {"version", "x-swarmd"}):
                 yield (*prefix, key)
-                yield from keys(shape.known[key], (*prefix, key))
+                yield from keys(validator.known[key], (*prefix, key))
         case validators.ListOf() | validators.MapOf():
-            yield from keys(shape.item, (*prefix, "*"))
+            yield from keys(validator.item, (*prefix, "*"))
         case validators.Converted():
-            yield from keys(shape.validator, prefix)
+            yield from keys(validator.validator, prefix)
         case validators.OneOf():
-            for alternative in shape.validators.values():
+            for alternative in validator.validators.values():
                 yield from keys(alternative, prefix)
 
 
@@ -134,12 +134,12 @@ def remove(value: Any, key: KeyPath) -> bool:
 
 
 def test_every_supported_key_changes_the_result():
-    complete = deployed(EVERY_KEY)
+    complete = build(EVERY_KEY)
     for key in keys(FILE):
         document = copy.deepcopy(EVERY_KEY)
         assert remove(document, key), f"add {format_path(key)} to EVERY_KEY"
         try:
-            result = deployed(document)
+            result = build(document)
         except ComposeError:
             continue  # the key is required
         assert complete != result, format_path(key)
@@ -220,7 +220,7 @@ def test_long_ports_without_a_protocol_can_be_merged():
 )
 def test_ineffective_key_is_reported(settings: str, sections: str, warning: str):
     services = {"db": {"image": "db"}, "web": {"image": "web", **yaml.safe_load(f"{{{settings}}}")}}
-    (notice,) = deployed({"services": services, **yaml.safe_load(f"{{{sections}}}")}).notices
+    (notice,) = build({"services": services, **yaml.safe_load(f"{{{sections}}}")}).notices
     assert notice.startswith("f.yml:1: ")
     assert warning in notice
 

@@ -1,4 +1,4 @@
-"""A stack in a cluster in which a node carries networks: as Docker deploys it."""
+"""Tests for stacks in clusters that support overlay networks."""
 
 from dataclasses import replace
 
@@ -11,28 +11,28 @@ from tests.support.compose import make_context, project
 Mode = api.PortConfig.PublishMode
 
 
-def stack(text: str, *carriers: str) -> Stack:
-    found = frozenset(carriers or ("overlay",))
-    return build_stack("st", project(text), replace(make_context(), network_drivers=found))
+def stack(text: str, *drivers: str) -> Stack:
+    available = frozenset(drivers or ("overlay",))
+    return build_stack("st", project(text), replace(make_context(), network_drivers=available))
 
 
-def on(found: Stack, name: str) -> dict[str, list[str]]:
-    """The networks of a service, with its names there."""
-    asked = found.services[f"st_{name}"].task.networks
-    return {one.target: list(one.aliases) for one in asked}
+def aliases_by_network(result: Stack, name: str) -> dict[str, list[str]]:
+    """Return the service's aliases on each of its networks."""
+    attachments = result.services[f"st_{name}"].task.networks
+    return {attachment.target: list(attachment.aliases) for attachment in attachments}
 
 
-def test_services_that_name_no_network_share_the_stacks_own():
-    found = stack("services: {web: {image: nginx}, db: {image: mysql}, job: {image: host}}")
-    assert {"st_default"} == set(found.networks)
-    assert "overlay" == found.networks["st_default"].driver_config.name
-    assert {"st_default": ["web"]} == on(found, "web")
-    assert {} == on(found, "job"), "a host process has its host's network"
-    assert () == found.notices
+def test_services_without_networks_join_default_network():
+    result = stack("services: {web: {image: nginx}, db: {image: mysql}, job: {image: host}}")
+    assert {"st_default"} == set(result.networks)
+    assert "overlay" == result.networks["st_default"].driver_config.name
+    assert {"st_default": ["web"]} == aliases_by_network(result, "web")
+    assert {} == aliases_by_network(result, "job"), "a host process has its host's network"
+    assert () == result.notices
 
 
-def test_networks_are_made_as_the_file_says():
-    found = stack("""
+def test_network_settings_are_applied():
+    result = stack("""
         services:
           web:
             image: nginx
@@ -42,37 +42,43 @@ def test_networks_are_made_as_the_file_says():
           out: {external: true, name: shared}
           host: {external: true, name: host}
     """)
-    (front,) = found.networks.values()
+    (front,) = result.networks.values()
     assert (True, {"encrypted": ""}) == (front.attachable, dict(front.driver_config.options))
-    assert {"st_front": ["www", "web"], "shared": ["web"], "host": []} == on(found, "web")
-    assert {"a": "b"} == dict(found.services["st_web"].task.networks[0].driver_attachment_opts)
-    assert ["shared"] == found.external["network"]
+    assert {"st_front": ["www", "web"], "shared": ["web"], "host": []} == aliases_by_network(
+        result, "web"
+    )
+    assert {"a": "b"} == dict(result.services["st_web"].task.networks[0].driver_attachment_opts)
+    assert ["shared"] == result.external["network"]
 
 
-def test_ports_are_published_on_all_nodes_but_a_host_process():
-    found = stack("""
+def test_host_processes_cannot_use_docker_routing_mesh():
+    result = stack("""
         services:
           web: {image: nginx, ports: ["80:80", {target: 81, mode: host}]}
           own: {image: host, ports: ["82:82"]}
     """)
-    modes = [one.publish_mode for one in found.services["st_web"].endpoint.ports]
+    modes = [port.publish_mode for port in result.services["st_web"].endpoint.ports]
     assert [Mode.INGRESS, Mode.HOST] == modes
-    assert [Mode.HOST] == [one.publish_mode for one in found.services["st_own"].endpoint.ports]
-    (notice,) = found.notices
+    assert [Mode.HOST] == [port.publish_mode for port in result.services["st_own"].endpoint.ports]
+    (notice,) = result.notices
     assert "own.ports: there is no routing mesh: port 82" in notice
 
 
-def test_nodes_whose_containers_can_be_on_no_network_are_named():
-    ours, engine = builders.node("ours"), builders.node("engine")
-    ours.description.engine.plugins.add(type="Engine", name="docker")
+def test_nodes_without_overlay_support_are_reported():
+    swarmd_node, engine = builders.node("plain"), builders.node("engine")
+    swarmd_node.description.engine.plugins.add(type="Engine", name="docker")
     engine.description.engine.plugins.add(type="Network", name="overlay")
-    (line,) = excluded_node_warnings(stack("services: {web: {image: nginx}}"), [ours, engine])
-    assert line.startswith("no container on st_default runs on ours")
+    (line,) = excluded_node_warnings(
+        stack("services: {web: {image: nginx}}"), [swarmd_node, engine]
+    )
+    assert line.startswith("containers attached to st_default cannot run on plain")
     assert not list(excluded_node_warnings(stack("services: {web: {image: nginx}}"), [engine]))
-    assert not list(excluded_node_warnings(stack("services: {web: {image: host}}"), [ours, engine]))
+    assert not list(
+        excluded_node_warnings(stack("services: {web: {image: host}}"), [swarmd_node, engine])
+    )
 
 
-def test_host_processes_are_on_networks_that_nodes_carry():
+def test_host_processes_join_swarmd_overlay_networks():
     text = """
         services:
           web: {image: host, command: serve, ports: ["80:8080"], networks: [front, host]}
@@ -80,18 +86,18 @@ def test_host_processes_are_on_networks_that_nodes_carry():
           cache: {image: redis}
         networks: {front: , host: {external: true, name: host}}
     """
-    found = stack(text, "swarmd")
-    assert {"st_front": ["web"]} == on(found, "web")
-    assert {"st_default": ["db"]} == on(found, "db")
-    (port,) = found.services["st_web"].endpoint.ports
+    result = stack(text, "swarmd")
+    assert {"st_front": ["web"]} == aliases_by_network(result, "web")
+    assert {"st_default": ["db"]} == aliases_by_network(result, "db")
+    (port,) = result.services["st_web"].endpoint.ports
     assert (8080, 80, Mode.INGRESS) == (port.target_port, port.published_port, port.publish_mode)
-    assert () == found.notices
-    mixed = stack(text, "swarmd", "overlay")  # there, networks are the engines'
-    assert [{}, {}] == [on(mixed, "web"), on(mixed, "db")]
+    assert () == result.notices
+    mixed = stack(text, "swarmd", "overlay")  # mixed clusters default to Docker's driver
+    assert [{}, {}] == [aliases_by_network(mixed, "web"), aliases_by_network(mixed, "db")]
 
 
-def test_a_network_can_be_given_to_nodes_where_engines_carry_the_others():
-    found = stack(
+def test_driver_option_selects_swarmd_overlay_in_mixed_cluster():
+    result = stack(
         """
         services:
           web: {image: host, command: serve, networks: [front, back]}
@@ -100,24 +106,25 @@ def test_a_network_can_be_given_to_nodes_where_engines_carry_the_others():
         "swarmd",
         "overlay",
     )
-    assert {"st_front": ["web"]} == on(found, "web")
+    assert {"st_front": ["web"]} == aliases_by_network(result, "web")
 
 
-def node(name: str, *plugins: tuple[str, str]) -> api.Node:
-    made = builders.node(name)
+def make_node(name: str, *plugins: tuple[str, str]) -> api.Node:
+    node = builders.node(name)
     for kind, plugin in plugins:
-        made.description.engine.plugins.add(type=kind, name=plugin)
-    return made
+        node.description.engine.plugins.add(type=kind, name=plugin)
+    return node
 
 
-PROCESSES, CARRIES = ("Engine", "supervisor"), ("Network", "swarmd")
+PROCESSES, OVERLAY = ("Engine", "supervisor"), ("Network", "swarmd")
 
 
-def test_processes_join_by_themselves_once_all_their_nodes_carry_networks():
-    """Else a stack could not use all the nodes any more that it is on."""
-    one, other = node("one", PROCESSES, CARRIES), node("other", PROCESSES)
-    assert with_cluster_networks(make_context(), [one]).attaches_host_processes
-    assert not with_cluster_networks(make_context(), [one, other]).attaches_host_processes
+def test_host_processes_join_by_default_only_if_all_nodes_support_overlay():
+    """Otherwise, redeploying a stack could exclude nodes that it already runs on."""
+    capable, other = make_node("one", PROCESSES, OVERLAY), make_node("other", PROCESSES)
+    assert with_cluster_networks(make_context(), [capable]).attaches_host_processes
+    assert not with_cluster_networks(make_context(), [capable, other]).attaches_host_processes
     text = "services: {web: {image: host, command: serve, networks: [default]}}"
-    (line,) = excluded_node_warnings(stack(text, "swarmd"), [one, other])
-    assert line.startswith("no task on st_default runs on other: `swarmd status` there says why")
+    (line,) = excluded_node_warnings(stack(text, "swarmd"), [capable, other])
+    assert line.startswith("tasks attached to st_default cannot run on other: ")
+    assert "run `swarmd status` on the node" in line

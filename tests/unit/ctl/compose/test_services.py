@@ -1,4 +1,4 @@
-"""Each key of a service, as the field of a spec that it becomes."""
+"""Tests for converting Compose service keys to spec fields."""
 
 from typing import Any
 
@@ -11,20 +11,20 @@ from tests.support.compose import service, stack, stack_error
 HOST = api.PortConfig.PublishMode.HOST
 
 
-def facts(spec: Any) -> dict[str, Any]:
+def to_dict(spec: Any) -> dict[str, Any]:
     return MessageToDict(spec, preserving_proto_field_name=True)
 
 
-def container(text: str, below: str = "", **given: Any) -> dict[str, Any]:
-    """What the lines add to a container."""
-    found = facts(service(text, below, **given).task.container)
-    assert "host" == found.pop("image")
-    assert {"com.docker.stack.namespace": "st"} == found.pop("labels")
-    return found
+def container(text: str, top_level: str = "", **options: Any) -> dict[str, Any]:
+    """Return the container fields that the YAML fragment sets."""
+    fields = to_dict(service(text, top_level, **options).task.container)
+    assert "host" == fields.pop("image")
+    assert {"com.docker.stack.namespace": "st"} == fields.pop("labels")
+    return fields
 
 
 @pytest.mark.parametrize(
-    ("text", "becomes"),
+    ("text", "expected"),
     [
         ("command: echo 'a b' c\\ d \"e\\$$f\"", {"args": ["echo", "a b", "c d", "e$f"]}),
         ("command: [echo, 'a b']", {"args": ["echo", "a b"]}),
@@ -88,12 +88,12 @@ def container(text: str, below: str = "", **given: Any) -> dict[str, Any]:
         ("deploy:\n  resources: {limits: {pids: 7}}", {"pidsLimit": "7"}),
     ],
 )
-def test_a_key_becomes_a_container_field(text: str, becomes: dict[str, Any]):
-    assert becomes == container(text)
+def test_key_sets_container_field(text: str, expected: dict[str, Any]):
+    assert expected == container(text)
 
 
 @pytest.mark.parametrize(
-    ("text", "becomes"),
+    ("text", "expected"),
     [
         ("mode: global", {"global": {}}),
         ("mode: replicated", {"replicated": {"replicas": "1"}}),
@@ -124,15 +124,15 @@ def test_a_key_becomes_a_container_field(text: str, becomes: dict[str, Any]):
         ("endpoint_mode: DNSRR", {"endpoint": {"mode": "DNSRR"}}),
     ],
 )
-def test_a_deploy_key_becomes_a_service_field(text: str, becomes: dict[str, Any]):
-    found = facts(service(f"deploy:\n  {text}"))
-    del found["annotations"], found["task"]
+def test_deploy_key_sets_service_field(text: str, expected: dict[str, Any]):
+    fields = to_dict(service(f"deploy:\n  {text}"))
+    del fields["annotations"], fields["task"]
     mode = {} if text.startswith(("mode:", "replicas:")) else {"replicated": {"replicas": "1"}}
-    assert {**mode, **becomes} == found
+    assert {**mode, **expected} == fields
 
 
 @pytest.mark.parametrize(
-    ("text", "becomes"),
+    ("text", "expected"),
     [
         (
             "restart_policy: {condition: on-failure, delay: 5s, max_attempts: 3, window: 120s}",
@@ -178,10 +178,10 @@ def test_a_deploy_key_becomes_a_service_field(text: str, becomes: dict[str, Any]
         ),
     ],
 )
-def test_a_deploy_key_becomes_a_task_field(text: str, becomes: dict[str, Any]):
-    found = facts(service(f"deploy:\n  {text}").task)
-    del found["container"]
-    assert becomes == found
+def test_deploy_key_sets_task_field(text: str, expected: dict[str, Any]):
+    fields = to_dict(service(f"deploy:\n  {text}").task)
+    del fields["container"]
+    assert expected == fields
 
 
 @pytest.mark.parametrize(
@@ -193,7 +193,7 @@ def test_a_deploy_key_becomes_a_task_field(text: str, becomes: dict[str, Any]):
         ("on-failure:4", "ON_FAILURE", 4),
     ],
 )
-def test_composes_own_restart_is_honoured(text: str, condition: str, attempts: int):
+def test_restart_key_sets_restart_policy(text: str, condition: str, attempts: int):
     restart = service(f"restart: {text}").task.restart
     assert (condition, attempts) == (
         api.RestartPolicy.RestartCondition.Name(restart.condition),
@@ -201,22 +201,22 @@ def test_composes_own_restart_is_honoured(text: str, condition: str, attempts: i
     )
 
 
-def test_names_and_labels_say_whose_a_service_is():
-    found = stack("""
+def test_name_and_labels_identify_stack():
+    spec = stack("""
         services:
           web:
             image: nginx:1
             labels: {a: 1}
             deploy: {labels: [b=2]}
     """).services["st_web"]
-    assert "st_web" == found.annotations.name
+    assert "st_web" == spec.annotations.name
     namespace = {"com.docker.stack.namespace": "st"}
     image = {"com.docker.stack.image": "nginx:1"}
-    assert {"b": "2"} | namespace | image == dict(found.annotations.labels)
-    assert {"a": "1"} | namespace == dict(found.task.container.labels)
+    assert {"b": "2"} | namespace | image == dict(spec.annotations.labels)
+    assert {"a": "1"} | namespace == dict(spec.task.container.labels)
 
 
-def test_a_log_driver_has_options():
+def test_logging_sets_driver_and_options():
     driver = service("logging: {driver: json-file, options: {max-size: 10m, max-file: 3}}").task
     assert {"max-size": "10m", "max-file": "3"} == dict(driver.log_driver.options)
     assert "json-file" == driver.log_driver.name
@@ -225,17 +225,17 @@ def test_a_log_driver_has_options():
 def ports(text: str) -> list[tuple[int, int, str, str]]:
     return [
         (
-            one.published_port,
-            one.target_port,
-            api.PortConfig.Protocol.Name(one.protocol),
-            api.PortConfig.PublishMode.Name(one.publish_mode),
+            port.published_port,
+            port.target_port,
+            api.PortConfig.Protocol.Name(port.protocol),
+            api.PortConfig.PublishMode.Name(port.publish_mode),
         )
-        for one in service(f"ports: [{text}]").endpoint.ports
+        for port in service(f"ports: [{text}]").endpoint.ports
     ]
 
 
 @pytest.mark.parametrize(
-    ("text", "becomes"),
+    ("text", "expected"),
     [
         ("3000", [(0, 3000, "TCP", "HOST")]),
         ("8080:80", [(8080, 80, "TCP", "HOST")]),
@@ -253,10 +253,10 @@ def ports(text: str) -> list[tuple[int, int, str, str]]:
         ),
     ],
 )
-def test_ports_are_published_on_the_node_unless_told_otherwise(
-    text: str, becomes: list[tuple[int, int, str, str]]
+def test_ports_default_to_host_mode_without_routing_mesh(
+    text: str, expected: list[tuple[int, int, str, str]]
 ):
-    assert becomes == ports(text)
+    assert expected == ports(text)
 
 
 REFERENCES = """
@@ -274,38 +274,38 @@ def test_secrets_and_configs_are_referred_to_by_full_name():
         secrets: [old, key, {source: named, target: /t, uid: '3', gid: '4', mode: 0440}]
         configs: [site]
     """
-    found = service(text, REFERENCES, files={"key.txt": b"k"}).task.container
+    container = service(text, REFERENCES, files={"key.txt": b"k"}).task.container
     assert [
         ("old", "old", "", "", 0o444),
         ("own", "/t", "3", "4", 0o440),
         ("st_key", "key", "", "", 0o444),
     ] == [
-        (one.secret_name, one.file.name, one.file.uid, one.file.gid, one.file.mode)
-        for one in found.secrets
+        (ref.secret_name, ref.file.name, ref.file.uid, ref.file.gid, ref.file.mode)
+        for ref in container.secrets
     ]
-    assert [("own-site", "site")] == [(one.config_name, one.file.name) for one in found.configs]
+    assert [("own-site", "site")] == [(ref.config_name, ref.file.name) for ref in container.configs]
 
 
-def test_a_file_in_a_container_has_an_owner():
+def test_container_secret_defaults_to_root_owner():
     text = "services: {web: {image: nginx, secrets: [s]}}\nsecrets: {s: {external: true}}"
-    (found,) = stack(text).services["st_web"].task.container.secrets
-    assert ("0", "0") == (found.file.uid, found.file.gid)
+    (secret,) = stack(text).services["st_web"].task.container.secrets
+    assert ("0", "0") == (secret.file.uid, secret.file.gid)
 
 
-def test_a_credential_spec_in_a_config_is_a_runtime_reference():
-    found = service("credential_spec: {config: site}", REFERENCES, files={"key.txt": b"k"})
-    (reference,) = found.task.container.configs
+def test_credential_spec_config_is_runtime_reference():
+    spec = service("credential_spec: {config: site}", REFERENCES, files={"key.txt": b"k"})
+    (reference,) = spec.task.container.configs
     assert ("own-site", "runtime") == (reference.config_name, reference.WhichOneof("target"))
 
 
-def test_env_files_come_before_the_environment_and_the_callers_values_fill_in():
+def test_environment_overrides_env_files_and_bare_names_are_inherited():
     text = "env_file: [a.env, b.env]\nenvironment: {B: mine, D: }"
     files = {
         "a.env": b'\xef\xbb\xbf# comment\n\n  A=1 \r\nB="2"\nC\nE\nF=$A\n',
         "b.env": b"A=3=4\nG=\n",
     }
-    found = service(text, files=files, C="c", D="d", G="g").task.container.env
-    assert ["A=3=4", "B=mine", "C=c", "D=d", "F=$A", "G="] == list(found)
+    env = service(text, files=files, C="c", D="d", G="g").task.container.env
+    assert ["A=3=4", "B=mine", "C=c", "D=d", "F=$A", "G="] == list(env)
 
 
 @pytest.mark.parametrize(
@@ -317,18 +317,18 @@ def test_env_files_come_before_the_environment_and_the_callers_values_fill_in():
         "env_file: e",
     ],
 )
-def test_what_is_set_to_nothing_is_empty_whatever_the_caller_has(text: str):
-    found = service(text, files={"e": b"PROXY=\n"}, PROXY="http://mine").task.container.env
-    assert ["PROXY="] == list(found)
+def test_empty_variable_is_not_inherited(text: str):
+    env = service(text, files={"e": b"PROXY=\n"}, PROXY="http://mine").task.container.env
+    assert ["PROXY="] == list(env)
 
 
 @pytest.mark.parametrize("line", [b"=x", b"a b=c", b"\xff"])
-def test_a_damaged_env_file_is_told_with_its_line(line: bytes):
-    said = stack_error("services: {w: {image: host, env_file: e}}", files={"e": b"A=1\n" + line})
-    assert said.startswith("/srv/e:2: ")
+def test_invalid_env_file_is_reported_with_line(line: bytes):
+    error = stack_error("services: {w: {image: host, env_file: e}}", files={"e": b"A=1\n" + line})
+    assert error.startswith("/srv/e:2: ")
 
 
-def test_variables_make_numbers_and_truths_where_those_belong():
+def test_interpolated_values_are_converted_to_numbers_and_booleans():
     text = """
         tty: ${T}
         deploy: {replicas: "${N}", update_config: {max_failure_ratio: "${R}"}}
@@ -336,14 +336,14 @@ def test_variables_make_numbers_and_truths_where_those_belong():
         healthcheck: {retries: "${N}", disable: "${F}"}
         init: ${UNSET}
     """
-    below = ""
-    with pytest.raises(Exception, match="init: must be true or false, not the text ''"):
-        service(text, below, T="yes", N="3", R=".5", P="8080", F="off")
-    found = service(text.replace("${UNSET}", "${T}"), T="yes", N="3", R=".5", P="8080", F="off")
+    top_level = ""
+    with pytest.raises(Exception, match="init: must be true or false, not the string ''"):
+        service(text, top_level, T="yes", N="3", R=".5", P="8080", F="off")
+    spec = service(text.replace("${UNSET}", "${T}"), T="yes", N="3", R=".5", P="8080", F="off")
     assert (True, 3, 0.5, True) == (
-        found.task.container.tty,
-        found.replicated.replicas,
-        found.update.max_failure_ratio,
-        found.task.container.init.value,
+        spec.task.container.tty,
+        spec.replicated.replicas,
+        spec.update.max_failure_ratio,
+        spec.task.container.init.value,
     )
-    assert 8080 == found.endpoint.ports[0].published_port
+    assert 8080 == spec.endpoint.ports[0].published_port

@@ -1,4 +1,4 @@
-"""Networks, secrets and configs of a stack; several files as one."""
+"""Tests for a stack's networks, secrets and configs, and for merging files."""
 
 import pytest
 
@@ -8,8 +8,8 @@ SERVICE = "services: {web: {image: host}}\n"
 LABELS = {"com.docker.stack.namespace": "st"}
 
 
-def test_secrets_and_configs_are_made_of_files():
-    found = stack(
+def test_secret_and_config_specs():
+    result = stack(
         SERVICE
         + """
 secrets:
@@ -21,26 +21,26 @@ configs:
 """,
         files={"key": b"secret", "site": b"html"},
     )
-    assert {"st_key", "own"} == set(found.secrets)
-    key, driven = found.secrets["st_key"], found.secrets["own"]
+    assert {"st_key", "own"} == set(result.secrets)
+    key, with_driver = result.secrets["st_key"], result.secrets["own"]
     assert (b"secret", "golang") == (key.data, key.templating.name)
     assert LABELS | {"a": "b"} == dict(key.annotations.labels)
     assert (b"", "vault", {"path": "x"}) == (
-        driven.data,
-        driven.driver.name,
-        dict(driven.driver.options),
+        with_driver.data,
+        with_driver.driver.name,
+        dict(with_driver.driver.options),
     )
-    assert b"html" == found.configs["st_site"].data
-    assert ["others"] == found.external["secret"]
+    assert b"html" == result.configs["st_site"].data
+    assert ["others"] == result.external["secret"]
 
 
-def test_a_configs_text_may_stand_in_the_file():
-    made = stack("services: {a: {image: b}}\nconfigs: {c: {content: 'port=$PORT'}}", PORT="80")
-    assert b"port=80" == made.configs["st_c"].data
+def test_config_supports_inline_content():
+    result = stack("services: {a: {image: b}}\nconfigs: {c: {content: 'port=$PORT'}}", PORT="80")
+    assert b"port=80" == result.configs["st_c"].data
 
 
-def test_networks_that_services_name_are_made():
-    found = stack("""
+def test_only_used_networks_are_created():
+    result = stack("""
         services:
           web: {image: nginx, networks: {front: {aliases: [a]}, out: , host: }}
         networks:
@@ -49,45 +49,45 @@ def test_networks_that_services_name_are_made():
           host: {external: true, name: host}
           unused: {}
     """)
-    (front,) = found.networks.values()
+    (front,) = result.networks.values()
     assert ("st_front", True, "10.1.0.0/16") == (
         front.annotations.name,
         front.internal,
         front.ipam.configs[0].subnet,
     )
     assert LABELS | {"a": "b"} == dict(front.annotations.labels)
-    assert ["shared"] == found.external["network"]
-    assert ["host"] == [one.target for one in found.services["st_web"].task.networks]
-    assert "no task is attached to st_front, shared;" in found.notices[0]
+    assert ["shared"] == result.external["network"]
+    assert ["host"] == [attachment.target for attachment in result.services["st_web"].task.networks]
+    assert "no task is attached to st_front, shared;" in result.notices[0]
 
 
-def test_a_service_that_names_no_network_is_on_none():
-    found = stack(SERVICE)
-    assert ({}, ()) == (found.networks, found.notices)
+def test_no_default_network_without_overlay_support():
+    result = stack(SERVICE)
+    assert ({}, ()) == (result.networks, result.notices)
     assert "default" in stack(SERVICE + "networks: {default: {}}").notices[0]
 
 
-def test_host_processes_have_the_hosts_network_already():
+def test_host_network_is_not_attached_to_host_processes():
     text = "services: {w: {image: host, networks: [h]}}\nnetworks: {h: {external: {name: host}}}"
-    found = stack(text)
-    assert ((), 0) == (found.notices, len(found.services["st_w"].task.networks))
+    result = stack(text)
+    assert ((), 0) == (result.notices, len(result.services["st_w"].task.networks))
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
         ("secrets: {a: {}}", "0.yml:2: secrets.a: needs a file, or external: true"),
         ("secrets: {a: {file: none}}", "secrets.a.file: cannot read /srv/none: No such file"),
-        ("secrets: {a: {driver: d, file: none}}", "has a driver and a file"),
-        ("secrets: {a: {external: {name: b}, name: c}}", "leave external.name out"),
-        ("configs: {a: {driver: d}}", "configs.a: unknown key 'driver'; known here: name, ext"),
-        ("networks: {a: {driver: 1}}", "networks.a.driver: must be text, not 1"),
+        ("secrets: {a: {driver: d, file: none}}", "cannot have both a driver and a file"),
+        ("secrets: {a: {external: {name: b}, name: c}}", "remove external.name"),
+        ("configs: {a: {driver: d}}", "configs.a: unknown key 'driver'; valid keys: name, ext"),
+        ("networks: {a: {driver: 1}}", "networks.a.driver: must be a string, not 1"),
         ("volumes: {a: [1]}", "volumes.a: must be a mapping, not a list"),
         ("volumes: {a: {external: 1}}", "volumes.a.external: must be true or false or a mapping"),
     ],
 )
-def test_what_is_wrong_is_told(text: str, sentence: str):
-    assert sentence in stack_error(SERVICE + text)
+def test_invalid_object_is_rejected(text: str, message: str):
+    assert message in stack_error(SERVICE + text)
 
 
 BASE = """
@@ -107,7 +107,7 @@ services:
   db: {image: db}
 secrets: {s: {external: true}}
 """
-OVER = """
+OVERRIDE = """
 version: "3.8"
 services:
   web:
@@ -125,8 +125,8 @@ services:
 """
 
 
-def test_a_later_file_adds_to_the_earlier_and_overrides_it():
-    services = project(BASE, OVER).section("services")
+def test_later_file_extends_and_overrides_earlier_file():
+    services = project(BASE, OVERRIDE).section("services")
     assert {"web", "db", "new"} == set(services)
     assert {
         "image": "two",
@@ -153,9 +153,9 @@ def test_a_later_file_adds_to_the_earlier_and_overrides_it():
     } == services["web"]
 
 
-def test_another_log_driver_takes_no_options_of_the_first():
-    over = 'version: "3.8"\nservices: {web: {logging: {driver: syslog}}}'
-    assert {"driver": "syslog"} == project(BASE, over).section("services")["web"]["logging"]
+def test_changing_log_driver_discards_earlier_options():
+    override = 'version: "3.8"\nservices: {web: {logging: {driver: syslog}}}'
+    assert {"driver": "syslog"} == project(BASE, override).section("services")["web"]["logging"]
 
 
 def test_merging_a_file_with_itself_changes_nothing():
@@ -163,4 +163,4 @@ def test_merging_a_file_with_itself_changes_nothing():
 
 
 def test_files_of_different_versions_do_not_merge():
-    assert "of different versions: 3.8, 3.7" in stack_error(BASE, BASE.replace("3.8", "3.7"))
+    assert "have different versions: 3.8, 3.7" in stack_error(BASE, BASE.replace("3.8", "3.7"))

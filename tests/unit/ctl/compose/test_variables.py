@@ -1,4 +1,4 @@
-"""${NAME} in values."""
+"""Tests for variable substitution in Compose files."""
 
 import re
 
@@ -9,12 +9,12 @@ from hypothesis import strategies as st
 from swarmd.ctl.compose.errors import ComposeError
 from swarmd.ctl.compose.variables import interpolate, substitute
 
-SET = {"A": "x", "EMPTY": "", "_b1": "y"}
+ENVIRONMENT = {"A": "x", "EMPTY": "", "_b1": "y"}
 NAMES = st.from_regex(r"[_a-zA-Z][_a-zA-Z0-9]{0,8}", fullmatch=True)
 
 
 @pytest.mark.parametrize(
-    ("text", "filled"),
+    ("text", "expected"),
     [
         ("$A", "x"),
         ("${A}", "x"),
@@ -42,44 +42,42 @@ NAMES = st.from_regex(r"[_a-zA-Z][_a-zA-Z0-9]{0,8}", fullmatch=True)
         ("no variable", "no variable"),
     ],
 )
-def test_a_variable_becomes_its_value(text: str, filled: str):
-    assert filled == substitute(text, SET)
+def test_substitution(text: str, expected: str):
+    assert expected == substitute(text, ENVIRONMENT)
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
-        ("${NONE:?set it}", "the variable NONE has to be set: set it"),
-        ("${EMPTY:?}", "the variable EMPTY has to be set"),
-        ("${NONE?my-reason}", "the variable NONE has to be set: my-reason"),
-        ("a $ b", "no variable begins at '$ b'; write $$ for a $ itself"),
-        ("${}", "no variable begins at '${}'"),
-        ("${1}", "no variable begins at '${1}'"),
-        ("${A", "no variable begins at '${A'"),
-        ("${NONE:-${A}", "no variable begins at '${NONE:-${A}'"),
-        ("${NONE:?set ${A}}", "the variable NONE has to be set: set x"),
+        ("${NONE:?set it}", "the variable NONE must be set: set it"),
+        ("${EMPTY:?}", "the variable EMPTY must be set"),
+        ("${NONE?my-reason}", "the variable NONE must be set: my-reason"),
+        ("a $ b", "invalid variable syntax at '$ b'; write $$ for a literal $"),
+        ("${}", "invalid variable syntax at '${}'"),
+        ("${1}", "invalid variable syntax at '${1}'"),
+        ("${A", "invalid variable syntax at '${A'"),
+        ("${NONE:-${A}", "invalid variable syntax at '${NONE:-${A}'"),
+        ("${NONE:?set ${A}}", "the variable NONE must be set: set x"),
         ("${NONE:-" * 99 + "}" * 99, "variables are nested more than 16 deep"),
     ],
 )
-def test_what_is_no_variable_is_refused(text: str, sentence: str):
-    with pytest.raises(ComposeError, match=re.escape(sentence)):
-        substitute(text, SET)
+def test_invalid_syntax_or_missing_required_variable_is_rejected(text: str, message: str):
+    with pytest.raises(ComposeError, match=re.escape(message)):
+        substitute(text, ENVIRONMENT)
 
 
 @given(st.text())
-def test_a_text_with_each_dollar_doubled_stays_itself(text: str):
+def test_escaped_dollars_round_trip(text: str):
     assert text == substitute(text.replace("$", "$$"), {})
 
 
 @given(NAMES, st.text(), st.text(alphabet=st.characters(exclude_characters="$}")))
-def test_a_value_is_taken_as_it_is_and_a_default_only_without_one(
-    name: str, value: str, default: str
-):
+def test_default_applies_only_to_unset_or_empty_variable(name: str, value: str, default: str):
     text = f"<${{{name}:-{default}}}>"
     assert f"<{value or default}>" == substitute(text, {name: value})
     assert f"<{default}>" == substitute(text, {})
 
 
-def test_every_value_is_filled_in_and_no_key():
-    found = interpolate({"$A": ["$A", {"b": "$A"}, 1, None]}, SET)
-    assert {"$A": ["x", {"b": "x"}, 1, None]} == found
+def test_values_are_interpolated_but_keys_are_not():
+    result = interpolate({"$A": ["$A", {"b": "$A"}, 1, None]}, ENVIRONMENT)
+    assert {"$A": ["x", {"b": "x"}, 1, None]} == result

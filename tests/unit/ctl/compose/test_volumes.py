@@ -1,4 +1,4 @@
-"""Volumes and tmpfs of a service, as mounts."""
+"""Tests for converting `volumes` and `tmpfs` entries to mounts."""
 
 from typing import Any
 
@@ -17,14 +17,14 @@ volumes:
 LABELS = {"com.docker.stack.namespace": "st"}
 
 
-def mount(text: str) -> dict[str, Any]:
-    (found,) = service(text, VOLUMES, HOME="/home/me").task.container.mounts
-    facts: dict[str, Any] = MessageToDict(found, preserving_proto_field_name=True)
-    return facts
+def mount_fields(text: str) -> dict[str, Any]:
+    (mount,) = service(text, VOLUMES, HOME="/home/me").task.container.mounts
+    fields: dict[str, Any] = MessageToDict(mount, preserving_proto_field_name=True)
+    return fields
 
 
 @pytest.mark.parametrize(
-    ("text", "becomes"),
+    ("text", "expected"),
     [
         ("/var/lib", {"type": "VOLUME", "target": "/var/lib"}),
         ("/opt/data:/data", {"source": "/opt/data", "target": "/data"}),
@@ -103,34 +103,36 @@ def mount(text: str) -> dict[str, Any]:
         ),
     ],
 )
-def test_a_volume_becomes_a_mount(text: str, becomes: dict[str, Any]):
-    assert becomes == mount(f"volumes: [{text}]" if text[0] in "{'" else f"volumes: ['{text}']")
+def test_volume_is_converted_to_mount(text: str, expected: dict[str, Any]):
+    assert expected == mount_fields(
+        f"volumes: [{text}]" if text[0] in "{'" else f"volumes: ['{text}']"
+    )
 
 
-def test_a_tmpfs_is_honoured_too():
-    becomes = {"type": "TMPFS", "target": "/run", "tmpfs_options": {"size_bytes": "1024"}}
-    assert becomes == mount("tmpfs: /run:size=1k")
+def test_tmpfs_is_converted_to_mount():
+    expected = {"type": "TMPFS", "target": "/run", "tmpfs_options": {"size_bytes": "1024"}}
+    assert expected == mount_fields("tmpfs: /run:size=1k")
 
 
 @pytest.mark.parametrize(
-    ("text", "sentence"),
+    ("text", "message"),
     [
-        ("volumes: [none:/x]", "volumes[0]: there is no volume none under the top-level volumes"),
+        ("volumes: [none:/x]", "volumes[0]: volume none is not defined in the top-level volumes"),
         ("volumes: ['a:b:c:d']", "'a:b:c:d' is not [SOURCE:]TARGET[:OPTIONS]"),
         ("volumes: ['a::b']", "is not [SOURCE:]TARGET[:OPTIONS]"),
         ("volumes: ['/a:/b:zz']", "'zz' is not a volume option"),
         ("volumes: [{type: volume}]", "target is missing"),
-        ("volumes: [{type: bind, target: /x}]", "a bind needs a source"),
-        ("volumes: [{type: tmpfs, source: a, target: /x}]", "a tmpfs has no source"),
+        ("volumes: [{type: bind, target: /x}]", "a bind mount needs a source"),
+        ("volumes: [{type: tmpfs, source: a, target: /x}]", "a tmpfs mount cannot have a source"),
         ("volumes: [{type: image, target: /x}]", "must be one of volume, bind, tmpfs, npipe, clu"),
         (
             "volumes: [{type: tmpfs, target: /x, bind: {propagation: shared}}]",
-            "bind options do not go with type tmpfs",
+            "bind options cannot be used with type tmpfs",
         ),
         ("tmpfs: run", "'run' does not start with an absolute path"),
         ("tmpfs: [/run:mode=9]", "'mode=9' is not a tmpfs option"),
         ("tmpfs: [/run:size=99999999p]", "is more than 9223372036854775807 bytes"),
     ],
 )
-def test_what_is_wrong_is_told(text: str, sentence: str):
-    assert sentence in service_error(text, VOLUMES)
+def test_invalid_mount_is_rejected(text: str, message: str):
+    assert message in service_error(text, VOLUMES)

@@ -1,4 +1,4 @@
-"""--filter: which of the objects are shown."""
+"""Tests for --filter."""
 
 import click
 import pytest
@@ -25,14 +25,14 @@ DB = builders.service("db")
         (("name=nobody",), []),
     ],
 )
-def test_values_of_a_key_are_either_and_keys_and_labels_must_all_hold(
+def test_filters_match_any_value_but_all_keys_and_labels(
     filters: tuple[str, ...], expected: list[str]
 ) -> None:
-    found = apply_filters([WEB, WORKER, DB], filters, COMMON_FILTERS)
-    assert expected == [one.spec.annotations.name for one in found]
+    matches = apply_filters([WEB, WORKER, DB], filters, COMMON_FILTERS)
+    assert expected == [service.spec.annotations.name for service in matches]
 
 
 @pytest.mark.parametrize("text", ["colour=red", "name", ""])
-def test_an_unknown_key_is_refused_with_those_that_are_known(text: str) -> None:
+def test_unknown_key_error_lists_valid_keys(text: str) -> None:
     with pytest.raises(click.BadParameter, match="with KEY one of id, label or name"):
         apply_filters([WEB], (text,), COMMON_FILTERS)

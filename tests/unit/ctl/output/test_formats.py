@@ -1,4 +1,4 @@
-"""--format: what each form prints."""
+"""Tests for --format."""
 
 import json
 
@@ -16,56 +16,56 @@ ROWS = [
 ]
 
 
-def printed(capsys: pytest.CaptureFixture[str], form: str, **fields: object) -> list[str]:
-    show_list(form, COLUMNS, ROWS, default_columns=("ID", "Name"), **fields)  # type: ignore[arg-type]
+def render(capsys: pytest.CaptureFixture[str], output_format: str, **fields: object) -> list[str]:
+    show_list(output_format, COLUMNS, ROWS, default_columns=("ID", "Name"), **fields)  # type: ignore[arg-type]
     return capsys.readouterr().out.splitlines()
 
 
-def test_a_table_shows_the_usual_columns(capsys):
-    assert ["ID  NAME", "1   web", "2   db"] == printed(capsys, "table")
+def test_table_shows_default_columns(capsys):
+    assert ["ID  NAME", "1   web", "2   db"] == render(capsys, "table")
 
 
-def test_ids_alone(capsys):
-    assert ["1", "2"] == printed(capsys, "table", quiet=True)
+def test_quiet_prints_only_ids(capsys):
+    assert ["1", "2"] == render(capsys, "table", quiet=True)
 
 
-def test_a_template_is_filled_in_for_each(capsys):
-    assert ["1: WEB", "2: DB"] == printed(capsys, "{{.ID}}: {{upper .Name}}")
+def test_template_is_rendered_per_row(capsys):
+    assert ["1: WEB", "2: DB"] == render(capsys, "{{.ID}}: {{upper .Name}}")
 
 
-def test_a_table_of_a_template_has_its_titles(capsys):
-    shown = printed(capsys, r"table {{upper .Name}}\t{{.ID}}")
-    assert ["NAME  ID", "WEB   1", "DB    2"] == shown
+def test_table_template_has_header(capsys):
+    output = render(capsys, r"table {{upper .Name}}\t{{.ID}}")
+    assert ["NAME  ID", "WEB   1", "DB    2"] == output
 
 
-def test_a_field_may_take_an_argument(capsys):
+def test_callable_field_accepts_argument(capsys):
     show_list('{{.Label "a"}}', {**COLUMNS, "Label": str}, ROWS)  # type: ignore[dict-item]
     assert ["x", "y"] == capsys.readouterr().out.splitlines()
 
 
-def test_json_is_an_object_a_line_without_colour(capsys):
-    assert ['{"ID":"1","Name":"web"}', '{"ID":"2","Name":"db"}'] == printed(capsys, "json")
+def test_json_prints_one_uncolored_object_per_line(capsys):
+    assert ['{"ID":"1","Name":"web"}', '{"ID":"2","Name":"db"}'] == render(capsys, "json")
 
 
 @pytest.mark.parametrize(
-    ("form", "words"),
+    ("output_format", "message"),
     [
         ("{{.Nmae}}", "can't evaluate field Nmae in type object (fields: ID, Name, Label)"),
         ("{{.ID", "unclosed action"),
         ("{{nothing .ID}}", 'function "nothing" not defined'),
     ],
 )
-def test_what_is_wrong_in_a_template_is_said_even_without_rows(form: str, words: str):
+def test_invalid_template_is_rejected_without_rows(output_format: str, message: str):
     with pytest.raises(click.BadParameter) as caught:
-        show_list(form, COLUMNS, [])
-    assert words in caught.value.message
+        show_list(output_format, COLUMNS, [])
+    assert message in caught.value.message
 
 
-def test_objects_as_json_leave_out_what_is_not_set(capsys):
+def test_json_omits_unset_fields(capsys):
     show_objects("json", [api.Node(id="n1")])
-    (shown,) = json.loads(capsys.readouterr().out)
-    assert "n1" == shown["ID"]
-    assert "ManagerStatus" not in shown
+    (output,) = json.loads(capsys.readouterr().out)
+    assert "n1" == output["ID"]
+    assert "ManagerStatus" not in output
 
 
 @pytest.mark.parametrize(
@@ -80,5 +80,5 @@ def test_objects_as_json_leave_out_what_is_not_set(capsys):
         ("{{if .None}}yes{{else}}no{{end}}", "no"),
     ],
 )
-def test_dockers_functions_are_there(template: str, expected: str):
+def test_docker_template_functions(template: str, expected: str):
     assert expected == render_template(template, {"List": ["a", "b"], "None": None})

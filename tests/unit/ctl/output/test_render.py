@@ -1,4 +1,4 @@
-"""Times in words."""
+"""Tests for formatting durations."""
 
 import pytest
 
@@ -8,7 +8,7 @@ MINUTE, HOUR, DAY = 60, 3600, 86400
 
 
 @pytest.mark.parametrize(
-    ("seconds", "words"),
+    ("seconds", "expected"),
     [
         (0.4, "less than a second"),
         (1, "1 second"),
@@ -24,5 +24,5 @@ MINUTE, HOUR, DAY = 60, 3600, 86400
         (800 * DAY, "2 years"),
     ],
 )
-def test_a_time_is_worded_as_docker_words_it(seconds: float, words: str) -> None:
-    assert words == format_duration(seconds)
+def test_duration_format_matches_docker(seconds: float, expected: str) -> None:
+    assert expected == format_duration(seconds)

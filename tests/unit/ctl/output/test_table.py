@@ -1,4 +1,4 @@
-"""Tables: whole in a pipe, readable on a terminal, and harmless whatever stands in them."""
+"""Tests for table layout and the escaping of control characters."""
 
 import unicodedata
 
@@ -26,14 +26,14 @@ def terminal(width: int, *, rows: list[tuple[str, ...]] = ROWS) -> list[str]:
     return format_for_terminal(TITLES, rows, width, optional_columns=["IMAGE"], colored=False)
 
 
-def test_a_pipe_gets_every_column_whole():
+def test_piped_table_has_all_columns_in_full():
     title, first, second = format_for_pipe(TITLES, ROWS)
     assert TITLES == tuple(title.split())
     assert [*ROWS[0][:4]] == first.split()
     assert second.endswith(ROWS[1][-1])
 
 
-def test_a_narrow_terminal_goes_without_what_can_be_spared():
+def test_narrow_terminal_hides_optional_columns():
     assert "IMAGE" in terminal(200)[0]
     assert [
         "ID            TASK          NODE  ERROR",
@@ -43,29 +43,29 @@ def test_a_narrow_terminal_goes_without_what_can_be_spared():
     ] == terminal(64)
 
 
-def test_an_error_that_has_no_room_beside_stands_below():
+def test_last_cell_moves_below_row_if_too_narrow():
     assert "    exit 3: it reached its memory limit" == terminal(45)[-1]
 
 
-def test_a_column_without_a_word_is_left_out():
+def test_empty_column_is_hidden():
     assert "ERROR" not in terminal(200, rows=ROWS[:1])[0]
 
 
-def test_a_cell_moves_no_cursor_and_forges_no_line():
-    sly = "\x1b[2J\x1b]0;title\x07\n9/9 \x9b2J\u202e"
-    (_, line) = format_for_pipe(["ID"], [[sly]])
+def test_control_characters_in_cells_are_escaped():
+    untrusted = "\x1b[2J\x1b]0;title\x07\n9/9 \x9b2J\u202e"
+    (_, line) = format_for_pipe(["ID"], [[untrusted]])
     assert r"\x1b[2J\x1b]0;title\x07\n9/9 \x9b2J\u202e" == line
-    assert line == click.unstyle(style_cell(Colored(sly, "green")))
+    assert line == click.unstyle(style_cell(Colored(untrusted, "green")))
 
 
 @given(st.text())
-def test_what_is_printed_has_no_control_characters(text: str):
-    shown = printable(text)
-    assert not [one for one in shown if unicodedata.category(one) == "Cc"]
-    assert shown == printable(shown)
+def test_printable_removes_control_characters_and_is_idempotent(text: str):
+    escaped = printable(text)
+    assert not [char for char in escaped if unicodedata.category(char) == "Cc"]
+    assert escaped == printable(escaped)
 
 
-def test_a_long_name_in_the_last_column_is_whole_too():
+def test_long_name_in_last_column_is_not_split():
     name = "registry-of-the-shop.example.com"
     assert ["ID  NAME", "1", f"    {name}"] == format_for_terminal(
         ["ID", "NAME"], [["1", name]], 34, colored=False
@@ -78,7 +78,7 @@ WORDS = st.text("abcdé漢- ", max_size=30).map(str.strip)
 
 @given(st.lists(st.tuples(WORDS, NAMES, WORDS), max_size=5), st.integers(20, 120))
 @example([("", "a" * 21, "")], 20)
-def test_names_are_never_cut(rows: list[tuple[str, str, str]], width: int):
+def test_names_are_never_truncated(rows: list[tuple[str, str, str]], width: int):
     lines = format_for_terminal(
         ["A", "NAME", "ERROR"], rows, width, optional_columns=["A"], colored=False
     )

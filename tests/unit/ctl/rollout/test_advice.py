@@ -1,4 +1,4 @@
-"""What is told of a service that waits or failed."""
+"""Tests for advice about waiting and failed services."""
 
 import pytest
 
@@ -7,33 +7,36 @@ from swarmd.ctl.rollout.advice import explain_placement, last_lines
 
 
 def verdict(host: str, *details: str) -> NodeVerdict:
-    filters = [FilterVerdict(filter="f", detail=one) for one in details]
+    filters = [FilterVerdict(filter="f", detail=detail) for detail in details]
     return NodeVerdict(hostname=host, filters=[*filters, FilterVerdict(filter="x", passes=True)])
 
 
-def placement(*nodes: NodeVerdict, count: int = 0) -> Placement:
-    return Placement(reason="so", nodes=nodes, node_count=count or len(nodes))
+def make_placement(*nodes: NodeVerdict, count: int = 0) -> Placement:
+    return Placement(reason="no fit", nodes=nodes, node_count=count or len(nodes))
 
 
 @pytest.mark.parametrize(
-    ("found", "expected"),
+    ("placement", "expected"),
     [
-        (placement(), "so (swarmctl explain web)"),
-        (placement(verdict("vm", "drained")), "so: vm is drained (swarmctl node activate vm)"),
+        (make_placement(), "no fit (swarmctl explain web)"),
         (
-            placement(verdict("a", "down"), verdict("b", "down")),
-            "so: a, b are down (swarmctl explain web)",
+            make_placement(verdict("vm", "drained")),
+            "no fit: vm is drained (swarmctl node activate vm)",
         ),
         (
-            placement(verdict("a", "drained", "zone==x (nobody knows this key)"), count=9),
-            "so: a: drained; zone==x (nobody knows this key); and 8 more (swarmctl explain web)",
+            make_placement(verdict("a", "down"), verdict("b", "down")),
+            "no fit: a, b are down (swarmctl explain web)",
+        ),
+        (
+            make_placement(verdict("a", "drained", "zone==x (unknown key)"), count=9),
+            "no fit: a: drained; zone==x (unknown key); and 8 more (swarmctl explain web)",
         ),
     ],
 )
-def test_a_service_without_a_node_is_told_the_command_that_helps(found: Placement, expected: str):
-    assert expected == explain_placement("web", found)
+def test_placement_advice_suggests_command(placement: Placement, expected: str):
+    assert expected == explain_placement("web", placement)
 
 
-def test_the_last_lines_of_a_task_cannot_steer_the_terminal():
-    shown = last_lines(["first", "\x1b[2Jboom\t1", "", *"abcd"])
-    assert [r"\x1b[2Jboom        1", *"abcd"] == shown
+def test_log_tail_escapes_control_characters():
+    lines = last_lines(["first", "\x1b[2Jboom\t1", "", *"abcd"])
+    assert [r"\x1b[2Jboom        1", *"abcd"] == lines

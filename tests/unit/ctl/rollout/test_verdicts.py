@@ -1,4 +1,4 @@
-"""When a service counts as what it was asked to be, as given up, or as on its way."""
+"""Tests for deciding whether a service has converged, has failed or is still in progress."""
 
 from dataclasses import dataclass
 from random import Random
@@ -18,233 +18,248 @@ Update = api.UpdateStatus.UpdateState
 NODE = "n1"
 
 
-def service(
+def make_service(
     replicas: int = 2, state: Update.ValueType | None = None, message: str = ""
 ) -> api.Service:
-    one = api.Service(id="s", spec_version=api.Version(index=7))
-    one.spec.replicated.replicas = replicas
+    service = api.Service(id="s", spec_version=api.Version(index=7))
+    service.spec.replicated.replicas = replicas
     if state is not None:
-        one.update_status.state = state
-        one.update_status.message = message
-    return one
+        service.update_status.state = state
+        service.update_status.message = message
+    return service
 
 
-def task(
+def make_task(
     slot: int, state: State.ValueType = State.RUNNING, err: str = "", version: int = 7, at: int = 1
 ) -> api.Task:
-    """As the manager leaves it: who ended is wanted no more."""
+    """Build a task. As on a real manager, an exited task has the desired state SHUTDOWN."""
     desired = State.RUNNING if state <= State.RUNNING else State.SHUTDOWN
-    one = api.Task(
+    task = api.Task(
         id=f"{slot}-{at}-{version}",
         slot=slot,
         node_id=NODE,
         desired_state=desired,
         spec_version=api.Version(index=version),
     )
-    one.meta.created_at.seconds = at
-    one.status.state, one.status.err = state, err
-    one.status.timestamp.seconds = at
-    return one
+    task.meta.created_at.seconds = at
+    task.status.state, task.status.err = state, err
+    task.status.timestamp.seconds = at
+    return task
 
 
-def starts(slot: int = 1, state: State.ValueType = State.STARTING, at: int = 99) -> api.Task:
-    return task(slot, state, at=at)
+def starting_task(slot: int = 1, state: State.ValueType = State.STARTING, at: int = 99) -> api.Task:
+    return make_task(slot, state, at=at)
 
 
-def verdict(one: api.Service, *tasks: api.Task, **about: object) -> Verdict:
-    return evaluate(one, tasks, [NODE], **about).verdict  # type: ignore[arg-type]
+def verdict(service: api.Service, *tasks: api.Task, **options: object) -> Verdict:
+    return evaluate(service, tasks, [NODE], **options).verdict  # type: ignore[arg-type]
 
 
 def test_all_replicas_running_is_converged():
-    assert Verdict.CONVERGED == verdict(service(), task(1), task(2))
+    assert Verdict.CONVERGED == verdict(make_service(), make_task(1), make_task(2))
 
 
-def test_a_missing_or_starting_replica_is_waited_for():
-    assert Verdict.WAITING == verdict(service(), task(1))
-    assert Verdict.WAITING == verdict(service(), task(1), task(2, State.STARTING))
+def test_waits_for_missing_or_starting_replica():
+    assert Verdict.WAITING == verdict(make_service(), make_task(1))
+    assert Verdict.WAITING == verdict(make_service(), make_task(1), make_task(2, State.STARTING))
 
 
-def test_an_old_task_that_still_runs_is_waited_for():
-    assert Verdict.WAITING == verdict(service(), task(1), task(2), task(2, version=6))
+def test_waits_for_old_task_to_stop():
+    assert Verdict.WAITING == verdict(
+        make_service(), make_task(1), make_task(2), make_task(2, version=6)
+    )
 
 
-def test_tasks_that_ended_well_and_are_not_restarted_are_what_was_asked_for():
-    progress = evaluate(service(), [task(1, State.COMPLETE), task(2, State.COMPLETE)])
+def test_completed_tasks_without_restart_are_converged():
+    progress = evaluate(
+        make_service(), [make_task(1, State.COMPLETE), make_task(2, State.COMPLETE)]
+    )
     assert (Verdict.CONVERGED, True) == (progress.verdict, progress.is_final)
     assert (2, 2, "complete") == (progress.converged, progress.desired, progress.goal)
 
 
-def test_some_may_have_ended_well_while_others_run():
-    progress = evaluate(service(), [task(1, State.COMPLETE), task(2)])
+def test_mix_of_completed_and_running_tasks_is_converged():
+    progress = evaluate(make_service(), [make_task(1, State.COMPLETE), make_task(2)])
     assert (Verdict.CONVERGED, False) == (progress.verdict, progress.is_final)
 
 
-def test_a_failure_that_is_the_last_in_its_slot_fails_the_service_with_its_error():
-    progress = evaluate(service(), [task(1, State.FAILED, "exit 3"), task(2)])
+def test_failure_without_successor_fails_service():
+    progress = evaluate(make_service(), [make_task(1, State.FAILED, "exit 3"), make_task(2)])
     assert (Verdict.FAILED, ("exit 3",)) == (progress.verdict, progress.reasons)
     assert progress.is_final
     assert "exit 3" == (progress.failed_task or api.Task()).status.err
 
 
-def test_what_the_manager_has_not_decided_on_yet_is_waited_for():
+def test_waits_for_restart_decision():
     for state in (State.COMPLETE, State.FAILED):
-        ended = task(1, state)
-        ended.desired_state = State.RUNNING
-        assert Verdict.WAITING == verdict(service(1), ended)
+        exited = make_task(1, state)
+        exited.desired_state = State.RUNNING
+        assert Verdict.WAITING == verdict(make_service(1), exited)
 
 
-def test_a_failure_of_the_spec_before_counts_only_if_no_update_comes():
-    progress = evaluate(service(1), [task(1, State.FAILED, "exit 3", version=6)])
+def test_failure_of_previous_spec_is_not_final():
+    progress = evaluate(make_service(1), [make_task(1, State.FAILED, "exit 3", version=6)])
     assert (Verdict.FAILED, False) == (progress.verdict, progress.is_final)
 
 
-def test_a_service_that_is_held_failed_for_that_reason():
+def test_open_circuit_breaker_fails_service():
     progress = evaluate(
-        service(), [starts(1, State.READY)], breaker_reasons=["5 tasks ended alike"]
+        make_service(), [starting_task(1, State.READY)], breaker_reasons=["5 tasks failed"]
     )
-    assert (Verdict.FAILED, ("5 tasks ended alike",)) == (progress.verdict, progress.reasons)
+    assert (Verdict.FAILED, ("5 tasks failed",)) == (progress.verdict, progress.reasons)
 
 
-def test_an_update_in_progress_is_waited_for():
-    assert Verdict.WAITING == verdict(service(state=Update.UPDATING), task(1), task(2))
-    assert Verdict.CONVERGED == verdict(service(state=Update.COMPLETED), task(1), task(2))
+def test_waits_for_update_in_progress():
+    assert Verdict.WAITING == verdict(
+        make_service(state=Update.UPDATING), make_task(1), make_task(2)
+    )
+    assert Verdict.CONVERGED == verdict(
+        make_service(state=Update.COMPLETED), make_task(1), make_task(2)
+    )
 
 
-def test_whether_a_failure_ends_an_update_is_for_the_update_to_say():
-    failed = task(1, State.FAILED, "exit 3")
-    assert Verdict.WAITING == verdict(service(state=Update.UPDATING), failed, task(2))
+def test_task_failure_during_update_counts_only_if_update_pauses():
+    failed = make_task(1, State.FAILED, "exit 3")
+    assert Verdict.WAITING == verdict(make_service(state=Update.UPDATING), failed, make_task(2))
     progress = evaluate(
-        service(state=Update.PAUSED, message=f"update paused due to {failed.id}"), [failed, task(2)]
+        make_service(state=Update.PAUSED, message=f"update paused due to {failed.id}"),
+        [failed, make_task(2)],
     )
     assert (Verdict.FAILED, failed) == (progress.verdict, progress.failed_task)
 
 
-def test_a_rolled_back_update_failed_unless_it_was_to_go_back():
-    done = service(state=Update.ROLLBACK_COMPLETED)
-    assert Verdict.FAILED == verdict(done, task(1), task(2))
-    assert Verdict.CONVERGED == verdict(done, task(1), task(2), goes_back=True)
+def test_rollback_is_a_failure_unless_requested():
+    rolled_back = make_service(state=Update.ROLLBACK_COMPLETED)
+    assert Verdict.FAILED == verdict(rolled_back, make_task(1), make_task(2))
+    assert Verdict.CONVERGED == verdict(rolled_back, make_task(1), make_task(2), is_rollback=True)
 
 
-def test_a_refused_task_fails_the_service_at_once():
-    gone = task(1, State.REJECTED, "no such command")
-    progress = evaluate(service(), [gone, starts(1), task(2)])
+def test_rejected_task_fails_service_immediately():
+    rejected = make_task(1, State.REJECTED, "no such command")
+    progress = evaluate(make_service(), [rejected, starting_task(1), make_task(2)])
     assert (Verdict.FAILED, ("no such command",)) == (progress.verdict, progress.reasons)
 
 
-@pytest.mark.parametrize("end", [State.FAILED, State.COMPLETE])
-def test_one_quick_end_is_no_crash_loop_and_three_are(end: State.ValueType):
-    ended = [task(1, end, at=at) for at in (1, 2, 3)]
-    assert Verdict.WAITING == verdict(service(1), ended[0], starts())
-    assert Verdict.FAILED == verdict(service(1), *ended, starts())
+@pytest.mark.parametrize("final_state", [State.FAILED, State.COMPLETE])
+def test_three_quick_exits_are_a_crash_loop(final_state: State.ValueType):
+    exited = [make_task(1, final_state, at=at) for at in (1, 2, 3)]
+    assert Verdict.WAITING == verdict(make_service(1), exited[0], starting_task())
+    assert Verdict.FAILED == verdict(make_service(1), *exited, starting_task())
 
 
-def test_a_program_that_goes_into_the_background_is_told_so():
-    ended = [task(1, State.COMPLETE, at=at) for at in (1, 2, 3)]
-    (reason,) = evaluate(service(1), [*ended, starts()]).reasons
-    assert "goes into the background" in reason
+def test_daemonizing_program_is_reported():
+    exited = [make_task(1, State.COMPLETE, at=at) for at in (1, 2, 3)]
+    (reason,) = evaluate(make_service(1), [*exited, starting_task()]).reasons
+    assert "daemonizes" in reason
 
 
-def test_a_crash_loop_is_found_where_little_history_is_kept():
-    successor = starts()
+def test_crash_loop_is_detected_with_truncated_history():
+    successor = starting_task()
     successor.annotations.labels[labels.RESTART_ATTEMPT] = "3"
-    assert Verdict.FAILED == verdict(service(1), task(1, State.FAILED), successor)
+    assert Verdict.FAILED == verdict(make_service(1), make_task(1, State.FAILED), successor)
 
 
-def test_old_failures_of_a_service_that_runs_when_asked_again_are_of_the_past():
-    history = [*(task(1, State.FAILED, at=at) for at in (1, 2, 3)), running := task(1, at=9)]
-    assert Verdict.CONVERGED == verdict(service(1), *history, steady=[running.id])
+def test_earlier_failures_are_ignored_if_task_was_already_running():
+    history = [
+        *(make_task(1, State.FAILED, at=at) for at in (1, 2, 3)),
+        running := make_task(1, at=9),
+    ]
+    assert Verdict.CONVERGED == verdict(make_service(1), *history, already_running=[running.id])
 
 
 def test_failures_of_an_older_spec_do_not_count():
-    failed = [task(1, State.FAILED, "exit 1", version=6, at=at) for at in (1, 2, 3)]
-    assert Verdict.CONVERGED == verdict(service(), *failed, task(1, at=9), task(2))
+    failed = [make_task(1, State.FAILED, "exit 1", version=6, at=at) for at in (1, 2, 3)]
+    assert Verdict.CONVERGED == verdict(make_service(), *failed, make_task(1, at=9), make_task(2))
 
 
-def test_ends_after_a_long_life_are_no_crash_loop():
-    ended = [task(1, State.COMPLETE, at=at) for at in (1, 100, 200)]
-    for one in ended:
-        one.status.timestamp.seconds += 90
-    assert Verdict.WAITING == verdict(service(1), *ended, starts(at=300))
+def test_long_lived_tasks_are_not_a_crash_loop():
+    exited = [make_task(1, State.COMPLETE, at=at) for at in (1, 100, 200)]
+    for task in exited:
+        task.status.timestamp.seconds += 90
+    assert Verdict.WAITING == verdict(make_service(1), *exited, starting_task(at=300))
 
 
 @pytest.mark.parametrize(
-    ("end", "expected"), [(State.COMPLETE, Verdict.CONVERGED), (State.FAILED, Verdict.FAILED)]
+    ("final_state", "expected"),
+    [(State.COMPLETE, Verdict.CONVERGED), (State.FAILED, Verdict.FAILED)],
 )
-def test_nobody_waits_an_hour_for_the_next_start(end: State.ValueType, expected: Verdict):
-    hourly = service(1)
+def test_does_not_wait_for_long_restart_delay(final_state: State.ValueType, expected: Verdict):
+    hourly = make_service(1)
     hourly.spec.task.restart.condition = Condition.ANY
     hourly.spec.task.restart.delay.seconds = 3600
-    successor = starts(state=State.READY)
+    successor = starting_task(state=State.READY)
     successor.desired_state = State.READY
-    assert expected == verdict(hourly, task(1, end), successor)
+    assert expected == verdict(hourly, make_task(1, final_state), successor)
 
 
-def test_why_a_task_is_pending_is_told():
-    waiting = task(1, State.PENDING, "no suitable node (insufficient resources on 1 node)")
-    assert (waiting.status.err,) == evaluate(service(1), [waiting]).reasons
+def test_pending_reason_is_reported():
+    waiting = make_task(1, State.PENDING, "no suitable node (insufficient resources on 1 node)")
+    assert (waiting.status.err,) == evaluate(make_service(1), [waiting]).reasons
 
 
-def test_a_task_that_waits_for_what_there_is_not_failed_for_that_reason():
+def test_unsupported_network_feature_fails_service():
     reason = "network support is unavailable: there is no routing mesh"
-    progress = evaluate(service(1), [task(1, State.NEW, reason)])
+    progress = evaluate(make_service(1), [make_task(1, State.NEW, reason)])
     assert (Verdict.FAILED, (reason,)) == (progress.verdict, progress.reasons)
-    assert Verdict.WAITING == verdict(service(1), task(1, State.NEW, "port 80 is not free"))
+    assert Verdict.WAITING == verdict(
+        make_service(1), make_task(1, State.NEW, "port 80 is not free")
+    )
 
 
-def test_no_replicas_are_converged_at_once():
-    progress = evaluate(service(0), [])
+def test_zero_replicas_converge_immediately():
+    progress = evaluate(make_service(0), [])
     assert (Verdict.CONVERGED, True) == (progress.verdict, progress.is_final)
 
 
-def test_a_global_service_is_judged_by_the_nodes_that_are_up():
-    everywhere = api.Service(id="s", spec_version=api.Version(index=7))
-    getattr(everywhere.spec, "global").SetInParent()
-    here, gone = task(0), task(0, State.STARTING)
-    gone.node_id = "n2"
-    assert Verdict.CONVERGED == evaluate(everywhere, [here, gone], [NODE]).verdict
-    assert Verdict.WAITING == evaluate(everywhere, [here, gone], [NODE, "n2"]).verdict
-    assert Verdict.CONVERGED == evaluate(everywhere, [task(0, State.COMPLETE)], [NODE]).verdict
-    assert Verdict.FAILED == evaluate(everywhere, [task(0, State.FAILED)], [NODE]).verdict
+def test_global_service_considers_only_available_nodes():
+    service = api.Service(id="s", spec_version=api.Version(index=7))
+    getattr(service.spec, "global").SetInParent()
+    running, on_other_node = make_task(0), make_task(0, State.STARTING)
+    on_other_node.node_id = "n2"
+    assert Verdict.CONVERGED == evaluate(service, [running, on_other_node], [NODE]).verdict
+    assert Verdict.WAITING == evaluate(service, [running, on_other_node], [NODE, "n2"]).verdict
+    assert Verdict.CONVERGED == evaluate(service, [make_task(0, State.COMPLETE)], [NODE]).verdict
+    assert Verdict.FAILED == evaluate(service, [make_task(0, State.FAILED)], [NODE]).verdict
 
 
-def job(total: int = 2) -> api.Service:
-    one = api.Service(id="j")
-    one.spec.replicated_job.total_completions = total
-    one.job_status.job_iteration.index = 3
-    return one
+def make_job(total: int = 2) -> api.Service:
+    service = api.Service(id="j")
+    service.spec.replicated_job.total_completions = total
+    service.job_status.job_iteration.index = 3
+    return service
 
 
-def run(slot: int, state: State.ValueType, err: str = "", iteration: int = 3) -> api.Task:
-    one = task(slot, state, err)
-    one.desired_state = State.COMPLETE if state <= State.COMPLETE else State.SHUTDOWN
-    one.job_iteration.index = iteration
-    return one
+def job_task(slot: int, state: State.ValueType, err: str = "", iteration: int = 3) -> api.Task:
+    task = make_task(slot, state, err)
+    task.desired_state = State.COMPLETE if state <= State.COMPLETE else State.SHUTDOWN
+    task.job_iteration.index = iteration
+    return task
 
 
-def test_a_job_is_done_when_all_of_this_run_are_complete():
-    done = [run(slot, State.COMPLETE) for slot in (0, 1)]
-    before = [run(slot, State.COMPLETE, iteration=2) for slot in (0, 1)]
-    assert Verdict.CONVERGED == verdict(job(), *done)
-    assert Verdict.WAITING == verdict(job(), *before, done[0])
-    assert Verdict.WAITING == verdict(job(), done[0], run(1, State.RUNNING))
-    progress = evaluate(job(), [done[0]])
+def test_job_converges_when_current_iteration_completes():
+    completed = [job_task(slot, State.COMPLETE) for slot in (0, 1)]
+    previous_run = [job_task(slot, State.COMPLETE, iteration=2) for slot in (0, 1)]
+    assert Verdict.CONVERGED == verdict(make_job(), *completed)
+    assert Verdict.WAITING == verdict(make_job(), *previous_run, completed[0])
+    assert Verdict.WAITING == verdict(make_job(), completed[0], job_task(1, State.RUNNING))
+    progress = evaluate(make_job(), [completed[0]])
     assert (1, 2, "complete") == (progress.converged, progress.desired, progress.goal)
 
 
-def test_a_job_whose_failed_task_is_not_restarted_failed():
-    failed = run(0, State.FAILED, "exit 1")
-    assert Verdict.WAITING == verdict(job(), failed, run(0, State.STARTING))
-    assert Verdict.FAILED == verdict(job(), failed)
+def test_job_fails_if_failed_task_is_not_restarted():
+    failed = job_task(0, State.FAILED, "exit 1")
+    assert Verdict.WAITING == verdict(make_job(), failed, job_task(0, State.STARTING))
+    assert Verdict.FAILED == verdict(make_job(), failed)
 
 
-# Made-up lives of a slot, restarted by the manager's own rule.
+# Property tests that simulate slots with the manager's real restart policy.
 
-FAILS = (State.FAILED, State.REJECTED)
+FAILURE_STATES = (State.FAILED, State.REJECTED)
 
 
 @dataclass
-class Life:
-    """What became of one slot."""
+class SlotHistory:
+    """The tasks of a simulated slot, and whether restarts have stopped."""
 
     tasks: list[api.Task]
     is_over: bool
@@ -254,25 +269,27 @@ class Life:
         return self.tasks[-1].status.state
 
 
-def live(one: api.Service, slot: int, ends: list[State.ValueType]) -> Life:
-    """Start a task, end it so, and ask the restart policy; the next may run on."""
+def simulate_slot(
+    service: api.Service, slot: int, final_states: list[State.ValueType]
+) -> SlotHistory:
+    """Exit tasks with the given states while the policy restarts them, then run a successor."""
     history: list[api.Task] = []
     restart = restart_policy.Restart()
-    for at, end in enumerate(ends, start=1):
-        ended = task(slot, end, err="because", at=at)
-        ended.spec.CopyFrom(one.spec.task)
-        if services.is_job(one):
-            ended.job_iteration.SetInParent()
+    for at, final_state in enumerate(final_states, start=1):
+        exited = make_task(slot, final_state, err="because", at=at)
+        exited.spec.CopyFrom(service.spec.task)
+        if services.is_job(service):
+            exited.job_iteration.SetInParent()
         if history:
-            restart_policy.mark(ended, restart)
-        history.append(ended)
-        if not restart_policy.should_restart(ended, history):
-            return Life(history, is_over=True)
-        restart = restart_policy.next_restart(ended, one, api.Node(id=NODE), Random(at))
-    successor = task(slot, at=len(ends) + 1)
+            restart_policy.mark(exited, restart)
+        history.append(exited)
+        if not restart_policy.should_restart(exited, history):
+            return SlotHistory(history, is_over=True)
+        restart = restart_policy.next_restart(exited, service, api.Node(id=NODE), Random(at))
+    successor = make_task(slot, at=len(final_states) + 1)
     if history:
         restart_policy.mark(successor, restart)
-    return Life([*history, successor], is_over=False)
+    return SlotHistory([*history, successor], is_over=False)
 
 
 POLICIES = st.builds(
@@ -280,37 +297,42 @@ POLICIES = st.builds(
     condition=st.sampled_from(Condition.values()),
     max_attempts=st.integers(0, 4),
 )
-ENDS = st.lists(st.sampled_from([State.COMPLETE, *FAILS]), max_size=8)
+FINAL_STATES = st.lists(st.sampled_from([State.COMPLETE, *FAILURE_STATES]), max_size=8)
 
 
-@given(POLICIES, st.lists(ENDS, min_size=1, max_size=4))
-def test_nobody_waits_for_what_will_not_come(
+@given(POLICIES, st.lists(FINAL_STATES, min_size=1, max_size=4))
+def test_settled_slots_never_leave_service_waiting(
     policy: api.RestartPolicy, slots: list[list[State.ValueType]]
 ):
-    one = service(len(slots))
-    one.spec.task.restart.CopyFrom(policy)
-    lives = [live(one, number, ends) for number, ends in enumerate(slots, start=1)]
-    progress = evaluate(one, [each for life in lives for each in life.tasks])
+    service = make_service(len(slots))
+    service.spec.task.restart.CopyFrom(policy)
+    histories = [
+        simulate_slot(service, number, final_states)
+        for number, final_states in enumerate(slots, start=1)
+    ]
+    progress = evaluate(service, [task for history in histories for task in history.tasks])
     assert Verdict.WAITING != progress.verdict
-    failed = any(life.is_over and life.last in FAILS for life in lives)
+    failed = any(history.is_over and history.last in FAILURE_STATES for history in histories)
     if failed:
         assert (Verdict.FAILED, True) == (progress.verdict, progress.is_final)
         assert progress.reasons
-    if all(life.is_over and life.last == State.COMPLETE for life in lives):
+    if all(history.is_over and history.last == State.COMPLETE for history in histories):
         assert (Verdict.CONVERGED, True) == (progress.verdict, progress.is_final)
 
 
-@given(POLICIES, ENDS)
-def test_who_starts_still_is_waited_for_until_it_is_a_crash_loop(
-    policy: api.RestartPolicy, ends: list[State.ValueType]
+@given(POLICIES, FINAL_STATES)
+def test_waits_for_starting_task_until_crash_loop(
+    policy: api.RestartPolicy, final_states: list[State.ValueType]
 ):
-    one = service(1)
-    one.spec.task.restart.CopyFrom(policy)
-    life = live(one, 1, ends)
-    if life.is_over:
+    service = make_service(1)
+    service.spec.task.restart.CopyFrom(policy)
+    history = simulate_slot(service, 1, final_states)
+    if history.is_over:
         return
-    life.tasks[-1].status.state = State.STARTING
+    history.tasks[-1].status.state = State.STARTING
     expected = Verdict.WAITING
-    if len(ends) >= max(3, policy.max_attempts + 1) or ends[-1:] == [State.REJECTED]:
+    if len(final_states) >= max(3, policy.max_attempts + 1) or final_states[-1:] == [
+        State.REJECTED
+    ]:
         expected = Verdict.FAILED
-    assert expected == evaluate(one, life.tasks).verdict
+    assert expected == evaluate(service, history.tasks).verdict

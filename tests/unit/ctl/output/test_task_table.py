@@ -15,5 +15,5 @@ def test_current_state_shows_local_restarts(count, suffix):
     task = builders.task(state=api.TaskState.RUNNING)
     task.status.timestamp.seconds = 1_700_000_000
     restarts.set_local_restarts(task.status, count)
-    row = task_table._row(task_table.NamedTask(task, {}, {}), whole=False, brief=False)
+    row = task_table._row(task_table.NamedTask(task, {}, {}), no_trunc=False, brief=False)
     assert str(row["CurrentState"]).endswith(suffix)
