@@ -1,4 +1,4 @@
-"""Real nodes for the tests here; each leaves nothing behind."""
+"""Fixtures for fault tests that run real nodes."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -11,13 +11,13 @@ from tests.support.disks import tmpfs_mounts
 
 @pytest.fixture
 def mount() -> Iterator[Callable[[str], Path]]:
-    """`disks.mounting`, until the test is over."""
+    """Provide a function that mounts a tmpfs for the duration of the test."""
     with tmpfs_mounts() as tmpfs:
         yield tmpfs
 
 
 @pytest.fixture
 def node(mount: object) -> Iterator[RealNode]:
-    """One that nothing of runs yet; it ends before the disk that the test may put it on."""
-    with RealNode() as made:
-        yield made
+    """Provide a stopped node. It depends on `mount` so that it is torn down before its disk."""
+    with RealNode() as real_node:
+        yield real_node

@@ -1,4 +1,4 @@
-"""A backup that cannot be ended leaves nothing, and what was there before it stays."""
+"""A failed backup or restore leaves no partial files and preserves existing ones."""
 
 import os
 import re
@@ -21,13 +21,13 @@ _CONFIG_BYTES = 200_000
 
 
 def fill(node: RealNode) -> None:
-    """So much that no pipe between the manager and its client holds it all."""
+    """Store more data than the buffers between manager and client can hold."""
     for _ in range(_CONFIGS):
         spec = builders.config(data=os.urandom(_CONFIG_BYTES)).spec
         node.call("CreateConfig", api.CreateConfigRequest(spec=spec))
 
 
-def test_a_full_disk_leaves_no_half_file_and_the_one_before(
+def test_backup_to_full_disk_keeps_previous_file(
     node: RealNode, mount: Callable[[str], Path]
 ) -> None:
     disk = mount("size=2m")
@@ -36,48 +36,46 @@ def test_a_full_disk_leaves_no_half_file_and_the_one_before(
     assert 0 == node.ctl("backup", str(file)).returncode
     before = file.read_bytes()
     fill(node)
-    done = node.ctl("backup", "--force", str(file))
+    result = node.ctl("backup", "--force", str(file))
     assert (1, f"Error: cannot write {file}: No space left on device\n") == (
-        done.returncode,
-        done.stderr,
+        result.returncode,
+        result.stderr,
     )
     assert [file] == list(disk.iterdir())
     assert before == file.read_bytes()
 
 
-def test_a_restore_on_a_full_disk_changes_nothing(
+def test_restore_to_full_disk_changes_nothing(
     node: RealNode, mount: Callable[[str], Path], tmp_path: Path
 ) -> None:
     disk = mount("size=4m")
     process = node.run()
     fill(node)
-    done = node.ctl("backup", str(tmp_path / "backup"))
-    process.terminate()  # else the restore warns of a cluster that there would be twice
+    result = node.ctl("backup", str(tmp_path / "backup"))
+    process.terminate()  # otherwise restore warns that the cluster is still running
     process.wait(30)
-    (tmp_path / "key").write_text(re.findall(r"SWMBKP-1-\S+", done.stderr)[0])
-    words = ["--state-dir", str(disk), "--passphrase-file", str(tmp_path / "key")]
-    restore = [sys.executable, "-m", "swarmd", "restore", *words, str(tmp_path / "backup")]
-    done = subprocess.run(restore, capture_output=True, text=True, timeout=90, check=False)
-    assert 1 == done.returncode
-    assert done.stderr.startswith(f"Error: nothing in {disk} was changed: ")
-    assert "free some space" in done.stderr
-    assert 1 == len(done.stderr.splitlines())
-    assert ["swarmd.lock"] == [one.name for one in disk.iterdir()]
+    (tmp_path / "key").write_text(re.findall(r"SWMBKP-1-\S+", result.stderr)[0])
+    args = ["--state-dir", str(disk), "--passphrase-file", str(tmp_path / "key")]
+    restore = [sys.executable, "-m", "swarmd", "restore", *args, str(tmp_path / "backup")]
+    result = subprocess.run(restore, capture_output=True, text=True, timeout=90, check=False)
+    assert 1 == result.returncode
+    assert result.stderr.startswith(f"Error: nothing in {disk} was changed: ")
+    assert "free some space" in result.stderr
+    assert 1 == len(result.stderr.splitlines())
+    assert ["swarmd.lock"] == [path.name for path in disk.iterdir()]
 
 
-def test_a_manager_that_is_killed_meanwhile_leaves_no_half_file(
-    node: RealNode, tmp_path: Path
-) -> None:
+def test_manager_crash_during_backup_leaves_no_partial_file(node: RealNode, tmp_path: Path) -> None:
     node.run()
     fill(node)
-    words = [sys.executable, "-m", "swarmd.ctl", "backup", str(tmp_path / "backup")]
-    with subprocess.Popen(words, env=node.environment, stderr=subprocess.PIPE, text=True) as client:
-        wait(lambda: any(one.stat().st_size for one in tmp_path.iterdir()), "the first bytes")
+    args = [sys.executable, "-m", "swarmd.ctl", "backup", str(tmp_path / "backup")]
+    with subprocess.Popen(args, env=node.environment, stderr=subprocess.PIPE, text=True) as client:
+        wait(lambda: any(path.stat().st_size for path in tmp_path.iterdir()), "the first bytes")
         client.send_signal(signal.SIGSTOP)
         os.kill(node.worker_pid("manager"), signal.SIGKILL)
         client.send_signal(signal.SIGCONT)
-        _, said = client.communicate(timeout=60)
+        _, stderr = client.communicate(timeout=60)
     assert 1 == client.returncode
-    assert said.startswith("Error: ")
-    assert 1 == len(said.splitlines())
+    assert stderr.startswith("Error: ")
+    assert 1 == len(stderr.splitlines())
     assert [] == list(tmp_path.iterdir())

@@ -1,4 +1,4 @@
-"""Strangers in numbers at a manager's port: people still reach it, and its memory comes back."""
+"""A manager stays available and releases memory when flooded by unauthenticated clients."""
 
 import asyncio
 import contextlib
@@ -17,13 +17,13 @@ from tests.support.cluster import RealNode, wait
 
 pytestmark = [
     pytest.mark.faults,
-    pytest.mark.skipif(not shutil.which("prlimit"), reason="prlimit is not here"),
+    pytest.mark.skipif(not shutil.which("prlimit"), reason="not installed: prlimit"),
 ]
 MEBIBYTE = 1 << 20
 
 
-class FewFiles(RealNode):
-    """Under the limit that a shell gives by itself, with no way to raise it."""
+class LowFileLimitNode(RealNode):
+    """A node with a hard limit of 1024 open files."""
 
     def argv(self, command: str = "run", *options: str) -> list[str]:
         return ["prlimit", "--nofile=1024:1024", *super().argv(command, *options)]
@@ -31,55 +31,57 @@ class FewFiles(RealNode):
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RealNode]:
-    with FewFiles() as node:
+    with LowFileLimitNode() as node:
         node.run()
         yield node
 
 
-async def crowd(node: RealNode, size: int, stack: contextlib.AsyncExitStack) -> None:
-    """So many that show no certificate, and say nothing after the handshake."""
+async def open_idle_connections(
+    node: RealNode, count: int, stack: contextlib.AsyncExitStack
+) -> None:
+    """Open TLS connections without a client certificate and send nothing."""
     context = ssl.create_default_context()
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     host, _, port = node.remote.rpartition(":")
 
-    async def one() -> None:
-        with contextlib.suppress(OSError):  # it may have to make room at once
+    async def connect() -> None:
+        with contextlib.suppress(OSError):  # the server may evict it immediately
             _, writer = await asyncio.open_connection(host, int(port), ssl=context)
             stack.callback(writer.close)
 
-    for _ in range(size // 20):
-        await asyncio.gather(*(one() for _ in range(20)))
+    for _ in range(count // 20):
+        await asyncio.gather(*(connect() for _ in range(20)))
 
 
-async def test_silent_strangers_keep_neither_people_nor_nodes_out(node: RealNode) -> None:
+async def test_idle_connections_do_not_block_clients_or_joins(node: RealNode) -> None:
     (cluster,) = node.call("ListClusters", api.ListClustersRequest()).clusters
     token = cluster.root_ca.join_tokens.worker
     async with contextlib.AsyncExitStack() as stack:
-        await crowd(node, 600, stack)
-        listed = await asyncio.to_thread(node.ctl, "node", "ls")
-        assert 0 == listed.returncode, listed.stderr
+        await open_idle_connections(node, 600, stack)
+        result = await asyncio.to_thread(node.ctl, "node", "ls")
+        assert 0 == result.returncode, result.stderr
         with RealNode(f"--join-addr={node.remote}", f"--join-token={token}") as worker:
             await asyncio.to_thread(worker.run)
     assert "Too many open files" not in node.log
 
 
-def resident(pid: int) -> float:
+def resident_mib(pid: int) -> float:
     return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * 4096 / MEBIBYTE
 
 
-async def test_refused_requests_of_strangers_take_no_memory_for_long(node: RealNode) -> None:
+async def test_memory_is_released_after_rejected_requests(node: RealNode) -> None:
     pid = node.worker_pid("manager")
     (cluster,) = node.call("ListClusters", api.ListClustersRequest()).clusters
     request = api.IssueNodeCertificateRequest(csr=b"x" * (4 * MEBIBYTE - 100))
-    before = resident(pid)
+    before = resident_mib(pid)
 
-    async def sends() -> None:
+    async def send_requests() -> None:
         async with dial_to_join(node.remote, cluster.root_ca.ca_cert) as channel:
             stub = NodeCAStub(channel)  # type: ignore[no-untyped-call]
             for _ in range(20):
                 with contextlib.suppress(aio.AioRpcError):
                     await stub.IssueNodeCertificate(request, timeout=10)
 
-    await asyncio.gather(*(sends() for _ in range(15)))
-    assert resident(pid) < before + 150
-    await asyncio.to_thread(wait, lambda: resident(pid) < before + 70, "its memory given back")
+    await asyncio.gather(*(send_requests() for _ in range(15)))
+    assert resident_mib(pid) < before + 150
+    await asyncio.to_thread(wait, lambda: resident_mib(pid) < before + 70, "memory release")

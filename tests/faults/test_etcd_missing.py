@@ -1,4 +1,4 @@
-"""Where etcd is missing or too old, or --store forbids it: one sentence, and nothing is lost."""
+"""Errors when etcd is missing, too old, or disabled by --store."""
 
 import os
 import shutil
@@ -18,12 +18,12 @@ pytestmark = [
     pytest.mark.timeout(300),
 ]
 _CANNOT_BOOT = 78
-_NONE = "which is not on PATH: install it (Debian: apt install etcd-server)"
-_OLD = "is etcd 3.3.25: 3.4 or newer is needed"
+_MISSING_ERROR = "which is not on PATH: install it (Debian: apt install etcd-server)"
+_TOO_OLD_ERROR = "is etcd 3.3.25: 3.4 or newer is needed"
 
 
-class HostWithout(RealNode):
-    """What swarmd runs is on its PATH, but etcd; until it is installed."""
+class NodeWithoutEtcd(RealNode):
+    """A node whose PATH has no etcd until the test installs it."""
 
     def __init__(self, *options: str) -> None:
         super().__init__(*options)
@@ -53,83 +53,86 @@ class HostWithout(RealNode):
         self.options = options
         self.run()
 
-    def refused_with(self, *options: str) -> str:
-        """What it says as it ends by itself, unable to boot."""
+    def startup_error(self, *options: str) -> str:
+        """Start the node, expect it to fail, and return the error message."""
         self.options = options
-        status, said = self.run_until_exit()
-        assert _CANNOT_BOOT == status, said
-        return said
+        status, message = self.run_until_exit()
+        assert _CANNOT_BOOT == status, message
+        return message
 
     def stop(self) -> None:
         os.kill(self.pid, signal.SIGTERM)
         wait(lambda: not self.report and not self.is_locked(), "stopped")
 
     def services(self) -> set[str]:
-        return {one.id for one in self.call("ListServices", api.ListServicesRequest()).services}
+        return {
+            service.id for service in self.call("ListServices", api.ListServicesRequest()).services
+        }
 
     def nodes(self) -> int:
         return len(self.call("ListNodes", api.ListNodesRequest()).nodes)
 
 
 @pytest.fixture(scope="module")
-def first() -> Iterator[HostWithout]:
-    with HostWithout() as node:
+def first() -> Iterator[NodeWithoutEtcd]:
+    with NodeWithoutEtcd() as node:
         yield node
 
 
 @pytest.fixture
-def other() -> Iterator[HostWithout]:
-    with HostWithout() as node:
+def other() -> Iterator[NodeWithoutEtcd]:
+    with NodeWithoutEtcd() as node:
         yield node
 
 
-def joining(node: RealNode, first: RealNode, token: str) -> None:
+def configure_join(node: RealNode, first: RealNode, token: str) -> None:
     node.environment |= {"SWARMD_JOIN_ADDR": first.remote, "SWARMD_JOIN_TOKEN": token}
 
 
-def test_a_first_manager_that_can_have_none_beside_it_refuses_the_second(
-    first: HostWithout, other: HostWithout
+def test_manager_without_etcd_rejects_second_manager(
+    first: NodeWithoutEtcd, other: NodeWithoutEtcd
 ):
     first.run_with()
     other.install_etcd()
-    joining(other, first, manager_token(first))
-    for install, why in (
+    configure_join(other, first, manager_token(first))
+    for install, reason in (
         (
             first.remove_etcd,
-            f"on the manager's host, a cluster with several managers needs etcd, {_NONE}",
+            f"on the manager's host, a cluster with several managers needs etcd, {_MISSING_ERROR}",
         ),
-        (first.install_old_etcd, f"on the manager's host, {first.root / 'bin/etcd'} {_OLD}"),
+        (
+            first.install_old_etcd,
+            f"on the manager's host, {first.root / 'bin/etcd'} {_TOO_OLD_ERROR}",
+        ),
     ):
         install()
-        assert f"a manager cannot join: {why}" in other.refused_with()
+        assert f"a manager cannot join: {reason}" in other.startup_error()
     first.stop()
     first.install_etcd()
     first.run_with("--store=sqlite")
-    why = "this cluster's store belongs to one manager (--store sqlite)"
-    assert f"a manager cannot join: {why}" in other.refused_with()
+    reason = "this cluster's store belongs to one manager (--store sqlite)"
+    assert f"a manager cannot join: {reason}" in other.startup_error()
     assert 1 == first.nodes()
     assert not (first.state_dir / "etcd").exists()
 
 
-def test_a_node_that_can_be_no_manager_is_refused_as_one_and_may_be_a_worker(
-    first: HostWithout, other: HostWithout
-):
+def test_node_without_etcd_can_join_only_as_worker(first: NodeWithoutEtcd, other: NodeWithoutEtcd):
     if first.pid:
         first.stop()
     first.install_etcd()
     first.run_with()
     nodes = first.nodes()
     cluster = first.call("ListClusters", api.ListClustersRequest()).clusters[0]
-    joining(other, first, manager_token(first))
-    assert _NONE in other.refused_with()
+    configure_join(other, first, manager_token(first))
+    assert _MISSING_ERROR in other.startup_error()
     other.install_old_etcd()
-    assert _OLD in other.refused_with()
+    assert _TOO_OLD_ERROR in other.startup_error()
     other.install_etcd()
-    assert "started with --store sqlite" in other.refused_with("--store=sqlite")
+    assert "started with --store sqlite" in other.startup_error("--store=sqlite")
     assert nodes == first.nodes()
 
     other.remove_etcd()
-    joining(other, first, cluster.root_ca.join_tokens.worker)
+    configure_join(other, first, cluster.root_ca.join_tokens.worker)
     other.run_with()
     name = node_id(other)
     refused = first.ctl("node", "promote", name)
@@ -137,63 +140,61 @@ def test_a_node_that_can_be_no_manager_is_refused_as_one_and_may_be_a_worker(
         refused.returncode,
         "its host has no etcd of 3.4 or newer" in refused.stderr,
     )
-    assert api.NodeRole.WORKER == listed(first, name).role
-    is_promoted_in_vain(first, other)
+    assert api.NodeRole.WORKER == get_node(first, name).role
+    check_promotion_without_etcd(first, other)
 
 
-def listed(at: RealNode, node: str) -> api.Node:
-    return at.call("GetNode", api.GetNodeRequest(node_id=node)).node
+def get_node(manager: RealNode, node: str) -> api.Node:
+    return manager.call("GetNode", api.GetNodeRequest(node_id=node)).node
 
 
-def promote(at: RealNode, node: str) -> None:
-    found = listed(at, node)
-    found.spec.desired_role = api.NodeRole.MANAGER
-    version = found.meta.version
-    request = api.UpdateNodeRequest(node_id=node, node_version=version, spec=found.spec)
-    at.call("UpdateNode", request)
+def promote(manager: RealNode, node: str) -> None:
+    current = get_node(manager, node)
+    current.spec.desired_role = api.NodeRole.MANAGER
+    version = current.meta.version
+    request = api.UpdateNodeRequest(node_id=node, node_version=version, spec=current.spec)
+    manager.call("UpdateNode", request)
 
 
-def is_promoted_in_vain(first: HostWithout, other: HostWithout) -> None:
-    """As its last word on its etcd came before that was removed: it stays a worker, and says so."""
+def check_promotion_without_etcd(first: NodeWithoutEtcd, other: NodeWithoutEtcd) -> None:
+    """Check that a node stays a worker if etcd disappears after the node has advertised it."""
     name = node_id(other)
     other.install_etcd()
-    os.kill(other.worker_pid("agent"), signal.SIGKILL)  # it says what it has as it starts
-    wait(lambda: forms_quorum(listed(first, name)), "that it says so")
+    os.kill(other.worker_pid("agent"), signal.SIGKILL)  # the agent detects etcd at startup
+    wait(lambda: forms_quorum(get_node(first, name)), "the node to advertise etcd")
     with suspend([other.worker_pid("agent")]):
         other.remove_etcd()
         promote(first, name)
-    wait(
-        lambda: "this node was promoted, but stays a worker" in other.log, "that it stays a worker"
-    )
-    assert _NONE in other.log
+    wait(lambda: "this node was promoted, but stays a worker" in other.log, "the warning")
+    assert _MISSING_ERROR in other.log
     assert "worker" == other.report["role"]
     assert 0 == first.ctl("node", "demote", name).returncode
 
 
-def test_a_store_goes_from_a_file_into_etcd_by_option_and_not_back(first: HostWithout):
+def test_store_option_migrates_to_etcd_but_not_back(first: NodeWithoutEtcd):
     if first.pid:
         first.stop()
     first.run_with("--store=sqlite")
-    made = first.create_service("true", replicas=0)
+    sqlite_service = first.create_service("true", replicas=0)
     first.stop()
     first.install_old_etcd()
-    assert _OLD in first.refused_with("--store=etcd")
+    assert _TOO_OLD_ERROR in first.startup_error("--store=etcd")
     first.install_etcd()
     first.run_with("--store=etcd")
     assert (first.state_dir / "etcd/quorum.json").exists()
-    assert made in first.services()
-    also = first.create_service("true", replicas=0)
+    assert sqlite_service in first.services()
+    etcd_service = first.create_service("true", replicas=0)
     first.stop()
-    assert "--store sqlite: by" in first.refused_with("--store=sqlite")
+    assert "--store sqlite: by" in first.startup_error("--store=sqlite")
     first.remove_etcd()
-    assert _NONE in first.refused_with()
+    assert _MISSING_ERROR in first.startup_error()
     first.install_etcd()
     first.run_with()
-    assert {made, also} <= first.services()
+    assert {sqlite_service, etcd_service} <= first.services()
 
 
-def test_a_new_cluster_begins_on_etcd_where_it_is_told_to(other: HostWithout):
-    assert _NONE in other.refused_with("--store=etcd")
+def test_new_cluster_can_start_on_etcd(other: NodeWithoutEtcd):
+    assert _MISSING_ERROR in other.startup_error("--store=etcd")
     assert not other.state_dir.joinpath("store/swarm.db").exists()
     other.install_etcd()
     other.run_with("--store=etcd")

@@ -1,4 +1,4 @@
-"""The state directory's disk is full: one clear error, nothing lost, and it goes on with room."""
+"""A node reports a full state disk, loses no data, and recovers when space is freed."""
 
 import contextlib
 import os
@@ -22,10 +22,10 @@ from tests.support.disks import fill
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(180)]
 
 _SIZE = "size=24m"
-_LEFT = 256 << 10  # bytes; a few dozen services
+_FREE_BYTES = 256 << 10  # enough for a few dozen services
 
 
-def test_a_start_on_a_full_disk_is_refused_and_works_with_room(
+def test_start_fails_on_full_disk_until_space_is_freed(
     node: RealNode, mount: Callable[[str], Path]
 ) -> None:
     disk = mount(_SIZE)
@@ -39,7 +39,7 @@ def test_a_start_on_a_full_disk_is_refused_and_works_with_room(
     node.run()
 
 
-def test_a_restart_on_a_full_disk_is_refused_and_loses_nothing(
+def test_restart_fails_on_full_disk_without_data_loss(
     node: RealNode, mount: Callable[[str], Path]
 ) -> None:
     disk = mount(_SIZE)
@@ -57,23 +57,23 @@ def test_a_restart_on_a_full_disk_is_refused_and_loses_nothing(
     assert (1, 1) == (started.returncode, len(started.stderr.splitlines())), started.stderr
     ballast.unlink()
     node.run()
-    wait(lambda: pids == node.running(service), "the manager's knowledge of its tasks")
+    wait(lambda: pids == node.running(service), "the original tasks")
 
 
-@pytest.mark.parametrize("left", [4, 64, 96])
-def test_a_first_start_with_little_room_is_refused_in_one_line(
-    node: RealNode, mount: Callable[[str], Path], left: int
+@pytest.mark.parametrize("free", [4, 64, 96])
+def test_first_start_on_nearly_full_disk_fails_without_traceback(
+    node: RealNode, mount: Callable[[str], Path], free: int
 ) -> None:
     disk = mount("size=4m")
     node.state_dir = disk / "state"
-    fill(disk, left << 10)
+    fill(disk, free << 10)
     status, line = node.run_until_exit()
     assert (ExitStatus.CANNOT_BOOT, True) == (status, str(node.state_dir) in line), line
-    assert any(words in line for words in ("full", "No space left")), line
+    assert any(phrase in line for phrase in ("full", "No space left")), line
     assert "Traceback" not in node.log
 
 
-def test_workers_killed_on_a_full_disk_are_back_when_there_is_room(
+def test_subprocesses_killed_on_full_disk_recover_when_space_is_freed(
     node: RealNode, mount: Callable[[str], Path]
 ) -> None:
     disk = mount(_SIZE)
@@ -82,34 +82,34 @@ def test_workers_killed_on_a_full_disk_are_back_when_there_is_room(
     service = node.create_service("sleep", "1000")
     pids = node.wait_running(service, 1)
     ballast = fill(disk)
-    workers = [node.worker_pid(name) for name in ("manager", "agent")]
-    for pid in workers:
+    children = [node.worker_pid(name) for name in ("manager", "agent")]
+    for pid in children:
         os.kill(pid, signal.SIGKILL)
     wait(
-        lambda: node.log.count("no room") + node.log.count("disk is full") >= 1, "that they hit it"
+        lambda: node.log.count("no room") + node.log.count("disk is full") >= 1, "a disk-full error"
     )
     assert process.poll() is None
     ballast.unlink()
-    node.wait_ready(without=workers[0])
-    wait(lambda: pids == node.running(service), "the manager's knowledge of its tasks")
+    node.wait_ready(without=children[0])
+    wait(lambda: pids == node.running(service), "the original tasks")
 
 
-async def test_a_store_made_on_a_nearly_full_disk_is_whole_or_not_there(
+async def test_store_creation_is_atomic_on_nearly_full_disk(
     mount: Callable[[str], Path],
 ) -> None:
     disk = mount("size=2m")
     refused = 0
-    for left in range(0, 200 << 10, 4096):
-        ballast = fill(disk, left)
-        refused += not await loads(disk / "swarm.db")
+    for free in range(0, 200 << 10, 4096):
+        ballast = fill(disk, free)
+        refused += not await can_load(disk / "swarm.db")
         ballast.unlink()
-        assert await loads(disk / "swarm.db"), left
+        assert await can_load(disk / "swarm.db"), free
         for file in disk.iterdir():
             file.unlink()
     assert refused > 10
 
 
-async def loads(path: Path) -> bool:
+async def can_load(path: Path) -> bool:
     backend = SqliteBackend(path)
     try:
         return 0 == (await backend.load()).version
@@ -119,14 +119,14 @@ async def loads(path: Path) -> bool:
         await backend.close()
 
 
-def test_a_store_sealed_anew_on_a_nearly_full_disk_is_whole(mount: Callable[[str], Path]) -> None:
+def test_store_rewrite_is_atomic_on_nearly_full_disk(mount: Callable[[str], Path]) -> None:
     disk = mount("size=2m")
     path = disk / "swarm.db"
     rows = [("task", str(number), 1, 0, bytes(4000)) for number in range(50)]
     write_database(path, 1, 1, rows)
-    taken = path.stat().st_size
-    for left in range(0, taken + (200 << 10), 8192):
-        ballast = fill(disk, left)
+    size = path.stat().st_size
+    for free in range(0, size + (200 << 10), 8192):
+        ballast = fill(disk, free)
         with contextlib.suppress(sqlite3.Error, OSError):
             write_database(path, 1, 2, rows)
         ballast.unlink()
@@ -138,33 +138,31 @@ def test_a_store_sealed_anew_on_a_nearly_full_disk_is_whole(mount: Callable[[str
         assert ("wal",) == connection.execute("PRAGMA journal_mode").fetchone()
 
 
-def test_a_disk_that_fills_up_under_a_node_stops_changes_and_nothing_else(
-    node: RealNode, mount: Callable[[str], Path]
-) -> None:
+def test_full_disk_blocks_only_writes(node: RealNode, mount: Callable[[str], Path]) -> None:
     disk = mount(_SIZE)
     node.state_dir = disk / "state"
     node.run()
     service = node.create_service("sleep", "1000", replicas=3)
     pids = node.wait_running(service, 3)
-    workers = [node.worker_pid(name) for name in ("manager", "agent")]
-    ballast = fill(disk, _LEFT)
-    acknowledged, refusal = create_until_refused(node)
-    assert grpc.StatusCode.RESOURCE_EXHAUSTED == refusal.code()
-    assert f"{node.state_dir / 'store' / 'swarm.db'}" in refusal.details()
-    assert "the disk is full" in refusal.details()
-    line = node.ctl("service", "create", "--name", "late", "--image", "host", "--command", "true")
-    assert (1, 1) == (line.returncode, len(line.stderr.splitlines())), line.stderr
+    children = [node.worker_pid(name) for name in ("manager", "agent")]
+    ballast = fill(disk, _FREE_BYTES)
+    acknowledged, error = create_until_refused(node)
+    assert grpc.StatusCode.RESOURCE_EXHAUSTED == error.code()
+    assert f"{node.state_dir / 'store' / 'swarm.db'}" in error.details()
+    assert "the disk is full" in error.details()
+    result = node.ctl("service", "create", "--name", "late", "--image", "host", "--command", "true")
+    assert (1, 1) == (result.returncode, len(result.stderr.splitlines())), result.stderr
     status = node.swarmd("status")
     assert (ExitStatus.DEGRADED, True) == (status.returncode, "No space left" in status.stdout)
-    assert acknowledged <= services(node)  # it still answers
-    assert workers == [node.worker_pid(name) for name in ("manager", "agent")]
+    assert acknowledged <= services(node)  # reads still work
+    assert children == [node.worker_pid(name) for name in ("manager", "agent")]
     ballast.unlink()
-    more = node.create_service("sleep", "1000", replicas=2)
-    node.wait_running(more, 2)
-    wait(lambda: pids == node.running(service), "the manager's knowledge of its tasks")
-    os.kill(workers[0], signal.SIGKILL)  # the next one has what is on disk
-    node.wait_ready(without=workers[0])
-    assert acknowledged | {service, more} == services(node)
+    new_service = node.create_service("sleep", "1000", replicas=2)
+    node.wait_running(new_service, 2)
+    wait(lambda: pids == node.running(service), "the original tasks")
+    os.kill(children[0], signal.SIGKILL)  # force a reload from disk
+    node.wait_ready(without=children[0])
+    assert acknowledged | {service, new_service} == services(node)
 
 
 def create_until_refused(node: RealNode) -> tuple[set[str], grpc.RpcError]:
@@ -175,8 +173,8 @@ def create_until_refused(node: RealNode) -> tuple[set[str], grpc.RpcError]:
             spec.annotations.labels["ballast"] = "x" * 4000
             try:
                 reply = control.CreateService(api.CreateServiceRequest(spec=spec), timeout=20)
-            except grpc.RpcError as refusal:
-                return acknowledged, refusal
+            except grpc.RpcError as error:
+                return acknowledged, error
             acknowledged.add(reply.service.id)
 
 
@@ -185,7 +183,7 @@ def services(node: RealNode) -> set[str]:
     return {service.id for service in reply.services}
 
 
-def test_a_task_that_ends_on_a_full_disk_is_replaced_when_there_is_room(
+def test_task_killed_on_full_disk_is_replaced_when_space_is_freed(
     node: RealNode, mount: Callable[[str], Path]
 ) -> None:
     disk = mount(_SIZE)
@@ -194,10 +192,10 @@ def test_a_task_that_ends_on_a_full_disk_is_replaced_when_there_is_room(
     service = node.create_service("sleep", "1000", replicas=2)
     before = node.wait_running(service, 2)
     ballast = fill(disk)
-    ended, pid = next(iter(before.items()))
+    killed_task, pid = next(iter(before.items()))
     os.kill(pid, signal.SIGKILL)
     subprocess.run(["sync"], check=True)
-    wait(lambda: pid not in node.task_processes(), "its end")
+    wait(lambda: pid not in node.task_processes(), "the task to exit")
     ballast.unlink()
-    wait(lambda: len(node.running(service).keys() - {ended}) == 2, "its replacement")
+    wait(lambda: len(node.running(service).keys() - {killed_task}) == 2, "its replacement")
     assert set(node.running(service).values()) == node.task_processes().keys()

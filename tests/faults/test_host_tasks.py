@@ -1,4 +1,4 @@
-"""Host processes when what holds them is killed, stuck, or out of room."""
+"""Host processes when supervisord, its zygote or the agent is killed or hangs."""
 
 import asyncio
 import os
@@ -24,7 +24,7 @@ from workers.agent.executors.errors import ExecutorError, ExitError, GoneError
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(60)]
 
-# Forks a process that leaves its session, and goes on itself; with `clean`, without its marks.
+# Forks a child into a new session. With "clean", the child clears swarmd's environment markers.
 FORKS = """
 import os, sys, time
 if os.fork() == 0:
@@ -48,62 +48,62 @@ async def engine(state_dir: StateDir) -> AsyncIterator[HostEngine]:
 
 
 @pytest.mark.parametrize("marks", ["kept", "clean"])
-async def test_no_process_outlives_a_killed_supervisord_beside_its_replacement(
+async def test_killed_supervisord_leaves_no_orphans(
     engine: HostEngine, tmp_path: Path, marks: str
 ) -> None:
     if marks == "clean" and os.getuid() != 0:
-        pytest.skip("knowing them without marks needs cgroups")
+        pytest.skip("tracking processes without markers requires cgroups")
     file = tmp_path / "pid"
     controller = await engine.start_task("python3", "-c", FORKS, str(file), marks)
     assert await eventually(lambda: file.exists() and file.read_text().strip() != "")
     main, escaped = (await controller.container_status()).pid, int(file.read_text())
-    waiting = asyncio.create_task(controller.wait())
+    waiter = asyncio.create_task(controller.wait())
     killed = engine.pid
     os.kill(killed, signal.SIGKILL)
-    assert await eventually(lambda: not is_alive(main))  # at once, by its parent's death
+    assert await eventually(lambda: not is_alive(main))  # killed by the parent-death signal
     with pytest.raises(GoneError):
-        await waiting
-    assert killed != engine.pid  # another runs, and has swept before it took a call
+        await waiter
+    assert killed != engine.pid  # the replacement kills orphans before it serves requests
     assert not is_alive(escaped)
     await (await engine.start_task("true")).wait()
 
 
-async def test_a_task_is_not_started_again_in_a_new_supervisord(engine: HostEngine) -> None:
+async def test_task_is_not_restarted_by_new_supervisord(engine: HostEngine) -> None:
     task = host_task("sleep", "60")
     controller = engine.controller(task)
     await controller.prepare()
     await controller.start()
-    waiting = asyncio.create_task(controller.wait())
+    waiter = asyncio.create_task(controller.wait())
     os.kill(engine.pid, signal.SIGKILL)
     with pytest.raises(GoneError):
-        await waiting
+        await waiter
     with pytest.raises(GoneError):
         await engine.controller(task).prepare()
 
 
-async def test_a_reloaded_supervisord_serves_on(engine: HostEngine) -> None:
+async def test_tasks_start_after_supervisord_reload(engine: HostEngine) -> None:
     controller = await engine.start_task("sleep", "60")
     pid, supervisord = (await controller.container_status()).pid, engine.pid
-    waiting = asyncio.create_task(controller.wait())
+    waiter = asyncio.create_task(controller.wait())
     supervisorctl(engine.state_dir.supervisor, "reload")
-    with pytest.raises((GoneError, ExitError)):  # told in time, or not
-        await waiting
+    with pytest.raises((GoneError, ExitError)):  # depends on whether the exit was reported in time
+        await waiter
     assert not is_alive(pid)
     for _ in range(3):
-        begun = time.monotonic()
+        start = time.monotonic()
         await (await engine.start_task("sh", "-c", "exec >/dev/null 2>&1; true")).wait()
-    assert time.monotonic() - begun < 1
+    assert time.monotonic() - start < 1
     assert supervisord == engine.pid
 
 
-async def test_an_agent_that_dies_leaves_its_tasks_running(state_dir: StateDir) -> None:
+async def test_tasks_survive_agent_exit(state_dir: StateDir) -> None:
     async with host_engine(state_dir) as first:
         controller = await first.start_task("sleep", "60")
         pid = (await controller.container_status()).pid
     assert is_alive(pid)
 
 
-async def test_a_stop_goes_on_while_the_agent_is_away(state_dir: StateDir) -> None:
+async def test_stop_completes_while_agent_is_down(state_dir: StateDir) -> None:
     task = host_task("sh", "-c", "trap '' TERM; while :; do sleep 0.05; done")
     task.spec.container.stop_grace_period.FromMilliseconds(500)
     async with host_engine(state_dir) as first:
@@ -116,7 +116,7 @@ async def test_a_stop_goes_on_while_the_agent_is_away(state_dir: StateDir) -> No
             await second.controller(task).wait()
 
 
-async def test_a_killed_zygote_is_replaced(engine: HostEngine) -> None:
+async def test_killed_zygote_is_replaced(engine: HostEngine) -> None:
     first = await engine.start_task("sleep", "60")
     main = (await first.container_status()).pid
     supervisord = psutil.Process(engine.pid)
@@ -129,42 +129,42 @@ async def test_a_killed_zygote_is_replaced(engine: HostEngine) -> None:
     assert is_alive(main)
 
 
-async def test_a_stuck_zygote_fails_one_start_and_is_replaced(engine: HostEngine) -> None:
+async def test_hung_zygote_fails_one_start_and_is_replaced(engine: HostEngine) -> None:
     first = await engine.start_task("sleep", "60")
     main = (await first.container_status()).pid
     helpers = [p for p in psutil.Process(engine.pid).children() if p.pid != main]
     helpers[0].suspend()
-    begun = time.monotonic()
+    start = time.monotonic()
     with pytest.raises(ExecutorError, match="cannot start: unknown error during fork"):
         await engine.start_task("sleep", "60")
-    assert time.monotonic() - begun < 10
+    assert time.monotonic() - start < 10
     await (await engine.start_task("true")).wait()
     assert not is_alive(helpers[0].pid)
     assert {main} < {p.pid for p in psutil.Process(engine.pid).children()}
 
 
-async def test_a_stuck_supervisord_is_waited_for(engine: HostEngine) -> None:
+async def test_executor_waits_for_suspended_supervisord(engine: HostEngine) -> None:
     controller = await engine.start_task("sh", "-c", "sleep 0.5; exit 4")
     os.kill(engine.pid, signal.SIGSTOP)
-    waiting = asyncio.create_task(controller.wait())
+    waiter = asyncio.create_task(controller.wait())
     await asyncio.sleep(1)
-    assert not waiting.done()
+    assert not waiter.done()
     os.kill(engine.pid, signal.SIGCONT)
     with pytest.raises(ExitError) as caught:
-        await waiting
+        await waiter
     assert 4 == caught.value.code
 
 
-async def test_a_task_goes_on_when_its_output_cannot_be_kept(engine: HostEngine) -> None:
+async def test_task_runs_if_log_file_is_unwritable(engine: HostEngine) -> None:
     controller = await engine.prepare_task("sh", "-c", "echo a; echo b; exit 6")
     log = engine.state_dir.tasks / controller._task.id / "stdout.log"
-    log.mkdir()  # root is refused nothing else
+    log.mkdir()  # file permissions would not stop root
     await controller.start()
     with pytest.raises(ExitError, match="6"):
         await controller.wait()
 
 
-async def test_a_task_that_kills_its_own_group_ends_and_nothing_else_does(
+async def test_task_killing_its_process_group_affects_no_others(
     engine: HostEngine,
 ) -> None:
     other = await engine.start_task("sleep", "60")
@@ -175,7 +175,7 @@ async def test_a_task_that_kills_its_own_group_ends_and_nothing_else_does(
     assert is_alive(engine.pid)
 
 
-async def test_a_fork_bomb_ends_with_its_task(engine: HostEngine) -> None:
+async def test_fork_bomb_is_killed_with_its_task(engine: HostEngine) -> None:
     if os.getuid() != 0:
         pytest.skip("needs a pids limit")
     script = "while :; do (sleep 0.01; :) & done"

@@ -1,6 +1,6 @@
-"""One manager becomes several, and each of them is killed on the way: the join completes by itself.
+"""Manager joins complete automatically after crashes at each stage.
 
-An etcd that waits for a file to go keeps what is under way at the step where it is to be killed.
+A wrapper delays the start of etcd, which pauses the join at the stage under test.
 """
 
 import contextlib
@@ -37,90 +37,90 @@ pytestmark = [
 ]
 
 
-class HeldNode(RealNode):
-    """Its etcd begins once `release` is called; as often as it is started before, it waits."""
+class GatedNode(RealNode):
+    """A node whose etcd does not start until `release` is called."""
 
     def __init__(self, *options: str, state_dir: Path | None = None) -> None:
         super().__init__(*options, state_dir=state_dir)
-        self._hold = self.root / "hold"
-        self._hold.touch()
+        self._gate = self.root / "hold"
+        self._gate.touch()
         etcd = self.root / "bin" / "etcd"
         etcd.parent.mkdir()
-        waits = f'[ "$1" = --version ] || while [ -e {self._hold} ]; do sleep 0.05; done'
-        etcd.write_text(f'#!/bin/sh\n{waits}\nexec {shutil.which("etcd")} "$@"\n')
+        wait_script = f'[ "$1" = --version ] || while [ -e {self._gate} ]; do sleep 0.05; done'
+        etcd.write_text(f'#!/bin/sh\n{wait_script}\nexec {shutil.which("etcd")} "$@"\n')
         etcd.chmod(0o755)
         self.environment["PATH"] = f"{etcd.parent}:{self.environment['PATH']}"
 
     def release(self) -> None:
-        self._hold.unlink()
+        self._gate.unlink()
 
     @property
     def stage(self) -> str:
-        """What its quorum.json says of that; empty without one."""
+        """The start mode in quorum.json, or an empty string if the file does not exist."""
         try:
             return str(json.loads((self.state_dir / "etcd/quorum.json").read_bytes())["start"])
         except FileNotFoundError:
             return ""
 
     @property
-    def moves(self) -> int:
-        """How often its store began to."""
+    def migration_count(self) -> int:
+        """The number of store migrations that the node has started."""
         return self.log.count("moving the store into etcd")
 
-    def asks_to_join(self, first: RealNode, token: str) -> None:
+    def start_join(self, first: RealNode, token: str) -> None:
         self.environment |= {"SWARMD_JOIN_ADDR": first.remote, "SWARMD_JOIN_TOKEN": token}
         self.spawn()
 
     def crash(self) -> None:
-        """All of it at once, and then it is started again."""
+        """Kill all of the node's processes and restart it."""
         signal_all(host_pids(self), signal.SIGKILL)
-        self.spawn_again()
+        self.respawn()
 
-    def spawn_again(self) -> None:
-        wait(lambda: not self.report and not self.is_locked(), "its end")
+    def respawn(self) -> None:
+        wait(lambda: not self.report and not self.is_locked(), "the node to exit")
         self.spawn()
 
 
 @pytest.fixture(scope="module")
-def nodes() -> Iterator[list[HeldNode]]:
+def nodes() -> Iterator[list[GatedNode]]:
     with contextlib.ExitStack() as stack:
-        yield [stack.enter_context(HeldNode()) for _ in range(4)]
+        yield [stack.enter_context(GatedNode()) for _ in range(4)]
 
 
-def test_a_move_that_is_killed_is_undone_and_two_that_wait_for_it_join(nodes: list[HeldNode]):
+def test_managers_join_after_repeated_crashes_during_migration(nodes: list[GatedNode]):
     first, *others, _ = nodes
     first.run()
     service = first.create_service("sleep", "1000", replicas=3)
     tasks = first.wait_running(service, 3)
     token = manager_token(first)
-    with writing(first) as acknowledged:
+    with background_writes(first) as acknowledged:
         for node in others:
             node.release()
-            node.asks_to_join(first, token)
-        wait_moving(first, 1)
+            node.start_join(first, token)
+        wait_migrating(first, 1)
         signal_all([etcd_pid(first)], signal.SIGKILL)
-        wait_moving(first, 1)
+        wait_migrating(first, 1)
         signal_all([first.worker_pid("manager")], signal.SIGKILL)
-        wait_moving(first, 2)
+        wait_migrating(first, 2)
         signal_all([first.pid], signal.SIGKILL)
-        first.spawn_again()
-        wait_moving(first, 3)
+        first.respawn()
+        wait_migrating(first, 3)
         first.crash()
-        wait_moving(first, 4)
+        wait_migrating(first, 4)
         before = len(acknowledged)
-        wait(lambda: len(acknowledged) > before, "a write, while it moves")
+        wait(lambda: len(acknowledged) > before, "a write during the migration")
         first.release()
-        wait(lambda: first.stage == EXISTING, "that the store is in etcd")
+        wait(lambda: first.stage == EXISTING, "the migration to finish")
         first.crash()
         wait(first.is_ready, "ready")
         Managers([first, *others]).wait_healthy()
-    assert set() == set(acknowledged) - names(others[0])
+    assert set() == set(acknowledged) - config_names(others[0])
     assert tasks == first.wait_running(service, 3)
 
 
 @contextlib.contextmanager
-def writing(*nodes: RealNode) -> Iterator[list[str]]:
-    """The names of configs that were acknowledged, until the block ends, by whichever answers."""
+def background_writes(*nodes: RealNode) -> Iterator[list[str]]:
+    """Create configs on the nodes in rotation, and yield the list of acknowledged names."""
     stopped = threading.Event()
     acknowledged: list[str] = []
 
@@ -142,53 +142,57 @@ def writing(*nodes: RealNode) -> Iterator[list[str]]:
     finally:
         stopped.set()
         thread.join(60)
-    assert not thread.is_alive(), "a call hangs"
+    assert not thread.is_alive(), "the writer did not stop"
 
 
-def names(node: RealNode) -> set[str]:
-    found = node.call("ListConfigs", api.ListConfigsRequest()).configs
-    return {one.spec.annotations.name for one in found}
+def config_names(node: RealNode) -> set[str]:
+    configs = node.call("ListConfigs", api.ListConfigsRequest()).configs
+    return {config.spec.annotations.name for config in configs}
 
 
-def wait_moving(node: HeldNode, times: int) -> None:
-    """Its store moves for at least the so-manieth time, and etcd is about to begin."""
+def wait_migrating(node: GatedNode, attempt: int) -> None:
+    """Wait until at least this migration attempt has reached the start of etcd."""
     before = etcd_pid(node)
     wait(
-        lambda: node.moves >= times and node.stage == MOVING and etcd_pid(node) not in (0, before),
-        f"move {times}",
+        lambda: (
+            node.migration_count >= attempt
+            and node.stage == MOVING
+            and etcd_pid(node) not in (0, before)
+        ),
+        f"migration attempt {attempt}",
         120,
     )
 
 
-def test_a_joiner_that_is_killed_or_stays_away_is_in_nobody_s_way(nodes: list[HeldNode]):
+def test_crashed_joiner_does_not_block_other_joins(nodes: list[GatedNode]):
     *three, joiner = nodes
     managers = Managers(three)
     leader = managers.leader
-    with writing(*three) as acknowledged:
-        joiner.asks_to_join(three[0], manager_token(leader))
-        wait(lambda: joiner.stage == EXISTING and etcd_pid(joiner), "it is taken in")
+    with background_writes(*three) as acknowledged:
+        joiner.start_join(three[0], manager_token(leader))
+        wait(lambda: joiner.stage == EXISTING and etcd_pid(joiner), "the member to be added")
         signal_all(host_pids(joiner), signal.SIGKILL)
 
-        back = managers.followers[0]  # it lost what it had, and has to be taken in too
-        signal_all(host_pids(back), signal.SIGKILL)
-        wait(lambda: not back.report and not back.is_locked(), "its end")
-        shutil.rmtree(back.state_dir / "etcd")
-        back.spawn()
-        wait(lambda: votes(back), "its vote", 120)
+        wiped = managers.followers[0]  # loses its data and must be added again
+        signal_all(host_pids(wiped), signal.SIGKILL)
+        wait(lambda: not wiped.report and not wiped.is_locked(), "the node to exit")
+        shutil.rmtree(wiped.state_dir / "etcd")
+        wiped.spawn()
+        wait(lambda: is_voter(wiped), "the member to become a voter", 120)
 
         joiner.release()
         joiner.spawn()
-        wait(lambda: joiner.stage == EXISTING and etcd_pid(joiner), "it is taken in again", 120)
+        wait(lambda: joiner.stage == EXISTING and etcd_pid(joiner), "the member to rejoin", 120)
         leader = managers.leader
-        leader.crash()  # while it joins
+        leader.crash()  # during the join
         wait(lambda: etcd_pid(joiner), "its etcd")
         joiner.crash()
         wait(lambda: leader.is_ready() and joiner.is_ready(), "ready", 120)
         Managers(nodes).wait_healthy()
-    assert set() == set(acknowledged) - names(joiner)
+    assert set() == set(acknowledged) - config_names(joiner)
 
 
-def votes(node: RealNode) -> bool:
+def is_voter(node: RealNode) -> bool:
     with (
         contextlib.suppress(grpc.RpcError),
         grpc.insecure_channel(f"unix:{node.state_dir}/etcd/client:0") as channel,
@@ -199,9 +203,9 @@ def votes(node: RealNode) -> bool:
     return False
 
 
-def test_without_room_for_etcd_the_store_stays_until_there_is(mount: Callable[[str], Path]):
-    place = mount("size=100m")
-    with RealNode(state_dir=place / "state") as first, RealNode() as second:
+def test_migration_waits_for_disk_space(mount: Callable[[str], Path]):
+    disk = mount("size=100m")
+    with RealNode(state_dir=disk / "state") as first, RealNode() as second:
         first.run()
         second.environment |= {"SWARMD_JOIN_ADDR": first.remote}
         second.environment["SWARMD_JOIN_TOKEN"] = manager_token(first)
@@ -209,5 +213,5 @@ def test_without_room_for_etcd_the_store_stays_until_there_is(mount: Callable[[s
         wait(lambda: "left, and etcd takes" in second.log, "the reason")
         first.create_service("true", replicas=0)
         assert not (first.state_dir / "etcd").exists()
-        subprocess.run(["mount", "-o", "remount,size=500m", str(place)], check=True)
+        subprocess.run(["mount", "-o", "remount,size=500m", str(disk)], check=True)
         Managers([first, second]).wait_healthy()

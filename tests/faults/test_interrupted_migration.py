@@ -1,4 +1,4 @@
-"""The store's move into etcd, by real processes that are killed at each of its steps."""
+"""Crash the store migration to etcd at each step."""
 
 import asyncio
 import subprocess
@@ -32,31 +32,31 @@ _STEPS = 11
 @pytest.fixture
 def state_dir() -> Iterator[StateDir]:
     with tempfile.TemporaryDirectory(prefix="swd") as root:  # a socket's path must be short
-        made = StateDir(Path(root) / "s")
-        made.make()
-        yield made
+        directory = StateDir(Path(root) / "s")
+        directory.make()
+        yield directory
 
 
-def move(state_dir: StateDir, last: str) -> tuple[int, str]:
-    """The exit status, and what it says at its end."""
-    done = subprocess.run(
-        [sys.executable, "-m", "tests.support.store_migration", str(state_dir.root), last],
+def migrate(state_dir: StateDir, crash_step: str) -> tuple[int, str]:
+    """Run the migration and return its exit code and output."""
+    result = subprocess.run(
+        [sys.executable, "-m", "tests.support.store_migration", str(state_dir.root), crash_step],
         cwd=ROOT,
         capture_output=True,
         text=True,
         timeout=120,
         check=False,
     )
-    return done.returncode, done.stdout.strip() or done.stderr
+    return result.returncode, result.stdout.strip() or result.stderr
 
 
-async def start_again(state_dir: StateDir) -> int:
-    """As the manager does after it was killed; how far it was counted in its store."""
+async def recover(state_dir: StateDir) -> int:
+    """Recover as a restarted manager would, and return the stored counter."""
     if not is_shared(state_dir.quorum):
         config = NodeConfig(state_dir=state_dir.root, hostname="n1")
-        book, said = AddressBook(state_dir), []
-        assert await open_quorum(config, book, said.append, SystemClock(), Random(0)) is None
-        assert [False] == [one.shared for one in said[-1:]], "the parent ends etcd"
+        book, messages = AddressBook(state_dir), []
+        assert await open_quorum(config, book, messages.append, SystemClock(), Random(0)) is None
+        assert [False] == [message.shared for message in messages[-1:]], "etcd must be stopped"
         assert [] == list(state_dir.root.glob("etcd*"))
     async with open_store(state_dir) as store:
         return read_counter(store)
@@ -66,21 +66,21 @@ def acknowledged(state_dir: StateDir) -> int:
     return int((state_dir.root / "acknowledged").read_text() or 0)
 
 
-def test_a_move_killed_at_any_step_leaves_the_file_or_has_all_of_it_in_etcd(state_dir: StateDir):
+def test_migration_is_atomic_at_every_step(state_dir: StateDir):
     for step in range(1, _STEPS + 1):
         assert not is_shared(state_dir.quorum), f"before step {step}"
-        status, said = move(state_dir, str(step))
-        assert _KILLED == status, f"not before step {step}: {said}"
-        found = asyncio.run(start_again(state_dir))
-        assert acknowledged(state_dir) <= found, f"lost by a kill before step {step}"
+        status, output = migrate(state_dir, str(step))
+        assert _KILLED == status, f"no crash at step {step}: {output}"
+        counter = asyncio.run(recover(state_dir))
+        assert acknowledged(state_dir) <= counter, f"lost by a kill before step {step}"
     assert QuorumFile(node_id="n1", members={"n1": "127.0.0.1:1"}, start=EXISTING) == (
         QuorumFile.load(state_dir.quorum)
     )
 
 
-def test_a_move_whose_etcd_is_killed_is_undone_and_done_the_next_time(state_dir: StateDir):
-    status, said = move(state_dir, "e6")
-    assert (0, "undone: Unavail") == (status, said[:15]), said
+def test_migration_rolls_back_if_etcd_dies_and_succeeds_on_retry(state_dir: StateDir):
+    status, output = migrate(state_dir, "e6")
+    assert (0, "undone: Unavail") == (status, output[:15]), output
     assert [] == list(state_dir.root.glob("etcd*"))
-    assert (0, f"moved in {_STEPS} steps") == move(state_dir, "0")
-    assert 0 < acknowledged(state_dir) <= asyncio.run(start_again(state_dir))
+    assert (0, f"moved in {_STEPS} steps") == migrate(state_dir, "0")
+    assert 0 < acknowledged(state_dir) <= asyncio.run(recover(state_dir))

@@ -77,7 +77,7 @@ class Cluster:
 
     def wait_reported(self, task: api.Task, count: int) -> None:
         def reported() -> list[tuple[int, int]]:
-            statuses = [each.status for each in self.manager.tasks(task.service_id)]
+            statuses = [replica.status for replica in self.manager.tasks(task.service_id)]
             return [(status.state, restarts.local_restarts(status)) for status in statuses]
 
         wait(lambda: reported() == [(api.TaskState.RUNNING, count)], "the restart report")

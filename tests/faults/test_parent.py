@@ -1,4 +1,4 @@
-"""Workers and parents are killed, stopped and hung: the node heals, and nothing is left behind."""
+"""A node recovers and leaves no orphans if its parent or subprocesses are killed or hang."""
 
 import fcntl
 import os
@@ -11,10 +11,10 @@ from swarmd.errors import ExitStatus
 from tests.fakes.running_node import SHORT_TIMEOUTS, RunningNode, eventually, is_alive
 
 pytestmark = pytest.mark.faults
-BOTH = ("agent", "manager")
+SUBPROCESSES = ("agent", "manager")
 
 
-def is_free(state_dir) -> bool:
+def is_unlocked(state_dir) -> bool:
     descriptor = os.open(state_dir / "swarmd.lock", os.O_RDWR)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -25,12 +25,12 @@ def is_free(state_dir) -> bool:
     return True
 
 
-@pytest.mark.parametrize("name", BOTH)
-def test_a_killed_worker_is_back_and_the_other_does_not_notice(tmp_path, name):
-    other = BOTH[1 - BOTH.index(name)]
+@pytest.mark.parametrize("name", SUBPROCESSES)
+def test_killed_subprocess_restarts_independently(tmp_path, name):
+    other = SUBPROCESSES[1 - SUBPROCESSES.index(name)]
     with RunningNode(tmp_path) as node:
         node.wait_ready()
-        before = {each: node.worker_pid(each) for each in BOTH}
+        before = {child: node.worker_pid(child) for child in SUBPROCESSES}
         os.kill(before[name], signal.SIGKILL)
         node.wait_restarted(name, before[name])
         assert before[other] == node.worker_pid(other)
@@ -41,8 +41,8 @@ def test_a_killed_worker_is_back_and_the_other_does_not_notice(tmp_path, name):
 
 
 @pytest.mark.parametrize("number", [signal.SIGSTOP, signal.SIGUSR1], ids=["stopped", "hung"])
-@pytest.mark.parametrize("name", BOTH)
-def test_a_worker_that_hangs_is_replaced(tmp_path, name, number):
+@pytest.mark.parametrize("name", SUBPROCESSES)
+def test_hung_subprocess_is_replaced(tmp_path, name, number):
     with RunningNode(tmp_path, limits=SHORT_TIMEOUTS) as node:
         node.wait_ready()
         pid = node.worker_pid(name)
@@ -51,28 +51,28 @@ def test_a_worker_that_hangs_is_replaced(tmp_path, name, number):
         assert not is_alive(pid)
 
 
-def test_a_parent_that_was_stopped_keeps_its_workers(tmp_path):
+def test_suspended_parent_keeps_its_subprocesses(tmp_path):
     with RunningNode(tmp_path, limits=SHORT_TIMEOUTS) as node:
         node.wait_ready()
-        before = [node.worker_pid(name) for name in BOTH]
+        before = [node.worker_pid(name) for name in SUBPROCESSES]
         node.signal(signal.SIGSTOP)
-        time.sleep(2.5)  # longer than the watchdog's patience
+        time.sleep(2.5)  # longer than the watchdog timeout
         node.signal(signal.SIGCONT)
         time.sleep(0.5)
-        assert before == [node.worker_pid(name) for name in BOTH]
+        assert before == [node.worker_pid(name) for name in SUBPROCESSES]
 
 
-def test_workers_of_a_killed_parent_leave_by_themselves(tmp_path):
+def test_subprocesses_exit_when_parent_is_killed(tmp_path):
     with RunningNode(tmp_path) as node:
         node.wait_ready()
-        pids = [node.worker_pid(name) for name in BOTH]
+        pids = [node.worker_pid(name) for name in SUBPROCESSES]
         node.signal(signal.SIGKILL)
         eventually(lambda: not any(map(is_alive, pids)))
-        eventually(lambda: is_free(tmp_path))
+        eventually(lambda: is_unlocked(tmp_path))
         assert {"agent stopped", "manager stopped"} <= set(node.journal)
 
 
-def test_a_hung_worker_of_a_killed_parent_leaves_too(tmp_path):
+def test_hung_subprocess_exits_when_parent_is_killed(tmp_path):
     with RunningNode(tmp_path, limits={"alive_seconds": 60, "orphan_seconds": 1}) as node:
         node.wait_ready()
         pid = node.worker_pid("agent")
@@ -81,7 +81,7 @@ def test_a_hung_worker_of_a_killed_parent_leaves_too(tmp_path):
         eventually(lambda: not is_alive(pid))
 
 
-def test_a_next_parent_waits_for_the_workers_of_a_killed_one(tmp_path):
+def test_new_parent_waits_for_orphaned_subprocesses(tmp_path):
     with RunningNode(tmp_path, agent=["slow-stop"]) as first:
         first.wait_ready()
         first.signal(signal.SIGKILL)
@@ -93,7 +93,7 @@ def test_a_next_parent_waits_for_the_workers_of_a_killed_one(tmp_path):
             assert ExitStatus.CLEAN == second.wait()[0]
 
 
-def test_workers_that_do_not_leave_keep_a_next_parent_out(tmp_path):
+def test_new_parent_fails_if_orphans_do_not_exit(tmp_path):
     with RunningNode(tmp_path) as first:
         first.wait_ready()
         os.kill(first.worker_pid("agent"), signal.SIGSTOP)
@@ -104,15 +104,15 @@ def test_workers_that_do_not_leave_keep_a_next_parent_out(tmp_path):
         assert f"workers that a killed swarmd, pid {first.pid}, left behind" in lines[-1]
 
 
-def test_every_worker_killed_again_and_again_ends_the_node(tmp_path):
+def test_node_exits_if_subprocess_keeps_crashing(tmp_path):
     limits = {"short_lives": 3, "first_backoff_seconds": 0.1}
     with RunningNode(tmp_path, limits=limits) as node:
         node.wait_ready()
-        for life in range(limits["short_lives"]):
+        for attempt in range(limits["short_lives"]):
             eventually(lambda: node.worker("agent")["state"] == "RUNNING")
             pid = node.worker_pid("agent")
             os.kill(pid, signal.SIGKILL)
-            if life < limits["short_lives"] - 1:
+            if attempt < limits["short_lives"] - 1:
                 node.wait_restarted("agent", pid)
         status, lines = node.wait()
     assert ExitStatus.FAILED == status

@@ -1,6 +1,6 @@
-"""Three managers and a worker on hosts of their own, between which the network fails.
+"""Network partitions between three managers and a worker on separate hosts.
 
-In the end they are five managers: any two may be away; without three, all waits but the tasks.
+The last test grows the cluster to five managers.
 """
 
 import contextlib
@@ -34,105 +34,104 @@ from tests.support.quorum import (
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
-_CUT_SECONDS = 4.0  # much longer than the leader's lease
-_ENTRIES = 12_000  # more than etcd keeps for who was away; from there on it sends everything
+_PARTITION_SECONDS = 4.0  # much longer than the leader's lease
+_ENTRIES = 12_000  # exceeds etcd's log retention, which forces a snapshot transfer
 
 
-class Cut(Managers):
-    """`lan` is what they are connected by; `worker` runs tasks too, and is no manager."""
+class PartitionCluster(Managers):
+    """The managers, their network, and an additional worker node."""
 
     lan: Lan
     worker: NetNode
 
 
 @pytest.fixture(scope="module")
-def cluster() -> Iterator[Cut]:
+def cluster() -> Iterator[PartitionCluster]:
     if skip_reason():
         pytest.skip(skip_reason())
     with lan() as net, manager_cluster(3, lambda _: NetNode(net.host())) as managers:
-        cluster = Cut(managers.nodes)
+        cluster = PartitionCluster(managers.nodes)
         with NetNode(net.host()) as worker:
             first = managers.nodes[0]
             assert isinstance(first, NetNode)
             worker.join(first.address, first.worker_token)
             cluster.lan, cluster.worker = net, worker
-            first.set_heartbeat_period(
-                15
-            )  # no node is given up, and its tasks with it, on a busy machine
+            # Avoid rescheduling tasks because of late heartbeats on a busy machine.
+            first.set_heartbeat_period(15)
             cluster.service = first.create_service("sleep", "10000", replicas=8)
             first.wait_running(cluster.service, 8)
             yield cluster
 
 
 @pytest.fixture
-def managers(cluster: Cut) -> Iterator[Cut]:
-    """The whole cluster; what runs before the test runs after it, the same processes."""
+def managers(cluster: PartitionCluster) -> Iterator[PartitionCluster]:
+    """Provide a healthy cluster, and check afterwards that the test restarted no task."""
     cluster.wait_healthy()
     before = cluster.nodes[0].wait_running(cluster.service, 8)
     yield cluster
     cluster.wait_healthy()
-    wait(lambda: cluster.nodes[0].running(cluster.service) == before, "the very same tasks")
+    wait(lambda: cluster.nodes[0].running(cluster.service) == before, "the original tasks")
 
 
-def host_of(node: RealNode) -> NetNode:
+def as_net_node(node: RealNode) -> NetNode:
     assert isinstance(node, NetNode)
     return node
 
 
 @contextlib.contextmanager
-def deaf(node: RealNode, *to: RealNode) -> Iterator[None]:
-    """Packets of those do not arrive at this one; what it says arrives at them."""
-    rules = [("INPUT", "-s", host_of(one).host.address, "-j", "DROP") for one in to]
-    _filter(node, "-A", rules)
+def drop_incoming(node: RealNode, *sources: RealNode) -> Iterator[None]:
+    """Drop packets from `sources` to the node, but not in the reverse direction."""
+    rules = [("INPUT", "-s", as_net_node(source).host.address, "-j", "DROP") for source in sources]
+    _iptables(node, "-A", rules)
     try:
         yield
     finally:
-        _filter(node, "-D", rules)
+        _iptables(node, "-D", rules)
 
 
-def _filter(node: RealNode, what: str, rules: list[tuple[str, ...]]) -> None:
+def _iptables(node: RealNode, action: str, rules: list[tuple[str, ...]]) -> None:
 
     for rule in rules:
-        command = host_of(node).host.enter("iptables", what, *rule)
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        if done.returncode:
-            pytest.skip(f"no packet filter here: {done.stderr.strip()}")
+        command = as_net_node(node).host.enter("iptables", action, *rule)
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+        if result.returncode:
+            pytest.skip(f"no packet filter here: {result.stderr.strip()}")
 
 
-def test_a_leader_that_is_cut_off_leads_no_more(managers: Cut) -> None:
+def test_partitioned_leader_steps_down(managers: PartitionCluster) -> None:
     leader = managers.leader
     others = managers.others(leader)
     with managers.load(clients=6) as load:
-        with managers.lan.partition(host_of(leader).host):
+        with managers.lan.partition(as_net_node(leader).host):
             wait(lambda: managers.leader_at(others) not in {"", node_id(leader)}, "another leader")
-            wait(lambda: "no longer the leader" in leader.log, "that the old one knows")
-            time.sleep(_CUT_SECONDS)
+            wait(lambda: "no longer the leader" in leader.log, "the old leader to step down")
+            time.sleep(_PARTITION_SECONDS)
             load.wait_written(10)
         load.wait_written(30)
     load.check()
 
 
-def test_managers_are_found_at_the_addresses_that_they_have_by_now(managers: Cut) -> None:
-    """They were told none, and no host here has a default route."""
+def test_managers_reconnect_after_address_changes(managers: PartitionCluster) -> None:
+    """Change addresses on hosts that have no advertised address and no default route."""
     with managers.load() as load:
         moved = (managers.leader, managers.followers[0])
         for node, number in zip(moved, (81, 82), strict=True):
-            _readdress(node, host_of(node).host.address, f"10.0.0.{number}")
+            _readdress(node, as_net_node(node).host.address, f"10.0.0.{number}")
         managers.wait_healthy()
         for node, number in zip(moved, (81, 82), strict=True):
-            _readdress(node, f"10.0.0.{number}", host_of(node).host.address)
+            _readdress(node, f"10.0.0.{number}", as_net_node(node).host.address)
         load.wait_written(10, 60)
     load.check()
 
 
-def _readdress(node: RealNode, had: str, has: str) -> None:
-    for what, address in (("del", had), ("add", has)):
+def _readdress(node: RealNode, old: str, new: str) -> None:
+    for action, address in (("del", old), ("add", new)):
         command = [
             "ip",
             "-n",
-            host_of(node).host.name,
+            as_net_node(node).host.name,
             "addr",
-            what,
+            action,
             f"{address}/24",
             "dev",
             "lan0",
@@ -140,58 +139,58 @@ def _readdress(node: RealNode, had: str, has: str) -> None:
         subprocess.run(command, check=True)
 
 
-def test_a_follower_that_is_cut_off_comes_back(managers: Cut) -> None:
-    """One that does not lead the raft either: an election there may outlast the leader's lease."""
-    wait(lambda: not is_raft_leader(managers.leader), "two leaders on two hosts")
+def test_partitioned_follower_rejoins(managers: PartitionCluster) -> None:
+    """Avoid the Raft leader, because a Raft election can outlast the swarm leader's lease."""
+    wait(lambda: not is_raft_leader(managers.leader), "the Raft leadership transfer")
     leader = managers.leader
     follower = next(node for node in managers.others(leader) if not is_raft_leader(node))
     with managers.load() as load:
-        with managers.lan.partition(host_of(follower).host):
-            time.sleep(_CUT_SECONDS)
+        with managers.lan.partition(as_net_node(follower).host):
+            time.sleep(_PARTITION_SECONDS)
             load.wait_written(10)
             assert node_id(leader) == managers.leader_at([leader])
         load.wait_written(30)
     load.check()
 
 
-def test_a_leader_that_does_not_hear_the_others_leads_no_more(managers: Cut) -> None:
+def test_leader_is_replaced_if_it_cannot_receive(managers: PartitionCluster) -> None:
     leader = managers.leader
     others = managers.others(leader)
     with managers.load(nodes=others) as load:
-        with deaf(leader, *others):
+        with drop_incoming(leader, *others):
             wait(lambda: managers.leader_at(others) not in {"", node_id(leader)}, "another leader")
             load.wait_written(10)
         load.wait_written(30)
     load.check()
 
 
-def test_a_leader_that_the_others_do_not_hear_leads_no_more(managers: Cut) -> None:
+def test_leader_is_replaced_if_it_cannot_send(managers: PartitionCluster) -> None:
     leader = managers.leader
     others = managers.others(leader)
     with managers.load(nodes=others) as load:
         with contextlib.ExitStack() as stack:
             for other in others:
-                stack.enter_context(deaf(other, leader))
+                stack.enter_context(drop_incoming(other, leader))
             wait(lambda: managers.leader_at(others) not in {"", node_id(leader)}, "another leader")
             load.wait_written(10)
         load.wait_written(30)
     load.check()
 
 
-def test_two_managers_that_do_not_hear_each_other_do_no_harm(managers: Cut) -> None:
-    one, other = managers.followers
+def test_partition_between_followers_loses_no_writes(managers: PartitionCluster) -> None:
+    first, second = managers.followers
     with managers.load() as load:
-        with deaf(one, other), deaf(other, one):
-            time.sleep(_CUT_SECONDS)
+        with drop_incoming(first, second), drop_incoming(second, first):
+            time.sleep(_PARTITION_SECONDS)
             load.wait_written(10)
         load.wait_written(30)
     load.check()
 
 
-def test_a_worker_that_is_cut_off_from_the_leader_goes_by_another_manager(managers: Cut) -> None:
+def test_worker_partitioned_from_leader_uses_another_manager(managers: PartitionCluster) -> None:
     leader, worker = managers.leader, managers.worker
-    other = host_of(managers.others(leader)[0])
-    with deaf(leader, worker), deaf(worker, leader):
+    other = as_net_node(managers.others(leader)[0])
+    with drop_incoming(leader, worker), drop_incoming(worker, leader):
         service = other.create_service("sleep", "1000", replicas=4)
         other.wait_running(service, 4)
         wait(
@@ -201,52 +200,54 @@ def test_a_worker_that_is_cut_off_from_the_leader_goes_by_another_manager(manage
         other.remove_service(service)
 
 
-def test_a_follower_that_missed_more_than_is_kept_reads_everything_again(managers: Cut) -> None:
+def test_follower_reloads_store_after_compaction(managers: PartitionCluster) -> None:
     leader, follower = managers.leader, managers.followers[0]
     with managers.load(nodes=managers.others(follower)) as load:
-        with managers.lan.partition(host_of(follower).host):
-            load.wait_written(10)  # it may have led the raft
-            forget_the_past(leader)
+        with managers.lan.partition(as_net_node(follower).host):
+            load.wait_written(10)  # the follower may have been the Raft leader
+            compact_history(leader)
         load.wait_written(10)
     load.check()
-    wait(lambda: managers.leader_at([follower]), "that its etcd has what it missed")
-    before = configs(leader)
+    wait(lambda: managers.leader_at([follower]), "etcd to catch up")
+    before = config_ids(leader)
     others = managers.others(follower)
-    # Their parents too, which would start managers anew that lead before this one does.
-    with suspend([pid for one in others for pid in (one.pid, one.worker_pid("manager"))]):
-        wait(lambda: managers.leader is follower, "that it leads")
-        assert before == configs(follower)
+    # Suspend the parents too, or they would start new managers that could win the election.
+    with suspend([pid for node in others for pid in (node.pid, node.worker_pid("manager"))]):
+        wait(lambda: managers.leader is follower, "the follower to become leader")
+        assert before == config_ids(follower)
 
 
-def forget_the_past(node: RealNode) -> None:
-    """So many entries that etcd's log has its beginning cut off, and no older revisions."""
+def compact_history(node: RealNode) -> None:
+    """Write enough entries to truncate the Raft log, then compact all old revisions."""
     with grpc.insecure_channel(f"unix:{node.state_dir}/etcd/client:0") as channel:
         stub = etcd_pb2_grpc.KVStub(channel)
 
         revisions: list[int] = []
 
-        def is_put(number: int) -> bool:
+        def try_put(number: int) -> bool:
             ballast = etcd.PutRequest(key=b"ballast", value=b"%d" % number)
             request = etcd.TxnRequest(success=[etcd.RequestOp(request_put=ballast)])
-            with contextlib.suppress(grpc.RpcError):  # another member leads the raft from now on
+            with contextlib.suppress(grpc.RpcError):  # the Raft leader changed
                 revisions.append(stub.Txn(request, timeout=30).header.revision)
                 return True
             return False
 
         def put(number: int) -> float:
-            return wait(lambda: is_put(number), "that etcd takes it")
+            return wait(lambda: try_put(number), "a successful write")
 
         with ThreadPoolExecutor(64) as pool:
             list(pool.map(put, range(_ENTRIES)))
         stub.Compact(etcd.CompactionRequest(revision=max(revisions)), timeout=30)
 
 
-def configs(node: RealNode) -> set[str]:
-    return {one.id for one in node.call("ListConfigs", api.ListConfigsRequest()).configs}
+def config_ids(node: RealNode) -> set[str]:
+    return {config.id for config in node.call("ListConfigs", api.ListConfigsRequest()).configs}
 
 
-def test_of_five_two_may_be_away_and_without_three_all_waits_but_the_tasks(cluster: Cut) -> None:
-    """Last, as they stay five: the worker is promoted, and one more joins."""
+def test_five_managers_tolerate_two_failures_and_tasks_survive_three(
+    cluster: PartitionCluster,
+) -> None:
+    """Grow the cluster to five managers. This test must run last."""
     cluster.wait_healthy()
     first = cluster.nodes[0]
     before = first.wait_running(cluster.service, 8)
@@ -256,41 +257,41 @@ def test_of_five_two_may_be_away_and_without_three_all_waits_but_the_tasks(clust
         cluster.nodes += [cluster.worker, fifth]
         cluster.wait_healthy()
         with cluster.load(clients=1) as load:
-            one_is_killed_and_one_cut_off(cluster)
+            check_two_failures(cluster)
             cluster.wait_healthy()
             load.wait_written(20)
         load.check()
-        three = random.sample(cluster.nodes, 3)
-        for node in three:
+        victims = random.sample(cluster.nodes, 3)
+        for node in victims:
             signal_all(host_pids(node), signal.SIGKILL)
-        without_a_quorum(cluster.nodes, three, before)
-        for node in random.sample(three, 3):
+        check_no_quorum(cluster.nodes, victims, before)
+        for node in random.sample(victims, 3):
             node.spawn()
         cluster.wait_healthy()
         load.check()
-        wait(lambda: first.running(cluster.service) == before, "the very same tasks")
+        wait(lambda: first.running(cluster.service) == before, "the original tasks")
 
 
-def one_is_killed_and_one_cut_off(managers: Cut) -> None:
-    """The leader and another, at the same time; the other three take writes."""
+def check_two_failures(managers: PartitionCluster) -> None:
+    """Kill the leader, partition a follower, and check that writes continue."""
     leader = managers.leader
     other, *rest = managers.others(leader)
-    with managers.load(nodes=rest) as load, managers.lan.partition(host_of(other).host):
+    with managers.load(nodes=rest) as load, managers.lan.partition(as_net_node(other).host):
         signal_all(host_pids(leader), signal.SIGKILL)
         load.wait_written(30)
     load.check()
 
 
-def without_a_quorum(nodes: list[RealNode], dead: list[RealNode], tasks: dict[str, int]) -> None:
-    """Who is left says so, and refuses calls in so many words; no task ends."""
+def check_no_quorum(nodes: list[RealNode], dead: list[RealNode], tasks: dict[str, int]) -> None:
+    """Check that the survivors report the lost quorum and reject writes, and that tasks run."""
     for node in nodes:
         if node in dead:
             continue
-        wait(lambda node=node: 4 == node.swarmd("status").returncode, "that it is seen")
+        wait(lambda node=node: 4 == node.swarmd("status").returncode, "degraded status")
         assert "no quorum" in node.swarmd("status").stdout
         spec = api.ConfigSpec(annotations=api.Annotations(name="never"), data=b"x")
-        with pytest.raises(grpc.RpcError, match="quorum") as refusal:
+        with pytest.raises(grpc.RpcError, match="quorum") as caught:
             node.call("CreateConfig", api.CreateConfigRequest(spec=spec))
-        assert grpc.StatusCode.UNAVAILABLE is refusal.value.code()  # type: ignore[attr-defined]
+        assert grpc.StatusCode.UNAVAILABLE is caught.value.code()  # type: ignore[attr-defined]
     for pid in tasks.values():
         os.kill(pid, 0)

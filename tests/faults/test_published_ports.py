@@ -1,6 +1,4 @@
-"""Published ports while agents, tasks, hosts and firewalls fail: who is connected stays connected,
-and who asks is answered.
-"""
+"""Published ports keep serving connections while agents, tasks, hosts and firewalls fail."""
 
 import subprocess
 import time
@@ -12,102 +10,105 @@ from tests.support.mesh import MeshLan, Server, mesh
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory):
-    with mesh(tmp_path_factory.mktemp("mesh"), nodes=3) as made:
-        for node in made.nodes[1:]:
-            made.process(node)
-        yield made
+def shared_mesh(tmp_path_factory):
+    with mesh(tmp_path_factory.mktemp("mesh"), nodes=3) as shared_mesh:
+        for node in shared_mesh.nodes[1:]:
+            shared_mesh.process(node)
+        yield shared_mesh
 
 
 @pytest.fixture
-def net(made: MeshLan):
-    """The first node has no task of its own, the others have one each."""
-    made.publish(8080, *two(made))
-    return made
+def net(shared_mesh: MeshLan):
+    """Publish a service with one task on every node except the first."""
+    shared_mesh.publish(8080, *backends(shared_mesh))
+    return shared_mesh
 
 
-def two(net: MeshLan) -> list[Server]:
+def backends(net: MeshLan) -> list[Server]:
     return list(net.servers.values())[:2]
 
 
-def test_open_connections_outlive_the_agent_and_any_change(net: MeshLan):
+def test_connections_survive_agent_restarts_and_backend_changes(net: MeshLan):
     first, second, _ = net.nodes
-    servers = two(net)
-    with net.connect(net.client, first) as there, net.connect(net.client, second) as here:
-        assert there.read_line()
-        assert here.read_line()
+    servers = backends(net)
+    with net.connect(net.client, first) as remote, net.connect(net.client, second) as local:
+        assert remote.read_line()
+        assert local.read_line()
         for number in range(10):
             for node in net.nodes:
                 node.program.kill()
                 node.program.communicate()
-            assert ["a", "b"] == [there.echo("a"), here.echo("b")]
+            assert ["a", "b"] == [remote.echo("a"), local.echo("b")]
             assert 2 == len(net.probe(net.client, first, count=2))
             for node in net.nodes:
                 net.start(node)
             if number % 5 == 0:
                 net.publish(8080, servers[number % 2])
                 net.publish(9000 + number, *servers, name="other")
-                assert ["c", "d"] == [there.echo("c"), here.echo("d")]
+                assert ["c", "d"] == [remote.echo("c"), local.echo("d")]
 
 
-def test_a_task_that_is_to_stop_gets_no_new_connections(net: MeshLan):
-    """Not even from nodes that have not heard of it; those that it has go on."""
+def test_draining_task_gets_no_new_connections(net: MeshLan):
+    """Check nodes with stale state too, and that existing connections stay open."""
     first, second, _ = net.nodes
-    other, leaving = two(net)[1], net.container(second)
-    net.publish(8080, leaving, other)
-    with net.connect(net.client, second) as before:
-        assert before.read_line().startswith(leaving.address)
-        assert second.send_command("close", leaving.task.id) < 3
-        answers = net.probe(net.client, first, count=8) + net.probe(net.client, second)
-        assert {(other.address, net.client.address)} == set(answers)
-        assert "still" == before.echo("still")
-    assert second.send_command("close", "another") < 0.1, "whoever is not published just stops"
+    other, draining = backends(net)[1], net.container(second)
+    net.publish(8080, draining, other)
+    with net.connect(net.client, second) as existing:
+        assert existing.read_line().startswith(draining.address)
+        assert second.send_command("close", draining.task.id) < 3
+        responses = net.probe(net.client, first, count=8) + net.probe(net.client, second)
+        assert {(other.address, net.client.address)} == set(responses)
+        assert "still" == existing.echo("still")
+    assert second.send_command("close", "another") < 0.1, "an unpublished task needs no draining"
 
 
-def test_a_dead_host_costs_a_client_one_try(net: MeshLan):
+def test_dead_host_costs_one_retransmission(net: MeshLan):
     first, second, _ = net.nodes
-    gone, other = two(net)
-    assert {gone.address, other.address} == {who for who, _ in net.probe(net.client, first)}
+    unreachable, other = backends(net)
+    assert {unreachable.address, other.address} == {
+        server for server, _ in net.probe(net.client, first)
+    }
     with net.net.partition(second.host):
         slowest = 0.0
         for _ in range(20):
             started = time.monotonic()
             assert [other.address] == [
-                who for who, _ in net.probe(net.client, first, count=1, seconds=5)
+                server for server, _ in net.probe(net.client, first, count=1, seconds=5)
             ]
             slowest = max(slowest, time.monotonic() - started)
-        assert slowest < 3, "a client sends its first packet again after one second"
+        assert slowest < 3, "the client retransmits its SYN after one second"
     wait(
-        lambda: gone.address in {who for who, _ in net.probe(net.client, first)},
-        "the host that is back",
+        lambda: unreachable.address in {server for server, _ in net.probe(net.client, first)},
+        "traffic to the recovered host",
     )
 
 
-def test_rules_that_somebody_flushed_are_put_back_and_that_is_said(net: MeshLan):
+def test_flushed_rules_are_restored_and_logged(net: MeshLan):
     first = net.nodes[0]
     subprocess.run(first.enter("nft", "flush", "ruleset"), check=True)
-    wait(lambda: "putting them back" in first.log.read_text(), "a word in the log")
-    wait(lambda: net.probe(net.client, first, count=1, seconds=1)[0][1] != "-", "an answer")
+    wait(lambda: "routing mesh rules were modified" in first.log.read_text(), "the log message")
+    wait(lambda: net.probe(net.client, first, count=1, seconds=1)[0][1] != "-", "a response")
     assert 'by="nft (process' in first.log.read_text()
 
 
-def test_a_port_that_another_program_has_is_left_to_it_and_named(net: MeshLan):
+def test_port_used_by_another_program_is_skipped_and_logged(net: MeshLan):
     first = net.nodes[0]
     with net.run_python(first, "-m", "http.server", "8080") as pid:
-        wait(lambda: f"(process {pid})" in first.log.read_text(), "its name", 20)
-        # Each line is written when the agent has looked; the rules follow.
-        wait(lambda: "HTTP" in net.http(net.client, first), "its answer")
-    wait(lambda: "free again" in first.log.read_text(), "the end of it", 20)
-    wait(lambda: net.client.address == net.probe(net.client, first, count=1)[0][1], "an answer")
+        wait(lambda: f"(process {pid})" in first.log.read_text(), "the conflict warning", 20)
+        # The agent logs each change before it updates the rules.
+        wait(lambda: "HTTP" in net.http(net.client, first), "the other program's response")
+    wait(lambda: "free again" in first.log.read_text(), "the conflict to clear", 20)
+    wait(lambda: net.client.address == net.probe(net.client, first, count=1)[0][1], "a response")
 
 
-def test_who_sends_without_end_is_led_to_a_living_task(net: MeshLan):
-    """UDP has no connections: the kernel takes what one port sends for one, for ever."""
+def test_udp_flow_moves_to_remaining_task(net: MeshLan):
+    """Reuse one source port, which conntrack would otherwise pin to the old task forever."""
     first = net.nodes[0]
-    leaving, other = two(net)
-    net.publish(8080, leaving)
+    draining, other = backends(net)
+    net.publish(8080, draining)
     assert (
-        leaving.address == net.probe(net.client, first, count=1, kind="udp", source_port=5000)[0][0]
+        draining.address
+        == net.probe(net.client, first, count=1, kind="udp", source_port=5000)[0][0]
     )
     net.publish(8080, other)
     assert (

@@ -1,4 +1,4 @@
-"""Managers far from each other, by a network that loses packets."""
+"""Managers on a network with high latency and packet loss."""
 
 import contextlib
 
@@ -13,28 +13,26 @@ pytestmark = [
     pytest.mark.timeout(300),
 ]
 
-_TICKS = (
-    "--heartbeat-tick=0.5",
-    "--election-tick=5",
-)  # as docs/operations/high-availability.md has it for them
+# The settings that docs/operations/high-availability.md recommends for slow networks.
+_TICKS = ("--heartbeat-tick=0.5", "--election-tick=5")
 _DELAY_SECONDS = 0.2
 _LOSS = 0.05
 
 
-def test_with_the_ticks_of_a_slow_network_one_leads_and_writes_go_on() -> None:
-    with lan() as net, manager_cluster(3, lambda _: far_away(net)) as managers:
+def test_recommended_ticks_keep_leader_stable() -> None:
+    with lan() as net, manager_cluster(3, lambda _: make_node(net)) as managers:
         leader = node_id(managers.leader)
         with managers.load(timeout=60) as load:
-            with contextlib.ExitStack() as slowly:
+            with contextlib.ExitStack() as stack:
                 for node in managers.nodes:
                     assert isinstance(node, NetNode)
-                    slowly.enter_context(net.slow(node.host, _DELAY_SECONDS, _LOSS))
+                    stack.enter_context(net.slow(node.host, _DELAY_SECONDS, _LOSS))
                 load.wait_written(15)
                 assert leader == managers.leader_id
             load.wait_written(15)
         load.check()
 
 
-def far_away(net: Lan) -> NetNode:
+def make_node(net: Lan) -> NetNode:
     host = net.host()
     return NetNode(host, f"--advertise-remote-api={host.address}", *_TICKS)

@@ -1,4 +1,4 @@
-"""A start that cannot succeed ends with status 78 and one line that says why, and harms nobody."""
+"""Permanent startup errors exit with status 78 and a one-line message, without side effects."""
 
 import os
 import shutil
@@ -16,7 +16,7 @@ from tests.support.networks import lan
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 
 
-def test_a_second_swarmd_on_a_state_directory_is_refused_and_the_first_goes_on(
+def test_state_directory_in_use_is_rejected(
     node: RealNode,
 ) -> None:
     first = node.run()
@@ -26,10 +26,10 @@ def test_a_second_swarmd_on_a_state_directory_is_refused_and_the_first_goes_on(
         assert ExitStatus.CANNOT_BOOT == status
         assert f"{node.state_dir} is in use by another swarmd, pid {first.pid}" in line
         assert before == [node.worker_pid(name) for name in ("manager", "agent")]
-        assert [] == node.tasks()  # and it still answers
+        assert [] == node.tasks()  # the first node still responds
 
 
-def test_a_control_socket_in_use_is_refused_and_its_owner_goes_on(node: RealNode) -> None:
+def test_control_socket_in_use_is_rejected(node: RealNode) -> None:
     node.run()
     with RealNode() as second:
         second.socket = node.socket
@@ -39,14 +39,14 @@ def test_a_control_socket_in_use_is_refused_and_its_owner_goes_on(node: RealNode
     assert [] == node.tasks()
 
 
-def test_a_stale_control_socket_is_replaced(node: RealNode) -> None:
+def test_stale_control_socket_is_replaced(node: RealNode) -> None:
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(node.socket))
     node.run()
     assert [] == node.tasks()
 
 
-def test_a_file_where_the_control_socket_should_be_is_left_alone(node: RealNode) -> None:
+def test_regular_file_at_socket_path_is_preserved(node: RealNode) -> None:
     node.socket.write_text("precious")
     status, line = node.run_until_exit()
     assert ExitStatus.CANNOT_BOOT == status
@@ -54,7 +54,7 @@ def test_a_file_where_the_control_socket_should_be_is_left_alone(node: RealNode)
     assert "precious" == node.socket.read_text()
 
 
-def test_a_control_socket_that_is_too_long_for_one_is_refused(node: RealNode) -> None:
+def test_overlong_socket_path_is_rejected(node: RealNode) -> None:
     node.socket = node.root / ("s" * 108)
     status, line = node.run_until_exit()
     assert ExitStatus.CANNOT_BOOT == status
@@ -62,7 +62,7 @@ def test_a_control_socket_that_is_too_long_for_one_is_refused(node: RealNode) ->
     assert "at most 107" in line
 
 
-def test_a_remote_port_in_use_is_refused(node: RealNode) -> None:
+def test_remote_port_in_use_is_rejected(node: RealNode) -> None:
     host, _, port = node.remote.partition(":")
     with socket.create_server((host, int(port))):
         status, line = node.run_until_exit()
@@ -70,19 +70,21 @@ def test_a_remote_port_in_use_is_refused(node: RealNode) -> None:
     assert f"cannot listen on {node.remote}: it is in use" in line
 
 
-def test_a_start_under_supervisord_tells_the_same_reason_in_one_line(node: RealNode) -> None:
+def test_start_under_supervisord_reports_error_in_one_line(node: RealNode) -> None:
     host, _, port = node.remote.partition(":")
     with socket.create_server((host, int(port))):
-        done = node.swarmd("start")
-    assert 1 == done.returncode
-    assert 1 == len(done.stderr.splitlines())
-    assert f"cannot listen on {node.remote}: it is in use" in done.stderr
+        result = node.swarmd("start")
+    assert 1 == result.returncode
+    assert 1 == len(result.stderr.splitlines())
+    assert f"cannot listen on {node.remote}: it is in use" in result.stderr
     log = (node.state_dir / "log" / "swarmd.log").read_text()
-    assert 1 == log.count("node ended")  # nobody tried what cannot succeed again and again
-    node.start()  # what was wrong is mended: the next one works
+    assert 1 == log.count("node ended")  # supervisord did not retry
+    node.start()  # succeeds now that the port is free
 
 
-def test_a_read_only_state_directory_is_named(node: RealNode, mount: Callable[[str], Path]) -> None:
+def test_read_only_state_directory_is_reported(
+    node: RealNode, mount: Callable[[str], Path]
+) -> None:
     if os.getuid() == 0:
         node.state_dir = mount("ro,size=1m")
     else:
@@ -93,7 +95,7 @@ def test_a_read_only_state_directory_is_named(node: RealNode, mount: Callable[[s
     assert "cannot use the state directory" in line
 
 
-def test_the_directory_of_a_docker_engines_manager_is_refused_and_left_as_it_was(
+def test_docker_manager_directory_is_rejected_and_unchanged(
     node: RealNode,
 ) -> None:
     with lan() as net, docker_host(net) as docker:
@@ -109,7 +111,7 @@ def test_the_directory_of_a_docker_engines_manager_is_refused_and_left_as_it_was
 
 
 def contents(directory: Path) -> dict[Path, bytes]:
-    """All that is below it, and of the files what they hold."""
+    """Map every path under the directory to its contents."""
     return {path: path.read_bytes() if path.is_file() else b"" for path in directory.rglob("*")}
 
 
@@ -117,8 +119,8 @@ def contents(directory: Path) -> dict[Path, bytes]:
     ("flag", "value"),
     [("--listen-remote-api", "nowhere"), ("--log-level", "loud"), ("--election-tick", "soon")],
 )
-def test_a_flag_that_does_not_parse_is_named(node: RealNode, flag: str, value: str) -> None:
-    done = node.swarmd("run", flag, value)
-    assert ExitStatus.USAGE == done.returncode
-    assert flag in done.stderr.splitlines()[-1]
+def test_invalid_flag_value_is_reported(node: RealNode, flag: str, value: str) -> None:
+    result = node.swarmd("run", flag, value)
+    assert ExitStatus.USAGE == result.returncode
+    assert flag in result.stderr.splitlines()[-1]
     assert not node.state_dir.exists()

@@ -1,4 +1,4 @@
-"""Ctrl+C in the terminal of the real daemon, at each moment of its life."""
+"""Press Ctrl+C in the daemon's terminal at each stage of its lifecycle."""
 
 import os
 import signal
@@ -14,7 +14,7 @@ from tests.support.cluster import ROOT, RealNode, wait
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(120)]
 
-WORKERS = ("manager", "agent")
+SUBPROCESSES = ("manager", "agent")
 
 
 class Terminal:
@@ -22,106 +22,106 @@ class Terminal:
 
     def __init__(self, node: RealNode) -> None:
         self.node = node
-        command, *words = node.argv()
+        command, *args = node.argv()
         self.screen = pexpect.spawn(
-            command, words, env=node.environment, cwd=str(ROOT), encoding="utf-8", timeout=30
+            command, args, env=node.environment, cwd=str(ROOT), encoding="utf-8", timeout=30
         )
 
     def interrupt(self) -> None:
         self.screen.sendintr()
 
-    def end(self) -> tuple[int, str]:
-        """Its exit status, and what it said since."""
+    def wait_exit(self) -> tuple[int, str]:
+        """Wait for the process and return its exit code and remaining output."""
         self.screen.expect(pexpect.EOF)
         self.screen.wait()
-        assert "Traceback" not in self.screen.original
-        return self.screen.exitstatus, self.screen.original
+        assert "Traceback" not in self.screen.before
+        return self.screen.exitstatus, self.screen.before
 
-    def workers(self) -> list[int]:
-        return [self.node.worker_pid(name) for name in WORKERS]
+    def child_pids(self) -> list[int]:
+        return [self.node.worker_pid(name) for name in SUBPROCESSES]
 
 
 @pytest.fixture
 def terminal(node: RealNode) -> Iterator[Terminal]:
-    made = Terminal(node)
-    yield made
-    made.screen.close(force=True)
+    session = Terminal(node)
+    yield session
+    session.screen.close(force=True)
 
 
-def assert_starts_again(node: RealNode) -> None:
-    """Whatever was interrupted, nothing is in the way of the next one."""
+def assert_restarts(node: RealNode) -> None:
+    """Check that the node starts and stops cleanly after the interruption."""
     process = node.run()
     process.send_signal(signal.SIGINT)
     assert ExitStatus.CLEAN == process.wait(30)
 
 
-def test_ctrl_c_while_python_imports_ends_it_without_a_word(node: RealNode) -> None:
-    node.environment["PYTHONPROFILEIMPORTTIME"] = "1"  # a line for each import that is done
+def test_ctrl_c_during_imports_exits_silently(node: RealNode) -> None:
+    node.environment["PYTHONPROFILEIMPORTTIME"] = "1"  # prints a line after each import
     terminal = Terminal(node)
     terminal.screen.expect("click")
     terminal.interrupt()
-    _, said = terminal.end()
+    _, output = terminal.wait_exit()
     assert signal.SIGINT == terminal.screen.signalstatus
-    words = said.partition("^C")[2].splitlines()
-    assert not [one for one in words if one and not one.startswith("import time")]
-    terminal.screen.close()  # the template has lines of its own to write, which nobody reads now
-    wait(lambda: not node.processes(), "the end of the template, which goes with its parent")
+    lines = output.partition("^C")[2].splitlines()
+    assert not [line for line in lines if line and not line.startswith("import time")]
+    terminal.screen.close()  # the template process would block on unread output
+    wait(lambda: not node.processes(), "the template process to exit")
 
 
-def test_ctrl_c_before_the_workers_run_stops_clean(terminal: Terminal) -> None:
+def test_ctrl_c_before_subprocesses_start_exits_cleanly(terminal: Terminal) -> None:
     wait(lambda: terminal.node.report, "the parent's first report")
     terminal.interrupt()
-    status, said = terminal.end()
+    status, output = terminal.wait_exit()
     assert ExitStatus.CLEAN == status
-    assert "node is ready" not in said
+    assert "node is ready" not in output
     assert not terminal.node.processes()
-    assert_starts_again(terminal.node)
+    assert_restarts(terminal.node)
 
 
-def test_ctrl_c_while_a_cluster_is_being_made_stops_clean(terminal: Terminal) -> None:
+def test_ctrl_c_during_cluster_creation_exits_cleanly(terminal: Terminal) -> None:
     terminal.screen.expect("made a new cluster")
     terminal.interrupt()
-    assert ExitStatus.CLEAN == terminal.end()[0]
-    assert_starts_again(terminal.node)
+    assert ExitStatus.CLEAN == terminal.wait_exit()[0]
+    assert_restarts(terminal.node)
 
 
-def test_ctrl_c_when_ready_stops_clean_and_leaves_the_tasks(terminal: Terminal) -> None:
+def test_ctrl_c_when_ready_exits_cleanly_and_leaves_tasks(terminal: Terminal) -> None:
     terminal.screen.expect("node is ready")
-    node, workers = terminal.node, terminal.workers()
+    node, children = terminal.node, terminal.child_pids()
     service = node.create_service("sleep", "1000", replicas=3)
     pids = node.wait_running(service, 3)
     terminal.interrupt()
-    status, said = terminal.end()
+    status, output = terminal.wait_exit()
     assert ExitStatus.CLEAN == status
-    assert "node is stopped" in said.splitlines()[-1]
-    assert not any(map(is_alive, workers))
+    assert "node is stopped" in output.splitlines()[-1]
+    assert not any(map(is_alive, children))
     assert set(pids.values()) == node.task_processes().keys()
 
 
-def test_a_second_ctrl_c_during_a_stop_kills_and_leaves_the_tasks(terminal: Terminal) -> None:
+def test_second_ctrl_c_kills_subprocesses_and_leaves_tasks(terminal: Terminal) -> None:
     terminal.screen.expect("node is ready")
-    node, workers = terminal.node, terminal.workers()
+    node, children = terminal.node, terminal.child_pids()
     service = node.create_service("sleep", "1000", replicas=3)
     pids = node.wait_running(service, 3)
-    os.kill(workers[1], signal.SIGSTOP)  # so that the stop takes its time
+    os.kill(children[1], signal.SIGSTOP)  # stall the shutdown
     terminal.interrupt()
     terminal.screen.expect("stopping the node")
-    time.sleep(0.3)  # what comes sooner is the same wish
+    time.sleep(0.3)  # an earlier signal would be treated as a duplicate
     terminal.interrupt()
-    status, said = terminal.end()
+    status, output = terminal.wait_exit()
     assert ExitStatus.FAILED == status
-    assert "a second signal" in said.splitlines()[-1]
-    assert not any(map(is_alive, workers))
+    assert "a second signal" in output.splitlines()[-1]
+    assert not any(map(is_alive, children))
     assert set(pids.values()) == node.task_processes().keys()
     node.run()
-    wait(lambda: pids == node.running(service), "the manager's knowledge of its tasks")
+    wait(lambda: pids == node.running(service), "the original tasks")
 
 
-def test_two_ctrl_c_at_once_leave_no_worker(terminal: Terminal) -> None:
+def test_rapid_double_ctrl_c_leaves_no_subprocesses(terminal: Terminal) -> None:
     terminal.screen.expect("node is ready")
-    workers = terminal.workers()
+    children = terminal.child_pids()
     terminal.interrupt()
     terminal.interrupt()
-    assert terminal.end()[0] in {ExitStatus.CLEAN, ExitStatus.FAILED}
-    assert not any(map(is_alive, workers))
-    assert_starts_again(terminal.node)
+    assert terminal.wait_exit()[0] in {ExitStatus.CLEAN, ExitStatus.FAILED}
+    assert not any(map(is_alive, children))
+    assert_restarts(terminal.node)

@@ -1,10 +1,10 @@
 """Run the commands in docs/operations/high-availability.md on three hosts.
 
-The hosts are network namespaces, which needs root. One after the other is killed, stopped or cut
-off, while clients create, change and remove services and configs; in the end every call's answer is
-held against the rules. A failure names the seed that chose the faults. To go on for an hour:
+The hosts are network namespaces, which requires root. They are killed, suspended or partitioned one
+at a time while clients modify services and configs, and the call history is checked for
+linearizability. A failure reports the random seed. To inject faults for an hour:
 
-    SWARMD_KILLING_SECONDS=3600 deploy/test tests/faults/test_three_managers.py -k every_few_seconds
+    SWARMD_KILLING_SECONDS=3600 deploy/test tests/faults/test_three_managers.py -k random_faults
 """
 
 import itertools
@@ -42,38 +42,38 @@ from tests.support.shop import SHOP
 PAGE = DocPage(
     "operations/high-availability.md", "operations/upgrading.md", "operations/security.md"
 )
-ELSEWHERE = {"swarmctl node inspect"}
-"""Commands of which the page only says that they are there; other tests type them."""
+TESTED_ELSEWHERE = {"swarmctl node inspect"}
+"""Commands that the page only mentions. Other tests run them."""
 KILLING_SECONDS = float(os.environ.get("SWARMD_KILLING_SECONDS", "25"))
-_AT_ONCE_SECONDS = 60.0  # of history that is checked as one
+_ROUND_SECONDS = 60.0  # the history is checked after each round
 _TASKS = 6
 _versions = itertools.count(1)
-_numbers = itertools.count(11)  # of hosts, in their network
+_host_numbers = itertools.count(11)  # last octet of new addresses
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(600)]
 
 
-class Three(Managers):
-    """`net` connects them; `service` is one that nobody touches."""
+class DocumentedCluster(Managers):
+    """Three managers controlled through documented commands, and their network."""
 
     net: Lan
     nodes: list[Operator]
 
-    def listed(self) -> list[str]:
-        """The lines of `swarmctl node ls`, by the first of them."""
+    def node_rows(self) -> list[str]:
+        """Return the rows of `swarmctl node ls` on the first manager."""
         return self.nodes[0].ctl("node", "ls").stdout.splitlines()[1:]
 
     def other_services(self) -> set[str]:
-        found = self.nodes[0].call("ListServices", api.ListServicesRequest()).services
-        return {one.id for one in found} - {self.service}
+        services = self.nodes[0].call("ListServices", api.ListServicesRequest()).services
+        return {service.id for service in services} - {self.service}
 
     def remove_other_services(self) -> None:
-        for one in self.other_services():
-            self.nodes[0].remove_service(one)
+        for service in self.other_services():
+            self.nodes[0].remove_service(service)
 
 
 @pytest.fixture(scope="module")
-def formed() -> Iterator[Three]:
+def cluster() -> Iterator[DocumentedCluster]:
     if skip_reason():
         pytest.skip(skip_reason())
     with (
@@ -82,7 +82,7 @@ def formed() -> Iterator[Three]:
         Operator(net.host(), "two", PAGE) as two,
         Operator(net.host(), "three", PAGE) as three,
     ):
-        managers = Three([one, two, three])
+        managers = DocumentedCluster([one, two, three])
         managers.net = net
         form(one, two, three)
         managers.wait_healthy()
@@ -92,144 +92,149 @@ def formed() -> Iterator[Three]:
 
 
 def form(one: Operator, two: Operator, three: Operator) -> None:
-    """The others both at once."""
+    """Start the first manager and join the other two concurrently."""
     one.run_documented("swarmd start --advertise-remote-api 10.0.0.1:4242")
-    shown = one.run_documented("swarmctl cluster inspect default").stdout
-    token = re.search(r"Manager *: (SWMTKN-1-\S+)", shown)
-    assert token is not None, shown
+    output = one.run_documented("swarmctl cluster inspect default").stdout
+    token = re.search(r"Manager *: (SWMTKN-1-\S+)", output)
+    assert token is not None, output
     for node in (one, two, three):
         (node.root / "token").write_text(token[1])
-    words = (
+    command = (
         "swarmd start --advertise-remote-api 10.0.0.2:4242 "
         "--join-addr 10.0.0.1:4242 --join-token-file token"
     )
     with ThreadPoolExecutor() as pool:
-        second = pool.submit(two.run_documented, words)
-        pool.submit(three.run_documented, words, **{"10.0.0.2": "10.0.0.3"}).result()
+        second = pool.submit(two.run_documented, command)
+        pool.submit(three.run_documented, command, **{"10.0.0.2": "10.0.0.3"}).result()
         second.result()
 
 
 @pytest.fixture
-def managers(formed: Three) -> Iterator[Three]:
-    """Whole before the test, and whole again after it, with as many tasks, and no other service."""
-    formed.wait_healthy()
-    yield formed
-    formed.wait_healthy()
-    formed.remove_other_services()
-    formed.nodes[0].wait_running(formed.service, _TASKS)
+def managers(cluster: DocumentedCluster) -> Iterator[DocumentedCluster]:
+    """Provide a healthy cluster, and restore its managers and services after the test."""
+    cluster.wait_healthy()
+    yield cluster
+    cluster.wait_healthy()
+    cluster.remove_other_services()
+    cluster.nodes[0].wait_running(cluster.service, _TASKS)
 
 
 @pytest.fixture
-def patient(managers: Three) -> Iterator[Three]:
-    """A node may be away for a minute, as on a busy machine, until its tasks are given up."""
+def slow_heartbeats(managers: DocumentedCluster) -> Iterator[DocumentedCluster]:
+    """Let a node be offline for a minute before its tasks are rescheduled."""
     managers.nodes[0].set_heartbeat_period(20)
     yield managers
     managers.wait_healthy()
     managers.nodes[0].set_heartbeat_period(5)
 
 
-def test_every_command_on_the_page_is_typed_here() -> None:
+def test_every_documented_command_is_covered() -> None:
     source = re.sub(r'"\n\s+"', "", Path(__file__).read_text())
-    assert set() == {one for one in PAGE.commands - ELSEWHERE if f'"{one}"' not in source}
+    assert set() == {
+        command for command in PAGE.commands - TESTED_ELSEWHERE if f'"{command}"' not in source
+    }
 
 
-def test_three_managers_are_listed_and_one_of_them_leads(managers: Three) -> None:
+def test_node_ls_shows_one_leader_and_two_followers(managers: DocumentedCluster) -> None:
     for node in managers.nodes:
-        found = [
+        rows = [
             line.split() for line in node.run_documented("swarmctl node ls").stdout.splitlines()[1:]
         ]
-        assert 3 == len(found)
-        assert ["Leader", "Reachable", "Reachable"] == sorted(line[-2] for line in found)
+        assert 3 == len(rows)
+        assert ["Leader", "Reachable", "Reachable"] == sorted(line[-2] for line in rows)
 
 
-def test_each_says_how_it_is(managers: Three) -> None:
+def test_status_shows_quorum_details(managers: DocumentedCluster) -> None:
     for node in managers.nodes:
-        _, *facts = quorum_line(node.run_documented("swarmd status").stdout)
-        facts = [one for one in facts if not one.startswith("etcd alarms")]  # of a busy machine
+        _, *details = quorum_line(node.run_documented("swarmd status").stdout)
+        # A busy machine can trigger alarms.
+        details = [detail for detail in details if not detail.startswith("etcd alarms")]
         assert ["etcd disk", "etcd memory", "lag"] == sorted(
-            re.sub(r" [\d.]+( [KM]iB)?$", "", one) for one in facts
+            re.sub(r" [\d.]+( [KM]iB)?$", "", detail) for detail in details
         )
 
-    def parts() -> list[str]:
+    def roles() -> list[str]:
         return sorted(quorum_line(node.swarmd("status").stdout)[0] for node in managers.nodes)
 
-    # They are asked one after the other, and the lead may move meanwhile.
-    wait(lambda: ["follows", "follows", "leads"] == parts(), "one that leads")
+    # Leadership can change between the status calls.
+    wait(lambda: ["follows", "follows", "leads"] == roles(), "exactly one leader")
 
 
-def quorum_line(shown: str) -> list[str]:
-    (line,) = re.findall(r"^quorum +(.*)$", shown, re.MULTILINE)
+def quorum_line(output: str) -> list[str]:
+    (line,) = re.findall(r"^quorum +(.*)$", output, re.MULTILINE)
     return str(line).split("; ")
 
 
-@pytest.mark.usefixtures("patient")
+@pytest.mark.usefixtures("slow_heartbeats")
 @pytest.mark.timeout(600 + 4 * KILLING_SECONDS)
-def test_any_one_machine_is_killed_every_few_seconds(managers: Three) -> None:
+def test_cluster_stays_consistent_under_random_faults(managers: DocumentedCluster) -> None:
     seed = random.randrange(1_000_000)
-    killing = FaultInjector(managers, managers.net, managers.service, random.Random(seed))
-    left = KILLING_SECONDS
+    injector = FaultInjector(managers, managers.net, managers.service, random.Random(seed))
+    remaining = KILLING_SECONDS
     try:
-        while left > 0:
+        while remaining > 0:
             with managers.load(2) as configs, managers.load(2, registers=Services()) as services:
-                killing.run(min(left, _AT_ONCE_SECONDS))
+                injector.run(min(remaining, _ROUND_SECONDS))
             configs.check()
             assert configs.longest_gap() < FAILOVER_SECONDS
             check_services(managers, services.check())
-            left -= _AT_ONCE_SECONDS
+            remaining -= _ROUND_SECONDS
     except BaseException as error:
-        error.add_note("\n".join([f"seed {seed}", *killing.events]))
+        error.add_note("\n".join([f"seed {seed}", *injector.events]))
         raise
 
 
-def test_a_shop_and_its_nightly_job_go_on_through_kills(managers: Three, tmp_path: Path) -> None:
-    """Nothing runs before what it waits for, no night comes twice, and there is always a next."""
-    first, file, nights = managers.nodes[0], tmp_path / "shop.yml", tmp_path / "nights"
+def test_dependencies_and_schedules_survive_faults(
+    managers: DocumentedCluster, tmp_path: Path
+) -> None:
+    """Check that dependencies start in order and that the job keeps running, once per tick."""
+    first, file, runs = managers.nodes[0], tmp_path / "shop.yml", tmp_path / "nights"
     tmp_path.chmod(0o777)
     file.write_text(SHOP.replace("MARKS", str(tmp_path)))
     deployed = first.ctl("stack", "deploy", "-c", str(file), "shop")
     assert 0 == deployed.returncode, deployed.stderr
     for seed in range(2):
         FaultInjector(managers, managers.net, managers.service, random.Random(seed)).run(8)
-        seen = len(nights.read_text().split()) if nights.exists() else 0
-        wait(lambda seen=seen: len(nights.read_text().split()) > seen + 1, "two nights more")
-    times = [int(one) for one in nights.read_text().split()]
+        seen = len(runs.read_text().split()) if runs.exists() else 0
+        wait(lambda seen=seen: len(runs.read_text().split()) > seen + 1, "two more runs")
+    times = [int(line) for line in runs.read_text().split()]
     assert len(times) == len(set(times))
     assert ["done"] == (tmp_path / "migrated").read_text().split()
-    again = first.ctl("stack", "deploy", "-c", str(file), "shop")  # waits until all is as asked
+    again = first.ctl("stack", "deploy", "-c", str(file), "shop")  # waits for convergence
     assert 0 == again.returncode, again.stderr
 
 
-def check_services(managers: Three, services: dict[str, api.Service]) -> None:
-    """Each of these has exactly the tasks it asks for, no other service is there; then none is."""
-    assert managers.other_services() == {one.id for one in services.values()}
-    wait(lambda: is_as_asked(managers, services.values()), "exactly the tasks that were asked for")
+def check_services(managers: DocumentedCluster, services: dict[str, api.Service]) -> None:
+    """Check that exactly these services exist and converge, then remove them."""
+    assert managers.other_services() == {service.id for service in services.values()}
+    wait(lambda: is_converged(managers, services.values()), "convergence")
     managers.remove_other_services()
 
 
-def is_as_asked(managers: Three, services: Iterable[api.Service]) -> bool:
-    """By the managers' word, and by the processes that live."""
+def is_converged(managers: DocumentedCluster, services: Iterable[api.Service]) -> bool:
+    """Return whether the reported tasks match both the specs and the live processes."""
     state = api.TaskState.RUNNING
-    wanted = [
+    running = [
         task
         for task in managers.nodes[0].tasks()
         if task.status.state == task.desired_state == state
     ]
     alive = set().union(*(node.task_processes().values() for node in managers.nodes))
-    return {task.id for task in wanted} == alive and all(
-        [list(one.spec.task.container.env)] * one.spec.replicated.replicas
-        == [list(task.spec.container.env) for task in wanted if task.service_id == one.id]
-        for one in services
+    return {task.id for task in running} == alive and all(
+        [list(service.spec.task.container.env)] * service.spec.replicated.replicas
+        == [list(task.spec.container.env) for task in running if task.service_id == service.id]
+        for service in services
     )
 
 
-@pytest.mark.usefixtures("patient")
-def test_they_are_upgraded_one_after_the_other_under_load(managers: Three) -> None:
+@pytest.mark.usefixtures("slow_heartbeats")
+def test_rolling_upgrade_under_load(managers: DocumentedCluster) -> None:
     version, one = f"9.{next(_versions)}.0", managers.nodes[0]
     before = one.running(managers.service)
     with managers.load(2) as configs, managers.load(1, registers=Services()) as services:
         for node in (*managers.followers, managers.leader):
             node.install(version)
-            node.types("swarmd restart")
+            node.run_documented("swarmd restart")
             managers.wait_healthy()
             wait(lambda node=node: has_version(managers, node, version), "the new version")
             configs.wait_written(20)
@@ -240,63 +245,70 @@ def test_they_are_upgraded_one_after_the_other_under_load(managers: Three) -> No
     assert before == one.running(managers.service)
 
 
-def has_version(managers: Three, node: Operator, version: str) -> bool:
-    return [version] == [line.split()[-1] for line in managers.listed() if node.id in line]
+def has_version(managers: DocumentedCluster, node: Operator, version: str) -> bool:
+    return [version] == [line.split()[-1] for line in managers.node_rows() if node.id in line]
 
 
-def test_a_host_is_taken_away(managers: Three) -> None:
+def test_manager_leaves_and_is_removed(managers: DocumentedCluster) -> None:
     one, _, three = managers.nodes
-    gone = three.id
+    removed_id = three.id
     three.run_documented("swarmd leave")
     join(three, one)
     wait(
-        lambda: [gone, "three", "Down"] in [line.split()[:3] for line in managers.listed()], "Down"
+        lambda: (
+            [removed_id, "three", "Down"] in [line.split()[:3] for line in managers.node_rows()]
+        ),
+        "Down",
     )
-    one.run_documented("swarmctl node rm NODE", NODE=gone)
-    assert 3 == len(managers.listed())
+    one.run_documented("swarmctl node rm NODE", NODE=removed_id)
+    assert 3 == len(managers.node_rows())
 
 
-def test_a_lost_manager_is_forgotten(managers: Three) -> None:
+def test_lost_manager_is_removed(managers: DocumentedCluster) -> None:
     one, _, three = managers.nodes
     three.kill_all()
     shutil.rmtree(three.state_dir)
     one.run_documented("swarmctl node demote NODE", NODE="three")
     one.run_documented("swarmctl node rm --force NODE", NODE="three")
-    assert 2 == len(managers.listed())
+    assert 2 == len(managers.node_rows())
     join(three, one)
 
 
 def join(node: Operator, other: Operator) -> None:
-    """On a host that is of no cluster."""
-    words = "swarmd join --join-addr 10.0.0.1:4242 --join-token-file token"
-    node.run_documented(words, **{"10.0.0.1:4242": other.address})
+    """Join a host that is not in any cluster."""
+    command = "swarmd join --join-addr 10.0.0.1:4242 --join-token-file token"
+    node.run_documented(command, **{"10.0.0.1:4242": other.address})
 
 
-def test_a_manager_comes_back_with_another_address(managers: Three) -> None:
+def test_manager_rejoins_with_new_address(managers: DocumentedCluster) -> None:
     three = managers.nodes[2]
     three.run_documented("swarmd stop")
-    three.change_address(next(_numbers))
+    three.change_address(next(_host_numbers))
     three.run_documented("swarmd start")
     managers.wait_healthy()
-    wait(lambda: all(three.address in addresses(node) for node in managers.nodes), "known to all")
+    wait(
+        lambda: all(three.address in addresses(node) for node in managers.nodes),
+        "the new address on every manager",
+    )
 
 
 def addresses(node: Operator) -> str:
     return (node.state_dir / "etcd/quorum.json").read_text()
 
 
-@pytest.mark.usefixtures("patient")
-def test_all_addresses_change_at_once(managers: Three) -> None:
+@pytest.mark.usefixtures("slow_heartbeats")
+def test_all_addresses_change_at_once(managers: DocumentedCluster) -> None:
     before = managers.nodes[0].running(managers.service)
     for node in managers.nodes:
         node.run_documented("swarmd stop")
-        node.change_address(next(_numbers))
+        node.change_address(next(_host_numbers))
     one, two, three = managers.nodes
-    words = "swarmd start --join-addr 10.0.0.2:4242"
-    ways = [(one, two.address), (two, three.address), (three, one.address)]
+    command = "swarmd start --join-addr 10.0.0.2:4242"
+    joins = [(one, two.address), (two, three.address), (three, one.address)]
     with ThreadPoolExecutor() as pool:
         starts = [
-            pool.submit(node.run_documented, words, **{"10.0.0.2:4242": at}) for node, at in ways
+            pool.submit(node.run_documented, command, **{"10.0.0.2:4242": address})
+            for node, address in joins
         ]
         for start in starts:
             start.result()
@@ -304,13 +316,13 @@ def test_all_addresses_change_at_once(managers: Three) -> None:
     assert before == one.running(managers.service)
 
 
-def test_damaged_data_of_etcd_is_named_with_the_way_out(managers: Three) -> None:
+def test_damaged_etcd_data_is_reported_with_recovery_steps(managers: DocumentedCluster) -> None:
     one, _, three = managers.nodes
     old = three.id
     three.run_documented("swarmd stop")
     (log,) = (three.state_dir / "etcd/data/member/wal").glob("0000*.wal")
-    sound = log.read_bytes()
-    written = sound.rstrip(b"\0")
+    original = log.read_bytes()
+    written = original.rstrip(b"\0")
     log.write_bytes(written[:100] + bytes(len(written) - 200) + written[-100:])
     refused = three.run_documented("swarmd start", status=1)
     assert str(three.state_dir / "etcd/data") in refused.stderr
@@ -319,25 +331,25 @@ def test_damaged_data_of_etcd_is_named_with_the_way_out(managers: Three) -> None
     one.run_documented("swarmctl node demote OLD", OLD=old)
     wait(lambda: get_node(one, old).role == api.NodeRole.WORKER, "demoted")
     one.run_documented("swarmctl node rm --force OLD", OLD=old)
-    log.write_bytes(sound)  # who was removed stays out, sound or not
+    log.write_bytes(original)  # a removed member is rejected even with intact data
     refused = three.run_documented("swarmd start", status=1)
     assert f"node {old}" in refused.stderr
     assert "swarmd leave --force" in refused.stderr
     three.run_documented("swarmd leave --force")
     join(three, one)
     managers.wait_healthy()
-    assert 3 == len(managers.listed())
+    assert 3 == len(managers.node_rows())
 
 
-@pytest.mark.usefixtures("patient")
-def test_each_locked_manager_is_unlocked_after_a_start(managers: Three) -> None:
+@pytest.mark.usefixtures("slow_heartbeats")
+def test_autolocked_managers_require_unlock_after_restart(managers: DocumentedCluster) -> None:
     one = managers.nodes[0]
     before = one.running(managers.service)
-    shown = one.run_documented("swarmctl cluster update --autolock").stdout
-    key = re.search(r"SWMKEY-1-\S+", shown)
-    assert key is not None, shown
-    sealed = [StateDir(node.state_dir).node_key for node in managers.nodes]
-    wait(lambda: all(is_encrypted(path) for path in sealed), "sealed everywhere")
+    output = one.run_documented("swarmctl cluster update --autolock").stdout
+    key = re.search(r"SWMKEY-1-\S+", output)
+    assert key is not None, output
+    key_paths = [StateDir(node.state_dir).node_key for node in managers.nodes]
+    wait(lambda: all(is_encrypted(path) for path in key_paths), "encrypted keys")
     for node in managers.nodes:
         node.run_documented("swarmd stop")
     for node in managers.nodes:
@@ -347,24 +359,24 @@ def test_each_locked_manager_is_unlocked_after_a_start(managers: Three) -> None:
     wrong = one.run_documented("swarmd unlock", stdin=f"{WRONG_KEY}\n", status=1)
     assert "wrong unlock key" in wrong.stderr
     one.run_documented("swarmd unlock", stdin=f"{key[0]}\n")
-    said = wait_quorum_error(one)
-    assert "2 of the 3 managers cannot be reached" in said
-    assert [True, True] == [f"at {node.address}" in said for node in managers.others(one)]
-    assert "unlock those that are locked" in said
+    message = wait_quorum_error(one)
+    assert "2 of the 3 managers cannot be reached" in message
+    assert [True, True] == [f"at {node.address}" in message for node in managers.others(one)]
+    assert "unlock those that are locked" in message
     for node in managers.others(one):
         node.run_documented("swarmd unlock", stdin=f"{key[0]}\n")
     managers.wait_healthy()
     assert [] == [node for node in managers.nodes if key[0] in node.log]
     assert before == one.running(managers.service)
     one.run_documented("swarmctl cluster update --no-autolock")
-    wait(lambda: not any(is_encrypted(path) for path in sealed), "open everywhere")
+    wait(lambda: not any(is_encrypted(path) for path in key_paths), "unencrypted keys")
 
 
-def test_one_goes_on_alone_with_all_that_it_acknowledged(managers: Three) -> None:
+def test_force_new_cluster_keeps_acknowledged_writes(managers: DocumentedCluster) -> None:
     one, two, three = managers.nodes
     lost = f"{three.id} at {three.address}"
     with managers.load(6) as load:
-        three.kill_all()  # from here on the two others need each other for every write
+        three.kill_all()  # every write now requires both remaining managers
         load.wait_written(20)
         two.kill_all()
         wait(lambda: 4 == one.swarmd("status").returncode, "no quorum")
@@ -373,9 +385,9 @@ def test_one_goes_on_alone_with_all_that_it_acknowledged(managers: Three) -> Non
         one.run_documented("swarmd start --force-new-cluster")
         load.wait_written()
     load.check()
-    shown = one.run_documented("swarmd status").stdout
-    assert "forced to go on without" in shown
-    assert lost in shown
+    output = one.run_documented("swarmd status").stdout
+    assert "forced to go on without" in output
+    assert lost in output
     assert "others' nodes are workers" in one.log
     one.wait_running(managers.service, _TASKS)
 
@@ -386,4 +398,4 @@ def test_one_goes_on_alone_with_all_that_it_acknowledged(managers: Three) -> Non
     three.run_documented("swarmd leave --force")
     join(three, one)
     managers.wait_healthy()
-    signal_all(host_pids(one), signal.SIGKILL)  # started with that option again: it does no more
+    signal_all(host_pids(one), signal.SIGKILL)  # the option must have no effect on a restart

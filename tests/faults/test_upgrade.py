@@ -1,4 +1,4 @@
-"""A host is upgraded from the last release, and goes back: tasks notice nothing, new ones start."""
+"""Upgrades and rollbacks keep existing tasks running and can start new ones."""
 
 import os
 import signal
@@ -17,68 +17,68 @@ pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
 @pytest.fixture
 def node() -> Iterator[UpgradableNode]:
-    with UpgradableNode() as made:
-        yield made
+    with UpgradableNode() as upgradable:
+        yield upgradable
 
 
 def switch_release(node: UpgradableNode, release: Path) -> None:
     node.use(release)
-    done = node.swarmd("restart")
-    assert 0 == done.returncode, done.stdout + done.stderr
+    result = node.swarmd("restart")
+    assert 0 == result.returncode, result.stdout + result.stderr
     assert node.runs(release)
 
 
 def scale(node: UpgradableNode, service: str, replicas: int) -> None:
-    done = node.ctl("service", "update", "--replicas", str(replicas), service)
-    assert 0 == done.returncode, done.stdout + done.stderr
+    result = node.ctl("service", "update", "--replicas", str(replicas), service)
+    assert 0 == result.returncode, result.stdout + result.stderr
 
 
-def test_a_node_is_upgraded_from_the_last_release_and_taken_back(node: UpgradableNode) -> None:
-    old = check_out(RELEASED, node.root / "released")
-    before, now = (
-        install_release(old, node.root / "before"),
+def test_upgrade_and_rollback_keep_tasks(node: UpgradableNode) -> None:
+    source = check_out(RELEASED, node.root / "released")
+    old_release, new_release = (
+        install_release(source, node.root / "before"),
         install_release(ROOT, node.root / "now"),
     )
-    node.use(before)
+    node.use(old_release)
     node.start()
-    assert node.runs(before)
+    assert node.runs(old_release)
     service = node.create_service("sleep", "10000", replicas=2)
     tasks = node.wait_running(service, 2)
 
-    switch_release(node, now)
+    switch_release(node, new_release)
     scale(node, service, 3)
     assert tasks.items() <= node.wait_running(service, 3).items()
     os.kill(next(iter(tasks.values())), signal.SIGKILL)
-    wait(lambda: not tasks.items() <= node.running(service).items(), "that its end is seen")
+    wait(lambda: not tasks.items() <= node.running(service).items(), "the exit to be reported")
     tasks = node.wait_running(service, 3)
 
-    switch_release(node, before)
+    switch_release(node, old_release)
     scale(node, service, 4)
     assert tasks.items() <= node.wait_running(service, 4).items()
     tasks = node.running(service)
 
-    switch_release(node, now)
+    switch_release(node, new_release)
     assert tasks == node.wait_running(service, 4)
 
 
 @pytest.mark.skipif(bool(skip_reason()), reason=skip_reason() or "")
-def test_managers_of_two_releases_are_one_quorum_whichever_is_newer(node: UpgradableNode) -> None:
-    old = check_out(RELEASED, node.root / "released")
-    before, now = (
-        install_release(old, node.root / "before"),
+def test_mixed_version_managers_form_a_quorum(node: UpgradableNode) -> None:
+    source = check_out(RELEASED, node.root / "released")
+    old_release, new_release = (
+        install_release(source, node.root / "before"),
         install_release(ROOT, node.root / "now"),
     )
     with UpgradableNode() as other:
-        node.use(before)
+        node.use(old_release)
         node.start()
-        other.use(now)
+        other.use(new_release)
         other.environment |= join_environment(node)
         other.start()
         service = node.create_service("sleep", "10000", replicas=2)
         tasks = other.wait_running(service, 2)
 
-        switch_release(node, now)
-        switch_release(other, before)
+        switch_release(node, new_release)
+        switch_release(other, old_release)
         scale(node, service, 4)
         assert tasks.items() <= other.wait_running(service, 4).items()
         scale(other, service, 6)

@@ -1,4 +1,4 @@
-"""Plugins, managers, agents and nodes that fail while a volume is on its way."""
+"""Failures of CSI plugins, managers, agents and nodes during volume operations."""
 
 import contextlib
 import os
@@ -17,7 +17,7 @@ from tests.support.csi_plugin import CsiPlugin
 pytestmark = [
     pytest.mark.faults,
     pytest.mark.timeout(240),
-    pytest.mark.skipif(os.getuid() != 0, reason="only root mounts a volume for a process"),
+    pytest.mark.skipif(os.getuid() != 0, reason="mounting volumes requires root"),
 ]
 CLUSTER = api.Mount.Type.CLUSTER
 DOWN = api.NodeStatus.State.DOWN
@@ -26,20 +26,20 @@ PREPARING, PENDING = api.TaskState.PREPARING, api.TaskState.PENDING
 
 @pytest.fixture(scope="module")
 def plugin(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CsiPlugin]:
-    with CsiPlugin(tmp_path_factory.mktemp("csi")) as found:
-        yield found
+    with CsiPlugin(tmp_path_factory.mktemp("csi")) as csi_plugin:
+        yield csi_plugin
 
 
 @pytest.fixture(scope="module")
 def node(plugin: CsiPlugin) -> Iterator[RealNode]:
-    with RealNode(plugin.option) as found:
-        found.run()
-        yield found
+    with RealNode(plugin.option) as real_node:
+        real_node.run()
+        yield real_node
 
 
 @pytest.fixture
 def name(tmp_path: Path) -> str:
-    """A volume's, which no test had before, nor this one's first try."""
+    """Provide a unique volume name."""
     return tmp_path.name
 
 
@@ -49,36 +49,39 @@ def create(node: RealNode, name: str, **fields: Any) -> str:
     return str(node.call("CreateVolume", api.CreateVolumeRequest(spec=spec)).volume.id)
 
 
-def serve(node: RealNode, name: str, target: Path) -> str:
-    """One task that makes the file `here` on the volume, and stays."""
+def create_service(node: RealNode, name: str, target: Path) -> str:
+    """Create a long-running service that writes the file `here` to the volume."""
     mount = {"type": CLUSTER, "source": name, "target": str(target)}
     command = ("sh", "-c", f"touch {target}/here; exec sleep 1000")
     return node.create_service(*command, mounts=[mount])
 
 
-def err(node: RealNode, service: str, state: int) -> str:
-    """What the newest task of the service says in that state."""
-    found = [task for task in node.tasks(service) if task.status.state == state]
-    return found[-1].status.err if found else ""
+def task_error(node: RealNode, service: str, state: int) -> str:
+    """Return the error of the service's latest task in this state."""
+    tasks = [task for task in node.tasks(service) if task.status.state == state]
+    return tasks[-1].status.err if tasks else ""
 
 
 def publish_states(node: RealNode, volume_id: str) -> dict[str, int]:
-    found = node.call("GetVolume", api.GetVolumeRequest(volume_id=volume_id)).volume
-    return {one.node_id: one.state for one in found.publish_status}
+    volume = node.call("GetVolume", api.GetVolumeRequest(volume_id=volume_id)).volume
+    return {status.node_id: status.state for status in volume.publish_status}
 
 
-def test_a_plugin_that_is_gone_holds_up_new_tasks_alone_and_is_found_when_it_is_back(
+def test_plugin_outage_delays_only_new_tasks(
     plugin: CsiPlugin, node: RealNode, name: str, tmp_path: Path
 ) -> None:
     create(node, name), create(node, f"{name}-2")
     wait(lambda: plugin.attached_nodes(f"{name}-2") is not None, "both volumes")
-    first = serve(node, name, tmp_path / "a")
+    first = create_service(node, name, tmp_path / "a")
     running = node.wait_running(first, 1)
     plugin.configure(NodePublishVolume={"fails": "INTERNAL"})
-    late = serve(node, f"{name}-2", tmp_path / "b")
-    wait(lambda: "refused NodePublishVolume: told to fail" in err(node, late, PREPARING), "why")
+    late = create_service(node, f"{name}-2", tmp_path / "b")
+    wait(
+        lambda: "refused NodePublishVolume: told to fail" in task_error(node, late, PREPARING),
+        "the publish error",
+    )
     plugin.kill()
-    wait(lambda: "does not answer at" in err(node, late, PREPARING), "that it is gone")
+    wait(lambda: "does not answer at" in task_error(node, late, PREPARING), "the connection error")
     assert running.items() <= node.running().items()
     plugin.configure()
     plugin.start()
@@ -87,14 +90,14 @@ def test_a_plugin_that_is_gone_holds_up_new_tasks_alone_and_is_found_when_it_is_
     node.remove_service(first), node.remove_service(late)
 
 
-def test_a_manager_killed_in_the_middle_of_a_call_is_taken_over_from(
+def test_restarted_manager_resumes_interrupted_calls(
     plugin: CsiPlugin, node: RealNode, name: str, tmp_path: Path
 ) -> None:
     plugin.configure(CreateVolume={"hangs": 3}, ControllerPublishVolume={"hangs": 3})
-    with manager_killed_in(node, plugin, "CreateVolume"):
+    with kill_manager_during(node, plugin, "CreateVolume"):
         create(node, name)
-    with manager_killed_in(node, plugin, "ControllerPublishVolume"):
-        service = serve(node, name, tmp_path / "a")
+    with kill_manager_during(node, plugin, "ControllerPublishVolume"):
+        service = create_service(node, name, tmp_path / "a")
     plugin.configure()
     node.wait_running(service, 1)
     assert ["here"] == plugin.attached_nodes(name)
@@ -102,8 +105,8 @@ def test_a_manager_killed_in_the_middle_of_a_call_is_taken_over_from(
 
 
 @contextlib.contextmanager
-def manager_killed_in(node: RealNode, plugin: CsiPlugin, method: str) -> Iterator[None]:
-    """Once the block brought that call about; another manager serves when this returns."""
+def kill_manager_during(node: RealNode, plugin: CsiPlugin, method: str) -> Iterator[None]:
+    """Kill the manager once the block has triggered this plugin call, and wait for its restart."""
     before = plugin.calls.count(method)
     yield
     wait(lambda: plugin.calls.count(method) > before, method)
@@ -112,11 +115,11 @@ def manager_killed_in(node: RealNode, plugin: CsiPlugin, method: str) -> Iterato
     node.wait_ready(without=manager)
 
 
-def test_an_agent_killed_with_a_volume_mounted_unmounts_it_in_its_next_life(
+def test_restarted_agent_unmounts_volume(
     plugin: CsiPlugin, node: RealNode, name: str, tmp_path: Path
 ) -> None:
     volume_id = create(node, name)
-    service = serve(node, name, tmp_path / "a")
+    service = create_service(node, name, tmp_path / "a")
     before = node.wait_running(service, 1)
     agent = node.worker_pid("agent")
     os.kill(agent, signal.SIGKILL)
@@ -128,24 +131,24 @@ def test_an_agent_killed_with_a_volume_mounted_unmounts_it_in_its_next_life(
     assert not (node.state_dir / "csi/dirs/published" / volume_id).exists()
 
 
-def test_a_volume_removed_by_force_is_unmounted_once_its_task_has_ended(
+def test_force_removed_volume_is_unmounted_after_task_exits(
     plugin: CsiPlugin, node: RealNode, name: str, tmp_path: Path
 ) -> None:
     volume_id = create(node, name)
-    service = serve(node, name, tmp_path / "a")
+    service = create_service(node, name, tmp_path / "a")
     before = node.wait_running(service, 1)
     force = api.RemoveVolumeRequest(volume_id=volume_id, force=True)
     node.call("RemoveVolume", force)
     published = node.state_dir / "csi/dirs/published" / volume_id
     create(node, f"{name}-2")
-    wait(lambda: plugin.attached_nodes(f"{name}-2") is not None, "something later")
+    wait(lambda: plugin.attached_nodes(f"{name}-2") is not None, "a later volume")
     assert published.exists()
     assert before == node.running(service)
     node.remove_service(service)
     wait(lambda: not published.exists(), "unmounted")
 
 
-def test_a_lost_node_keeps_its_volume_until_it_is_removed(
+def test_lost_node_keeps_volume_until_removed(
     plugin: CsiPlugin, node: RealNode, name: str, tmp_path: Path
 ) -> None:
     cluster = node.call("ListClusters", api.ListClustersRequest()).clusters[0]
@@ -157,30 +160,30 @@ def test_a_lost_node_keeps_its_volume_until_it_is_removed(
         ),
     )
     volume_id = create(node, name)
-    own = node.call("ListNodes", api.ListNodesRequest()).nodes[0]
+    manager = node.call("ListNodes", api.ListNodesRequest()).nodes[0]
     with (
         CsiPlugin(plugin.root.parent, "there", plugin.root) as second,
-        joined(node, second) as worker,
+        join_worker(node, second) as worker,
     ):
-        drain(node, own.id, api.NodeSpec.Availability.DRAIN)
-        service = serve(node, name, tmp_path / "a")
+        set_availability(node, manager.id, api.NodeSpec.Availability.DRAIN)
+        service = create_service(node, name, tmp_path / "a")
         node.wait_running(service, 1)
         assert ["there"] == plugin.attached_nodes(name)
-        drain(node, own.id, api.NodeSpec.Availability.ACTIVE)
+        set_availability(node, manager.id, api.NodeSpec.Availability.ACTIVE)
         (lost,) = publish_states(node, volume_id)
         worker.kill_all()
-        wait(lambda: describe(node, lost).status.state == DOWN, "DOWN")
+        wait(lambda: get_node(node, lost).status.state == DOWN, "DOWN")
         in_use = f"volume {name} is in use by another task"
-        wait(lambda: in_use in err(node, service, PENDING), "why it waits")
+        wait(lambda: in_use in task_error(node, service, PENDING), "the scheduling error")
         assert ["there"] == plugin.attached_nodes(name)
         node.call("RemoveNode", api.RemoveNodeRequest(node_id=lost, force=True))
         node.wait_running(service, 1)
         assert ["here"] == plugin.attached_nodes(name)
-        assert [own.id] == list(publish_states(node, volume_id))
+        assert [manager.id] == list(publish_states(node, volume_id))
 
 
-def joined(node: RealNode, plugin: CsiPlugin) -> RealNode:
-    """A second node of the cluster, ready."""
+def join_worker(node: RealNode, plugin: CsiPlugin) -> RealNode:
+    """Join a worker and wait until it is ready."""
     cluster = node.call("ListClusters", api.ListClustersRequest()).clusters[0]
     token = cluster.root_ca.join_tokens.worker
     worker = RealNode(plugin.option, f"--join-addr={node.remote}", f"--join-token={token}")
@@ -188,14 +191,14 @@ def joined(node: RealNode, plugin: CsiPlugin) -> RealNode:
     return worker
 
 
-def describe(node: RealNode, node_id: str) -> api.Node:
+def get_node(node: RealNode, node_id: str) -> api.Node:
     return node.call("GetNode", api.GetNodeRequest(node_id=node_id)).node
 
 
-def drain(node: RealNode, node_id: str, availability: int) -> None:
-    found = describe(node, node_id)
-    found.spec.availability = availability
+def set_availability(node: RealNode, node_id: str, availability: int) -> None:
+    current = get_node(node, node_id)
+    current.spec.availability = availability
     request = api.UpdateNodeRequest(
-        node_id=node_id, node_version=found.meta.version, spec=found.spec
+        node_id=node_id, node_version=current.meta.version, spec=current.spec
     )
     node.call("UpdateNode", request)

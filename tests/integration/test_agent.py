@@ -34,7 +34,7 @@ S = api.TaskState
 
 @pytest.fixture
 def short_dir():
-    """Unix sockets have short names only."""
+    """Provide a directory whose path is short enough for Unix sockets."""
     with tempfile.TemporaryDirectory(prefix="swd") as name:
         yield Path(name)
 
@@ -55,21 +55,21 @@ def node(port, short_dir) -> Node:
     return Node(short_dir / "node", (f"127.0.0.1:{port}",))
 
 
-def assigned(**fields) -> api.Task:
+def assigned_task(**fields) -> api.Task:
     return builders.task(state=S.ASSIGNED, node_id="node", **fields)
 
 
 def with_desired(task: api.Task, desired: int) -> api.Task:
-    newer = api.Task()
-    newer.CopyFrom(task)
-    newer.desired_state = desired
-    return newer
+    updated = api.Task()
+    updated.CopyFrom(task)
+    updated.desired_state = desired
+    return updated
 
 
-async def test_a_node_registers_with_its_description_and_is_ready(dispatcher, node) -> None:
+async def test_agent_registers_and_reports_ready(dispatcher, node) -> None:
     async with node.agent():
         await dispatcher.wait(lambda: dispatcher.heartbeats > 2)
-        assert Ready() in node.said
+        assert Ready() in node.messages
         description = dispatcher.requests[0].description
         assert "host-1" == description.hostname
         assert "linux" == description.platform.os
@@ -83,8 +83,8 @@ async def test_a_node_registers_with_its_description_and_is_ready(dispatcher, no
         assert 1 == len(dispatcher.requests)
 
 
-async def test_an_assigned_task_runs_and_is_shut_down(dispatcher, node) -> None:
-    task = assigned()
+async def test_assigned_task_runs_and_shuts_down(dispatcher, node) -> None:
+    task = assigned_task()
     async with node.agent():
         await dispatcher.wait(lambda: dispatcher.heartbeats > 0)
         dispatcher.assign(task)
@@ -95,26 +95,26 @@ async def test_an_assigned_task_runs_and_is_shut_down(dispatcher, node) -> None:
         await wait_gone(node, task)
 
 
-async def until(seen: Callable[[], bool]) -> None:
-    """For what the dispatcher does not hear of."""
+async def wait_until(condition: Callable[[], bool]) -> None:
+    """Poll a condition that the dispatcher cannot observe."""
     async with asyncio.timeout(60):
-        while not seen():  # noqa: ASYNC110  it is not ours to say when
+        while not condition():  # noqa: ASYNC110  no event to wait for
             await asyncio.sleep(0.01)
 
 
-async def beats(dispatcher: FakeDispatcher) -> None:
-    """Two more heartbeats: there is a session now."""
+async def wait_heartbeats(dispatcher: FakeDispatcher) -> None:
+    """Wait for two more heartbeats, which proves that a session exists."""
     before = dispatcher.heartbeats
     await dispatcher.wait(lambda: dispatcher.heartbeats > before + 1)
 
 
 async def wait_gone(node: Node, task: api.Task) -> None:
-    await until(lambda: task.id not in node.engine.processes)
+    await wait_until(lambda: task.id not in node.engine.processes)
 
 
-async def test_a_task_for_another_engine_is_rejected_with_the_reason(dispatcher, node) -> None:
+async def test_task_for_missing_engine_is_rejected(dispatcher, node) -> None:
     spec = builders.container(image="nginx:1.27")
-    dispatcher.assign(task := assigned(spec=api.TaskSpec(container=spec)))
+    dispatcher.assign(task := assigned_task(spec=api.TaskSpec(container=spec)))
     async with node.agent():
         status = await dispatcher.wait_state(task, S.REJECTED)
     expected = (
@@ -123,20 +123,20 @@ async def test_a_task_for_another_engine_is_rejected_with_the_reason(dispatcher,
     assert expected == status.err
 
 
-async def test_a_thousand_tasks_run_soon(dispatcher, node) -> None:
-    tasks = [assigned() for _ in range(1000)]
+async def test_thousand_tasks_start(dispatcher, node) -> None:
+    tasks = [assigned_task() for _ in range(1000)]
     async with node.agent():
         await dispatcher.wait(lambda: dispatcher.heartbeats > 0)
-        begin = time.monotonic()
+        start = time.monotonic()
         dispatcher.assign(*tasks)
         await dispatcher.wait(lambda: all(dispatcher.state(task) == S.RUNNING for task in tasks))
-        seconds = time.monotonic() - begin
+        seconds = time.monotonic() - start
     assert seconds < 10
     print(f"\n1,000 tasks RUNNING after {seconds:.2f} s")  # noqa: T201
 
 
-async def test_a_restarted_agent_adopts_its_tasks(dispatcher, node) -> None:
-    tasks = [assigned() for _ in range(20)]
+async def test_restarted_agent_adopts_tasks(dispatcher, node) -> None:
+    tasks = [assigned_task() for _ in range(20)]
     dispatcher.assign(*tasks)
     async with node.agent():
         await dispatcher.wait(lambda: all(dispatcher.state(task) == S.RUNNING for task in tasks))
@@ -152,85 +152,85 @@ async def test_a_restarted_agent_adopts_its_tasks(dispatcher, node) -> None:
     assert {1} == set(node.engine.starts.values())
 
 
-async def test_a_restarted_agent_needs_no_manager_for_its_tasks(dispatcher, node) -> None:
-    dispatcher.assign(task := assigned())
+async def test_restarted_agent_adopts_tasks_without_manager(dispatcher, node) -> None:
+    dispatcher.assign(task := assigned_task())
     async with node.agent():
         await dispatcher.wait_state(task, S.RUNNING)
     node.addresses = (f"127.0.0.1:{free_port()}",)
     node.state_dir.remotes.unlink(missing_ok=True)
     node.engine.processes[task.id].end(3)
     async with node.agent():
-        await until(lambda: node.engine.calls["wait", task.id] > 1)
+        await wait_until(lambda: node.engine.calls["wait", task.id] > 1)
     assert 1 == node.engine.starts[task.id]
 
 
-async def test_an_agent_removes_what_was_unassigned_while_it_was_away(dispatcher, node) -> None:
-    dispatcher.assign(kept := assigned(), gone := assigned())
+async def test_restarted_agent_removes_unassigned_tasks(dispatcher, node) -> None:
+    dispatcher.assign(kept := assigned_task(), removed := assigned_task())
     async with node.agent():
-        await dispatcher.wait_state(gone, S.RUNNING)
+        await dispatcher.wait_state(removed, S.RUNNING)
         await dispatcher.wait_state(kept, S.RUNNING)
-    del dispatcher.tasks[gone.id]
+    del dispatcher.tasks[removed.id]
     async with node.agent():
-        await wait_gone(node, gone)
+        await wait_gone(node, removed)
     assert {kept.id} == set(node.engine.processes)
 
 
-async def test_a_removal_that_was_cut_short_goes_on(dispatcher, node) -> None:
+async def test_interrupted_removal_is_resumed(dispatcher, node) -> None:
     node.engine.behaviour = TaskBehaviour(remove_fails=OSError("busy"))
-    dispatcher.assign(task := assigned())
+    dispatcher.assign(task := assigned_task())
     async with node.agent():
         await dispatcher.wait_state(task, S.RUNNING)
         dispatcher.unassign(task)
-        await until(lambda: node.engine.calls["remove", task.id] > 0)
+        await wait_until(lambda: node.engine.calls["remove", task.id] > 0)
     node.engine.behaviour = TaskBehaviour()
     async with node.agent():
         await wait_gone(node, task)
 
 
-async def test_a_gap_in_the_assignments_is_healed(dispatcher, node) -> None:
+async def test_assignment_gap_triggers_resync(dispatcher, node) -> None:
     async with node.agent():
-        dispatcher.assign(first := assigned())
+        dispatcher.assign(first := assigned_task())
         await dispatcher.wait_state(first, S.RUNNING)
-        dispatcher.lose(lost := assigned())
-        dispatcher.assign(later := assigned())
+        dispatcher.assign_silently(lost := assigned_task())
+        dispatcher.assign(later := assigned_task())
         await dispatcher.wait_state(lost, S.RUNNING)
         await dispatcher.wait_state(later, S.RUNNING)
-        assert 1 == len(dispatcher.requests), "the session itself goes on"
+        assert 1 == len(dispatcher.requests), "the session must be kept"
 
 
-async def test_a_manager_that_crashed_is_found_again_at_once(dispatcher, node, short_dir) -> None:
+async def test_agent_reconnects_promptly_after_manager_restart(dispatcher, node, short_dir) -> None:
     port = free_port()
     node.addresses = (f"127.0.0.1:{port}",)
-    dispatcher.assign(task := assigned())
+    dispatcher.assign(task := assigned_task())
     async with node.agent():
         async with serving(dispatcher, MANAGER_NODE, short_dir / "a", port):
             await dispatcher.wait_state(task, S.RUNNING)
         registrations = len(dispatcher.requests)
         node.engine.processes[task.id].end(1)
-        await asyncio.sleep(0.8)  # a new manager needs as long
+        await asyncio.sleep(0.8)  # typical manager restart time
         async with serving(dispatcher, MANAGER_NODE, short_dir / "b", port):
-            begin = time.monotonic()
+            start = time.monotonic()
             await dispatcher.wait(lambda: len(dispatcher.requests) > registrations)
-            assert time.monotonic() - begin < 2
+            assert time.monotonic() - start < 2
             await dispatcher.wait_state(task, S.FAILED)
 
 
-async def test_the_session_is_kept_over_a_reconnect(dispatcher, node, short_dir) -> None:
+async def test_session_id_is_reused_on_reconnect(dispatcher, node, short_dir) -> None:
     port = free_port()
     node.addresses = (f"127.0.0.1:{port}",)
     async with node.agent():
         for name in ("a", "b"):
             async with serving(dispatcher, MANAGER_NODE, short_dir / name, port):
-                await beats(dispatcher)
+                await wait_heartbeats(dispatcher)
     assert ["", "session-1"] == [request.session_id for request in dispatcher.requests]
 
 
-async def test_a_dispatcher_that_forgot_the_session_gives_a_new_one(dispatcher, node) -> None:
-    dispatcher.assign(task := assigned())
+async def test_invalid_session_is_replaced(dispatcher, node) -> None:
+    dispatcher.assign(task := assigned_task())
     async with node.agent():
         await dispatcher.wait_state(task, S.RUNNING)
         dispatcher.statuses.clear()
-        dispatcher.session_id = "of another leader"
+        dispatcher.session_id = "other-leader-session"
         await dispatcher.wait_state(task, S.RUNNING)
     assert "session-2" == dispatcher.session_id
 
@@ -240,29 +240,29 @@ async def test_managers_are_remembered_across_restarts(dispatcher, node, port) -
     peer = api.Peer(node_id="manager", addr=address)
     dispatcher.managers = [api.WeightedPeer(peer=peer, weight=10)]
     async with node.agent():
-        await until(node.state_dir.remotes.exists)
+        await wait_until(node.state_dir.remotes.exists)
     expected = [{"node_id": "manager", "addr": address}]
     assert expected == json.loads(node.state_dir.remotes.read_text())
     node.addresses = ()
     async with node.agent():
-        await beats(dispatcher)
+        await wait_heartbeats(dispatcher)
 
 
-async def test_a_node_finds_another_manager_when_its_own_is_gone(dispatcher, node, port) -> None:
+async def test_agent_fails_over_to_another_manager(dispatcher, node, port) -> None:
     node.addresses = (f"127.0.0.1:{free_port()}", f"127.0.0.1:{port}")
     async with node.agent():
         await dispatcher.wait(lambda: dispatcher.heartbeats > 0)
 
 
-async def test_engines_hear_of_their_node(dispatcher, node) -> None:
+async def test_engines_receive_node_updates(dispatcher, node) -> None:
     async with node.agent():
         await dispatcher.wait(lambda: dispatcher.heartbeats > 0)
         spec = api.NodeSpec(annotations=api.Annotations(labels={"zone": "a"}))
-        dispatcher.tell(node=api.Node(id="node", spec=spec))
-        await until(lambda: "a" == node.engine.node.spec.annotations.labels.get("zone"))
+        dispatcher.send_session_message(node=api.Node(id="node", spec=spec))
+        await wait_until(lambda: "a" == node.engine.node.spec.annotations.labels.get("zone"))
 
 
-async def test_a_changed_node_registers_again_in_the_same_session(dispatcher, node) -> None:
+async def test_changed_description_registers_again_with_same_session(dispatcher, node) -> None:
     node.engine.describe_fails = UnavailableError("the engine starts")
     async with node.agent():
         await dispatcher.wait(lambda: dispatcher.heartbeats > 0)
@@ -270,113 +270,113 @@ async def test_a_changed_node_registers_again_in_the_same_session(dispatcher, no
         await dispatcher.wait(lambda: len(dispatcher.requests) > 1)
     first, second = dispatcher.requests
     assert [0, 1] == [
-        sum(plugin.type == "Engine" for plugin in one.description.engine.plugins)
-        for one in (first, second)
+        sum(plugin.type == "Engine" for plugin in request.description.engine.plugins)
+        for request in (first, second)
     ]
     assert "session-1" == second.session_id
 
 
-async def test_a_removed_node_says_so_and_keeps_trying(dispatcher, node, caplog) -> None:
-    dispatcher.refuse = NotFoundError("node", "node")
+async def test_removed_node_logs_error_and_retries(dispatcher, node, caplog) -> None:
+    dispatcher.session_error = NotFoundError("node", "node")
     async with node.agent():
         await dispatcher.wait(lambda: len(dispatcher.requests) > 2)
-        assert Ready() not in node.said
-        dispatcher.refuse = None
+        assert Ready() not in node.messages
+        dispatcher.session_error = None
         await dispatcher.wait(lambda: dispatcher.heartbeats > 0)
     assert "was it removed?" in caplog.text
 
 
-async def test_a_certificate_of_another_swarm_is_named_in_the_log(dispatcher, node, caplog) -> None:
+async def test_foreign_certificate_is_logged(dispatcher, node, caplog) -> None:
     foreign = RootCA.create(time.time())
     make_certificates(foreign, time.time(), node_id="node", role=WORKER).save(node.state_dir)
     async with node.agent():
-        await until(lambda: "do not trust each other's certificates" in caplog.text)
+        await wait_until(lambda: "do not trust each other's certificates" in caplog.text)
 
 
-async def test_a_certificate_that_ran_out_is_named_in_the_log(dispatcher, node, caplog) -> None:
+async def test_expired_certificate_is_logged(dispatcher, node, caplog) -> None:
     long_ago = time.time() - 100 * 24 * 3600
     make_certificates(ROOT, long_ago, node_id="node", role=WORKER).save(node.state_dir)
     async with node.agent():
-        await until(lambda: "does not accept this node's certificate" in caplog.text)
+        await wait_until(lambda: "does not accept this node's certificate" in caplog.text)
     reasons = [getattr(record, "swarmd_fields", {}).get("reason") for record in caplog.records]
     assert any("expired on" in str(reason) for reason in reasons)
 
 
-async def test_a_manager_that_hangs_is_given_up(dispatcher, node, port, monkeypatch) -> None:
+async def test_unresponsive_manager_is_skipped(dispatcher, node, port, monkeypatch) -> None:
     monkeypatch.setattr(session, "RPC_SECONDS", 0.3)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         hanging = f"127.0.0.1:{silent.getsockname()[1]}"
         node.addresses = (hanging, f"127.0.0.1:{port}")
         async with node.agent():
-            await beats(dispatcher)
+            await wait_heartbeats(dispatcher)
 
 
-async def test_a_dispatcher_that_hangs_ends_the_session(dispatcher, node, monkeypatch) -> None:
+async def test_hung_dispatcher_triggers_new_session(dispatcher, node, monkeypatch) -> None:
     monkeypatch.setattr(session, "RPC_SECONDS", 0.3)
     async with node.agent():
-        await beats(dispatcher)
+        await wait_heartbeats(dispatcher)
         dispatcher.hangs = True
         await dispatcher.wait(lambda: len(dispatcher.requests) > 1)
         dispatcher.hangs = False
-        await beats(dispatcher)
+        await wait_heartbeats(dispatcher)
 
 
-async def test_a_secret_reaches_the_task_that_names_it(dispatcher, node) -> None:
+async def test_task_runs_only_if_its_secret_is_assigned(dispatcher, node) -> None:
     secret = builders.secret()
     reference = api.SecretReference(secret_id=secret.id, secret_name="s")
     spec = api.TaskSpec(container=builders.container(secrets=[reference]))
-    dispatcher.assign(secret, task := assigned(spec=spec))
+    dispatcher.assign(secret, task := assigned_task(spec=spec))
     missing = api.SecretReference(secret_id="nowhere", secret_name="t")
     spec = api.TaskSpec(container=builders.container(secrets=[missing]))
-    dispatcher.assign(without := assigned(spec=spec))
+    dispatcher.assign(task_without_secret := assigned_task(spec=spec))
     async with node.agent():
         await dispatcher.wait_state(task, S.RUNNING)
-        assert "nowhere" in (await dispatcher.wait_state(without, S.REJECTED)).err
+        assert "nowhere" in (await dispatcher.wait_state(task_without_secret, S.REJECTED)).err
 
 
-async def test_the_parent_hears_how_many_tasks_there_are(dispatcher, node) -> None:
-    dispatcher.assign(task := assigned())
+async def test_task_counts_are_reported_to_parent(dispatcher, node) -> None:
+    dispatcher.assign(task := assigned_task())
     async with node.agent():
         await dispatcher.wait_state(task, S.RUNNING)
-        await until(lambda: "1 RUNNING" == facts(node).get("task_states"))
-    assert {"tasks": "1", "engines": "supervisor"}.items() <= facts(node).items()
+        await wait_until(lambda: "1 RUNNING" == status_facts(node).get("task_states"))
+    assert {"tasks": "1", "engines": "supervisor"}.items() <= status_facts(node).items()
 
 
-def facts(node: Node) -> dict[str, str]:
-    told = [message.facts for message in node.messages if isinstance(message, Status)]
-    return told[-1] if told else {}
+def status_facts(node: Node) -> dict[str, str]:
+    reports = [message.facts for message in node.messages if isinstance(message, Status)]
+    return reports[-1] if reports else {}
 
 
-async def test_a_stop_is_quick_and_leaves_the_tasks_alone(dispatcher, node) -> None:
-    tasks = [assigned() for _ in range(200)]
+async def test_shutdown_is_prompt_and_leaves_tasks_running(dispatcher, node) -> None:
+    tasks = [assigned_task() for _ in range(200)]
     dispatcher.assign(*tasks)
     async with node.agent():
         await dispatcher.wait(lambda: all(dispatcher.state(task) == S.RUNNING for task in tasks))
-        begin = time.monotonic()
-    assert time.monotonic() - begin < 5
+        start = time.monotonic()
+    assert time.monotonic() - start < 5
     assert 0 == node.engine.count("shutdown")
 
 
-async def test_a_damaged_database_ends_the_agent_and_names_the_file(node) -> None:
+async def test_damaged_database_fails_startup(node) -> None:
     node.state_dir.tasks_db.write_bytes(b"garbage" * 100)
     with pytest.raises(CannotBootError, match=str(node.state_dir.tasks_db)):
         await run_agent(node.link, Engines([node.engine]), SystemClock(), random.Random(0))
 
 
-async def test_missing_certificates_end_the_agent_and_name_the_file(node) -> None:
+async def test_missing_certificate_fails_startup(node) -> None:
     node.state_dir.node_certificate.unlink()
     with pytest.raises(CorruptStateError, match=r"swarm-node\.crt"):
         await run_agent(node.link, Engines([node.engine]), SystemClock(), random.Random(0))
 
 
 @pytest.mark.parametrize("address", ["podman://x", "nonsense"])
-async def test_an_engine_that_is_not_there_ends_the_agent(short_dir, address) -> None:
+async def test_unknown_engine_fails_startup(short_dir, address) -> None:
     node = Node(short_dir / "node", (), engine_addr=(address,))
     with pytest.raises(CannotBootError, match=address):
         await main(node.link)
 
 
-async def test_generic_resources_that_cannot_be_read_end_the_agent(short_dir) -> None:
+async def test_invalid_generic_resources_fail_startup(short_dir) -> None:
     node = Node(short_dir / "node", (), generic_node_resources="gpu")
     with pytest.raises(CannotBootError, match="gpu"):
         await run_agent(node.link, Engines([node.engine]), SystemClock(), random.Random(0))

@@ -1,4 +1,4 @@
-"""A real node that locks: what it says, what opens it, and what a crash does not forget."""
+"""Locking, unlocking and unlock key rotation on a real node."""
 
 import os
 import re
@@ -17,26 +17,26 @@ WRONG_KEY = unlock_key.encode(b"x" * 32)
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RealNode]:
-    """It runs, unlocked, when a test begins and when it ends."""
+    """Provide a running, unlocked node. Each test must leave it in that state."""
     with RealNode("--autolock") as node:
         node.run()
         yield node
 
 
-def key_of(node: RealNode) -> str:
-    """The unlock key, once the files are under it."""
-    done = node.ctl("cluster", "unlock-key")
-    assert 0 == done.returncode, done.stderr
-    found = re.search(r"SWMKEY-1-\S+", done.stdout)
-    assert found, done.stdout
-    wait_sealed(node, found[0])
-    return found[0]
+def get_unlock_key(node: RealNode) -> str:
+    """Return the unlock key once the node key is encrypted with it."""
+    result = node.ctl("cluster", "unlock-key")
+    assert 0 == result.returncode, result.stderr
+    match = re.search(r"SWMKEY-1-\S+", result.stdout)
+    assert match, result.stdout
+    wait_encrypted(node, match[0])
+    return match[0]
 
 
-def wait_sealed(node: RealNode, key: str) -> None:
+def wait_encrypted(node: RealNode, key: str) -> None:
     path = StateDir(node.state_dir).node_key
 
-    def opens() -> bool:
+    def can_decrypt() -> bool:
         if not key_file.is_encrypted(path) or b"raft-dek-pending" in path.read_bytes():
             return False
         try:
@@ -45,7 +45,7 @@ def wait_sealed(node: RealNode, key: str) -> None:
             return False
         return True
 
-    wait(opens, "sealed under that key")
+    wait(can_decrypt, "encryption with the unlock key")
 
 
 def unlock(node: RealNode, key: str) -> "subprocess.CompletedProcess[str]":
@@ -57,21 +57,21 @@ def stop(node: RealNode) -> None:
     assert 0 == node.wait_exit(), node.log
 
 
-def locked(node: RealNode) -> None:
-    """The node, stopped and started again, waits for its key."""
+def start_locked(node: RealNode) -> None:
+    """Start the node and wait until it reports that it is locked."""
     process = node.spawn()
     wait(lambda: node.report.get("phase") == "locked" or process.poll() is not None, "locked")
     assert process.poll() is None, node.log
     wait(node.socket.exists, "its control socket")
 
 
-def test_a_locked_node_waits_for_its_key_and_says_so(node: RealNode) -> None:
+def test_locked_node_waits_for_unlock_key(node: RealNode) -> None:
     service = node.create_service("sleep", "1000")
     pids = node.wait_running(service, 1)
-    key = key_of(node)
+    key = get_unlock_key(node)
     stop(node)
 
-    locked(node)
+    start_locked(node)
     status = node.swarmd("status")
     assert 4 == status.returncode
     assert "LOCKED" in status.stdout
@@ -83,57 +83,57 @@ def test_a_locked_node_waits_for_its_key_and_says_so(node: RealNode) -> None:
     assert 1 == unlock(node, "no key at all").returncode
     assert "locked" == node.report["phase"]
 
-    done = unlock(node, key)
-    assert (0, "unlocked\n") == (done.returncode, done.stdout), done.stderr
+    result = unlock(node, key)
+    assert (0, "unlocked\n") == (result.returncode, result.stdout), result.stderr
     node.wait_ready()
     assert pids == node.wait_running(service, 1)
     assert "not locked" in unlock(node, key).stderr
-    a_crash_of_its_workers_asks_nobody(node)
+    check_subprocess_crashes_do_not_lock(node)
     assert pids == node.wait_running(service, 1)
     assert key not in node.log
 
 
-def a_crash_of_its_workers_asks_nobody(node: RealNode) -> None:
-    for worker in ("manager", "agent"):
-        pid = node.worker_pid(worker)
+def check_subprocess_crashes_do_not_lock(node: RealNode) -> None:
+    for name in ("manager", "agent"):
+        pid = node.worker_pid(name)
         os.kill(pid, signal.SIGKILL)
         node.wait_ready(without=pid)
     assert "locked" != node.report["phase"]
 
 
-def test_a_key_given_at_the_start_opens_and_a_wrong_one_waits_for_another(node: RealNode) -> None:
-    key, options = key_of(node), node.options
+def test_unlock_key_option_unlocks_only_with_correct_key(node: RealNode) -> None:
+    key, options = get_unlock_key(node), node.options
     stop(node)
     node.options = (*options, f"--unlock-key={key}")
     node.run()
     stop(node)
     node.options = (*options, f"--unlock-key={WRONG_KEY}")
-    locked(node)
+    start_locked(node)
     assert "wrong unlock key" in node.report["reason"]
     assert 0 == unlock(node, key).returncode
     node.wait_ready()
     node.options = options
 
 
-def test_an_unlock_key_that_was_replaced_opens_nothing(node: RealNode) -> None:
-    first = key_of(node)
+def test_rotated_unlock_key_is_rejected(node: RealNode) -> None:
+    first = get_unlock_key(node)
     assert 0 == node.ctl("cluster", "update", "--rotate-unlock-key").returncode
-    second = key_of(node)
+    second = get_unlock_key(node)
     assert first != second
     pid = node.worker_pid("manager")
     os.kill(pid, signal.SIGKILL)
     node.wait_ready(without=pid)
     stop(node)
-    nothing_on_its_disk_opens_it(node, second)
+    assert_key_not_on_disk(node, second)
 
-    locked(node)
+    start_locked(node)
     assert "wrong unlock key" in unlock(node, first).stderr
     assert 0 == unlock(node, second).returncode
     node.wait_ready()
 
 
-def nothing_on_its_disk_opens_it(node: RealNode, key: str) -> None:
-    """The data key in the clear of the first moments is worth nothing any more."""
+def assert_key_not_on_disk(node: RealNode, key: str) -> None:
+    """Check that no state file contains the unlock key, encoded or raw."""
     raw = unlock_key.parse(key)
     for path in node.state_dir.rglob("*"):
         if path.is_file():
@@ -142,14 +142,14 @@ def nothing_on_its_disk_opens_it(node: RealNode, key: str) -> None:
             assert raw not in content
 
 
-def test_the_lock_comes_and_goes_while_the_node_runs(node: RealNode) -> None:
+def test_autolock_can_be_toggled_at_runtime(node: RealNode) -> None:
     options, node.options = node.options, ()
     assert 0 == node.ctl("cluster", "update", "--no-autolock").returncode
-    wait(lambda: not key_file.is_encrypted(StateDir(node.state_dir).node_key), "open")
+    wait(lambda: not key_file.is_encrypted(StateDir(node.state_dir).node_key), "an unencrypted key")
     assert "not auto-locked" in node.ctl("cluster", "unlock-key").stdout
     stop(node)
     node.run()
-    shown = node.ctl("cluster", "update", "--autolock")
-    assert 0 == shown.returncode, shown.stderr
-    assert key_of(node) in shown.stdout
+    result = node.ctl("cluster", "update", "--autolock")
+    assert 0 == result.returncode, result.stderr
+    assert get_unlock_key(node) in result.stdout
     node.options = options

@@ -1,4 +1,4 @@
-"""What is no message, what is too long, and who does not listen: each harms its own call alone."""
+"""Malformed messages, oversized messages and slow readers affect only their own call."""
 
 import asyncio
 import tempfile
@@ -34,27 +34,27 @@ async def manager() -> AsyncIterator[InProcessManager]:
 
 
 @pytest.fixture
-async def boss(manager: InProcessManager) -> AsyncIterator[aio.Channel]:
-    """A channel that may call everything, as a node that can be demoted."""
-    async with manager.dial(await promoted(manager)) as channel:
+async def manager_channel(manager: InProcessManager) -> AsyncIterator[aio.Channel]:
+    """Provide a channel authenticated as a second manager."""
+    async with manager.dial(await add_manager(manager)) as channel:
         yield channel
 
 
-async def promoted(manager: InProcessManager) -> NodeCertificates:
-    """The certificates of another manager."""
+async def add_manager(manager: InProcessManager) -> NodeCertificates:
+    """Join and promote a node, and return its manager certificates."""
     node_id = (await manager.join()).identity.node_id
     await manager.set_role(node_id, api.NodeRole.MANAGER)
     return manager.issue_certificates(node_id, MANAGER)
 
 
-def spoilt(message: Any, text: str) -> bytes:
-    """The message with bytes in the place of that text that are no UTF-8."""
+def corrupt(message: Any, text: str) -> bytes:
+    """Serialize the message and replace `text` with invalid UTF-8."""
     assert len(text) == len(NOT_UTF8)
     return message.SerializeToString().replace(text.encode(), NOT_UTF8)
 
 
-async def is_served(manager: InProcessManager, channel: aio.Channel) -> None:
-    """The same connection and the control socket go on."""
+async def assert_still_serving(manager: InProcessManager, channel: aio.Channel) -> None:
+    """Check that this connection and the control socket still work."""
     request = api.SessionRequest(description=api.NodeDescription(hostname="h"))
     session = DispatcherStub(channel).Session(request)
     assert (await session.read()).session_id
@@ -62,7 +62,7 @@ async def is_served(manager: InProcessManager, channel: aio.Channel) -> None:
     assert 1 == len((await manager.call("ListClusters", api.ListClustersRequest())).clusters)
 
 
-async def refused(call: Any) -> grpc.StatusCode:
+async def error_code(call: Any) -> grpc.StatusCode:
     with pytest.raises(aio.AioRpcError) as caught:
         async with asyncio.timeout(60):
             await call
@@ -79,10 +79,10 @@ UNARY = {
 
 
 @pytest.mark.parametrize("method", UNARY)
-async def test_a_call_whose_string_is_no_utf8_gets_an_error(manager, boss, method):
-    call = boss.unary_unary(SERVICE + method)
-    assert grpc.StatusCode.INTERNAL == await refused(call(spoilt(UNARY[method], "??")))
-    await is_served(manager, boss)
+async def test_invalid_utf8_fails_unary_call(manager, manager_channel, method):
+    call = manager_channel.unary_unary(SERVICE + method)
+    assert grpc.StatusCode.INTERNAL == await error_code(call(corrupt(UNARY[method], "??")))
+    await assert_still_serving(manager, manager_channel)
 
 
 STREAMS = {
@@ -94,67 +94,67 @@ STREAMS = {
 
 
 @pytest.mark.parametrize("method", STREAMS)
-async def test_a_stream_that_is_asked_for_so_gets_an_error(manager, boss, method):
-    call = boss.unary_stream(SERVICE + method)(spoilt(STREAMS[method], "??"))
-    assert grpc.StatusCode.INTERNAL == await refused(call.read())
-    await is_served(manager, boss)
+async def test_invalid_utf8_fails_server_stream(manager, manager_channel, method):
+    call = manager_channel.unary_stream(SERVICE + method)(corrupt(STREAMS[method], "??"))
+    assert grpc.StatusCode.INTERNAL == await error_code(call.read())
+    await assert_still_serving(manager, manager_channel)
 
 
-async def test_a_message_in_a_stream_that_is_no_utf8_or_no_message_ends_the_stream(manager, boss):
+async def test_malformed_message_fails_client_stream(manager, manager_channel):
     good = api.PublishLogsMessage(subscription_id="??")
-    for bad in (spoilt(good, "??"), b"\xff" * 10):
-        call = boss.stream_unary(SERVICE + "LogBroker/PublishLogs")()
+    for bad in (corrupt(good, "??"), b"\xff" * 10):
+        call = manager_channel.stream_unary(SERVICE + "LogBroker/PublishLogs")()
         await call.write(bad)
-        assert grpc.StatusCode.INTERNAL == await refused(call)
-    await is_served(manager, boss)
+        assert grpc.StatusCode.INTERNAL == await error_code(call)
+    await assert_still_serving(manager, manager_channel)
 
 
-async def test_a_message_over_the_limit_in_a_stream_ends_the_stream(manager, boss):
-    call = boss.stream_unary(SERVICE + "LogBroker/PublishLogs")()
+async def test_oversized_message_fails_client_stream(manager, manager_channel):
+    call = manager_channel.stream_unary(SERVICE + "LogBroker/PublishLogs")()
     await call.write(b"\0" * (MAX_MESSAGE_BYTES + 1))
-    assert grpc.StatusCode.RESOURCE_EXHAUSTED == await refused(call)
-    await is_served(manager, boss)
+    assert grpc.StatusCode.RESOURCE_EXHAUSTED == await error_code(call)
+    await assert_still_serving(manager, manager_channel)
 
 
 async def flood(manager: InProcessManager, mebibytes: int) -> None:
-    """Changes that everybody who watches configs is told of."""
+    """Create large configs to generate watch events."""
     for number in range(mebibytes * 2):
         spec = api.ConfigSpec(annotations=api.Annotations(name=f"c{number}"), data=b"x" * 500_000)
         await manager.call("CreateConfig", api.CreateConfigRequest(spec=spec))
 
 
-async def test_a_watcher_that_does_not_read_holds_nobody_up_and_is_let_go_when_demoted(manager):
+async def test_stalled_watcher_blocks_no_others_and_is_closed_on_demotion(manager):
     kind = api.WatchRequest.WatchEntry(
         kind="config", action=api.WatchActionKind.WATCH_ACTION_CREATE
     )
-    silent = await promoted(manager)
-    async with manager.dial(silent) as channel:
+    watcher = await add_manager(manager)
+    async with manager.dial(watcher) as channel:
         call = WatchStub(channel).Watch(api.WatchRequest(entries=[kind]))
         await call.read()
         await flood(manager, 10)
         async with await dial_control(manager.config.listen_control_api) as another:
             request = api.WatchRequest(entries=[kind])
             assert (await WatchStub(another).Watch(request).read()) is not None
-        await manager.set_role(silent.identity.node_id, api.NodeRole.WORKER)
+        await manager.set_role(watcher.identity.node_id, api.NodeRole.WORKER)
         async with asyncio.timeout(60):
-            read, code = await drained(call)
+            count, code = await drain(call)
     assert grpc.StatusCode.PERMISSION_DENIED == code
-    assert read < 20  # what was on its way; not all that it missed
+    assert count < 20  # only messages in flight, not the entire backlog
 
 
-async def drained(call: Any) -> tuple[int, grpc.StatusCode]:
-    """How many messages there were still, and how it ended."""
-    read = 0
+async def drain(call: Any) -> tuple[int, grpc.StatusCode]:
+    """Read a stream to the end and return the message count and status code."""
+    count = 0
     try:
         while await call.read() is not aio.EOF:
-            read += 1
+            count += 1
     except aio.AioRpcError as error:
-        return read, error.code()
-    return read, await call.code()
+        return count, error.code()
+    return count, await call.code()
 
 
-async def test_a_manager_that_sends_no_utf8_ends_its_session_and_not_the_agent():
-    bad = spoilt(api.SessionMessage(session_id="??"), "??")
+async def test_invalid_utf8_from_manager_fails_only_the_session():
+    bad = corrupt(api.SessionMessage(session_id="??"), "??")
 
     async def session(request: Any, context: Any) -> None:
         await context.write(bad)

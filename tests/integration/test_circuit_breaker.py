@@ -1,4 +1,4 @@
-"""A service that dies everywhere is held on a real node, through every way a user can look."""
+"""The restart circuit breaker and `swarmctl explain` on a real node."""
 
 import itertools
 import json
@@ -11,7 +11,7 @@ from swarmd import api
 from tests.support import builders
 from tests.support.cluster import RealNode, wait
 
-NUMBERS = itertools.count(1)  # a test that is tried again needs a new name
+NUMBERS = itertools.count(1)  # for unique service names
 HELD = "tasks in 3 slots on 1 node ended alike (exit code 3)"
 
 
@@ -25,8 +25,8 @@ def node():
 def create(node: RealNode, name: str, *command: str, **task: object) -> str:
     policy = {"restart": builders.quick_restart(), **task}
     spec = api.TaskSpec(container=builders.container(command=command), **policy)
-    built = builders.service(name, replicas=3, task_spec=spec)
-    return node.call("CreateService", api.CreateServiceRequest(spec=built.spec)).service.id
+    service = builders.service(name, replicas=3, task_spec=spec)
+    return node.call("CreateService", api.CreateServiceRequest(spec=service.spec)).service.id
 
 
 def update(node: RealNode, service_id: str, *command: str) -> None:
@@ -38,22 +38,22 @@ def update(node: RealNode, service_id: str, *command: str) -> None:
     node.call("UpdateService", request)
 
 
-def shown(node: RealNode, *words: str) -> str:
-    done = node.ctl(*words)
-    assert 0 == done.returncode, done.stderr
-    return done.stdout + done.stderr
+def ctl_output(node: RealNode, *args: str) -> str:
+    result = node.ctl(*args)
+    assert 0 == result.returncode, result.stderr
+    return result.stdout + result.stderr
 
 
 def is_held(node: RealNode, name: str) -> bool:
-    return f"{name} is held" in shown(node, "service", "ls")
+    return f"{name} is held" in ctl_output(node, "service", "ls")
 
 
-def test_it_is_held_says_so_survives_the_manager_and_goes_with_an_update(node: RealNode):
+def test_tripped_breaker_is_reported_survives_restart_and_resets_on_update(node: RealNode):
     bad = f"bad{next(NUMBERS)}"
     service_id = create(node, bad, "sh", "-c", "exit 3")
     wait(lambda: is_held(node, bad), "held")
-    for words in (("service", "ps", bad), ("service", "inspect", bad), ("explain", bad)):
-        assert HELD in shown(node, *words), words
+    for args in (("service", "ps", bad), ("service", "inspect", bad), ("explain", bad)):
+        assert HELD in ctl_output(node, *args), args
     status = json.loads(node.swarmd("status", "--json").stdout)
     assert any(line.startswith(f"{bad} is held") for line in status["node"]["held"])
 
@@ -61,55 +61,55 @@ def test_it_is_held_says_so_survives_the_manager_and_goes_with_an_update(node: R
     os.kill(manager, signal.SIGKILL)
     node.wait_ready(without=manager)
     assert is_held(node, bad)
-    told = [entry["what"] for entry in explained(node, bad)["journal"]["entries"]]
-    assert {"created", "placed", "restarted", "held"} <= set(told)
+    events = [entry["what"] for entry in explain(node, bad)["journal"]["entries"]]
+    assert {"created", "placed", "restarted", "held"} <= set(events)
 
     update(node, service_id, "sleep", "1000")
     assert 3 == len(node.wait_running(service_id, 3))
     assert not is_held(node, bad)
-    last = explained(node, bad)["journal"]["entries"]
-    assert "the service was updated" in [entry.get("why") for entry in last]
+    entries = explain(node, bad)["journal"]["entries"]
+    assert "the service was updated" in [entry.get("why") for entry in entries]
     node.remove_service(service_id)
 
 
-def test_a_user_can_let_it_go(node: RealNode):
+def test_resume_resets_breaker(node: RealNode):
     bad = f"bad{next(NUMBERS)}"
     service_id = create(node, bad, "sh", "-c", "exit 4")
     wait(lambda: is_held(node, bad), "held")
-    assert f"{bad}: let go" in shown(node, "service", "resume", bad)
+    assert f"{bad}: let go" in ctl_output(node, "service", "resume", bad)
     node.remove_service(service_id)
 
 
-def test_an_impossible_service_is_explained_by_filter_and_node(node: RealNode):
+def test_explain_lists_failed_filters_per_node(node: RealNode):
     placement = api.Placement(constraints=["node.labels.zone==x"])
     resources = api.ResourceRequirements(reservations=api.Resources(nano_cpus=64 * 10**9))
     name = f"impossible{next(NUMBERS)}"
     service_id = create(node, name, "sleep", "9", placement=placement, resources=resources)
 
-    def waits() -> bool:
-        return "waiting" in explained(node, name)["explanation"]
+    def is_pending() -> bool:
+        return "waiting" in explain(node, name)["explanation"]
 
-    wait(waits, "pending")
-    text = shown(node, "explain", f"{name}.1")
+    wait(is_pending, "pending")
+    text = ctl_output(node, "explain", f"{name}.1")
     assert "node.labels.zone==x (is not set)" in text
     assert "needs 64 CPU" in text
-    (kind,) = explained(node, name)["explanation"]["waiting"]
-    (verdict,) = kind["nodes"]
-    refusing = {each["filter"] for each in verdict["filters"] if not each.get("passes")}
-    assert {"constraint", "resources"} == refusing
-    assert 3 == kind["alike"]
-    (refused,) = explained(node, "self")["explanation"]["waiting"]
-    assert 3 == refused["alike"]
+    (group,) = explain(node, name)["explanation"]["waiting"]
+    (verdict,) = group["nodes"]
+    failed_filters = {check["filter"] for check in verdict["filters"] if not check.get("passes")}
+    assert {"constraint", "resources"} == failed_filters
+    assert 3 == group["alike"]
+    (node_group,) = explain(node, "self")["explanation"]["waiting"]
+    assert 3 == node_group["alike"]
     node.remove_service(service_id)
 
 
-def test_what_nobody_knows_is_said_in_one_line(node: RealNode):
-    done = node.ctl("explain", "nothing")
+def test_explain_rejects_unknown_name(node: RealNode):
+    result = node.ctl("explain", "nothing")
     assert (1, "Error: task, service or node nothing not found") == (
-        done.returncode,
-        done.stderr.strip(),
+        result.returncode,
+        result.stderr.strip(),
     )
 
 
-def explained(node: RealNode, name: str) -> dict:
+def explain(node: RealNode, name: str) -> dict:
     return json.loads(node.ctl("explain", name, "--format", "json", "--last", "200").stdout)

@@ -1,4 +1,4 @@
-"""A real manager, held to what SwarmKit's manager answered to the same questions."""
+"""Compare a real manager's responses with responses recorded from SwarmKit."""
 
 import json
 import re
@@ -14,28 +14,30 @@ from tests.swarmkit.compare import ANSWERS
 PROBES_SECONDS = 240
 
 
-def _documented() -> list[str]:
-    """The probes in the table of docs/reference/compatibility.md."""
+def _documented_differences() -> list[str]:
+    """Return the probes listed in docs/reference/compatibility.md."""
     text = (ROOT / "docs/reference/compatibility.md").read_text()
     return sorted(re.findall(r"^\| `([a-z-]+\.\w+)` \|", text, re.MULTILINE))
 
 
-def _differing(output: str) -> list[str]:
-    """The probes of which the report says that they differ; of wording it speaks too."""
-    told = re.findall(r"^([a-z-]+\.\w+): (?!wording of )", output, re.MULTILINE)
-    return sorted(set(told))
+def _reported_differences(output: str) -> list[str]:
+    """Return the probes that differ by more than the wording of a message."""
+    names = re.findall(r"^([a-z-]+\.\w+): (?!wording of )", output, re.MULTILINE)
+    return sorted(set(names))
 
 
 @pytest.mark.timeout(PROBES_SECONDS + 60)
-def test_a_manager_differs_from_swarmkits_only_where_it_says_so() -> None:
+def test_all_differences_from_swarmkit_are_documented() -> None:
     with RealNode() as node:
         node.run()
         command = [sys.executable, "-m", "tests.swarmkit.compare"]
         command += ["--control", f"unix:{node.socket}", "--remote", node.remote]
-        ended = subprocess.run(
+        result = subprocess.run(
             command, capture_output=True, text=True, timeout=PROBES_SECONDS, check=False, cwd=ROOT
         )
-    asked = json.loads(ANSWERS.read_text())["probes"]
-    agreeing = len(asked) - len(_documented())
-    assert _documented() == _differing(ended.stdout), ended.stdout + ended.stderr
-    assert f"{agreeing} of {len(asked)} probes agree" == ended.stdout.splitlines()[-1]
+    probes = json.loads(ANSWERS.read_text())["probes"]
+    agreeing = len(probes) - len(_documented_differences())
+    assert _documented_differences() == _reported_differences(result.stdout), (
+        result.stdout + result.stderr
+    )
+    assert f"{agreeing} of {len(probes)} probes agree" == result.stdout.splitlines()[-1]

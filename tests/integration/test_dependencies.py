@@ -34,33 +34,33 @@ services:
 
 @pytest.fixture
 def node() -> Iterator[RealNode]:
-    with RealNode() as one:
-        one.run()
-        yield one
+    with RealNode() as real_node:
+        real_node.run()
+        yield real_node
 
 
 def deploy(node: RealNode, version: str, *flags: str) -> None:
     file = node.root / "shop.yml"
     file.write_text(STACK.replace("VERSION", version))
-    done = node.ctl("stack", "deploy", *flags, "-c", str(file), "shop")
-    assert 0 == done.returncode, done.stderr
+    result = node.ctl("stack", "deploy", *flags, "-c", str(file), "shop")
+    assert 0 == result.returncode, result.stderr
 
 
 def wait_printed(node: RealNode, lines: str) -> None:
-    """A task runs a moment before it prints."""
-    shown = ("service", "logs", "--raw", "shop_web")
-    wait(lambda: lines == node.ctl(*shown).stdout, f"exactly {lines!r}")
+    """Wait for the web service's logs, which appear shortly after its task starts."""
+    command = ("service", "logs", "--raw", "shop_web")
+    wait(lambda: lines == node.ctl(*command).stdout, f"exactly {lines!r}")
 
 
 def test_tasks_wait_for_their_dependencies_and_are_restarted_with_them(node: RealNode):
     deploy(node, "one", "--detach")
-    waits = "shop_web waits until shop_migrate has completed"
-    wait(lambda: waits in node.ctl("service", "ps", "shop_web").stderr, "the database's start")
-    assert waits.removeprefix("shop_web ") in node.ctl("explain", "shop_web.1").stdout
+    message = "shop_web waits until shop_migrate has completed"
+    wait(lambda: message in node.ctl("service", "ps", "shop_web").stderr, "the database's start")
+    assert message.removeprefix("shop_web ") in node.ctl("explain", "shop_web.1").stdout
     (node.root / "go").touch()
     deploy(node, "one")
     wait_printed(node, "one\none\n")
     deploy(node, "two")
     wait_printed(node, "one\none\ntwo\none\n")
-    gone = node.ctl("stack", "rm", "--detach=false", "shop").stdout.splitlines()
-    assert ["shop_web", "shop_migrate", "shop_db"] == [line.split()[-1] for line in gone]
+    removed = node.ctl("stack", "rm", "--detach=false", "shop").stdout.splitlines()
+    assert ["shop_web", "shop_migrate", "shop_db"] == [line.split()[-1] for line in removed]

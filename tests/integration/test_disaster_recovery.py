@@ -1,4 +1,4 @@
-"""A lost manager: its cluster goes on elsewhere, out of a backup, and no task notices."""
+"""Back up a cluster and restore it on another manager without restarting tasks."""
 
 import re
 import shutil
@@ -29,8 +29,8 @@ def passphrase(tmp_path: Path) -> Path:
 
 
 @pytest.fixture(scope="module")
-def served() -> Iterator[RealNode]:
-    """A manager that every test here may back up."""
+def shared_manager() -> Iterator[RealNode]:
+    """Provide a manager that tests can back up."""
     with RealNode() as node:
         node.run()
         yield node
@@ -42,35 +42,35 @@ def worker_token(manager: RealNode) -> str:
 
 
 def nodes(manager: RealNode) -> dict[str, api.Node]:
-    return {one.id: one for one in manager.call("ListNodes", api.ListNodesRequest()).nodes}
+    return {node.id: node for node in manager.call("ListNodes", api.ListNodesRequest()).nodes}
 
 
 def service_ids(manager: RealNode) -> set[str]:
-    return {one.id for one in manager.call("ListServices", api.ListServicesRequest()).services}
+    return {
+        service.id for service in manager.call("ListServices", api.ListServicesRequest()).services
+    }
 
 
 class Load(threading.Thread):
-    """Creates services without tasks, one after the other; `made` are those that it was told of."""
+    """Creates services with no replicas and records their IDs in `created`."""
 
     def __init__(self, manager: RealNode) -> None:
         super().__init__()
-        self.made: list[str] = []
+        self.created: list[str] = []
         self._manager = manager
-        self._enough = threading.Event()
+        self._stopping = threading.Event()
 
     def run(self) -> None:
-        while not self._enough.wait(0.02):
-            self.made.append(self._manager.create_service("sleep", "1", replicas=0))
+        while not self._stopping.wait(0.02):
+            self.created.append(self._manager.create_service("sleep", "1", replicas=0))
 
     def stop(self) -> None:
-        self._enough.set()
+        self._stopping.set()
         self.join()
 
 
 @pytest.mark.timeout(240)
-def test_a_cluster_goes_on_elsewhere_and_its_workers_tasks_do_not_notice(
-    tmp_path: Path, passphrase: Path
-) -> None:
+def test_restore_on_new_manager_keeps_worker_tasks(tmp_path: Path, passphrase: Path) -> None:
     file = tmp_path / "backup"
     with RealNode() as manager, RealNode() as worker, RealNode() as other:
         manager.run()
@@ -85,22 +85,22 @@ def test_a_cluster_goes_on_elsewhere_and_its_workers_tasks_do_not_notice(
         pids = manager.wait_running(service, 3)
         load = Load(manager)
         load.start()
-        wait(lambda: len(load.made) > 5, "some load")
-        before = set(load.made)
-        done = manager.ctl("backup", "--passphrase-file", str(passphrase), str(file))
+        wait(lambda: len(load.created) > 5, "some load")
+        before = set(load.created)
+        result = manager.ctl("backup", "--passphrase-file", str(passphrase), str(file))
         load.stop()
-        assert 0 == done.returncode, done.stderr
-        gone = manager.report["node_id"]
+        assert 0 == result.returncode, result.stderr
+        old_manager_id = manager.report["node_id"]
         manager.kill_all()
         shutil.rmtree(manager.state_dir)
 
         other.remote = manager.remote
-        done = other.swarmd("restore", "--passphrase-file", str(passphrase), str(file))
-        assert 0 == done.returncode, done.stderr
-        assert f"workers look for a manager at {manager.remote}" in done.stdout
+        result = other.swarmd("restore", "--passphrase-file", str(passphrase), str(file))
+        assert 0 == result.returncode, result.stderr
+        assert f"workers look for a manager at {manager.remote}" in result.stdout
         other.run()
         worker_id = worker.report["node_id"]
-        wait(lambda: nodes(other)[worker_id].status.state == READY, "the worker is back")
+        wait(lambda: nodes(other)[worker_id].status.state == READY, "the worker to reconnect")
         assert {worker_id, other.report["node_id"]} == nodes(other).keys()
         assert pids == other.wait_running(service, 3)
         assert set(pids.values()) <= worker.task_processes().keys()
@@ -108,18 +108,18 @@ def test_a_cluster_goes_on_elsewhere_and_its_workers_tasks_do_not_notice(
         reference = api.SecretReference(
             secret_id=secret.id, secret_name="key", file=api.FileTarget(name="key")
         )
-        show = ("sh", "-c", 'cat "$CREDENTIALS_DIRECTORY/key"; sleep 1000')
-        shown = other.create_service(*show, task=ON_WORKERS, secrets=[reference])
-        (task,) = other.wait_running(shown, 1)
+        command = ("sh", "-c", 'cat "$CREDENTIALS_DIRECTORY/key"; sleep 1000')
+        reader = other.create_service(*command, task=ON_WORKERS, secrets=[reference])
+        (task,) = other.wait_running(reader, 1)
         log = worker.state_dir / "tasks" / task / "stdout.log"
         wait(lambda: log.exists() and log.read_text() == "hidden", "the secret")
-        assert gone not in nodes(other)
+        assert old_manager_id not in nodes(other)
         checked = other.swarmd("store check")
         assert 0 == checked.returncode, checked.stdout + checked.stderr
 
 
 @pytest.mark.timeout(180)
-def test_a_locked_cluster_is_restored_over_what_is_left_and_locked_again(
+def test_autolocked_cluster_is_restored_in_place_and_stays_locked(
     tmp_path: Path, passphrase: Path
 ) -> None:
     file = tmp_path / "backup"
@@ -130,77 +130,79 @@ def test_a_locked_cluster_is_restored_over_what_is_left_and_locked_again(
         node.wait_running(service, 1)
         assert 0 == node.ctl("backup", "--passphrase-file", str(passphrase), str(file)).returncode
         restore = ("restore", "--force", "--passphrase-file", str(passphrase), str(file))
-        done = node.swarmd(*restore)
-        assert (ExitStatus.FAILED, True) == (done.returncode, "still run" in done.stderr)
+        result = node.swarmd(*restore)
+        assert (ExitStatus.FAILED, True) == (result.returncode, "still run" in result.stderr)
         process.terminate()
         process.wait(30)
         assert 0 == node.swarmd("stop", "--tasks").returncode
-        done = node.swarmd(*restore)
-        assert 0 == done.returncode, done.stderr
+        result = node.swarmd(*restore)
+        assert 0 == result.returncode, result.stderr
         node.run()
         assert key == node.ctl("cluster", "unlock-key").stdout
-        wait(lambda: is_encrypted(node.state_dir / "certificates/swarm-node.key"), "the seal")
+        wait(lambda: is_encrypted(node.state_dir / "certificates/swarm-node.key"), "encryption")
         node.wait_running(service, 1)
 
 
-def test_without_a_passphrase_a_key_is_shown_once_and_opens_it(
-    served: RealNode, tmp_path: Path
+def test_backup_without_passphrase_prints_generated_key(
+    shared_manager: RealNode, tmp_path: Path
 ) -> None:
     file = tmp_path / "backup"
-    done = served.ctl("backup", str(file))
-    assert (0, "") == (done.returncode, done.stdout)
-    (key,) = re.findall(r"SWMBKP-1-\S+", done.stderr)
+    result = shared_manager.ctl("backup", str(file))
+    assert (0, "") == (result.returncode, result.stdout)
+    (key,) = re.findall(r"SWMBKP-1-\S+", result.stderr)
     assert stat.S_IFREG | 0o600 == file.stat().st_mode
     assert [file] == list(tmp_path.iterdir())
     (tmp_path / "key").write_text(key)
-    there = ("restore", "--dry-run", "--passphrase-file", str(tmp_path / "key"), str(file))
+    restore = ("restore", "--dry-run", "--passphrase-file", str(tmp_path / "key"), str(file))
     with RealNode() as other:
-        done = other.swarmd(*there)
-        assert 0 == done.returncode, done.stderr
+        result = other.swarmd(*restore)
+        assert 0 == result.returncode, result.stderr
         assert not other.state_dir.exists()
 
 
-def test_a_backup_goes_through_a_pipe(served: RealNode, tmp_path: Path, passphrase: Path) -> None:
-    words = [sys.executable, "-m", "swarmd.ctl", "backup", "--passphrase", "-"]
-    asked = subprocess.run(
-        words,
+def test_backup_and_restore_through_pipes(
+    shared_manager: RealNode, tmp_path: Path, passphrase: Path
+) -> None:
+    args = [sys.executable, "-m", "swarmd.ctl", "backup", "--passphrase", "-"]
+    backup = subprocess.run(
+        args,
         input=PASSPHRASE.encode(),
-        env=served.environment,
+        env=shared_manager.environment,
         capture_output=True,
         timeout=90,
         check=False,
     )
-    assert 0 == asked.returncode, asked.stderr
-    assert asked.stdout.startswith(b"swarmd backup\n")
+    assert 0 == backup.returncode, backup.stderr
+    assert backup.stdout.startswith(b"swarmd backup\n")
     with RealNode() as other:
-        words = other.argv("restore", "--dry-run", "--passphrase-file", str(passphrase), "-")
-        done = subprocess.run(
-            words, input=asked.stdout, capture_output=True, timeout=90, check=False
+        args = other.argv("restore", "--dry-run", "--passphrase-file", str(passphrase), "-")
+        result = subprocess.run(
+            args, input=backup.stdout, capture_output=True, timeout=90, check=False
         )
-        assert 0 == done.returncode, done.stderr
-        assert b"network 4, node 1" in done.stdout
+        assert 0 == result.returncode, result.stderr
+        assert b"network 4, node 1" in result.stdout
 
 
-def test_a_file_that_is_there_is_replaced_only_by_force(served: RealNode, tmp_path: Path) -> None:
+def test_overwriting_backup_requires_force(shared_manager: RealNode, tmp_path: Path) -> None:
     file = tmp_path / "backup"
     file.write_text("precious")
-    done = served.ctl("backup", str(file))
+    result = shared_manager.ctl("backup", str(file))
     assert (1, f"Error: {file} already exists: give --force to replace it\n") == (
-        done.returncode,
-        done.stderr,
+        result.returncode,
+        result.stderr,
     )
     assert "precious" == file.read_text()
-    assert 0 == served.ctl("backup", "--force", str(file)).returncode
+    assert 0 == shared_manager.ctl("backup", "--force", str(file)).returncode
     assert file.read_bytes().startswith(b"swarmd backup\n")
 
 
-def test_a_store_is_looked_at_while_its_manager_writes(served: RealNode) -> None:
-    load = Load(served)
+def test_store_check_works_during_writes(shared_manager: RealNode) -> None:
+    load = Load(shared_manager)
     load.start()
     try:
-        while load.is_alive() and len(load.made) < 5:
-            done = served.swarmd("store check")
-            assert 0 == done.returncode, done.stdout + done.stderr
+        while load.is_alive() and len(load.created) < 5:
+            result = shared_manager.swarmd("store check")
+            assert 0 == result.returncode, result.stdout + result.stderr
     finally:
         load.stop()
-    assert len(load.made) >= 5
+    assert len(load.created) >= 5

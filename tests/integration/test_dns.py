@@ -1,4 +1,4 @@
-"""The server of names on a host of its own, asked by real resolvers."""
+"""Query the DNS server in a network namespace with real resolvers."""
 
 import contextlib
 import os
@@ -18,8 +18,8 @@ from tests.support.paths import ROOT
 GATEWAY = "10.20.0.2"
 
 
-def picture(*tasks: int) -> FollowResponse:
-    """The service db of the stack shop, with tasks at these addresses."""
+def discovery_state(*slots: int) -> FollowResponse:
+    """Build the state of service shop_db, with a task at 10.20.0.<slot> for each slot."""
     return FollowResponse(
         complete=True,
         networks=[network("front")],
@@ -27,16 +27,19 @@ def picture(*tasks: int) -> FollowResponse:
         services=[service("shop_db", "front", stack="shop"), service("other_db", "front")],
         tasks=[
             FoundTask(
-                id=f"t{one}", service_id="shop_db", slot=one, addresses={"front": f"10.20.0.{one}"}
+                id=f"t{slot}",
+                service_id="shop_db",
+                slot=slot,
+                addresses={"front": f"10.20.0.{slot}"},
             )
-            for one in tasks
+            for slot in slots
         ],
     )
 
 
 @pytest.fixture(scope="module")
 def hosts():
-    """A node with a network, and a container on that."""
+    """Provide a node with a bridge network and a container attached to it."""
     with lan() as net:
         node, container = net.host(), net.host()
         for command in (
@@ -53,22 +56,22 @@ def hosts():
 
 
 @pytest.fixture(scope="module")
-def started(hosts, tmp_path_factory):
-    with DnsServerProcess(hosts[0], tmp_path_factory.mktemp("node"), picture()) as made:
-        yield made
+def shared_server(hosts, tmp_path_factory):
+    with DnsServerProcess(hosts[0], tmp_path_factory.mktemp("node"), discovery_state()) as process:
+        yield process
 
 
 @pytest.fixture
-def server(started):
-    """It knows two tasks."""
-    started.tell(picture(11, 12))
-    wait(lambda: {"10.20.0.11", "10.20.0.12"} == started.found("shop_db"), "two tasks")
-    return started
+def server(shared_server):
+    """Provide the server with two tasks registered."""
+    shared_server.write_state(discovery_state(11, 12))
+    wait(lambda: {"10.20.0.11", "10.20.0.12"} == shared_server.resolve("shop_db"), "two tasks")
+    return shared_server
 
 
 @contextlib.contextmanager
 def background(command):
-    """It runs until the block ends, and has said something when that begins."""
+    """Run a command for the duration of the block, after waiting for its first output line."""
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     process = subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, env=environment
@@ -82,7 +85,7 @@ def background(command):
 
 
 def resolver(host, *arguments):
-    """A name server of the host itself."""
+    """Run a fake upstream DNS server on the host."""
     script = str(ROOT / "tests/fakes/host_resolver.py")
     return background(host.enter(sys.executable, script, *arguments))
 
@@ -91,78 +94,78 @@ def call(command):
     return subprocess.run(command, capture_output=True, check=False, timeout=20).returncode
 
 
-def test_containers_and_host_processes_find_tasks_by_name(hosts, server):
+def test_containers_and_host_processes_resolve_service_names(hosts, server):
     node, container = hosts
-    both = {"10.20.0.11", "10.20.0.12"}
-    assert both == server.found("shop_db", container) == server.found("shop_db", node)
-    assert both == server.found("db.shop.swarm", container)
-    shown = subprocess.run(
+    expected = {"10.20.0.11", "10.20.0.12"}
+    assert expected == server.resolve("shop_db", container) == server.resolve("shop_db", node)
+    assert expected == server.resolve("db.shop.swarm", container)
+    result = subprocess.run(
         container.enter("busybox", "nslookup", "12.db.shop.swarm", GATEWAY),
         capture_output=True,
         text=True,
         check=True,
     )
-    assert "Address: 10.20.0.12" in shown.stdout
+    assert "Address: 10.20.0.12" in result.stdout
 
 
-def test_a_process_is_known_by_the_address_that_it_asks_at(server):
-    askers = DnsClients(server.state_dir.dns_clients)
-    own = askers.register_process(server.state_dir.tasks / "t", DnsClient("shop", ["front"]))
-    assert {"10.20.0.11", "10.20.0.12"} == server.found("db", at=own)
-    assert set() == server.found("db", at="127.83.0.1")
+def test_host_process_is_identified_by_its_nameserver_address(server):
+    clients = DnsClients(server.state_dir.dns_clients)
+    address = clients.register_process(server.state_dir.tasks / "t", DnsClient("shop", ["front"]))
+    assert {"10.20.0.11", "10.20.0.12"} == server.resolve("db", nameserver=address)
+    assert set() == server.resolve("db", nameserver="127.83.0.1")
 
 
-def test_names_follow_what_the_agent_learns(server):
-    server.tell(picture(13))
-    wait(lambda: {"10.20.0.13"} == server.found("shop_db"), "the new task")
-    server.tell(picture())
-    wait(lambda: set() == server.found("shop_db"), "no task")
+def test_records_follow_discovery_updates(server):
+    server.write_state(discovery_state(13))
+    wait(lambda: {"10.20.0.13"} == server.resolve("shop_db"), "the new task")
+    server.write_state(discovery_state())
+    wait(lambda: set() == server.resolve("shop_db"), "no task")
 
 
-def test_more_tasks_than_a_packet_holds_are_told_by_tcp(server):
-    server.tell(picture(*range(3, 250)))
-    wait(lambda: 247 == len(server.found("shop_db")), "all of them")
+def test_large_response_falls_back_to_tcp(server):
+    server.write_state(discovery_state(*range(3, 250)))
+    wait(lambda: 247 == len(server.resolve("shop_db")), "all addresses")
 
 
-def test_a_process_with_a_chosen_port_answers_at_its_services(hosts, server):
-    own = ["ip", "-n", hosts[0].name, "addr", "add", "10.20.0.11", "dev", "sw1"]
-    subprocess.run(own, check=True)
-    told = picture(11)
-    told.tasks[0].node_id = NODE
-    told.tasks[0].chosen_ports[80] = 20001
-    server.tell(told)
+def test_service_port_is_redirected_to_assigned_port(hosts, server):
+    add_address = ["ip", "-n", hosts[0].name, "addr", "add", "10.20.0.11", "dev", "sw1"]
+    subprocess.run(add_address, check=True)
+    state = discovery_state(11)
+    state.tasks[0].node_id = NODE
+    state.tasks[0].chosen_ports[80] = 20001
+    server.write_state(state)
     fetch = "import urllib.request as r; print(r.urlopen('http://10.20.0.11', timeout=3).status)"
     with background(hosts[0].enter(sys.executable, "-u", "-m", "http.server", "20001")):
-        wait(lambda: 0 == call(hosts[1].enter(sys.executable, "-c", fetch)), "its page")
+        wait(lambda: 0 == call(hosts[1].enter(sys.executable, "-c", fetch)), "a response")
 
 
-def test_everything_else_is_asked_of_the_hosts_own_servers(hosts, server):
-    """Which may listen on every address: port 53 of the node is theirs."""
+def test_other_names_are_forwarded_upstream(hosts, server):
+    """Check also that the host's DNS server can bind port 53 on all addresses."""
     server.resolv_conf.write_text("nameserver 127.0.0.1\n")
     with resolver(hosts[0], "0.0.0.0"):
-        assert {"192.0.2.1"} == server.found("example.com", hosts[1])
-        assert {"10.20.0.11", "10.20.0.12"} == server.found("shop_db", hosts[1])
+        assert {"192.0.2.1"} == server.resolve("example.com", hosts[1])
+        assert {"10.20.0.11", "10.20.0.12"} == server.resolve("shop_db", hosts[1])
 
 
-def test_a_resolver_that_asks_us_in_turn_is_found_out(hosts, server):
+def test_forwarding_loop_is_detected(hosts, server):
     server.resolv_conf.write_text("nameserver 127.0.0.1\n")
     with resolver(hosts[0], "127.0.0.1", GATEWAY):
-        assert set() == server.found("example.com", hosts[1])
+        assert set() == server.resolve("example.com", hosts[1])
 
 
-def test_questions_wait_while_the_server_restarts(hosts, server):
-    """As a lost packet does, instead of being refused."""
+def test_queries_survive_server_restart(hosts, server):
+    """Queries must be dropped and retried during the restart, not refused."""
     server.kill()
     with subprocess.Popen(
         server.resolve_command("shop_db", hosts[1]), stdout=subprocess.PIPE
-    ) as asking:
+    ) as lookup:
         server.start()
-        assert b"10.20.0.11" in asking.stdout.read()
+        assert b"10.20.0.11" in lookup.stdout.read()
 
 
-def test_a_flushed_table_is_put_back(hosts, server):
+def test_flushed_redirect_rules_are_restored(hosts, server):
     subprocess.run(hosts[0].enter("nft", "flush", "ruleset"), check=True)
-    wait(lambda: server.found("shop_db"), "the redirect", 30)
+    wait(lambda: server.resolve("shop_db"), "the redirect", 30)
 
 
 def test_query_flood_is_refused_within_a_memory_cap(hosts, server):
@@ -172,4 +175,4 @@ def test_query_flood_is_refused_within_a_memory_cap(hosts, server):
     script = str(ROOT / "tests/fakes/dns_flood.py")
     flood = hosts[0].enter(sys.executable, script, GATEWAY, "127.0.0.9")
     with memory_cap(server._process.pid, 64), background(flood):
-        assert {"10.20.0.11", "10.20.0.12"} == server.found("shop_db", hosts[1])
+        assert {"10.20.0.11", "10.20.0.12"} == server.resolve("shop_db", hosts[1])

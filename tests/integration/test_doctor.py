@@ -28,7 +28,7 @@ def run_doctor(directory, settings, enter=lambda *command: command):
     return result.returncode, json.loads(result.stdout)
 
 
-def of_check(findings, check):
+def filter_findings(findings, check):
     return [finding for finding in findings if finding["check"] == check]
 
 
@@ -49,7 +49,7 @@ def test_port_conflict_names_the_process(tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         address = f"127.0.0.1:{listener.getsockname()[1]}"
         status, findings = run_doctor(tmp_path, f'listen-remote-api = "{address}"')
-    (finding,) = of_check(findings, "ports")
+    (finding,) = filter_findings(findings, "ports")
     assert (status, finding["severity"]) == (1, "error")
     assert f"PID {os.getpid()}" in finding["fix"]
     assert not (tmp_path / "state").exists()
@@ -92,12 +92,12 @@ def test_printed_commands_open_the_firewall(tmp_path, rules):
         settings = f'listen-remote-api = "{machine.address}:4242"'
         subprocess.run(machine.enter("sh", "-c", rules), check=True)
 
-        blocked = of_check(run_doctor(tmp_path, settings, machine.enter)[1], "firewall")
+        blocked = filter_findings(run_doctor(tmp_path, settings, machine.enter)[1], "firewall")
         ports = [finding["message"].split()[3] for finding in blocked]
         assert ports == ["4242/tcp", "4789/udp", "25353/udp", "25353/tcp"], blocked
         for finding in blocked:
             fix = finding["fix"].replace("NODE_SUBNET", "10.0.0.0/24")
             subprocess.run(machine.enter("sh", "-c", fix), check=True)
 
-        (finding,) = of_check(run_doctor(tmp_path, settings, machine.enter)[1], "firewall")
+        (finding,) = filter_findings(run_doctor(tmp_path, settings, machine.enter)[1], "firewall")
         assert finding["severity"] == "ok"

@@ -1,4 +1,4 @@
-"""A node in the supervisord that somebody has already, by the snippet that swarmd prints."""
+"""Run a node under an existing supervisord, using the output of `swarmd supervisord-config`."""
 
 import subprocess
 import sys
@@ -19,32 +19,32 @@ files={root}/conf.d/*.conf
 """
 
 
-def test_swarmd_lives_in_a_supervisord_of_the_operators_own() -> None:
+def test_node_runs_under_existing_supervisord() -> None:
     with RealNode() as node:
-        del node.environment["SWARMD_NETWORKS"]  # an option, which a start here refuses
+        del node.environment["SWARMD_NETWORKS"]  # `swarmd start` rejects options in this setup
         snippet = node.swarmd("supervisord-config", *_options(node))
         assert 0 == snippet.returncode, snippet.stderr
         (node.root / "conf.d").mkdir()
         (node.root / "conf.d" / "swarmd.conf").write_text(snippet.stdout)
         conf = node.root / "sv.conf"
         conf.write_text(CONF.format(root=node.root))
-        _supervisord(node, conf)
+        _start_supervisord(node, conf)
         wait(node.is_ready, "ready")
         service = node.create_service("sleep", "1000")
         tasks = node.wait_running(service, 1)
 
-        first = node.pid
+        old_pid = node.pid
         restarted = node.swarmd("restart")
         assert "swarmd is ready" in restarted.stdout, restarted.stderr
-        assert first != node.pid
+        assert old_pid != node.pid
         assert tasks == node.wait_running(service, 1)
         assert "node is ready" in node.swarmd("logs").stdout
         assert "swarmd is stopped\n1 task goes on" in node.swarmd("stop").stdout
-        assert not node.pid  # and nobody starts it again
-        bare = [sys.executable, "-m", "swarmd", "start", f"--state-dir={node.state_dir}"]
-        started = node._command(bare)
+        assert not node.pid  # supervisord does not restart it
+        plain_start = [sys.executable, "-m", "swarmd", "start", f"--state-dir={node.state_dir}"]
+        started = node._run_command(plain_start)
         assert "swarmd is ready" in started.stdout, started.stderr
-        assert not (node.state_dir / "supervisord.conf").exists()  # no second one for swarmd
+        assert not (node.state_dir / "supervisord.conf").exists()  # no second supervisord
 
 
 def _options(node: RealNode) -> list[str]:
@@ -52,6 +52,6 @@ def _options(node: RealNode) -> list[str]:
     return [*addresses, "--networks=off"]
 
 
-def _supervisord(node: RealNode, conf: Path) -> None:
+def _start_supervisord(node: RealNode, conf: Path) -> None:
     command = [sys.executable, "-m", "supervisor.supervisord", "-c", str(conf)]
     subprocess.run(command, env=node.environment, cwd="/", check=True, capture_output=True)

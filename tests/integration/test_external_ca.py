@@ -1,4 +1,4 @@
-"""An external CA: CFSSL's own server where it is installed, and one of ours with all its moods."""
+"""External CA support, tested with a fake that injects errors and with the real CFSSL server."""
 
 import contextlib
 import json
@@ -41,76 +41,78 @@ def fake(root: RootCA, tmp_path: Path) -> Iterator[FakeCfssl]:
         yield fake
 
 
-def asks(root: RootCA, *urls: str, trusts: RootCA | None = None) -> ExternalCA:
-    return ExternalCA(urls, (trusts or root).certificate_pem, make_certificates(root, time.time()))
+def make_client(root: RootCA, *urls: str, trusted_root: RootCA | None = None) -> ExternalCA:
+    return ExternalCA(
+        urls, (trusted_root or root).certificate_pem, make_certificates(root, time.time())
+    )
 
 
-def test_it_is_asked_for_the_nodes_own_subject_and_names(fake, root):
-    chain = asks(root, fake.url).sign(new_request()[0], NODE)
+def test_request_contains_node_subject_and_hosts(fake, root):
+    chain = make_client(root, fake.url).sign(new_request()[0], NODE)
     assert "CN=n1" in parse_chain(chain)[0].subject.rfc4514_string()
     (request,) = fake.requests
     assert ["swarm-worker", "n1"] == request["hosts"]
     assert {"CN": "n1", "names": [{"OU": "swarm-worker", "O": "c1"}]} == request["subject"]
 
 
-def test_the_next_is_asked_where_one_does_not_answer(fake, root):
+def test_unreachable_url_falls_back_to_next(fake, root):
     dead = f"https://localhost:{free_port()}/sign"
-    assert asks(root, dead, fake.url).sign(new_request()[0], NODE)
+    assert make_client(root, dead, fake.url).sign(new_request()[0], NODE)
 
 
 @pytest.mark.parametrize("mode", ["garbage", "error", "trouble"])
-def test_what_is_no_answer_is_to_be_tried_again(fake, root, mode):
+def test_invalid_response_is_retryable(fake, root, mode):
     fake.mode = mode
     with pytest.raises(ExternalCAError, match="no external CA answers: https://localhost"):
-        asks(root, fake.url).sign(new_request()[0], NODE)
+        make_client(root, fake.url).sign(new_request()[0], NODE)
 
 
-def test_a_refusal_is_final_and_says_why(fake, root):
+def test_rejection_is_permanent_and_includes_reason(fake, root):
     fake.mode = "refuse"
     with pytest.raises(BadCertificateError, match=r"refused: https://\S+: policy$"):
-        asks(root, fake.url).sign(new_request()[0], NODE)
+        make_client(root, fake.url).sign(new_request()[0], NODE)
 
 
-def test_what_one_refuses_the_next_may_sign(fake, root, tmp_path):
+def test_rejection_falls_back_to_next_url(fake, root, tmp_path):
     (tmp_path / "strict").mkdir()
     with serving(FakeCfssl(root, time.time()), tmp_path / "strict") as strict:
         strict.mode = "refuse"
-        assert asks(root, strict.url, fake.url).sign(new_request()[0], NODE)
+        assert make_client(root, strict.url, fake.url).sign(new_request()[0], NODE)
         fake.mode = "error"
-        with pytest.raises(ExternalCAError, match=r"status 500; .*policy"):  # it may sign later
-            asks(root, strict.url, fake.url).sign(new_request()[0], NODE)
+        with pytest.raises(ExternalCAError, match=r"status 500; .*policy"):  # retryable
+            make_client(root, strict.url, fake.url).sign(new_request()[0], NODE)
 
 
-def test_one_of_another_root_is_not_trusted(fake, root):
-    other = asks(root, fake.url, trusts=RootCA.create(time.time()))
+def test_server_with_unknown_root_is_not_trusted(fake, root):
+    other = make_client(root, fake.url, trusted_root=RootCA.create(time.time()))
     assert not other.is_reachable(fake.url)
     with pytest.raises(ExternalCAError):
         other.sign(new_request()[0], NODE)
 
 
 @pytest.mark.parametrize("url", ["http://localhost:1/", "ftp://x", "https://", "nonsense"])
-def test_what_is_no_https_url_does_not_answer(root, url):
-    assert not asks(root, url).is_reachable(url)
+def test_invalid_or_non_https_url_is_unreachable(root, url):
+    assert not make_client(root, url).is_reachable(url)
 
 
-def test_it_signs_the_next_root_too(fake, root):
-    following = RootCA.create(time.time())
-    made = asks(root, fake.url).cross_sign(following)
-    chain = make_certificates(following, time.time()).certificate_pem + made
+def test_external_ca_cross_signs_new_root(fake, root):
+    new_root = RootCA.create(time.time())
+    intermediate = make_client(root, fake.url).cross_sign(new_root)
+    chain = make_certificates(new_root, time.time()).certificate_pem + intermediate
     check_chain(parse_chain(chain), parse_chain(root.certificate_pem))
 
 
 @pytest.mark.parametrize(
-    ("mode", "words"),
+    ("mode", "message"),
     [("no ca", "its profile CA needs"), ("another", "another root"), ("refuse", "refused")],
 )
-def test_what_is_no_intermediate_to_the_next_root_is_not_taken(fake, root, mode, words):
+def test_invalid_cross_signed_certificate_is_rejected(fake, root, mode, message):
     fake.mode = mode
-    with pytest.raises(BadCertificateError, match=words):
-        asks(root, fake.url).cross_sign(RootCA.create(time.time()))
+    with pytest.raises(BadCertificateError, match=message):
+        make_client(root, fake.url).cross_sign(RootCA.create(time.time()))
 
 
-def started_with(root: RootCA, directory: Path, *options: str) -> RealNode:
+def node_with_root(root: RootCA, directory: Path, *options: str) -> RealNode:
     (directory / "ca.crt").write_bytes(root.certificate_pem)
     (directory / "ca.key").write_bytes(root.key_pem)
     return RealNode(
@@ -118,63 +120,67 @@ def started_with(root: RootCA, directory: Path, *options: str) -> RealNode:
     )
 
 
-def worker_of(node: RealNode) -> RealNode:
+def make_worker(node: RealNode) -> RealNode:
     (cluster,) = node.call("ListClusters", api.ListClustersRequest()).clusters
     token = cluster.root_ca.join_tokens.worker
     return RealNode(f"--join-addr={node.remote}", f"--join-token={token}")
 
 
-def test_nodes_join_with_certificates_of_the_external_ca(fake, root, tmp_path):
-    with started_with(root, tmp_path) as node:
+def test_nodes_join_with_externally_signed_certificates(fake, root, tmp_path):
+    with node_with_root(root, tmp_path) as node:
         node.run()
-        done = node.ctl("cluster", "update", f"--external-ca=protocol=cfssl,url={fake.url}")
-        assert 0 == done.returncode, done.stderr
-        with worker_of(node) as worker:
+        result = node.ctl("cluster", "update", f"--external-ca=protocol=cfssl,url={fake.url}")
+        assert 0 == result.returncode, result.stderr
+        with make_worker(node) as worker:
             worker.run()
             assert 1 == len(fake.requests)
             assert WORKER == NodeCertificates.load(StateDir(worker.state_dir)).identity.role
 
 
-def test_one_that_nobody_answers_is_refused(root, tmp_path):
-    with started_with(root, tmp_path) as node:
+def test_unreachable_external_ca_is_rejected(root, tmp_path):
+    with node_with_root(root, tmp_path) as node:
         node.run()
         url = f"https://localhost:{free_port()}/sign"
-        done = node.ctl("cluster", "update", f"--external-ca=protocol=cfssl,url={url}")
-        assert 1 == done.returncode
-        assert "at least one valid, reachable external CA" in done.stderr
+        result = node.ctl("cluster", "update", f"--external-ca=protocol=cfssl,url={url}")
+        assert 1 == result.returncode
+        assert "at least one valid, reachable external CA" in result.stderr
 
 
-def test_a_join_waits_for_a_silent_one_and_says_so(fake, root, tmp_path):
-    with started_with(root, tmp_path) as node:
+def test_join_waits_for_failing_external_ca_and_reports_it(fake, root, tmp_path):
+    with node_with_root(root, tmp_path) as node:
         node.run()
         url = f"--external-ca=protocol=cfssl,url={fake.url}"
         assert 0 == node.ctl("cluster", "update", url).returncode
         fake.mode = "error"
-        with worker_of(node) as worker:
+        with make_worker(node) as worker:
             worker.spawn()
 
-            def waiting() -> list[str]:
+            def issuance_errors() -> list[str]:
                 nodes = node.call("ListNodes", api.ListNodesRequest()).nodes
-                return [one.certificate.status.err for one in nodes if one.certificate.status.err]
+                return [
+                    member.certificate.status.err
+                    for member in nodes
+                    if member.certificate.status.err
+                ]
 
-            wait(waiting, "the node's status")
-            assert "no external CA answers" in waiting()[0]
+            wait(issuance_errors, "the node's status")
+            assert "no external CA answers" in issuance_errors()[0]
             assert "no external CA answers" in node.log
             fake.mode = "sign"
             wait(worker.is_ready, "ready")
-            assert [] == waiting()
+            assert [] == issuance_errors()
 
 
 @contextlib.contextmanager
 def cfssl_server(
-    root: RootCA, directory: Path, known: bytes = b"", **policy: object
+    root: RootCA, directory: Path, extra_roots: bytes = b"", **policy: object
 ) -> Iterator[str]:
-    """Debian's cfssl, as its own documentation starts it; `policy` is of its default profile.
+    """Run `cfssl serve` and yield its URL. `policy` extends the default signing profile.
 
-    It serves managers of its own root, and of those that are `known` to it.
+    The server accepts client certificates issued by `root` or by `extra_roots`.
     """
     files = {"ca.pem": root.certificate_pem, "ca-key.pem": root.key_pem}
-    for name, content in {**files, "clients.pem": root.certificate_pem + known}.items():
+    for name, content in {**files, "clients.pem": root.certificate_pem + extra_roots}.items():
         (directory / name).write_bytes(content)
     usages = ["signing", "key encipherment", "server auth", "client auth"]
     leaf = {"expiry": "24h", "backdate": "1h", "usages": usages, **policy}
@@ -194,73 +200,73 @@ def cfssl_server(
     with log, subprocess.Popen(argv, stdout=log, stderr=log, cwd=directory) as process:
         try:
             url = f"https://localhost:{port}/api/v1/cfssl/sign"
-            wait(lambda: asks(root, url).is_reachable(url), "cfssl")
+            wait(lambda: make_client(root, url).is_reachable(url), "cfssl")
             yield url
         finally:
             process.kill()
 
 
 @pytest.mark.interop
-@pytest.mark.skipif(shutil.which("cfssl") is None, reason="Debian's golang-cfssl is not here")
-def test_cfssl_itself_certifies_our_nodes(root, tmp_path):
-    with cfssl_server(root, tmp_path) as url, started_with(root, tmp_path) as node:
+@pytest.mark.skipif(shutil.which("cfssl") is None, reason="not installed: golang-cfssl")
+def test_cfssl_signs_node_certificates(root, tmp_path):
+    with cfssl_server(root, tmp_path) as url, node_with_root(root, tmp_path) as node:
         node.run()
-        done = node.ctl("cluster", "update", f"--external-ca=protocol=cfssl,url={url}")
-        assert 0 == done.returncode, done.stderr
-        with worker_of(node) as worker:
+        result = node.ctl("cluster", "update", f"--external-ca=protocol=cfssl,url={url}")
+        assert 0 == result.returncode, result.stderr
+        with make_worker(node) as worker:
             worker.run()
-            shown = NodeCertificates.load(StateDir(worker.state_dir))
-            assert WORKER == shown.identity.role
-            assert 24 * 3600 == (shown.not_after - shown.not_before).total_seconds()
+            certificates = NodeCertificates.load(StateDir(worker.state_dir))
+            assert WORKER == certificates.identity.role
+            assert 24 * 3600 == (certificates.not_after - certificates.not_before).total_seconds()
 
 
 @pytest.mark.interop
-@pytest.mark.skipif(shutil.which("cfssl") is None, reason="Debian's golang-cfssl is not here")
-def test_who_is_refused_by_cfssl_hears_why_and_holds_up_nobody(root, tmp_path):
+@pytest.mark.skipif(shutil.which("cfssl") is None, reason="not installed: golang-cfssl")
+def test_cfssl_rejection_is_reported_and_does_not_block_other_joins(root, tmp_path):
     workers = "^(swarm-worker|[a-z0-9]{25})$"
     with (
         cfssl_server(root, tmp_path, name_whitelist=workers) as url,
-        started_with(root, tmp_path) as node,
+        node_with_root(root, tmp_path) as node,
     ):
         node.run()
-        done = node.ctl("cluster", "update", f"--external-ca=protocol=cfssl,url={url}")
-        assert 0 == done.returncode, done.stderr
-        with worker_of(node) as worker, RealNode(f"--join-addr={node.remote}") as boss:
-            boss.environment["SWARMD_JOIN_TOKEN"] = manager_token(node)
-            status, said = boss.run_until_exit()
-            assert (78, True) == (status, "the external CA refused: https://" in said), said
-            assert "policy" in said.lower()
+        result = node.ctl("cluster", "update", f"--external-ca=protocol=cfssl,url={url}")
+        assert 0 == result.returncode, result.stderr
+        with make_worker(node) as worker, RealNode(f"--join-addr={node.remote}") as manager:
+            manager.environment["SWARMD_JOIN_TOKEN"] = manager_token(node)
+            status, message = manager.run_until_exit()
+            assert (78, True) == (status, "the external CA refused: https://" in message), message
+            assert "policy" in message.lower()
             worker.run()
 
 
 @pytest.mark.interop
-@pytest.mark.skipif(shutil.which("cfssl") is None, reason="Debian's golang-cfssl is not here")
-def test_cfssl_itself_leads_a_cluster_that_has_not_its_own_roots_key_to_the_next(root, tmp_path):
-    with cfssl_server(root, tmp_path) as url, started_with(root, tmp_path) as node:
+@pytest.mark.skipif(shutil.which("cfssl") is None, reason="not installed: golang-cfssl")
+def test_cfssl_cross_signs_when_cluster_has_no_root_key(root, tmp_path):
+    with cfssl_server(root, tmp_path) as url, node_with_root(root, tmp_path) as node:
         node.run()
-        done = node.ctl("cluster", "update", f"--external-ca=protocol=cfssl,url={url}")
-        assert 0 == done.returncode, done.stderr
-        done = node.ctl("ca", "rotate", f"--ca-cert={tmp_path}/ca.crt")  # forgets the key
-        assert 0 == done.returncode, done.stderr
-        with worker_of(node) as worker:
+        result = node.ctl("cluster", "update", f"--external-ca=protocol=cfssl,url={url}")
+        assert 0 == result.returncode, result.stderr
+        result = node.ctl("ca", "rotate", f"--ca-cert={tmp_path}/ca.crt")  # discards the key
+        assert 0 == result.returncode, result.stderr
+        with make_worker(node) as worker:
             worker.run()
-            done = node.ctl("ca", "rotate")
-            assert 0 == done.returncode, done.stderr
+            result = node.ctl("ca", "rotate")
+            assert 0 == result.returncode, result.stderr
             (cluster,) = node.call("ListClusters", api.ListClustersRequest()).clusters
             assert root.certificate_pem != cluster.root_ca.ca_cert
-            assert "of 2 nodes have a new certificate" in done.stderr
+            assert "of 2 nodes have a new certificate" in result.stderr
 
 
 @pytest.mark.interop
-@pytest.mark.skipif(shutil.which("cfssl") is None, reason="Debian's golang-cfssl is not here")
-def test_a_cluster_moves_to_a_root_whose_key_cfssl_alone_has(root, tmp_path):
+@pytest.mark.skipif(shutil.which("cfssl") is None, reason="not installed: golang-cfssl")
+def test_rotation_to_root_held_only_by_cfssl(root, tmp_path):
     with RealNode() as node:
         node.run()
-        shown = node.ctl("ca", "show").stdout.encode()
-        with cfssl_server(root, tmp_path, known=shown) as url:
+        old_root = node.ctl("ca", "show").stdout.encode()
+        with cfssl_server(root, tmp_path, extra_roots=old_root) as url:
             external = f"--external-ca=protocol=cfssl,url={url}"
-            done = node.ctl("ca", "rotate", f"--ca-cert={tmp_path}/ca.pem", external)
-            assert 0 == done.returncode, done.stderr
+            result = node.ctl("ca", "rotate", f"--ca-cert={tmp_path}/ca.pem", external)
+            assert 0 == result.returncode, result.stderr
             assert root.certificate_pem == node.ctl("ca", "show").stdout.encode()
-            with worker_of(node) as worker:
+            with make_worker(node) as worker:
                 worker.run()

@@ -8,7 +8,7 @@ from tests.support.cluster import RealNode
 from tests.support.paths import ROOT
 
 
-def test_the_program_of_the_page_runs_a_node_until_ctrl_c():
+def test_documented_example_runs_until_ctrl_c():
     _, _, rest = (ROOT / "docs/reference/python-api.md").read_text().partition("```python\n")
     with RealNode() as node:
         config = (
@@ -23,8 +23,8 @@ def test_the_program_of_the_page_runs_a_node_until_ctrl_c():
             [sys.executable, str(program)],
             stdout=subprocess.PIPE,
             env=node.environment | {"PYTHONPATH": str(ROOT)},
-        ) as running:
-            assert running.stdout is not None
-            assert b"ready\n" == running.stdout.readline()
-            running.send_signal(signal.SIGINT)
-            assert 0 == running.wait(60)
+        ) as process:
+            assert process.stdout is not None
+            assert b"ready\n" == process.stdout.readline()
+            process.send_signal(signal.SIGINT)
+            assert 0 == process.wait(60)

@@ -1,4 +1,4 @@
-"""A list that is asked for while the managers have no leader."""
+"""swarmctl retries list requests while the cluster has no leader."""
 
 import math
 from collections.abc import Callable, Iterator
@@ -19,41 +19,41 @@ pytestmark = pytest.mark.timeout(60)
 
 
 class Leaderless(PagesServicer):
-    """So many questions are refused, the next is answered."""
+    """Fails a number of requests with UNAVAILABLE, then succeeds."""
 
-    def __init__(self, refusals: float) -> None:
-        self.left = refusals
+    def __init__(self, failures: float) -> None:
+        self.remaining = failures
 
     def ListConfigs(self, _: Any, context: grpc.ServicerContext) -> Iterator[Any]:  # noqa: N802
-        if self.left > 0:
-            self.left -= 1
+        if self.remaining > 0:
+            self.remaining -= 1
             context.abort(grpc.StatusCode.UNAVAILABLE, "there is no quorum")
         yield api.ListConfigsResponse(configs=[api.Config(id="abc")])
 
 
 @pytest.fixture
-def listed(tmp_path: Path) -> Iterator[Callable[[float], Result]]:
-    """What `swarmctl config ls -q` says at a manager that refuses so often."""
+def list_configs(tmp_path: Path) -> Iterator[Callable[[float], Result]]:
+    """Provide a function that runs `swarmctl config ls -q` with a number of initial failures."""
     server = grpc.server(ThreadPoolExecutor(2))
     socket = tmp_path / "s"
-    proof = grpc.ssl_server_credentials(
+    credentials = grpc.ssl_server_credentials(
         [(SERVER_CERTIFICATES.key_pem, SERVER_CERTIFICATES.certificate_pem)]
     )
-    server.add_secure_port(f"unix:{socket}", proof)
+    server.add_secure_port(f"unix:{socket}", credentials)
 
-    def ask(refusals: float) -> Result:
-        add_PagesServicer_to_server(Leaderless(refusals), server)
+    def run(failures: float) -> Result:
+        add_PagesServicer_to_server(Leaderless(failures), server)
         server.start()
         return CliRunner().invoke(main, ["--socket", str(socket), "config", "ls", "-q"])
 
-    yield ask
+    yield run
     server.stop(None).wait()
 
 
-def test_it_waits_for_the_next_leader(listed: Callable[[float], Result]) -> None:
-    assert "abc\n" == listed(3).stdout
+def test_list_retries_until_leader_is_elected(list_configs: Callable[[float], Result]) -> None:
+    assert "abc\n" == list_configs(3).stdout
 
 
-def test_it_says_after_a_while_that_there_is_none(listed: Callable[[float], Result]) -> None:
-    done = listed(math.inf)
-    assert (1, "Error: there is no quorum\n") == (done.exit_code, done.stderr)
+def test_list_eventually_reports_missing_quorum(list_configs: Callable[[float], Result]) -> None:
+    result = list_configs(math.inf)
+    assert (1, "Error: there is no quorum\n") == (result.exit_code, result.stderr)

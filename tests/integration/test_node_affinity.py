@@ -67,7 +67,7 @@ def test_redis_keeps_its_data_through_a_crash_a_restart_and_a_bad_update(manager
 
     before = manager.running(cache)
     os.kill(*before.values(), signal.SIGKILL)
-    manager.wait_running(cache, 1, besides=before)
+    manager.wait_running(cache, 1, exclude=before)
     wait(lambda: b"kept" in redis(port, b"GET key"), "the data after the crash")
 
     ctl(manager, "service", "restart", "--timeout=60", "cache")
@@ -98,7 +98,7 @@ def test_pinned_replica_waits_for_its_node_and_resumes(manager, worker, tmp_path
     assert "--label-rm swarmd.pin db" in ctl(manager, "explain", "db")
 
     worker.start()
-    (pid,) = manager.wait_running(db, 1, besides=before).values()
+    (pid,) = manager.wait_running(db, 1, exclude=before).values()
     assert pid in worker.task_processes()
 
     ctl(manager, "service", "update", "--restart-condition=any", "db")

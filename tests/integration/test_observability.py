@@ -1,4 +1,4 @@
-"""What a node shows of itself over HTTP, where it is asked to."""
+"""The optional metrics and debug HTTP endpoints."""
 
 import os
 import signal
@@ -23,48 +23,48 @@ def addresses() -> list[str]:
 @pytest.fixture(scope="module", autouse=True)
 def node(addresses: list[str]) -> Iterator[RealNode]:
     metrics, debug = addresses
-    with RealNode("--listen-metrics", metrics, "--listen-debug", debug) as one:
-        one.run()
-        one.wait_ready()
-        yield one
+    with RealNode("--listen-metrics", metrics, "--listen-debug", debug) as real_node:
+        real_node.run()
+        real_node.wait_ready()
+        yield real_node
 
 
-def page(address: str, path: str) -> str:
+def fetch(address: str, path: str) -> str:
     with urllib.request.urlopen(f"http://{address}{path}", timeout=10) as reply:
         return str(reply.read().decode())
 
 
-def test_prometheus_reads_what_the_cluster_holds(addresses: list[str]) -> None:
-    text = page(addresses[0], "/metrics")
+def test_metrics_report_cluster_state(addresses: list[str]) -> None:
+    text = fetch(addresses[0], "/metrics")
     assert 'swarm_manager_nodes{state="ready"} 1.0' in text
     assert "swarm_manager_services_total 0.0" in text
     assert "process_resident_memory_bytes" in text
 
 
-def test_developers_read_stacks_tasks_and_objects(addresses: list[str]) -> None:
-    assert "MainThread" in page(addresses[1], "/debug/stacks")
-    assert "Scheduler" in page(addresses[1], "/debug/tasks")
-    assert "function" in page(addresses[1], "/debug/objects")
+def test_debug_endpoints_show_stacks_tasks_and_objects(addresses: list[str]) -> None:
+    assert "MainThread" in fetch(addresses[1], "/debug/stacks")
+    assert "Scheduler" in fetch(addresses[1], "/debug/tasks")
+    assert "function" in fetch(addresses[1], "/debug/objects")
     with pytest.raises(urllib.error.HTTPError, match="404"):
-        page(addresses[1], "/secrets")
+        fetch(addresses[1], "/secrets")
 
 
-def test_a_client_that_says_nothing_keeps_neither_others_nor_the_manager_waiting(
+def test_idle_clients_block_neither_requests_nor_shutdown(
     addresses: list[str], node: RealNode
 ) -> None:
     with ExitStack() as stack:
         for address in addresses * 2:
             host, _, port = address.rpartition(":")
             stack.enter_context(socket.create_connection((host.strip("[]"), int(port))))
-        assert "swarm_manager_nodes" in page(addresses[0], "/metrics")
-        assert "MainThread" in page(addresses[1], "/debug/stacks")
+        assert "swarm_manager_nodes" in fetch(addresses[0], "/metrics")
+        assert "MainThread" in fetch(addresses[1], "/debug/stacks")
         manager = node.worker_pid("manager")
         os.kill(manager, signal.SIGTERM)
         node.wait_ready(without=manager)
     assert "a worker hangs" not in node.log
 
 
-def test_an_address_in_use_is_refused(addresses: list[str]) -> None:
+def test_address_in_use_is_rejected(addresses: list[str]) -> None:
     with RealNode("--listen-metrics", addresses[0]) as other:
         status, line = other.run_until_exit()
     assert 78 == status

@@ -1,6 +1,6 @@
-"""Tags that move: what swarmctl pins, and what goes on where nobody can say what a tag means.
+"""swarmctl pins image tags to digests and tolerates an unavailable registry.
 
-No task runs: the node has no engine, and what counts is in the specs.
+The node has no Docker Engine, so these tests check only the service specs.
 """
 
 import base64
@@ -23,7 +23,7 @@ LOGIN = f"Basic {base64.b64encode(b'me:secret').decode()}"
 
 
 class AppRegistry:
-    """On loopback; `push` moves every tag."""
+    """A registry on loopback that serves the same image for every tag."""
 
     def __init__(self) -> None:
         self.handler = type("Handler", (Registry,), {})
@@ -32,105 +32,104 @@ class AppRegistry:
         self.app = f"{self.domain}/app:latest"
 
     def push(self, version: tuple[bytes, dict[str, bytes]]) -> str:
-        """What the tag means from now on."""
+        """Serve this image and return its reference with the digest."""
         self.handler.manifest, self.handler.blobs = version
         return f"{self.app}@{_digest(version[0])}"
 
 
 @pytest.fixture
 def registry() -> Iterator[AppRegistry]:
-    one = AppRegistry()
-    thread = threading.Thread(target=one.server.serve_forever, args=(0.05,))
+    app_registry = AppRegistry()
+    thread = threading.Thread(target=app_registry.server.serve_forever, args=(0.05,))
     thread.start()
-    yield one
-    one.server.shutdown()
+    yield app_registry
+    app_registry.server.shutdown()
     thread.join()
-    one.server.server_close()
+    app_registry.server.server_close()
 
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RealNode]:
-    with RealNode() as one:
-        one.environment |= {"SWARM_RESOLVE_IMAGE": "always", "DOCKER_CONFIG": str(one.root)}
-        one.run()
-        yield one
+    with RealNode() as real_node:
+        real_node.environment |= {
+            "SWARM_RESOLVE_IMAGE": "always",
+            "DOCKER_CONFIG": str(real_node.root),
+        }
+        real_node.run()
+        yield real_node
 
 
-def done(node: RealNode, *words: str) -> "subprocess.CompletedProcess[str]":
-    found = node.ctl(*words)
-    assert 0 == found.returncode, found.stderr
-    return found
+def ctl(node: RealNode, *args: str) -> "subprocess.CompletedProcess[str]":
+    result = node.ctl(*args)
+    assert 0 == result.returncode, result.stderr
+    return result
 
 
-def pinned(node: RealNode, service: str) -> str:
-    form = "{{.Spec.TaskTemplate.ContainerSpec.Image}}"
-    return done(node, "service", "inspect", "--format", form, service).stdout.strip()
+def service_image(node: RealNode, service: str) -> str:
+    template = "{{.Spec.TaskTemplate.ContainerSpec.Image}}"
+    return ctl(node, "service", "inspect", "--format", template, service).stdout.strip()
 
 
-def test_a_tag_that_moved_is_taken_when_asked_for_and_never_otherwise(
-    node: RealNode, registry: AppRegistry
-):
+def test_tag_is_resolved_again_only_with_image_flag(node: RealNode, registry: AppRegistry):
     old = registry.push(OLD)
-    done(node, "service", "create", "--detach", "--name", "app", registry.app, "sh")
-    assert old == pinned(node, "app")
+    ctl(node, "service", "create", "--detach", "--name", "app", registry.app, "sh")
+    assert old == service_image(node, "app")
     new = registry.push(NEW)
-    done(node, "service", "update", "--detach", "--replicas", "2", "--force", "app")
-    assert old == pinned(node, "app")
-    done(node, "service", "update", "--detach", "--image", registry.app, "app")
-    assert new == pinned(node, "app")
-    again = done(node, "service", "update", "--detach", "--image", registry.app, "app")
+    ctl(node, "service", "update", "--detach", "--replicas", "2", "--force", "app")
+    assert old == service_image(node, "app")
+    ctl(node, "service", "update", "--detach", "--image", registry.app, "app")
+    assert new == service_image(node, "app")
+    again = ctl(node, "service", "update", "--detach", "--image", registry.app, "app")
     assert (
         "app is already as asked: nothing changed; --force starts its tasks anew\n" == again.stderr
     )
-    done(node, "service", "rollback", "--detach", "app")
-    assert old == pinned(node, "app")
-    done(
-        node, "service", "update", "--detach", "--no-resolve-image", "--image", registry.app, "app"
-    )
-    assert registry.app == pinned(node, "app")
+    ctl(node, "service", "rollback", "--detach", "app")
+    assert old == service_image(node, "app")
+    ctl(node, "service", "update", "--detach", "--no-resolve-image", "--image", registry.app, "app")
+    assert registry.app == service_image(node, "app")
 
 
-def test_a_stack_is_pinned_anew_when_its_tag_moved_and_else_unchanged(
+def test_stack_deploy_updates_only_if_digest_changed(
     node: RealNode, registry: AppRegistry, tmp_path: Path
 ):
     (tmp_path / "c.yml").write_text(f"services: {{web: {{image: '{registry.app}'}}}}")
     deploy = ("stack", "deploy", "--detach", "-c", str(tmp_path / "c.yml"))
 
     old = registry.push(OLD)
-    done(node, *deploy, "st")
-    assert old == pinned(node, "st_web")
-    assert done(node, *deploy, "st").stdout.startswith("Unchanged service st_web ")
+    ctl(node, *deploy, "st")
+    assert old == service_image(node, "st_web")
+    assert ctl(node, *deploy, "st").stdout.startswith("Unchanged service st_web ")
     new = registry.push(NEW)
-    for when in ("changed", "never"):
-        assert "Unchanged" in done(node, *deploy, "--resolve-image", when, "st").stdout
-    assert "Updating" in done(node, *deploy, "st").stdout
-    assert new == pinned(node, "st_web")
-    registry.handler.hangs = True  # what was pinned stays so while nobody can be asked
-    left = done(node, *deploy, "st")
-    assert "Unchanged" in left.stdout
-    assert f"{registry.domain} does not answer: {registry.app} stays the one" in left.stderr
+    for mode in ("changed", "never"):
+        assert "Unchanged" in ctl(node, *deploy, "--resolve-image", mode, "st").stdout
+    assert "Updating" in ctl(node, *deploy, "st").stdout
+    assert new == service_image(node, "st_web")
+    registry.handler.hangs = True  # the existing digest must be kept
+    result = ctl(node, *deploy, "st")
+    assert "Unchanged" in result.stdout
+    assert f"{registry.domain} does not answer: {registry.app} stays the one" in result.stderr
 
 
-def test_a_login_of_the_users_own_opens_the_registry(node: RealNode, registry: AppRegistry):
+def test_docker_credentials_are_used_to_resolve_tags(node: RealNode, registry: AppRegistry):
     realm = f"http://{registry.domain}/token"
     challenge = f'Bearer realm="{realm}",service="r",scope="repository:app:pull"'
-    registry.handler.wanted, registry.handler.login = "Bearer t", LOGIN
+    registry.handler.authorization, registry.handler.login = "Bearer t", LOGIN
     registry.handler.challenge = challenge
     new = registry.push(NEW)
     create = ("service", "create", "--detach", "--name")
-    closed = done(node, *create, "closed", registry.app)
-    assert f"{registry.domain} wants a login: {registry.app} is not pinned" in closed.stderr
-    assert registry.app == pinned(node, "closed")
+    anonymous = ctl(node, *create, "closed", registry.app)
+    assert f"{registry.domain} wants a login: {registry.app} is not pinned" in anonymous.stderr
+    assert registry.app == service_image(node, "closed")
     auths = {registry.domain: {"auth": LOGIN.removeprefix("Basic ")}}
     (node.root / "config.json").write_text(json.dumps({"auths": auths}))
-    assert "" == done(node, *create, "open", registry.app).stderr
-    assert new == pinned(node, "open")
+    assert "" == ctl(node, *create, "open", registry.app).stderr
+    assert new == service_image(node, "open")
 
 
-def test_an_image_that_is_on_the_nodes_alone_goes_on_at_once(node: RealNode):
+def test_unreachable_registry_leaves_image_unpinned(node: RealNode):
     image = f"127.0.0.1:{free_port()}/mine"
-    begun = time.monotonic()
-    made = done(node, "service", "create", "--detach", "--name", "mine", image)
-    assert 5 > time.monotonic() - begun
-    assert f"{image} is not pinned, and each node finds out itself what it means" in made.stderr
-    assert image == pinned(node, "mine")
+    start = time.monotonic()
+    result = ctl(node, "service", "create", "--detach", "--name", "mine", image)
+    assert 5 > time.monotonic() - start
+    assert f"{image} is not pinned, and each node finds out itself what it means" in result.stderr
+    assert image == service_image(node, "mine")

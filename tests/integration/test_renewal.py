@@ -1,4 +1,4 @@
-"""A worker's certificate is renewed by a real CA, over its real port."""
+"""Renewal of a worker's certificate against a real CA server."""
 
 import asyncio
 import contextlib
@@ -35,13 +35,13 @@ from workers.manager.quorum.server import QuorumServicer
 from workers.manager.startup.bootstrap import new_cluster
 
 DAY = 86400.0
-CHANCE = random.Random(0)
+RNG = random.Random(0)
 CLOCK = SystemClock()
 ROTATE = api.IssuanceStatus.State.ROTATE
 
 
 class Swarm:
-    """A cluster's store, and the port of its CA."""
+    """A cluster's store and the address of its CA server."""
 
     def __init__(self, store: Store, root: RootCA, port: int) -> None:
         self.store = store
@@ -53,19 +53,21 @@ class Swarm:
         return self.store.view().clusters.find()[0]
 
     def node(self, node_id: str) -> api.Node:
-        found = self.store.view().nodes.get(node_id)
-        assert found is not None
-        return found
+        node = self.store.view().nodes.get(node_id)
+        assert node is not None
+        return node
 
-    def certify(self, node_id: str, role: str, *, made: float, life: float) -> NodeCertificates:
+    def certify(
+        self, node_id: str, role: str, *, issued_at: float, lifetime: float
+    ) -> NodeCertificates:
         request, key = new_request()
         identity = Identity(node_id, role, self.cluster.id)
-        chain = self.root.signer().sign(request, identity, life, made)
+        chain = self.root.signer().sign(request, identity, lifetime, issued_at)
         return NodeCertificates.from_pem(self.root.certificate_pem, chain, key)
 
 
-class Skewed(SystemClock):
-    """A host's clock that is wrong by so many seconds."""
+class SkewedClock(SystemClock):
+    """A system clock with a fixed offset."""
 
     def __init__(self, seconds: float) -> None:
         self._seconds = seconds
@@ -75,25 +77,25 @@ class Skewed(SystemClock):
 
 
 @contextlib.asynccontextmanager
-async def swarm_at(clock: SystemClock) -> AsyncIterator[Swarm]:
-    """What the manager certifies bears its own clock's time."""
+async def run_swarm(clock: SystemClock) -> AsyncIterator[Swarm]:
+    """Run a CA server that dates its certificates with this clock."""
     root = RootCA.create(clock.now())
     with tempfile.TemporaryDirectory(prefix="swd") as name:
         async with Store(MemoryBackend(), clock) as store:
-            cluster = new_cluster(root, NodeConfig(hostname="h"), CHANCE)
+            cluster = new_cluster(root, NodeConfig(hostname="h"), RNG)
             await store.update(lambda tx: tx.clusters.create(cluster))
             swarm = Swarm(store, root, 0)
-            own = swarm.certify("manager", MANAGER, made=clock.now(), life=DAY)
-            signer, book = Signer(store, clock, CHANCE), AddressBook(StateDir(Path(name)))
+            certificates = swarm.certify("manager", MANAGER, issued_at=clock.now(), lifetime=DAY)
+            signer, book = Signer(store, clock, RNG), AddressBook(StateDir(Path(name)))
             server = make_server(
-                [CAServer(store, signer, CHANCE), QuorumServicer(book)],
-                Authorizer(own.identity),
-                certificates=own,
+                [CAServer(store, signer, RNG), QuorumServicer(book)],
+                Authorizer(certificates.identity),
+                certificates=certificates,
                 clock=CLOCK,
-                rng=CHANCE,
+                rng=RNG,
             )
             swarm.address = f"127.0.0.1:{server.listen_remote('127.0.0.1:0')}"
-            running = [asyncio.create_task(each.run()) for each in (server, signer)]
+            running = [asyncio.create_task(component.run()) for component in (server, signer)]
             yield swarm
             for task in running:
                 task.cancel()
@@ -102,21 +104,21 @@ async def swarm_at(clock: SystemClock) -> AsyncIterator[Swarm]:
 
 @pytest.fixture
 async def swarm() -> AsyncIterator[Swarm]:
-    async with swarm_at(CLOCK) as swarm:
+    async with run_swarm(CLOCK) as swarm:
         yield swarm
 
 
 class Worker:
-    """A state directory with a certificate, and what keeps it renewed."""
+    """A worker's state directory, certificate and renewal loop."""
 
-    def __init__(self, swarm: Swarm, directory: Path, *, made: float, life: float) -> None:
+    def __init__(self, swarm: Swarm, directory: Path, *, issued_at: float, lifetime: float) -> None:
         self.swarm = swarm
         self.state_dir = StateDir(directory)
         self.state_dir.make()
-        self.first = swarm.certify("worker", WORKER, made=made, life=life)
-        self.first.save(self.state_dir)
+        self.original = swarm.certify("worker", WORKER, issued_at=issued_at, lifetime=lifetime)
+        self.original.save(self.state_dir)
         self.dialer = Dialer(self.state_dir, CLOCK)
-        self.news: asyncio.Queue[None] = asyncio.Queue()
+        self.renewals: asyncio.Queue[None] = asyncio.Queue()
 
     def config(self, token: str) -> NodeConfig:
         return NodeConfig(
@@ -126,25 +128,25 @@ class Worker:
             join_token=token,
         )
 
-    async def enter(self) -> None:
-        """As its cluster knows it."""
+    async def register(self) -> None:
+        """Add the node to the cluster's store."""
         node = builders.node("worker", role=api.NodeRole.WORKER)
         node.id = "worker"
-        node.certificate.certificate = self.first.certificate_pem
+        node.certificate.certificate = self.original.certificate_pem
         await self.swarm.store.update(lambda tx: tx.nodes.create(node))
 
     @contextlib.asynccontextmanager
-    async def renewing(self, token: str = "", why_not: str = "") -> AsyncIterator[Renewal]:
-        again = partial(enroll, self.config(token), self.state_dir, CLOCK, CHANCE)
+    async def run_renewal(self, token: str = "", manager_error: str = "") -> AsyncIterator[Renewal]:
+        rejoin = partial(enroll, self.config(token), self.state_dir, CLOCK, RNG)
         renewal = Renewal(
             dialer=self.dialer,
-            remotes=Remotes(CHANCE, [Remote("manager", self.swarm.address)]),
+            remotes=Remotes(RNG, [Remote("manager", self.swarm.address)]),
             session_channel=lambda: None,
-            rejoin=again if token else None,
-            on_renewed=lambda: self.news.put_nowait(None),
-            manager_error=lambda: why_not,
+            rejoin=rejoin if token else None,
+            on_renewed=lambda: self.renewals.put_nowait(None),
+            manager_error=lambda: manager_error,
             clock=CLOCK,
-            rng=CHANCE,
+            rng=RNG,
         )
         running = asyncio.create_task(renewal.run())
         try:
@@ -153,66 +155,69 @@ class Worker:
             running.cancel()
             await asyncio.wait([running])
 
-    async def renewed(self) -> NodeCertificates:
-        """The next certificate, as it is on disk."""
+    async def wait_renewed(self) -> NodeCertificates:
+        """Wait for a renewal and return the certificates on disk."""
         async with asyncio.timeout(60):
-            await self.news.get()
-        found = NodeCertificates.load(self.state_dir)
-        assert found == self.dialer.certificates
-        return found
+            await self.renewals.get()
+        certificates = NodeCertificates.load(self.state_dir)
+        assert certificates == self.dialer.certificates
+        return certificates
 
 
 @pytest.fixture
-async def fresh(swarm, tmp_path) -> Worker:
-    worker = Worker(swarm, tmp_path, made=time.time(), life=90 * DAY)
-    await worker.enter()
+async def worker(swarm, tmp_path) -> Worker:
+    worker = Worker(swarm, tmp_path, issued_at=time.time(), lifetime=90 * DAY)
+    await worker.register()
     return worker
 
 
-async def test_one_that_is_due_is_renewed_with_a_new_key(swarm, tmp_path):
-    worker = Worker(swarm, tmp_path, made=time.time() - 81 * DAY, life=90 * DAY)
-    await worker.enter()
-    async with worker.renewing():
-        found = await worker.renewed()
-    assert worker.first.identity == found.identity
-    assert worker.first.key_pem != found.key_pem
-    assert found.not_after.timestamp() > time.time() + 89 * DAY
-    assert swarm.node("worker").certificate.certificate == found.certificate_pem
+async def test_due_certificate_is_renewed_with_new_key(swarm, tmp_path):
+    worker = Worker(swarm, tmp_path, issued_at=time.time() - 81 * DAY, lifetime=90 * DAY)
+    await worker.register()
+    async with worker.run_renewal():
+        certificates = await worker.wait_renewed()
+    assert worker.original.identity == certificates.identity
+    assert worker.original.key_pem != certificates.key_pem
+    assert certificates.not_after.timestamp() > time.time() + 89 * DAY
+    assert swarm.node("worker").certificate.certificate == certificates.certificate_pem
 
 
-async def test_one_that_is_fresh_is_renewed_when_a_manager_asks(swarm, fresh):
-    async with fresh.renewing() as renewal:
+async def test_manager_can_request_early_renewal(swarm, worker):
+    async with worker.run_renewal() as renewal:
         await asyncio.sleep(0.2)
-        assert fresh.news.empty()
+        assert worker.renewals.empty()
         node = api.Node(id="worker", certificate={"status": {"state": ROTATE}})
-        renewal.hear(api.SessionMessage(node=node))
-        assert fresh.first.certificate_pem != (await fresh.renewed()).certificate_pem
+        renewal.handle_message(api.SessionMessage(node=node))
+        assert worker.original.certificate_pem != (await worker.wait_renewed()).certificate_pem
 
 
-async def test_more_roots_to_trust_take_no_new_certificate(swarm, fresh):
-    both = swarm.root.certificate_pem + RootCA.create(time.time()).certificate_pem
-    async with fresh.renewing() as renewal:
-        renewal.hear(api.SessionMessage(RootCA=both))
-        found = await fresh.renewed()
-        renewal.hear(api.SessionMessage(RootCA=both))
+async def test_additional_root_does_not_trigger_renewal(swarm, worker):
+    bundle = swarm.root.certificate_pem + RootCA.create(time.time()).certificate_pem
+    async with worker.run_renewal() as renewal:
+        renewal.handle_message(api.SessionMessage(RootCA=bundle))
+        certificates = await worker.wait_renewed()
+        renewal.handle_message(api.SessionMessage(RootCA=bundle))
         await asyncio.sleep(0.2)
-    assert (both, fresh.first.certificate_pem) == (found.root_pem, found.certificate_pem)
-    assert fresh.news.empty()
-
-
-async def test_a_managers_certificate_is_none_of_its_agents_business(swarm, fresh):
-    swarm.certify("worker", MANAGER, made=time.time() - 81 * DAY, life=90 * DAY).save(
-        fresh.state_dir
+    assert (bundle, worker.original.certificate_pem) == (
+        certificates.root_pem,
+        certificates.certificate_pem,
     )
-    await fresh.dialer.reload()
-    async with fresh.renewing() as renewal:
-        renewal.hear(api.SessionMessage(RootCA=b"another"))
+    assert worker.renewals.empty()
+
+
+async def test_agent_does_not_renew_manager_certificate(swarm, worker):
+    swarm.certify("worker", MANAGER, issued_at=time.time() - 81 * DAY, lifetime=90 * DAY).save(
+        worker.state_dir
+    )
+    await worker.dialer.reload()
+    async with worker.run_renewal() as renewal:
+        renewal.handle_message(api.SessionMessage(RootCA=b"another"))
         await asyncio.sleep(0.2)
-    assert fresh.news.empty()
+    assert worker.renewals.empty()
 
 
 async def set_role(swarm: Swarm, role: api.NodeRole.ValueType) -> api.SessionMessage:
-    """What a manager tells the node then."""
+    """Change the node's role and return the resulting session message."""
 
     def change(tx) -> None:
         node = tx.nodes.copy("worker")
@@ -223,78 +228,76 @@ async def set_role(swarm: Swarm, role: api.NodeRole.ValueType) -> api.SessionMes
     return api.SessionMessage(node=api.Node(id="worker", role=role))
 
 
-async def test_a_promoted_worker_gets_a_managers_certificate(swarm, fresh):
+async def test_promoted_worker_gets_manager_certificate(swarm, worker):
     promoted = await set_role(swarm, api.NodeRole.MANAGER)
-    async with fresh.renewing() as renewal:
-        renewal.hear(promoted)
-        assert MANAGER == (await fresh.renewed()).identity.role
-    assert MANAGER == fresh.dialer.role
+    async with worker.run_renewal() as renewal:
+        renewal.handle_message(promoted)
+        assert MANAGER == (await worker.wait_renewed()).identity.role
+    assert MANAGER == worker.dialer.role
 
 
-async def test_one_that_can_be_no_manager_serves_on_with_that_certificate(swarm, fresh):
+async def test_promoted_node_without_etcd_stays_worker(swarm, worker):
     promoted = await set_role(swarm, api.NodeRole.MANAGER)
-    async with fresh.renewing(why_not="its host has no etcd") as renewal:
-        renewal.hear(promoted)
-        first = await fresh.renewed()
-        assert (MANAGER, WORKER) == (first.identity.role, fresh.dialer.role)
-        renewal.hear(promoted)  # each session says so again
+    async with worker.run_renewal(manager_error="its host has no etcd") as renewal:
+        renewal.handle_message(promoted)
+        first = await worker.wait_renewed()
+        assert (MANAGER, WORKER) == (first.identity.role, worker.dialer.role)
+        renewal.handle_message(promoted)  # every new session repeats the role
         await asyncio.sleep(0.2)
-        assert fresh.news.empty()
+        assert worker.renewals.empty()
         promoted.node.certificate.status.state = ROTATE
-        renewal.hear(promoted)
-        assert first.certificate_pem != (await fresh.renewed()).certificate_pem
-    assert WORKER == Dialer(fresh.state_dir, CLOCK).role  # the next agent's too
-    async with fresh.renewing() as renewal:  # etcd was installed, and the node started again
-        renewal.hear(promoted)
-        await fresh.renewed()
-    assert MANAGER == Dialer(fresh.state_dir, CLOCK).role
+        renewal.handle_message(promoted)
+        assert first.certificate_pem != (await worker.wait_renewed()).certificate_pem
+    assert WORKER == Dialer(worker.state_dir, CLOCK).role  # persists across agent restarts
+    async with worker.run_renewal() as renewal:  # restarted after installing etcd
+        renewal.handle_message(promoted)
+        await worker.wait_renewed()
+    assert MANAGER == Dialer(worker.state_dir, CLOCK).role
 
 
-async def test_one_that_is_demoted_again_gets_a_workers_certificate(swarm, fresh):
+async def test_demoted_node_gets_worker_certificate(swarm, worker):
     promoted = await set_role(swarm, api.NodeRole.MANAGER)
-    async with fresh.renewing(why_not="its host has no etcd") as renewal:
-        renewal.hear(promoted)
-        await fresh.renewed()
-        renewal.hear(await set_role(swarm, api.NodeRole.WORKER))
-        assert WORKER == (await fresh.renewed()).identity.role
-    assert not fresh.state_dir.stays_worker.exists()
+    async with worker.run_renewal(manager_error="its host has no etcd") as renewal:
+        renewal.handle_message(promoted)
+        await worker.wait_renewed()
+        renewal.handle_message(await set_role(swarm, api.NodeRole.WORKER))
+        assert WORKER == (await worker.wait_renewed()).identity.role
+    assert not worker.state_dir.stays_worker.exists()
 
 
-async def test_a_renewal_of_which_nothing_comes_is_not_tried_again_at_once(
-    swarm, tmp_path, monkeypatch, caplog
-):
-    """Whatever the reason: it would be due again at once, for as long as the certificate lasts."""
-    worker = Worker(swarm, tmp_path, made=time.time() - 81 * DAY, life=90 * DAY)
-    tries = []
+async def test_ineffective_renewal_backs_off(swarm, tmp_path, monkeypatch, caplog):
+    """The certificate remains due, so the loop would spin without a delay."""
+    worker = Worker(swarm, tmp_path, issued_at=time.time() - 81 * DAY, lifetime=90 * DAY)
+    attempts = []
 
-    async def in_vain(_: Renewal) -> None:
-        tries.append(None)
+    async def renew_nothing(_: Renewal) -> None:
+        attempts.append(None)
 
-    monkeypatch.setattr(Renewal, "_renew", in_vain)
-    async with worker.renewing():
+    monkeypatch.setattr(Renewal, "_renew", renew_nothing)
+    async with worker.run_renewal():
         await asyncio.sleep(0.5)
-    assert 1 == len(tries)
+    assert 1 == len(attempts)
     assert "cannot renew the certificate" in caplog.text
 
 
-async def test_a_node_that_was_off_too_long_gets_back_in_under_its_id(swarm, tmp_path):
-    worker = Worker(swarm, tmp_path, made=time.time() - 2 * DAY, life=DAY)
-    await worker.enter()
+async def test_expired_node_rejoins_with_same_id(swarm, tmp_path):
+    worker = Worker(swarm, tmp_path, issued_at=time.time() - 2 * DAY, lifetime=DAY)
+    await worker.register()
     with pytest.raises(UnauthenticatedError, match=r"expired on .* --join-token"):
         worker.dialer.dial(swarm.address)
-    found = await enroll(
-        worker.config(swarm.cluster.root_ca.join_tokens.worker), worker.state_dir, CLOCK, CHANCE
+    certificates = await enroll(
+        worker.config(swarm.cluster.root_ca.join_tokens.worker), worker.state_dir, CLOCK, RNG
     )
-    assert "worker" == found.identity.node_id
-    assert found == NodeCertificates.load(worker.state_dir)
-    assert not found.is_expired(time.time())
+    assert "worker" == certificates.identity.node_id
+    assert certificates == NodeCertificates.load(worker.state_dir)
+    assert not certificates.is_expired(time.time())
     assert 1 == len(swarm.store.view().nodes)
 
 
-async def test_it_does_so_too_when_it_never_received_the_renewal_that_it_asked_for(swarm, tmp_path):
-    worker = Worker(swarm, tmp_path, made=time.time() - 2 * DAY, life=DAY)
-    await worker.enter()
-    lost = swarm.certify("worker", WORKER, made=time.time() - 1.2 * DAY, life=DAY)
+async def test_expired_node_rejoins_after_lost_renewal_response(swarm, tmp_path):
+    worker = Worker(swarm, tmp_path, issued_at=time.time() - 2 * DAY, lifetime=DAY)
+    await worker.register()
+    lost = swarm.certify("worker", WORKER, issued_at=time.time() - 1.2 * DAY, lifetime=DAY)
 
     def renew(tx) -> None:
         node = tx.nodes.copy("worker")
@@ -303,31 +306,29 @@ async def test_it_does_so_too_when_it_never_received_the_renewal_that_it_asked_f
 
     await swarm.store.update(renew)
     token = swarm.cluster.root_ca.join_tokens.worker
-    found = await enroll(worker.config(token), worker.state_dir, CLOCK, CHANCE)
-    assert "worker" == found.identity.node_id
-    assert not found.is_expired(time.time())
+    certificates = await enroll(worker.config(token), worker.state_dir, CLOCK, RNG)
+    assert "worker" == certificates.identity.node_id
+    assert not certificates.is_expired(time.time())
     assert 1 == len(swarm.store.view().nodes)
 
 
-async def test_a_certificate_that_runs_out_at_work_is_replaced_where_there_is_a_token(
-    swarm, tmp_path
-):
-    worker = Worker(swarm, tmp_path, made=time.time() - 2 * DAY, life=DAY)
-    await worker.enter()
-    async with worker.renewing(swarm.cluster.root_ca.join_tokens.worker):
-        assert "worker" == (await worker.renewed()).identity.node_id
+async def test_running_node_replaces_expired_certificate_using_token(swarm, tmp_path):
+    worker = Worker(swarm, tmp_path, issued_at=time.time() - 2 * DAY, lifetime=DAY)
+    await worker.register()
+    async with worker.run_renewal(swarm.cluster.root_ca.join_tokens.worker):
+        assert "worker" == (await worker.wait_renewed()).identity.node_id
 
 
-async def test_getting_back_in_takes_a_valid_token(swarm, tmp_path):
-    worker = Worker(swarm, tmp_path, made=time.time() - 2 * DAY, life=DAY)
-    await worker.enter()
+async def test_rejoin_requires_valid_token(swarm, tmp_path):
+    worker = Worker(swarm, tmp_path, issued_at=time.time() - 2 * DAY, lifetime=DAY)
+    await worker.register()
     stale = swarm.cluster.root_ca.join_tokens.worker[:-25] + "0" * 25
     with pytest.raises(CannotBootError, match="it was rotated"):
-        await enroll(worker.config(stale), worker.state_dir, CLOCK, CHANCE)
-    assert worker.first == NodeCertificates.load(worker.state_dir)
+        await enroll(worker.config(stale), worker.state_dir, CLOCK, RNG)
+    assert worker.original == NodeCertificates.load(worker.state_dir)
 
 
-def joining(swarm: Swarm, directory: Path) -> tuple[NodeConfig, StateDir]:
+def prepare_join(swarm: Swarm, directory: Path) -> tuple[NodeConfig, StateDir]:
     state_dir = StateDir(directory)
     state_dir.make()
     token = swarm.cluster.root_ca.join_tokens.worker
@@ -338,23 +339,23 @@ def joining(swarm: Swarm, directory: Path) -> tuple[NodeConfig, StateDir]:
 
 
 @pytest.mark.parametrize("ahead", [3500.0, -3500.0])
-async def test_a_node_whose_clock_is_an_hour_off_joins_and_is_served(tmp_path, ahead):
-    async with swarm_at(Skewed(ahead)) as swarm:
-        config, state_dir = joining(swarm, tmp_path)
-        made = await enroll(config, state_dir, CLOCK, CHANCE)
-        assert made.is_valid(time.time())
+async def test_join_tolerates_an_hour_of_clock_skew(tmp_path, ahead):
+    async with run_swarm(SkewedClock(ahead)) as swarm:
+        config, state_dir = prepare_join(swarm, tmp_path)
+        certificates = await enroll(config, state_dir, CLOCK, RNG)
+        assert certificates.is_valid(time.time())
         async with Dialer(state_dir, CLOCK).dial(swarm.address) as channel:
-            assert swarm.root.certificate_pem == await root_by(channel)
+            assert swarm.root.certificate_pem == await fetch_root(channel)
 
 
-async def root_by(channel) -> bytes:
-    answer = await CAStub(channel).GetRootCACertificate(api.GetRootCACertificateRequest())
-    return answer.certificate
+async def fetch_root(channel) -> bytes:
+    response = await CAStub(channel).GetRootCACertificate(api.GetRootCACertificateRequest())
+    return response.certificate
 
 
-@pytest.mark.parametrize(("ahead", "words"), [(2 * 3600.0, "begins"), (-2 * DAY, "ended")])
-async def test_one_that_is_off_by_more_is_told_to_set_its_clock(tmp_path, ahead, words):
-    async with swarm_at(Skewed(ahead)) as swarm:
-        config, state_dir = joining(swarm, tmp_path)
-        with pytest.raises(CannotBootError, match=rf"{words} .* UTC, and this host's clock says"):
-            await enroll(config, state_dir, CLOCK, CHANCE)
+@pytest.mark.parametrize(("ahead", "message"), [(2 * 3600.0, "begins"), (-2 * DAY, "ended")])
+async def test_larger_clock_skew_is_reported(tmp_path, ahead, message):
+    async with run_swarm(SkewedClock(ahead)) as swarm:
+        config, state_dir = prepare_join(swarm, tmp_path)
+        with pytest.raises(CannotBootError, match=rf"{message} .* UTC, and this host's clock says"):
+            await enroll(config, state_dir, CLOCK, RNG)

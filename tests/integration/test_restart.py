@@ -1,4 +1,4 @@
-"""What a stop, a start and a restart keep, as somebody who upgrades needs it."""
+"""Options and tasks are preserved across stop, start and restart."""
 
 import shutil
 import sys
@@ -9,7 +9,7 @@ from swarmd.state.state_dir import StateDir
 from tests.support.cluster import RealNode
 
 
-def test_a_node_keeps_its_options_and_runs_the_version_that_starts_it() -> None:
+def test_restart_keeps_options_and_switches_to_invoking_version() -> None:
     with RealNode("--hostname", "rack #4") as node:
         node.start()
         again = node.swarmd("start", "--label", "zone=a")
@@ -20,15 +20,15 @@ def test_a_node_keeps_its_options_and_runs_the_version_that_starts_it() -> None:
         tasks = node.wait_running(service, 2)
         assert "2 tasks go on" in node.swarmd("stop").stdout
 
-        bare = [sys.executable, "-m", "swarmd", "start", f"--state-dir={node.state_dir}"]
-        started = node._command(bare)
+        plain_start = [sys.executable, "-m", "swarmd", "start", f"--state-dir={node.state_dir}"]
+        started = node._run_command(plain_start)
         assert "with --hostname, --listen-control-api, --listen-remote-api" in started.stderr
-        place = StateDir(node.state_dir)
-        assert "rack #4" == options_before(place)["SWARMD_HOSTNAME"]
+        state_dir = StateDir(node.state_dir)
+        assert "rack #4" == options_before(state_dir)["SWARMD_HOSTNAME"]
         assert tasks == node.wait_running(service, 2)
 
-        # As if another release had started it.
-        conf = conf_path(place)
+        # Simulate a node that another release started.
+        conf = conf_path(state_dir)
         conf.write_text(conf.read_text().replace(sys.executable, "/opt/former/bin/python"))
         restarted = node.swarmd("restart")
         assert "version" in restarted.stdout, restarted.stderr
@@ -39,7 +39,7 @@ def test_a_node_keeps_its_options_and_runs_the_version_that_starts_it() -> None:
         assert "2 tasks ended" in node.swarmd("stop", "--tasks").stdout
 
 
-def test_a_node_of_a_directory_that_is_no_more_there_is_named_until_it_has_ended() -> None:
+def test_node_exits_if_state_directory_is_removed() -> None:
     with RealNode() as node:
         process = node.run()
         shutil.rmtree(node.state_dir, ignore_errors=True)
@@ -47,8 +47,8 @@ def test_a_node_of_a_directory_that_is_no_more_there_is_named_until_it_has_ended
         assert "is no longer the directory" in node.log
 
 
-def test_a_supervisord_that_lost_its_socket_gets_no_second_one_beside_it() -> None:
-    """It would run every task twice."""
+def test_missing_socket_does_not_start_second_supervisord() -> None:
+    """A second supervisord would run every task twice."""
     with RealNode() as node:
         node.start()
         pid = node.supervisord_pid()

@@ -1,4 +1,4 @@
-"""What a node has lost by its removal or demotion: open calls end at once, and say why."""
+"""Removing or demoting a node immediately closes the calls that it may no longer make."""
 
 import asyncio
 import tempfile
@@ -31,20 +31,31 @@ async def manager() -> AsyncIterator[InProcessManager]:
             yield manager
 
 
-class Removable:
-    """A worker that was promoted: it has a certificate from before, and a manager's."""
+class PromotedNode:
+    """A promoted node, connected with both its old worker and its new manager certificate."""
 
     def __init__(
-        self, manager: InProcessManager, worker: aio.Channel, boss: aio.Channel, node_id: str
+        self,
+        manager: InProcessManager,
+        as_worker: aio.Channel,
+        as_manager: aio.Channel,
+        node_id: str,
     ):
-        self.manager, self.worker, self.boss, self.node_id = manager, worker, boss, node_id
+        self.manager, self.as_worker, self.as_manager, self.node_id = (
+            manager,
+            as_worker,
+            as_manager,
+            node_id,
+        )
 
     async def register(self) -> tuple[Any, str]:
         description = api.NodeDescription(hostname="w")
-        session = DispatcherStub(self.worker).Session(api.SessionRequest(description=description))
+        session = DispatcherStub(self.as_worker).Session(
+            api.SessionRequest(description=description)
+        )
         return session, (await session.read()).session_id
 
-    async def become(self, role: api.NodeRole.ValueType) -> None:
+    async def set_role(self, role: api.NodeRole.ValueType) -> None:
         await self.manager.set_role(self.node_id, role)
 
     async def node(self) -> api.Node:
@@ -57,66 +68,69 @@ class Removable:
 
 
 @pytest.fixture
-async def node(manager) -> AsyncIterator[Removable]:
-    worker = await manager.join()
-    node_id = worker.identity.node_id
-    boss = manager.certify(node_id, MANAGER)
-    async with manager.dial(worker) as one, manager.dial(boss) as other:
-        node = Removable(manager, one, other, node_id)
-        await node.become(api.NodeRole.MANAGER)
+async def node(manager) -> AsyncIterator[PromotedNode]:
+    worker_certificates = await manager.join()
+    node_id = worker_certificates.identity.node_id
+    manager_certificates = manager.issue_certificates(node_id, MANAGER)
+    async with (
+        manager.dial(worker_certificates) as worker_channel,
+        manager.dial(manager_certificates) as manager_channel,
+    ):
+        node = PromotedNode(manager, worker_channel, manager_channel, node_id)
+        await node.set_role(api.NodeRole.MANAGER)
         yield node
 
 
-async def session(node: Removable) -> Any:
+async def session(node: PromotedNode) -> Any:
     return (await node.register())[0]
 
 
-async def assignments(node: Removable) -> Any:
+async def assignments(node: PromotedNode) -> Any:
     _, session_id = await node.register()
-    call = DispatcherStub(node.worker).Assignments(api.AssignmentsRequest(session_id=session_id))
+    call = DispatcherStub(node.as_worker).Assignments(api.AssignmentsRequest(session_id=session_id))
     await call.read()
     return call
 
 
-async def tasks(node: Removable) -> Any:
+async def tasks(node: PromotedNode) -> Any:
     _, session_id = await node.register()
-    call = DispatcherStub(node.worker).Tasks(api.TasksRequest(session_id=session_id))
+    call = DispatcherStub(node.as_worker).Tasks(api.TasksRequest(session_id=session_id))
     await call.read()
     return call
 
 
-async def logs(node: Removable) -> tuple[Any, Any, str]:
-    """A subscriber, a listener that heard of it, and the subscription's id."""
+async def logs(node: PromotedNode) -> tuple[Any, Any, str]:
+    """Open a log subscription and return the subscriber, the listener and its ID."""
     request = api.SubscribeLogsRequest(selector=api.LogSelector(node_ids=[node.node_id]))
     request.options.follow = True
-    listening = LogBrokerStub(node.worker).ListenSubscriptions(api.ListenSubscriptionsRequest())
-    subscribing = LogsStub(node.boss).SubscribeLogs(request)
-    return subscribing, listening, (await listening.read()).id
+    listener = LogBrokerStub(node.as_worker).ListenSubscriptions(api.ListenSubscriptionsRequest())
+    subscriber = LogsStub(node.as_manager).SubscribeLogs(request)
+    return subscriber, listener, (await listener.read()).id
 
 
-async def listening_for_subscriptions(node: Removable) -> Any:
+async def listen_subscriptions(node: PromotedNode) -> Any:
     return (await logs(node))[1]
 
 
-async def subscribing_to_logs(node: Removable) -> Any:
+async def subscribe_logs(node: PromotedNode) -> Any:
     return (await logs(node))[0]
 
 
-async def publishing_logs(node: Removable) -> Any:
-    subscribing, _, subscription_id = await logs(node)
-    call = LogBrokerStub(node.worker).PublishLogs()
+async def publish_logs(node: PromotedNode) -> Any:
+    subscriber, _, subscription_id = await logs(node)
+    call = LogBrokerStub(node.as_worker).PublishLogs()
     context = api.LogContext(node_id=node.node_id)
     line = api.LogMessage(context=context, data=b"line")
     await call.write(api.PublishLogsMessage(subscription_id=subscription_id, messages=[line]))
-    await subscribing.read()
+    await subscriber.read()
     return call
 
 
-async def watching(node: Removable) -> Any:
+async def watch(node: PromotedNode) -> Any:
     entry = api.WatchRequest.WatchEntry(
         kind="network", action=api.WatchActionKind.WATCH_ACTION_CREATE
     )
-    call = WatchStub(node.boss).Watch(api.WatchRequest(entries=[entry]))
+    call = WatchStub(node.as_manager).Watch(api.WatchRequest(entries=[entry]))
     await call.read()
     return call
 
@@ -127,14 +141,14 @@ async def watching(node: Removable) -> Any:
         session,
         assignments,
         tasks,
-        listening_for_subscriptions,
-        publishing_logs,
-        subscribing_to_logs,
-        watching,
+        listen_subscriptions,
+        publish_logs,
+        subscribe_logs,
+        watch,
     ],
     ids=lambda function: function.__name__,
 )
-async def test_what_a_removed_node_has_open_ends_at_once_with_the_reason(node, open_call):
+async def test_removal_closes_open_streams(node, open_call):
     call = await open_call(node)
     assert not call.done()
     await node.remove()
@@ -144,47 +158,47 @@ async def test_what_a_removed_node_has_open_ends_at_once_with_the_reason(node, o
     assert f"node {node.node_id} was removed from the cluster" in details
 
 
-async def is_refused(call: Any) -> str:
+async def denial_message(call: Any) -> str:
     async with asyncio.timeout(60):
         assert grpc.StatusCode.PERMISSION_DENIED == await call.code()
         return str(await call.details())
 
 
-@pytest.mark.parametrize("open_call", [subscribing_to_logs, watching])
-async def test_what_only_managers_may_have_open_ends_with_the_demotion(node, open_call):
+@pytest.mark.parametrize("open_call", [subscribe_logs, watch])
+async def test_demotion_closes_manager_only_streams(node, open_call):
     call = await open_call(node)
-    await node.become(api.NodeRole.WORKER)
-    assert f"node {node.node_id} is swarm-worker now" in await is_refused(call)
+    await node.set_role(api.NodeRole.WORKER)
+    assert f"node {node.node_id} is swarm-worker now" in await denial_message(call)
 
 
-async def test_a_copy_of_a_demoted_managers_certificate_opens_nothing_of_a_managers(node):
+async def test_demoted_certificate_cannot_call_manager_apis(node):
     calls = (
-        lambda: ControlStub(node.boss).ListClusters(api.ListClustersRequest()),
-        lambda: CAStub(node.boss).GetUnlockKey(api.GetUnlockKeyRequest()),
-        lambda: BackupStub(node.boss).Take(TakeBackupRequest()),
-        lambda: WatchStub(node.boss).Watch(api.WatchRequest()),
+        lambda: ControlStub(node.as_manager).ListClusters(api.ListClustersRequest()),
+        lambda: CAStub(node.as_manager).GetUnlockKey(api.GetUnlockKeyRequest()),
+        lambda: BackupStub(node.as_manager).Take(TakeBackupRequest()),
+        lambda: WatchStub(node.as_manager).Watch(api.WatchRequest()),
     )
     assert await calls[0]()
-    await node.become(api.NodeRole.WORKER)
+    await node.set_role(api.NodeRole.WORKER)
     for call in calls:
-        assert "is swarm-worker now" in await is_refused(call())
+        assert "is swarm-worker now" in await denial_message(call())
 
 
-async def test_a_demoted_nodes_tasks_do_not_notice(node):
-    """Its agent goes on by the certificate that it has, until it gets a worker's with it."""
+async def test_demotion_keeps_agent_session(node):
+    """The agent keeps using its manager certificate until it has obtained a worker certificate."""
     description = api.NodeDescription(hostname="w")
-    session = DispatcherStub(node.boss).Session(api.SessionRequest(description=description))
+    session = DispatcherStub(node.as_manager).Session(api.SessionRequest(description=description))
     session_id = (await session.read()).session_id
-    await node.become(api.NodeRole.WORKER)
-    await DispatcherStub(node.boss).Heartbeat(api.HeartbeatRequest(session_id=session_id))
+    await node.set_role(api.NodeRole.WORKER)
+    await DispatcherStub(node.as_manager).Heartbeat(api.HeartbeatRequest(session_id=session_id))
     assert not session.done()
     csr, _ = new_request()
-    assert node.node_id == await issue(node.boss, Request(csr, b""))
-    chain = await wait_issued(node.boss, node.node_id, csr, CLOCK, RNG)
+    assert node.node_id == await issue(node.as_manager, Request(csr, b""))
+    chain = await wait_issued(node.as_manager, node.node_id, csr, CLOCK, RNG)
     assert WORKER == parse_identity(parse_chain(chain)[0]).role
 
 
-async def test_a_certificate_of_a_node_that_never_was_opens_nothing(manager):
-    async with manager.dial(manager.certify("never-there", MANAGER)) as channel:
+async def test_certificate_of_unknown_node_is_rejected(manager):
+    async with manager.dial(manager.issue_certificates("never-there", MANAGER)) as channel:
         listing = ControlStub(channel).ListClusters(api.ListClustersRequest())
-        assert "has no node never-there" in await is_refused(listing)
+        assert "has no node never-there" in await denial_message(listing)

@@ -1,4 +1,4 @@
-"""Jobs that run by the clock, on a real node."""
+"""Scheduled jobs on a real node."""
 
 import json
 import re
@@ -14,14 +14,14 @@ JOB = ("--mode", "replicated-job", "--restart-condition", "none")
 
 @pytest.fixture(scope="module")
 def node() -> Iterator[RealNode]:
-    with RealNode() as one:
-        one.run()
-        yield one
+    with RealNode() as real_node:
+        real_node.run()
+        yield real_node
 
 
 def create(node: RealNode, name: str, script: str, cron: str, *flags: str) -> str:
-    """What is said when the job is made."""
-    words = (
+    """Create a scheduled job and return the command's stderr."""
+    args = (
         f"--name={name}",
         f"--label=swarmd.cron={cron}",
         *JOB,
@@ -31,46 +31,46 @@ def create(node: RealNode, name: str, script: str, cron: str, *flags: str) -> st
         "-c",
         script,
     )
-    done = node.ctl("service", "create", *words)
-    assert 0 == done.returncode, done.stderr
-    return done.stderr
+    result = node.ctl("service", "create", *args)
+    assert 0 == result.returncode, result.stderr
+    return result.stderr
 
 
 def run_now(node: RealNode, name: str) -> tuple[int, str]:
-    """The exit status, and what was said; on a slow machine it takes a second."""
-    done = node.ctl("service", "run", name)
-    return done.returncode, re.sub(r"after \d+s", "after 0s", done.stderr.strip())
+    """Run a job and return the exit code and message, with the duration normalized to 0s."""
+    result = node.ctl("service", "run", name)
+    return result.returncode, re.sub(r"after \d+s", "after 0s", result.stderr.strip())
 
 
-def shown(node: RealNode, name: str) -> str:
-    """When it runs next, as `service ls` has it."""
-    found = node.ctl("service", "ls", "--format", "json").stdout.splitlines()
-    return {one["Name"]: one["NextRun"] for one in map(json.loads, found)}[name]
+def next_run(node: RealNode, name: str) -> str:
+    """Return the next run time shown by `service ls`."""
+    lines = node.ctl("service", "ls", "--format", "json").stdout.splitlines()
+    return {row["Name"]: row["NextRun"] for row in map(json.loads, lines)}[name]
 
 
-def test_a_job_runs_by_its_schedule_again_and_again(node: RealNode):
+def test_job_runs_repeatedly_on_schedule(node: RealNode):
     marks = node.root / "ran"
     create(node, "often", f"echo x >> {marks}", "@every 1s")
     wait(lambda: marks.exists() and len(marks.read_text()) >= 4, "two runs")
-    told = node.ctl("explain", "often").stdout
-    assert "began by its schedule" in told
-    assert "completed after" in told
+    explanation = node.ctl("explain", "often").stdout
+    assert "began by its schedule" in explanation
+    assert "completed after" in explanation
 
 
-def test_a_job_is_run_now_and_tells_how_that_ended(node: RealNode):
-    said = create(node, "yearly", "exit $(cat code)", "0 0 1 1 *", f"--workdir={node.root}")
-    assert f"yearly runs next: {shown(node, 'yearly')}\n" == said
+def test_manual_run_reports_outcome(node: RealNode):
+    message = create(node, "yearly", "exit $(cat code)", "0 0 1 1 *", f"--workdir={node.root}")
+    assert f"yearly runs next: {next_run(node, 'yearly')}\n" == message
     (node.root / "code").write_text("0")
     assert (0, "yearly: run 1 completed after 0s") == run_now(node, "yearly")
     (node.root / "code").write_text("3")
     assert (1, "yearly: run 2 failed after 0s: exit code 3") == run_now(node, "yearly")
 
 
-def test_a_failed_run_has_its_command_run(node: RealNode):
+def test_failed_run_triggers_on_failure_command(node: RealNode):
     mail = node.root / "mail"
     command = f'--label=swarmd.cron.on-failure=echo "$SWARMD_FAILURE" > {mail}'
     create(node, "fails", "exit 1", "@yearly", command)
-    status, said = run_now(node, "fails")
-    assert (1, "fails: run 1 failed after 0s: exit code 1") == (status, said)
+    status, message = run_now(node, "fails")
+    assert (1, "fails: run 1 failed after 0s: exit code 1") == (status, message)
     wait(lambda: mail.exists() and mail.read_text(), "the command")
     assert mail.read_text().startswith("run 1 failed after")

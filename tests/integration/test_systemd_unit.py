@@ -59,7 +59,7 @@ class Host(UpgradableNode):
         self.configure(wrapper=f"{self.latest}/bin/swarmd unit exec ")
 
     def systemctl(self, verb):
-        return self._command([f"{self.root}/bin/systemctl", verb]).returncode
+        return self._run_command([f"{self.root}/bin/systemctl", verb]).returncode
 
     def reboot(self):
         assert (0, 0) == (self.systemctl("stop"), self.systemctl("start")), self.journal
@@ -224,7 +224,7 @@ def test_previous_release_keeps_tasks_and_saved_options(host):
     assert tasks == host.wait_running(service, 1)
     host.reboot()
     assert ("0.2.0", host.remote) == (host.report["version"], host.report["remote_addr"])
-    host.wait_running(service, 1, besides=tasks)
+    host.wait_running(service, 1, exclude=tasks)
 
 
 def test_upgrade_never_sends_stopping_even_if_the_unit_accepts_it(host):

@@ -1,4 +1,4 @@
-"""Workers are copies of a template: they are as if executed, and do without it when it is gone."""
+"""Subprocesses forked from the template behave like executed ones and outlive the template."""
 
 import os
 import signal
@@ -10,23 +10,23 @@ import pytest
 from swarmd.supervision.template import Template
 from tests.support.cluster import RealNode, wait
 
-WORKERS = ("manager", "agent")
+SUBPROCESSES = ("manager", "agent")
 
 
 @pytest.fixture
 def node() -> Iterator[RealNode]:
-    with RealNode() as made:
-        yield made
+    with RealNode() as real_node:
+        yield real_node
 
 
-def test_a_node_runs_on_copies_and_does_not_need_their_template(node: RealNode) -> None:
+def test_forked_subprocesses_are_independent_of_template(node: RealNode) -> None:
     node.run()
-    pids = {name: node.worker_pid(name) for name in WORKERS}
+    pids = {name: node.worker_pid(name) for name in SUBPROCESSES}
     (template,) = children(node, "template")
-    assert 1 == template.num_threads()  # gRPC has some as soon as it is in use
+    assert 1 == template.num_threads()  # gRPC starts threads on first use
 
     for name, pid in pids.items():
-        assert [pid] == [one.pid for one in children(node, name)]
+        assert [pid] == [process.pid for process in children(node, name)]
         assert pid == os.getsid(pid)
 
     template.kill()
@@ -37,12 +37,12 @@ def test_a_node_runs_on_copies_and_does_not_need_their_template(node: RealNode) 
 
 
 def children(node: RealNode, name: str) -> list[psutil.Process]:
-    """Those of the parent that `ps` shows as this worker."""
-    found = psutil.Process(node.pid).children()
-    return [one for one in found if f"workers.{name}" in one.cmdline()]
+    """Return the parent's children whose command line names this module."""
+    processes = psutil.Process(node.pid).children()
+    return [process for process in processes if f"workers.{name}" in process.cmdline()]
 
 
-async def test_what_the_template_cannot_import_is_executed() -> None:
+async def test_template_does_not_fork_unimportable_module() -> None:
     template = Template(os.environ)
     try:
         await template.prepare("workers.nothing")

@@ -1,4 +1,4 @@
-"""A manager and a worker on hosts of their own, which only a network connects."""
+"""A manager and a worker in separate network namespaces."""
 
 import json
 import os
@@ -15,21 +15,21 @@ from tests.support.cluster import wait
 from tests.support.networks import Lan, NetNode, lan
 
 READY, DOWN = api.NodeStatus.State.READY, api.NodeStatus.State.DOWN
-BEAT_SECONDS = 1.0
-GRACE_SECONDS = 3 * BEAT_SECONDS
+HEARTBEAT_SECONDS = 1.0
+GRACE_SECONDS = 3 * HEARTBEAT_SECONDS
 
 
 @pytest.fixture(scope="module")
 def net() -> Iterator[Lan]:
-    with lan() as made:
-        yield made
+    with lan() as network:
+        yield network
 
 
 @pytest.fixture(scope="module")
 def manager(net: Lan) -> Iterator[NetNode]:
     with NetNode(net.host()) as node:
         node.run()
-        node.set_heartbeat_period(BEAT_SECONDS)
+        node.set_heartbeat_period(HEARTBEAT_SECONDS)
         yield node
 
 
@@ -42,136 +42,134 @@ def worker(net: Lan, manager: NetNode) -> Iterator[NetNode]:
 
 @pytest.fixture
 def service(manager: NetNode, worker: NetNode) -> Iterator[str]:
-    """Two tasks on each of the two."""
+    """Provide a service with two tasks on each node."""
     manager.wait_state(worker.id, READY)
-    made = manager.create_service("sleep", "1000", replicas=4)
+    service_id = manager.create_service("sleep", "1000", replicas=4)
     even = {manager.id: 2, worker.id: 2}
-    wait(lambda: even == manager.task_counts(made), "two on each")
-    yield made
-    manager.remove_service(made)
-    wait(lambda: not worker.task_processes() and not manager.task_processes(), "their end")
+    wait(lambda: even == manager.task_counts(service_id), "two on each")
+    yield service_id
+    manager.remove_service(service_id)
+    wait(lambda: not worker.task_processes() and not manager.task_processes(), "the tasks to exit")
 
 
-def test_the_worker_knows_its_manager_by_the_address_that_it_reached(manager, worker, service):
-    remembered = json.loads((worker.state_dir / "state.json").read_bytes())
-    assert [{"node_id": manager.id, "addr": manager.address}] == remembered
+def test_worker_saves_manager_address(manager, worker, service):
+    saved = json.loads((worker.state_dir / "state.json").read_bytes())
+    assert [{"node_id": manager.id, "addr": manager.address}] == saved
     assert worker.host.address == manager.node(worker.id).status.addr
 
 
-def test_a_worker_whose_host_gets_another_address_says_so_at_once(manager, worker, service):
-    """Before a heartbeat that nobody answers would tell it."""
-    before, processes = manager.placed(service), worker.task_processes()
+def test_worker_reports_address_change_immediately(manager, worker, service):
+    """The worker must reconnect before a heartbeat times out."""
+    before, processes = manager.tasks_by_node(service), worker.task_processes()
     old, new = worker.host.address, "10.0.0.77"
-    complaints = worker.log.count("no session with")
-    for left, taken in ((old, new), (new, old)):
-        for words in (("del", f"{left}/24"), ("add", f"{taken}/24")):
-            subprocess.run(worker.host.enter("ip", "addr", *words, "dev", "lan0"), check=True)
-        wait(lambda at=taken: at == manager.node(worker.id).status.addr, "its new address")
-    assert complaints == worker.log.count("no session with")
-    assert before == manager.placed(service)
+    warnings = worker.log.count("no session with")
+    for removed, added in ((old, new), (new, old)):
+        for args in (("del", f"{removed}/24"), ("add", f"{added}/24")):
+            subprocess.run(worker.host.enter("ip", "addr", *args, "dev", "lan0"), check=True)
+        wait(
+            lambda address=added: address == manager.node(worker.id).status.addr, "its new address"
+        )
+    assert warnings == worker.log.count("no session with")
+    assert before == manager.tasks_by_node(service)
     assert processes == worker.task_processes()
 
 
-def test_a_drained_worker_gives_its_tasks_to_the_other(manager, worker, service):
+def test_drain_moves_tasks_to_other_node(manager, worker, service):
     assert 0 == manager.ctl("node", "drain", worker.id).returncode
-    wait(lambda: {manager.id: 4} == manager.counts(service), "four on the manager")
+    wait(lambda: {manager.id: 4} == manager.task_counts(service), "four on the manager")
     wait(lambda: not worker.task_processes(), "none on the worker")
     assert 0 == manager.ctl("node", "activate", worker.id).returncode
 
 
 @pytest.fixture
-def patient(manager: NetNode) -> Iterator[None]:
-    """A grace that a worker's start on a busy machine does not outlast."""
+def slow_heartbeats(manager: NetNode) -> Iterator[None]:
+    """Extend the heartbeat timeout beyond a worker's startup time on a busy machine."""
     manager.set_heartbeat_period(5.0)
-    time.sleep(2 * BEAT_SECONDS)
+    time.sleep(2 * HEARTBEAT_SECONDS)
     yield
-    manager.set_heartbeat_period(BEAT_SECONDS)
+    manager.set_heartbeat_period(HEARTBEAT_SECONDS)
     time.sleep(5.5)
 
 
-def test_a_copy_of_the_workers_directory_on_another_host_is_refused(
-    net, manager, worker, service, patient
-):
-    with NetNode(net.host()) as copy:
-        shutil.copytree(worker.state_dir, copy.state_dir, ignore=shutil.ignore_patterns("*.sock"))
-        before = manager.placed(service)
-        copy.spawn()
-        said = f"node {worker.id} runs at {worker.host.address} already"
-        wait(lambda: said in copy.swarmd("status").stdout, "that it is refused")
-        assert not copy.task_processes()
-        assert before == manager.placed(service), manager.log
+def test_cloned_state_directory_is_rejected(net, manager, worker, service, slow_heartbeats):
+    with NetNode(net.host()) as clone:
+        shutil.copytree(worker.state_dir, clone.state_dir, ignore=shutil.ignore_patterns("*.sock"))
+        before = manager.tasks_by_node(service)
+        clone.spawn()
+        message = f"node {worker.id} runs at {worker.host.address} already"
+        wait(lambda: message in clone.swarmd("status").stdout, "the rejection")
+        assert not clone.task_processes()
+        assert before == manager.tasks_by_node(service), manager.log
         status = manager.node(worker.id).status
         assert (READY, worker.host.address) == (status.state, status.addr)
-        assert f"{copy.host.address} has a copy" in status.message
-        assert "leave it in the list" in copy.swarmd("leave").stdout
+        assert f"{clone.host.address} has a copy" in status.message
+        assert "leave it in the list" in clone.swarmd("leave").stdout
 
 
-def test_a_worker_process_that_is_killed_adopts_its_tasks(manager, worker, service, patient):
-    before, processes = manager.placed(service), worker.task_processes()
+def test_killed_agent_adopts_its_tasks(manager, worker, service, slow_heartbeats):
+    before, processes = manager.tasks_by_node(service), worker.task_processes()
     agent = worker.worker_pid("agent")
     os.kill(agent, signal.SIGKILL)
     worker.wait_ready(without=agent)
     time.sleep(GRACE_SECONDS)
-    assert before == manager.placed(service)
+    assert before == manager.tasks_by_node(service)
     assert processes == worker.task_processes()
 
 
-def test_a_manager_that_restarts_finds_the_workers_tasks_as_they_were(manager, worker, service):
-    before, processes = manager.placed(service), worker.task_processes()
+def test_manager_restart_keeps_worker_tasks(manager, worker, service):
+    before, processes = manager.tasks_by_node(service), worker.task_processes()
     os.kill(manager.pid, signal.SIGTERM)
-    wait(lambda: not manager.is_locked(), "the manager's end")
+    wait(lambda: not manager.is_locked(), "the manager to exit")
     time.sleep(GRACE_SECONDS)
     assert processes == worker.task_processes()
     manager.run()
     manager.wait_state(worker.id, READY)
-    assert before == manager.placed(service)
+    assert before == manager.tasks_by_node(service)
     assert processes == worker.task_processes()
 
 
-def test_a_short_cut_changes_no_task(net, manager, worker, service):
-    before, processes = manager.placed(service), worker.task_processes()
-    with net.cut(worker.host):
+def test_short_partition_keeps_tasks(net, manager, worker, service):
+    before, processes = manager.tasks_by_node(service), worker.task_processes()
+    with net.partition(worker.host):
         time.sleep(GRACE_SECONDS / 3)
     manager.wait_state(worker.id, READY)
     time.sleep(GRACE_SECONDS)
     assert READY == manager.node(worker.id).status.state
-    assert before == manager.placed(service)
+    assert before == manager.tasks_by_node(service)
     assert processes == worker.task_processes()
 
 
-def test_after_a_long_cut_tasks_were_replaced_and_end_where_they_were(
-    net, manager, worker, service
-):
-    lost = manager.placed(service)[worker.id]
-    with net.cut(worker.host):
+def test_long_partition_replaces_tasks_and_stops_originals(net, manager, worker, service):
+    lost = manager.tasks_by_node(service)[worker.id]
+    with net.partition(worker.host):
         manager.wait_state(worker.id, DOWN, GRACE_SECONDS * 2)
-        wait(lambda: {manager.id: 4} == manager.counts(service), "replacements")
+        wait(lambda: {manager.id: 4} == manager.task_counts(service), "replacements")
         time.sleep(GRACE_SECONDS * 2)
         assert 2 == len(worker.task_processes())
     manager.wait_state(worker.id, READY)
-    wait(lambda: not worker.task_processes(), "the end of the tasks that were replaced")
-    assert {manager.id: 4} == manager.counts(service)
-    assert not set(lost) & set(manager.placed(service)[manager.id])
+    wait(lambda: not worker.task_processes(), "the replaced tasks to exit")
+    assert {manager.id: 4} == manager.task_counts(service)
+    assert not set(lost) & set(manager.tasks_by_node(service)[manager.id])
 
 
-def test_a_change_of_root_reaches_the_worker_without_a_dropped_session(manager, worker, service):
+def test_root_rotation_keeps_worker_session(manager, worker, service):
     root = worker.state_dir / "certificates/swarm-root-ca.crt"
     before, processes = root.read_bytes(), worker.task_processes()
-    complaints = worker.log.count("no session with") + worker.log.count("do not trust")
+    warnings = worker.log.count("no session with") + worker.log.count("do not trust")
     rotated = manager.ctl("ca", "rotate")
     assert 0 == rotated.returncode, rotated.stderr
     wait(lambda: root.read_bytes() != before, "the new root")
     assert "renewed the certificate" in worker.log
     assert processes == worker.task_processes()
-    assert complaints == worker.log.count("no session with") + worker.log.count("do not trust")
+    assert warnings == worker.log.count("no session with") + worker.log.count("do not trust")
     assert READY == manager.node(worker.id).status.state
 
 
-def test_a_removed_worker_is_refused_and_may_join_anew(manager, worker, service):
+def test_removed_worker_is_rejected_and_can_rejoin(manager, worker, service):
     before = worker.id
     assert 0 == manager.ctl("node", "remove", "--force", before).returncode
-    wait(lambda: {manager.id: 4} == manager.counts(service), "four on the manager")
-    wait(lambda: "this node was removed from the swarm" in worker.log, "its word")
+    wait(lambda: {manager.id: 4} == manager.task_counts(service), "four on the manager")
+    wait(lambda: "this node was removed from the swarm" in worker.log, "the removal message")
     assert 0 == worker.swarmd("leave").returncode
     assert {} == worker.task_processes()
     worker.join(manager.address, manager.worker_token)

@@ -1,4 +1,4 @@
-"""Docker Engines on hosts of their own: as members of a swarm, or beside a node of ours."""
+"""Docker Engines in network namespaces, used as swarm members or as a swarmd node's engine."""
 
 import contextlib
 import functools
@@ -18,32 +18,32 @@ SWARM_PORT = 2377
 
 
 class DockerHost(Dockerd):
-    """A Docker Engine with the image busybox.
+    """A Docker Engine with the busybox image.
 
-    What tests ask again and again is asked by its API: to start `docker` each time takes longer.
+    Frequently polled queries use the API, which is faster than starting the Docker CLI.
     """
 
     def __init__(self, root: Path, net: Lan) -> None:
-        # Docker's own words: live-restore and swarm mode do not go together.
+        # Docker does not support live restore in swarm mode.
         super().__init__(root, live_restore=False)
         self.host: Host = net.host(str(self._holder.pid))
 
-    def docker(self, *words: str, check: bool = True, stdin: str = "") -> str:
-        """What a docker command prints; it has to end well, unless `check` is off."""
-        done = subprocess.run(
-            ["docker", f"--host={self.address}", *words],
+    def docker(self, *args: str, check: bool = True, stdin: str = "") -> str:
+        """Run the Docker CLI and return its output. If `check` is set, it must succeed."""
+        result = subprocess.run(
+            ["docker", f"--host={self.address}", *args],
             input=stdin,
             capture_output=True,
             text=True,
             timeout=90,
             check=False,
         )
-        assert not check or done.returncode == 0, done.stderr
-        return done.stdout + done.stderr
+        assert not check or result.returncode == 0, result.stderr
+        return result.stdout + result.stderr
 
     @property
     def node_id(self) -> str:
-        """Empty where it is of no swarm."""
+        """The swarm node ID, or an empty string outside a swarm."""
         return self.docker("info", "--format", "{{.Swarm.NodeID}}").strip()
 
     @functools.cached_property
@@ -51,16 +51,16 @@ class DockerHost(Dockerd):
         return self.client()
 
     def task_ids(self) -> set[str]:
-        """Of all tasks whose containers run."""
-        marked = self.api.containers(filters={"label": "com.docker.swarm.task"})
-        return {one["Labels"]["com.docker.swarm.task.id"] for one in marked}
+        """Return the IDs of tasks with a running container."""
+        containers = self.api.containers(filters={"label": "com.docker.swarm.task"})
+        return {container["Labels"]["com.docker.swarm.task.id"] for container in containers}
 
     def containers(self, service: str) -> set[str]:
-        """The ids, as short as Docker shows them, of those that run for that service."""
-        found = self.api.containers(filters={"name": f"^{service}\\."})
-        return {one["Id"][:12] for one in found}
+        """Return the short IDs of the service's running containers."""
+        containers = self.api.containers(filters={"name": f"^{service}\\."})
+        return {container["Id"][:12] for container in containers}
 
-    # As a manager.
+    # Manager operations.
 
     @property
     def manager_address(self) -> str:
@@ -70,14 +70,14 @@ class DockerHost(Dockerd):
         return self.docker("swarm", "join-token", "-q", role).strip()
 
     def node_state(self, node_id: str) -> str:
-        """Ready, Down …; empty for a node that it does not know."""
-        found = (one["Status"]["State"] for one in self.api.nodes() if one["ID"] == node_id)
-        return next(found, "").capitalize()
+        """Return a state such as "Ready" or "Down", or an empty string for an unknown node."""
+        states = (node["Status"]["State"] for node in self.api.nodes() if node["ID"] == node_id)
+        return next(states, "").capitalize()
 
     def running(self, service: str) -> int:
-        """How many of its tasks run, and are meant to."""
-        of = {"service": service, "desired-state": "running"}
-        return sum(one["Status"]["State"] == "running" for one in self.api.tasks(filters=of))
+        """Count the service's tasks whose current and desired states are running."""
+        filters = {"service": service, "desired-state": "running"}
+        return sum(task["Status"]["State"] == "running" for task in self.api.tasks(filters=filters))
 
     def logs(self, service: str) -> str:
         return self.docker("service", "logs", service)
@@ -89,29 +89,29 @@ class DockerHost(Dockerd):
 
 @contextlib.contextmanager
 def docker_host(net: Lan) -> Iterator[DockerHost]:
-    """One that runs until the block ends; skips the test where none can."""
+    """Run a Docker Engine until the block exits. Skip the test if it cannot run."""
     if reason := skip_reason():
         pytest.skip(reason)
     if shutil.which("docker") is None:
         pytest.skip("not installed: docker")
     root = Path(tempfile.mkdtemp(prefix="swdk"))
-    made = DockerHost(root, net)
+    engine = DockerHost(root, net)
     try:
-        made.start()
-        with contextlib.closing(made.client()) as client:
+        engine.start()
+        with contextlib.closing(engine.client()) as client:
             client.import_image_from_data(busybox_tar(), repository="busybox", tag="latest")
-        yield made
+        yield engine
     finally:
-        if made.socket.exists():  # else its swarm goes on making containers while they are removed
-            made.docker("swarm", "leave", "--force", check=False)
-        if "api" in vars(made):
-            made.api.close()
-        made.close()
+        if engine.socket.exists():  # stop the swarm from replacing containers during cleanup
+            engine.docker("swarm", "leave", "--force", check=False)
+        if "api" in vars(engine):
+            engine.api.close()
+        engine.close()
         shutil.rmtree(root, ignore_errors=True)
 
 
 class DockerBackedNode(NetNode):
-    """A node of ours beside its Docker Engine, on one host."""
+    """A swarmd node that uses the Docker Engine on its host."""
 
     def __init__(self, engine: DockerHost) -> None:
         super().__init__(
@@ -123,16 +123,16 @@ class DockerBackedNode(NetNode):
         self.engine = engine
 
     def container(self, service: str) -> str:
-        found = self.engine.docker("ps", "-q", "--filter", f"name=^{service}\\.").split()
-        return found[0] if found else ""
+        container_ids = self.engine.docker("ps", "-q", "--filter", f"name=^{service}\\.").split()
+        return container_ids[0] if container_ids else ""
 
     def http_get(self, service: str, address: str) -> str:
-        """What that address answers to a container of the service."""
-        words = f"printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 3 {address} 80"
-        return self.engine.docker("exec", self.container(service), "sh", "-c", words, check=False)
+        """Send an HTTP request from one of the service's containers and return the response."""
+        script = f"printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 3 {address} 80"
+        return self.engine.docker("exec", self.container(service), "sh", "-c", script, check=False)
 
     def sh(self, *command: str) -> str:
-        """What a command says that runs on its host."""
-        entered = self.host.enter(*command)
-        done = subprocess.run(entered, capture_output=True, text=True, timeout=20, check=False)
-        return done.stdout + done.stderr
+        """Run a command on the node's host and return its output."""
+        argv = self.host.enter(*command)
+        result = subprocess.run(argv, capture_output=True, text=True, timeout=20, check=False)
+        return result.stdout + result.stderr

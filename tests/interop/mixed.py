@@ -1,4 +1,4 @@
-"""A cluster of unlike nodes, put together by the words of the README, and what runs in it."""
+"""A cluster of swarmd and Docker nodes, set up with the documented commands."""
 
 import contextlib
 import re
@@ -11,7 +11,7 @@ from tests.support.networks import Lan, NetNode
 
 READY, DOWN = api.NodeStatus.State.READY, api.NodeStatus.State.DOWN
 HOST_SERVICES = {"web": 4, "watcher": 2}
-"""Host processes: how many are wanted while all nodes are there."""
+"""The expected number of host processes per service while all nodes are up."""
 CONTAINER_SERVICES = {"box": 4, "probe": 2}
 _SCRIPT = (
     "cd ${CREDENTIALS_DIRECTORY:-/run/secrets}; echo read $(cat colour);"
@@ -20,7 +20,7 @@ _SCRIPT = (
 
 
 class MixedCluster:
-    """A manager with both kinds of engine, a worker for host processes, and a Docker Engine."""
+    """A manager with both engines, a worker for host processes, and a Docker Engine worker."""
 
     def __init__(self, net: Lan, manager: NetNode, worker: NetNode, docker: DockerHost) -> None:
         self.net = net
@@ -28,29 +28,29 @@ class MixedCluster:
         self.worker = worker
         self.docker = docker
         self.engines = [docker]
-        """All Docker engines that run containers of this cluster."""
+        """All Docker Engines that run containers for this cluster."""
 
-    def ctl(self, *words: str) -> str:
-        done = self.manager.ctl(*words)
-        assert 0 == done.returncode, done.stderr
-        return done.stdout
+    def ctl(self, *args: str) -> str:
+        result = self.manager.ctl(*args)
+        assert 0 == result.returncode, result.stderr
+        return result.stdout
 
     def form(self) -> None:
-        """Start, join, join."""
+        """Start the manager and join both workers."""
         self.manager.start()
         self.manager.set_heartbeat_period(2.0)
         token, address = self.read_worker_token(), self.manager.address
         joined = self.worker.swarmd("start", f"--join-addr={address}", f"--join-token={token}")
         assert 0 == joined.returncode, joined.stderr
-        own = f"--advertise-addr={self.docker.host.address}"
-        self.docker.docker("swarm", "join", own, "--token", token, address)
+        advertise = f"--advertise-addr={self.docker.host.address}"
+        self.docker.docker("swarm", "join", advertise, "--token", token, address)
         self.wait_ready()
 
     def read_worker_token(self) -> str:
-        """The workers', as people read it."""
-        shown = re.search(r"Worker *: (SWMTKN-1-\S+)", self.ctl("cluster", "inspect"))
-        assert shown is not None
-        return shown[1]
+        """Return the worker join token from the output of `cluster inspect`."""
+        match = re.search(r"Worker *: (SWMTKN-1-\S+)", self.ctl("cluster", "inspect"))
+        assert match is not None
+        return match[1]
 
     def create_services(self) -> None:
         for kind in ("secret", "config"):
@@ -64,9 +64,15 @@ class MixedCluster:
 
     def create(self, name: str, image: str, *options: str, script: str = _SCRIPT) -> None:
         command = ("--command=sh", f"--args=-c,{script}")
-        quick = ("--restart-delay=1s", "--stop-grace-period=1s", "--detach")
+        fast_options = ("--restart-delay=1s", "--stop-grace-period=1s", "--detach")
         self.ctl(
-            "service", "create", f"--name={name}", f"--image={image}", *command, *quick, *options
+            "service",
+            "create",
+            f"--name={name}",
+            f"--image={image}",
+            *command,
+            *fast_options,
+            *options,
         )
 
     def _create_payload(self, kind: str, name: str, text: str) -> None:
@@ -74,7 +80,7 @@ class MixedCluster:
         file.write_text(f"{text}\n")
         self.ctl(kind, "create", name, f"--file={file}")
 
-    # What is there.
+    # Cluster state.
 
     @property
     def nodes(self) -> tuple[str, str, str]:
@@ -85,7 +91,7 @@ class MixedCluster:
             self.manager.wait_state(node_id, READY, 90)
 
     def running(self) -> dict[str, str]:
-        """Task id to node id of all that the manager knows to run, and wants to."""
+        """Map task ID to node ID for tasks whose current and desired states are RUNNING."""
         state = api.TaskState.RUNNING
         return {
             task.id: task.node_id
@@ -94,12 +100,12 @@ class MixedCluster:
         }
 
     def processes(self) -> set[str]:
-        """The ids of the tasks that really run, wherever they do."""
-        found = {*self.manager.task_processes().values(), *self.worker.task_processes().values()}
-        return found.union(*(engine.task_ids() for engine in self.engines))
+        """Return the IDs of tasks that have a live process or container on any node."""
+        task_ids = {*self.manager.task_processes().values(), *self.worker.task_processes().values()}
+        return task_ids.union(*(engine.task_ids() for engine in self.engines))
 
     def is_converged(self) -> bool:
-        """All that is wanted runs, once, and nothing else does."""
+        """Return whether exactly the desired tasks are running."""
         counts: dict[str, int] = {}
         running = self.running()
         for task in self.manager.tasks():
@@ -109,23 +115,23 @@ class MixedCluster:
         return counts == HOST_SERVICES | CONTAINER_SERVICES and running.keys() == self.processes()
 
     def wait_converged(self) -> dict[str, str]:
-        """`running`, once all is as it should be."""
+        """Wait for the cluster to converge and return its running tasks."""
         self.wait_ready()
-        wait(self.is_converged, "every task runs once", 180)
+        wait(self.is_converged, "convergence", 180)
         return self.running()
 
 
 @contextlib.contextmanager
 def mixed_cluster(net: Lan) -> Iterator[MixedCluster]:
-    """One with services; the test is skipped where no Docker Engine can run."""
-    with docker_host(net) as beside, docker_host(net) as docker:
-        both = ("--engine-addr=supervisor://", f"--engine-addr={beside.address}")
+    """Run the cluster and its services. Skip the test if Docker Engine cannot run."""
+    with docker_host(net) as manager_engine, docker_host(net) as docker:
+        engine_options = ("--engine-addr=supervisor://", f"--engine-addr={manager_engine.address}")
         with (
-            NetNode(beside.host, *both) as manager,
+            NetNode(manager_engine.host, *engine_options) as manager,
             NetNode(net.host(), "--engine-addr=supervisor://") as worker,
         ):
-            made = MixedCluster(net, manager, worker, docker)
-            made.engines.append(beside)
-            made.form()
-            made.create_services()
-            yield made
+            cluster = MixedCluster(net, manager, worker, docker)
+            cluster.engines.append(manager_engine)
+            cluster.form()
+            cluster.create_services()
+            yield cluster

@@ -1,4 +1,4 @@
-"""One spec, two executors: Docker Engine's own and ours make the same container of it."""
+"""Docker's executor and swarmd's create equivalent containers from the same spec."""
 
 import json
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ from tests.support.networks import NetNode, lan
 
 pytestmark = pytest.mark.interop
 
-EVERYTHING = (
+ALL_OPTIONS = (
     "--label=of=service", "--container-label=of=container", "--env=A=b", "--env=NODE={{.Node.ID}}",
     "--hostname={{.Service.Name}}-h", "--workdir=/tmp", "--user=1234", "--group=1240", "--tty",
     "--init", "--read-only", "--host=one:10.1.2.3", "--host=two:10.1.2.4", "--dns=10.9.9.9",
@@ -31,7 +31,7 @@ EVERYTHING = (
 )  # fmt: skip
 
 FILES = ("/run/secrets/key", "/conf")
-SEEN = (
+PROBE_SCRIPTS = (
     "id; pwd; hostname; grep files /proc/1/limits; env | grep -v NODE= | sort",
     "grep -v $(hostname) /etc/hosts; cat /etc/resolv.conf",
     "ls -ln /run/secrets/key /conf | cut -c1-25; cat /run/secrets/key /conf",
@@ -41,12 +41,12 @@ SEEN = (
     "grep -E ' (/fast|/bound) ' /proc/mounts | cut -d' ' -f2-4",
     "cat /proc/1/cmdline | tr '\\0' ' '",
 )
-"""Shell scripts that tell what a process there can see and do."""
+"""Shell scripts that print a container's environment and privileges."""
 
 
 @pytest.fixture(scope="module")
 def pair() -> Iterator[tuple[DockerHost, DockerHost]]:
-    """A Docker Engine that runs tasks itself, and one that our node runs its tasks in."""
+    """Provide a Docker swarm manager and a standalone engine that a swarmd worker uses."""
     with lan() as net, docker_host(net) as docker, docker_host(net) as engine:
         docker.docker("swarm", "init", f"--advertise-addr={docker.host.address}")
         for kind, name in (("secret", "key"), ("config", "conf")):
@@ -56,8 +56,10 @@ def pair() -> Iterator[tuple[DockerHost, DockerHost]]:
             yield docker, engine
 
 
-def of_each(pair: tuple[DockerHost, DockerHost], *options: str) -> list[tuple[DockerHost, str]]:
-    """The engines, each with its container of one service."""
+def create_on_both(
+    pair: tuple[DockerHost, DockerHost], *options: str
+) -> list[tuple[DockerHost, str]]:
+    """Create a global service and return each engine with its container ID."""
     docker, _ = pair
     command = ("--name=web", "--mode=global", *options, "busybox", "sleep", "1000")
     docker.docker("service", "create", "--detach", "--no-resolve-image", *command)
@@ -67,43 +69,47 @@ def of_each(pair: tuple[DockerHost, DockerHost], *options: str) -> list[tuple[Do
 
 @pytest.fixture(scope="module")
 def containers(pair: tuple[DockerHost, DockerHost]) -> list[tuple[DockerHost, str]]:
-    """Docker's own, and ours."""
-    return of_each(pair, *EVERYTHING)
+    """Provide Docker's container, followed by swarmd's."""
+    return create_on_both(pair, *ALL_OPTIONS)
 
 
 @pytest.fixture(scope="module")
 def inspected(containers: list[tuple[DockerHost, str]]) -> list[dict[str, Any]]:
-    return [dict(json.loads(engine.docker("inspect", each))[0]) for engine, each in containers]
+    return [
+        dict(json.loads(engine.docker("inspect", container))[0]) for engine, container in containers
+    ]
 
 
-def test_their_configuration_is_the_same(inspected):
-    theirs, ours = (one["Config"] for one in inspected)
-    assert 2 == ours.pop("StopTimeout")  # so that `docker stop` gives it the same time
-    for each in (theirs, ours):
-        each["Env"] = [line for line in each["Env"] if not line.startswith("NODE=")]
+def test_config_matches(inspected):
+    expected, actual = (info["Config"] for info in inspected)
+    assert 2 == actual.pop("StopTimeout")  # makes `docker stop` use the same grace period
+    for config in (expected, actual):
+        config["Env"] = [line for line in config["Env"] if not line.startswith("NODE=")]
         for name in ("com.docker.swarm.task.id", "com.docker.swarm.task.name", "swarmd.node-state"):
-            each["Labels"].pop(name, "")
-        assert each["Labels"].pop("com.docker.swarm.node.id")
-    assert theirs == ours
+            config["Labels"].pop(name, "")
+        assert config["Labels"].pop("com.docker.swarm.node.id")
+    assert expected == actual
 
 
-def test_their_limits_and_privileges_are_the_same(inspected):
-    theirs, ours = ({k: v for k, v in one["HostConfig"].items() if v} for one in inspected)
-    assert 32 << 20 == ours.pop("MemoryReservation")  # theirs only counts it
-    assert "default" == theirs.pop("Isolation")  # as none given is
-    ours["Mounts"] = [one for one in ours["Mounts"] if one["Target"] not in FILES]
-    assert theirs == ours
+def test_host_config_matches(inspected):
+    expected, actual = ({k: v for k, v in info["HostConfig"].items() if v} for info in inspected)
+    assert 32 << 20 == actual.pop("MemoryReservation")  # Docker uses it only for scheduling
+    assert "default" == expected.pop("Isolation")  # equivalent to unset
+    actual["Mounts"] = [mount for mount in actual["Mounts"] if mount["Target"] not in FILES]
+    assert expected == actual
 
 
-def test_their_ports_and_networks_are_the_same(inspected):
-    theirs, ours = (one["NetworkSettings"] for one in inspected)
-    assert theirs["Ports"].keys() == ours["Ports"].keys()
-    assert theirs["Ports"]["80/tcp"] == ours["Ports"]["80/tcp"]
-    assert theirs["Networks"].keys() == ours["Networks"].keys()
+def test_ports_and_networks_match(inspected):
+    expected, actual = (info["NetworkSettings"] for info in inspected)
+    assert expected["Ports"].keys() == actual["Ports"].keys()
+    assert expected["Ports"]["80/tcp"] == actual["Ports"]["80/tcp"]
+    assert expected["Networks"].keys() == actual["Networks"].keys()
 
 
-@pytest.mark.parametrize("script", SEEN)
-def test_a_process_sees_the_same_in_both(containers, script):
-    theirs, ours = (engine.docker("exec", each, "sh", "-c", script) for engine, each in containers)
-    assert theirs == ours
-    assert theirs.strip()
+@pytest.mark.parametrize("script", PROBE_SCRIPTS)
+def test_process_environment_matches(containers, script):
+    expected, actual = (
+        engine.docker("exec", container, "sh", "-c", script) for engine, container in containers
+    )
+    assert expected == actual
+    assert expected.strip()

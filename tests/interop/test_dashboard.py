@@ -1,4 +1,4 @@
-"""The live page in a real Chromium: it follows the cluster, and lets in who has a link."""
+"""Live updates and access control of the dashboard, in a real Chromium."""
 
 import json
 import os
@@ -17,7 +17,7 @@ pytestmark = [
     pytest.mark.skipif(bool(skip_reason()), reason=skip_reason()),
     pytest.mark.timeout(240),
 ]
-TILE = "[...document.querySelectorAll('#services .tile')].find(one => one.textContent.includes({}))"
+TILE = "[...document.querySelectorAll('#services .tile')].find(el => el.textContent.includes({}))"
 
 
 @pytest.fixture(scope="module")
@@ -29,75 +29,75 @@ def node() -> Iterator[RealNode]:
 
 
 def link(node: RealNode, *flags: str) -> str:
-    done = node.ctl("ui", "--print", *flags)
-    assert done.returncode == 0, done.stderr
-    return done.stdout.strip()
+    result = node.ctl("ui", "--print", *flags)
+    assert result.returncode == 0, result.stderr
+    return result.stdout.strip()
 
 
 @pytest.fixture(scope="module")
 def page(node: RealNode) -> Iterator[Browser]:
-    with browser() as opened:
-        opened.open(link(node))
-        opened.wait("document.querySelector('#nodes b')")
-        yield opened
+    with browser() as window:
+        window.open(link(node))
+        window.wait("document.querySelector('#nodes b')")
+        yield window
 
 
 def create(node: RealNode, name: str, script: str, replicas: int = 1) -> None:
-    words = ("service", "create", "--detach", "--name", name, "--replicas", str(replicas))
-    done = node.ctl(*words, "host", "sh", "-c", script)
-    assert done.returncode == 0, done.stderr
+    args = ("service", "create", "--detach", "--name", name, "--replicas", str(replicas))
+    result = node.ctl(*args, "host", "sh", "-c", script)
+    assert result.returncode == 0, result.stderr
 
 
 def tile(name: str) -> str:
     return TILE.format(json.dumps(name))
 
 
-def test_what_is_created_fails_and_recovers_is_seen_without_a_reload(node, page):
+def test_service_changes_appear_without_reload(node, page):
     create(node, "web", "echo '<b>hello</b>'; exec sleep 1000", replicas=2)
     page.wait(f"{tile('web')}?.textContent.includes('2/2')")
     create(node, "broken", "exit 3")
-    page.wait("document.querySelector('#sentence').textContent.startsWith('broken is ')", 60)
-    assert "swarmctl explain broken" in page.text("#wrong")
+    page.wait("document.querySelector('#top-problem').textContent.startsWith('broken is ')", 60)
+    assert "swarmctl explain broken" in page.text("#problems")
     page.wait(f"document.querySelector('#services .tile') === {tile('broken')}")
     assert node.ctl("service", "rm", "broken").returncode == 0
-    page.wait("document.querySelector('#sentence').textContent === 'All is well'")
+    page.wait("document.querySelector('#top-problem').textContent === 'No problems detected'")
 
 
-def test_a_service_shows_its_tasks_and_logs_and_is_scaled_after_a_question(node, page):
+def test_service_details_show_tasks_and_logs_and_allow_scaling(node, page):
     page.run(f"{tile('web')}.click()")
     page.wait("document.querySelectorAll('#tasks tr').length === 2")
     page.wait("document.querySelector('#logs').innerText.includes('<b>hello</b>')")
-    assert 0 == page.run("document.querySelectorAll('#logs b').length"), "users' text stays text"
+    assert 0 == page.run("document.querySelectorAll('#logs b').length"), "logs must be escaped"
     page.run("[...document.querySelectorAll('#actions button')][0].click()")
     page.run(
         "(document.querySelector('#count').value = 3, document.querySelector('#count').oninput())"
     )
     assert "swarmctl service scale web=3" == page.text("#command")
-    page.click("#yes")
+    page.click("#confirm")
     page.wait(f"{tile('web')}?.textContent.includes('3/3')")
     page.click("#close")
 
 
-def test_an_update_is_drawn_as_it_goes_on(node, page):
+def test_update_progress_is_shown(node, page):
     def update(delay: str) -> None:
-        words = ("service", "update", "--detach", "--force", "--update-delay", delay, "web")
-        done = node.ctl(*words)
-        assert done.returncode == 0, done.stderr
+        args = ("service", "update", "--detach", "--force", "--update-delay", delay, "web")
+        result = node.ctl(*args)
+        assert result.returncode == 0, result.stderr
 
     update("1h")
-    page.wait(f"{tile('web')}.textContent.includes('updating: 1 of 3 are new')")
+    page.wait(f"{tile('web')}.textContent.includes('updating: 1 of 3 updated')")
     update("0s")
     page.wait(f"{tile('web')}.textContent === 'web3/3host'")
 
 
-def test_the_load_of_hosts_and_the_last_backup_are_shown(node, page):
+def test_node_load_and_last_backup_are_shown(node, page):
     page.wait("document.querySelector('#nodes .value').textContent.endsWith(' %')")
     assert "none yet" in page.text("#managers")
     assert node.ctl("backup", str(node.root / "backup")).returncode == 0
     page.wait("document.querySelector('#managers').innerText.includes('minute ago')")
 
 
-def test_all_of_it_is_reached_by_keyboard(node, page):
+def test_keyboard_navigation(node, page):
     create(node, "zebra", "exec sleep 1000")
     page.wait(f"{tile('zebra')}?.textContent.includes('1/1')")
     for key in ("/", "z", "e"):
@@ -113,7 +113,7 @@ def test_all_of_it_is_reached_by_keyboard(node, page):
     assert node.ctl("service", "rm", "zebra").returncode == 0
 
 
-def test_it_comes_back_by_itself_after_its_manager(node, page):
+def test_dashboard_reconnects_after_manager_restart(node, page):
     pid = node.worker_pid("manager")
     os.kill(pid, signal.SIGKILL)
     node.wait_ready(without=pid)
@@ -121,29 +121,29 @@ def test_it_comes_back_by_itself_after_its_manager(node, page):
     page.wait(f"{tile('late')}?.textContent.includes('1/1')", 60)
 
 
-def test_a_link_works_once_and_in_one_browser(node, page):
+def test_login_link_is_single_use(node, page):
     address = link(node)
     with browser(dark=True, size=(390, 800)) as other:
         other.open(address)
         other.wait("document.querySelector('#nodes b')")
-        assert other.run("document.documentElement.scrollWidth <= innerWidth"), "it fits a phone"
-    for used in (address, address.partition("?")[0]):
-        with pytest.raises(HTTPError, match="403") as refused:
-            urlopen(used)
-        with refused.value as told:
-            assert b"`swarmctl ui` makes a new one" in told.read()
+        assert other.run("document.documentElement.scrollWidth <= innerWidth"), "the page overflows"
+    for url in (address, address.partition("?")[0]):
+        with pytest.raises(HTTPError, match="403") as caught:
+            urlopen(url)
+        with caught.value as response:
+            assert b"Run `swarmctl ui` to create a new one" in response.read()
 
 
-def test_other_names_for_this_host_and_looking_only_are_refused(node, page):
+def test_foreign_host_read_only_link_and_revoked_session(node, page):
     request = Request(link(node), headers={"Host": "evil.example"})
-    with pytest.raises(HTTPError, match="421") as refused:
+    with pytest.raises(HTTPError, match="421") as caught:
         urlopen(request)
-    refused.value.close()
-    with browser() as looking:
-        looking.open(link(node, "--read-only"))
-        looking.wait(tile("web"))
-        looking.run(f"{tile('web')}.click()")
-        looking.wait("document.querySelectorAll('#tasks tr').length")
-        assert 0 == looking.run("document.querySelectorAll('#actions button').length")
+    caught.value.close()
+    with browser() as viewer:
+        viewer.open(link(node, "--read-only"))
+        viewer.wait(tile("web"))
+        viewer.run(f"{tile('web')}.click()")
+        viewer.wait("document.querySelectorAll('#tasks tr').length")
+        assert 0 == viewer.run("document.querySelectorAll('#actions button').length")
         assert node.ctl("ui", "--end").returncode == 0
-        assert 403 == looking.run("fetch('/live').then(answer => answer.status)")
+        assert 403 == viewer.run("fetch('/live').then(response => response.status)")

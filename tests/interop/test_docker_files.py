@@ -1,4 +1,4 @@
-"""The certificates that a Docker Engine keeps on disk, as SwarmKit writes them: we read them."""
+"""swarmd reads the certificate and key files that Docker Engine writes."""
 
 import contextlib
 import shutil
@@ -23,46 +23,46 @@ pytestmark = pytest.mark.interop
 
 @pytest.fixture(scope="module")
 def docker() -> Iterator[DockerHost]:
-    with lan() as net, docker_host(net) as made:
-        made.docker("swarm", "init", f"--advertise-addr={made.host.address}")
-        yield made
+    with lan() as net, docker_host(net) as engine:
+        engine.docker("swarm", "init", f"--advertise-addr={engine.host.address}")
+        yield engine
 
 
-def copied(docker: DockerHost, directory: Path) -> StateDir:
-    """What lies there, as the state directory of a node of ours."""
-    under_way = shutil.ignore_patterns(".*", "*.tmp")  # files that are about to get their names
+def copy_state(docker: DockerHost, directory: Path) -> StateDir:
+    """Copy the engine's swarm directory and return it as a swarmd state directory."""
+    temporary_files = shutil.ignore_patterns(".*", "*.tmp")  # may be renamed during the copy
     source = docker.root / "data" / "swarm"
-    shutil.copytree(source, directory, dirs_exist_ok=True, ignore=under_way)
+    shutil.copytree(source, directory, dirs_exist_ok=True, ignore=temporary_files)
     return StateDir(directory)
 
 
-def test_a_managers_files_say_who_it_is(docker, tmp_path):
-    state_dir = copied(docker, tmp_path)
-    found = NodeCertificates.load(state_dir)
-    assert (docker.node_id, MANAGER) == (found.identity.node_id, found.identity.role)
+def test_manager_identity_is_loaded(docker, tmp_path):
+    state_dir = copy_state(docker, tmp_path)
+    certificates = NodeCertificates.load(state_dir)
+    assert (docker.node_id, MANAGER) == (certificates.identity.node_id, certificates.identity.role)
     assert {"kek-version", "raft-dek"} == set(key_file.read_headers(state_dir.node_key))
 
 
-def test_its_task_database_is_told_to_be_what_it_is(docker, tmp_path):
-    state_dir = copied(docker, tmp_path)
+def test_swarmkit_task_database_is_recognized_and_rejected(docker, tmp_path):
+    state_dir = copy_state(docker, tmp_path)
     with pytest.raises(CannotBootError, match="SwarmKit's own agent"):
         task_file.open_file(state_dir.tasks_db)
 
 
-def test_a_locked_managers_key_opens_with_its_unlock_key(docker, tmp_path):
+def test_autolocked_key_is_decrypted_with_unlock_key(docker, tmp_path):
     docker.docker("swarm", "update", "--autolock")
-    own = StateDir(docker.root / "data" / "swarm")  # it seals its key a moment after the answer
-    wait(lambda: key_file.is_encrypted(own.node_key), "the sealed key")
-    state_dir = copied(docker, tmp_path)
+    original = StateDir(docker.root / "data" / "swarm")  # Docker encrypts the key asynchronously
+    wait(lambda: key_file.is_encrypted(original.node_key), "the encrypted key")
+    state_dir = copy_state(docker, tmp_path)
     with pytest.raises(LockedError, match="wrong unlock key"):
         key_file.unlock(state_dir.node_key, b"0" * unlock_key.KEY_BYTES)
-    told = unlock_key.parse(docker.docker("swarm", "unlock-key", "-q").strip())
+    key = unlock_key.parse(docker.docker("swarm", "unlock-key", "-q").strip())
 
-    def opened() -> str:
-        state_dir = copied(docker, tmp_path)
-        key_file.unlock(state_dir.node_key, told)
-        with contextlib.suppress(CorruptStateError):  # copied between the two files of a renewal
+    def read_node_id() -> str:
+        state_dir = copy_state(docker, tmp_path)
+        key_file.unlock(state_dir.node_key, key)
+        with contextlib.suppress(CorruptStateError):  # copied in the middle of a renewal
             return NodeCertificates.load(state_dir).identity.node_id
         return ""
 
-    wait(lambda: docker.node_id == opened(), "a key and a certificate that fit")
+    wait(lambda: docker.node_id == read_node_id(), "a matching key and certificate")

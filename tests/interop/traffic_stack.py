@@ -1,7 +1,7 @@
-"""A stack of host processes and containers that ask each other by name, and who asks them.
+"""A stack of host processes and containers that call each other by name, and a client for it.
 
-with asking(client, path, [node.host.address], "/cgi-bin/who") as found:
-    found.seen                              # whom its parts saw, or what went wrong; how often
+with generate_traffic(client, path, [node.host.address], CLIENT_ADDRESS_PATH) as traffic:
+    traffic.counts    # occurrences of each client address or error
 """
 
 import contextlib
@@ -15,11 +15,11 @@ from pathlib import Path
 from tests.support.networks import Host
 
 CLIENT_ADDRESS_PATH = "/cgi-bin/who"
-"""Where a part says the address of who asks."""
+"""Responds with the client's IP address."""
 RELAY_PATH = "/cgi-bin/through"
-"""… and first asks the other part, by its name."""
+"""Calls the other service by name, then responds with the client's IP address."""
 SECOND_ADDRESS = "10.0.0.201"
-"""Of one node: port 8081 is open there alone."""
+"""An additional address of one node. Port 8081 is published only on this address."""
 
 STACK = f"""
 services:
@@ -43,7 +43,8 @@ services:
         mkdir -p /w/cgi-bin; cd /w/cgi-bin
         echo '#!/bin/sh' | tee who >through
         echo 'echo; echo $$REMOTE_ADDR' >>who
-        echo 'echo; wget -qO- http://web{CLIENT_ADDRESS_PATH} >&2 && echo $$REMOTE_ADDR || echo no web' >>through
+        echo 'echo; wget -qO- http://web{CLIENT_ADDRESS_PATH} >&2 &&' >>through
+        echo 'echo $$REMOTE_ADDR || echo no web' >>through
         chmod +x *; exec httpd -f -h /w
     networks: [front]
     ports: ["7000:80"]
@@ -55,23 +56,23 @@ networks:
 _WEB = f"""
 import http.server, os, signal, threading, urllib.request
 
-class Answer(http.server.BaseHTTPRequestHandler):
+class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
-        said = self.client_address[0]
+        body = self.client_address[0]
         if self.path == "{RELAY_PATH}":
             try:
                 urllib.request.urlopen("http://pages{CLIENT_ADDRESS_PATH}", timeout=8).read()
             except OSError as error:
-                said = "no pages: " + repr(error)
+                body = "no pages: " + repr(error)
         self.send_response(200)
         self.end_headers()
-        self.wfile.write(said.encode())
+        self.wfile.write(body.encode())
 
 class Server(http.server.ThreadingHTTPServer):
     request_queue_size = 100
-    daemon_threads = False  # who is being answered gets the answer
+    daemon_threads = False  # finish active requests on shutdown
 
-server = Server(("0.0.0.0", int(os.environ["PORT"])), Answer)
+server = Server(("0.0.0.0", int(os.environ["PORT"])), Handler)
 stop = threading.Thread(target=server.shutdown)
 signal.signal(signal.SIGTERM, lambda *_: stop.start())
 server.serve_forever()
@@ -80,26 +81,26 @@ server.server_close()
 _CLIENT = """
 import json, socket, sys, time
 path, *nodes = sys.argv[1:]
-turn = 0
+iteration = 0
 while True:
     for port in (8080, 7000):
-        node, begun = nodes[turn % len(nodes)], time.monotonic()
+        node, start = nodes[iteration % len(nodes)], time.monotonic()
         try:
-            with socket.create_connection((node, port), 10) as one:
-                one.sendall(f"GET {path} HTTP/1.0\\r\\n\\r\\n".encode())
-                answer = b"".join(iter(lambda: one.recv(1000), b"")).decode()
-                answer = answer.replace("\\r", "").partition("\\n\\n")[2].strip()
-                answer = answer.removeprefix("[::ffff:").removesuffix("]")
+            with socket.create_connection((node, port), 10) as sock:
+                sock.sendall(f"GET {path} HTTP/1.0\\r\\n\\r\\n".encode())
+                response = b"".join(iter(lambda: sock.recv(1000), b"")).decode()
+                response = response.replace("\\r", "").partition("\\n\\n")[2].strip()
+                response = response.removeprefix("[::ffff:").removesuffix("]")
         except OSError as error:
-            answer = repr(error)
-        print(json.dumps([node, port, answer, time.monotonic() - begun]), flush=True)
-    turn += 1
+            response = repr(error)
+        print(json.dumps([node, port, response, time.monotonic() - start]), flush=True)
+    iteration += 1
     time.sleep(0.01)
 """
 
 
 def write_compose_file(directory: Path) -> Path:
-    """The stack's, with its program beside it."""
+    """Write the Compose file and its web server script, and return the Compose file's path."""
     program, file = directory / "web.py", directory / "compose.yaml"
     program.write_text(_WEB)
     file.write_text(STACK.replace("WEB", str(program)))
@@ -107,26 +108,26 @@ def write_compose_file(directory: Path) -> Path:
 
 
 class TrafficLog:
-    """A client that goes on asking; what it was told."""
+    """The responses recorded by a running client."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
 
     @property
     def responses(self) -> list[tuple[str, str, str, float]]:
-        """Node, port, answer and seconds of each."""
+        """The node, port, response and duration of each request."""
         return [tuple(json.loads(line)) for line in self._path.read_text().splitlines(True)[:-1]]
 
     @property
     def counts(self) -> Counter[str]:
-        return Counter(answer for _, _, answer, _ in self.responses)
+        return Counter(response for _, _, response, _ in self.responses)
 
 
 @contextlib.contextmanager
 def generate_traffic(
     client: Host, output: Path, nodes: Sequence[str], path: str
 ) -> Iterator[TrafficLog]:
-    """Both ports of each of these addresses, in turn and without a pause, until the block ends."""
+    """Send requests to both published ports of each node in rotation until the block exits."""
     with output.open("w") as file:
         command = client.enter(sys.executable, "-c", _CLIENT, path, *nodes)
         process = subprocess.Popen(command, stdout=file)

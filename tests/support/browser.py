@@ -1,4 +1,4 @@
-"""A real Chromium, from Debian, by its driver: open a page, look at it, click.
+"""Control headless Chromium through chromedriver.
 
 with browser() as page:
     page.open(link)
@@ -26,17 +26,17 @@ KEYS = {
     "Tab": "\ue004",
     "Delete": "\ue017",
 }
-_NARROWEST = 500  # pixels; a window is no narrower, unless it is a phone's
+_MIN_WINDOW_WIDTH = 500  # pixels; narrower windows require mobile emulation
 
 
 def skip_reason() -> str:
-    """What this host lacks; empty where nothing."""
+    """Return why Chromium cannot run on this host, or an empty string if it can."""
     missing = [name for name in ("chromium", "chromedriver") if shutil.which(name) is None]
     return f"not installed: {', '.join(missing)}" if missing else ""
 
 
 class Browser:
-    """One window; each has a profile of its own."""
+    """A browser window with a separate profile."""
 
     def __init__(self, port: int, *, dark: bool, size: tuple[int, int], profile: str) -> None:
         self._url = f"http://127.0.0.1:{port}/session"
@@ -44,60 +44,59 @@ class Browser:
         flags += [f"--window-size={size[0]},{size[1]}", "--hide-scrollbars"]
         flags += ["--force-dark-mode", "--blink-settings=preferredColorScheme=0"] if dark else []
         options: dict[str, Any] = {"args": flags}
-        if size[0] < _NARROWEST:
+        if size[0] < _MIN_WINDOW_WIDTH:
             metrics = {"width": size[0], "height": size[1], "pixelRatio": 1, "touch": True}
             options["mobileEmulation"] = {"deviceMetrics": metrics}
-        wanted = {"browserName": "chrome", "goog:chromeOptions": options}
-        made = self._ask("", {"capabilities": {"alwaysMatch": wanted}})
-        self._url += f"/{made['sessionId']}"
+        capabilities = {"browserName": "chrome", "goog:chromeOptions": options}
+        session = self._request("", {"capabilities": {"alwaysMatch": capabilities}})
+        self._url += f"/{session['sessionId']}"
 
     def open(self, address: str) -> None:
-        self._ask("/url", {"url": address})
+        self._request("/url", {"url": address})
 
     def run(self, script: str) -> Any:
-        """What a piece of JavaScript returns."""
-        return self._ask("/execute/sync", {"script": f"return {script}", "args": []})
+        """Evaluate a JavaScript expression and return its value."""
+        return self._request("/execute/sync", {"script": f"return {script}", "args": []})
 
     def wait(self, script: str, seconds: float = 30) -> None:
-        """Until that holds."""
+        """Wait until a JavaScript expression is truthy."""
         wait(lambda: self.run(script), script, seconds)
 
     def click(self, selector: str) -> None:
         self.run(f"document.querySelector({selector!r}).click()")
 
     def press(self, key: str) -> None:
-        """A key of the keyboard, by its character or its name in KEYS."""
+        """Press a key, specified as a character or a name in KEYS."""
         value = KEYS.get(key, key)
-        acts = [{"type": kind, "value": value} for kind in ("keyDown", "keyUp")]
-        self._ask("/actions", {"actions": [{"type": "key", "id": "keys", "actions": acts}]})
+        actions = [{"type": kind, "value": value} for kind in ("keyDown", "keyUp")]
+        self._request("/actions", {"actions": [{"type": "key", "id": "keys", "actions": actions}]})
 
     def text(self, selector: str = "body") -> str:
         return str(self.run(f"document.querySelector({selector!r}).innerText"))
 
     def save_screenshot(self, path: Path) -> None:
-        """A screenshot."""
-        path.write_bytes(base64.b64decode(self._ask("/screenshot")))
+        path.write_bytes(base64.b64decode(self._request("/screenshot")))
 
     def close(self) -> None:
-        self._ask("", method="DELETE")
+        self._request("", method="DELETE")
 
-    def _ask(self, path: str, body: Any = None, method: str = "") -> Any:
+    def _request(self, path: str, body: Any = None, method: str = "") -> Any:
         data = json.dumps(body).encode() if body is not None else None
         request = Request(self._url + path, data, method=method or ("POST" if data else "GET"))
-        with urlopen(request, timeout=60) as answer:
-            return json.loads(answer.read())["value"]
+        with urlopen(request, timeout=60) as response:
+            return json.loads(response.read())["value"]
 
 
 @contextlib.contextmanager
 def browser(*, dark: bool = False, size: tuple[int, int] = (1280, 900)) -> Iterator[Browser]:
-    """Nothing of it is left."""
+    """Run a browser with a temporary profile until the block exits."""
     port = free_port()
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as profile:
         driver = subprocess.Popen(
             ["chromedriver", f"--port={port}"], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
         )
         try:
-            wait(lambda: _answers(port), "chromedriver")
+            wait(lambda: _is_driver_ready(port), "chromedriver")
             page = Browser(port, dark=dark, size=size, profile=profile)
             try:
                 yield page
@@ -108,12 +107,12 @@ def browser(*, dark: bool = False, size: tuple[int, int] = (1280, 900)) -> Itera
             driver.wait(20)
 
 
-def _answers(port: int) -> bool:
+def _is_driver_ready(port: int) -> bool:
     try:
         with urlopen(f"http://127.0.0.1:{port}/status"):
             return True
-    except HTTPError as not_yet:
-        not_yet.close()
+    except HTTPError as error:
+        error.close()
     except OSError:
         pass
     return False

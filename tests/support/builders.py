@@ -1,8 +1,8 @@
-"""A sound object of each kind in one call; any field of its message can be given by keyword.
+"""Build valid API objects for tests. Any message field can be passed by keyword.
 
-service(name="web", replicas=2)             fresh id, unique name where none is given
-task(service=web, slot=1, node_id="n1")     spec and annotations as the service has them
-node(labels={"zone": "a"}, spec={...})      a field that is given replaces the whole field
+service(name="web", replicas=2)             generates an ID, and a name if it is omitted
+task(service=web, slot=1, node_id="n1")     copies the service's spec and annotations
+node(labels={"zone": "a"}, spec={...})      a keyword replaces the entire field
 """
 
 import itertools
@@ -16,15 +16,15 @@ from swarmd import api, ids
 from swarmd.api import times
 
 _M = TypeVar("_M", bound=Message)
-_random: Final = Random(0)
+_rng: Final = Random(0)
 _counter: Final = itertools.count(1)
 GIB: Final = 1 << 30
 NANO: Final = 1_000_000_000
 
 
 def new_id() -> str:
-    """A fresh object id; a run of the tests makes the same ones in the same order."""
-    return ids.new_id(_random)
+    """Return the next object ID from a deterministic sequence."""
+    return ids.new_id(_rng)
 
 
 def annotations(kind: str, name: str | None, labels: Mapping[str, str] | None) -> api.Annotations:
@@ -38,7 +38,7 @@ def container(
 
 
 def quick_restart() -> api.RestartPolicy:
-    """Always, after 0.1 s, and not after 5."""
+    """Return a policy that always restarts, with a delay of 0.1 s."""
     policy = api.RestartPolicy(condition=api.RestartPolicy.RestartCondition.ANY)
     policy.delay.FromMilliseconds(100)
     return policy
@@ -53,7 +53,7 @@ def service(
     task_spec: api.TaskSpec | None = None,
     **fields: Any,
 ) -> api.Service:
-    """A replicated service; replicas=None makes it a global one."""
+    """Build a replicated service, or a global service if `replicas` is None."""
     if replicas is None:
         mode: dict[str, Any] = {"global": api.GlobalService()}
     else:
@@ -63,7 +63,9 @@ def service(
         task=task_spec or api.TaskSpec(container=container_spec or container()),
         **mode,
     )
-    return _with(api.Service(id=new_id(), spec=spec, spec_version=api.Version(index=1)), fields)
+    return _replace_fields(
+        api.Service(id=new_id(), spec=spec, spec_version=api.Version(index=1)), fields
+    )
 
 
 def task(
@@ -73,8 +75,8 @@ def task(
     desired_state: api.TaskState.ValueType = api.TaskState.RUNNING,
     **fields: Any,
 ) -> api.Task:
-    """A task in NEW that wants to run; of no service where none is given."""
-    built = api.Task(
+    """Build a task, optionally as a replica of `service`."""
+    message = api.Task(
         id=new_id(),
         spec=api.TaskSpec(container=container()),
         status=api.TaskStatus(state=state, message="created"),
@@ -82,11 +84,11 @@ def task(
         slot=1,
     )
     if service is not None:
-        built.service_id = service.id
-        built.spec.CopyFrom(service.spec.task)
-        built.service_annotations.CopyFrom(service.spec.annotations)
-        built.spec_version.CopyFrom(service.spec_version)
-    return _with(built, fields)
+        message.service_id = service.id
+        message.spec.CopyFrom(service.spec.task)
+        message.service_annotations.CopyFrom(service.spec.annotations)
+        message.spec_version.CopyFrom(service.spec_version)
+    return _replace_fields(message, fields)
 
 
 def node(
@@ -100,7 +102,7 @@ def node(
     memory_bytes: int = 8 * GIB,
     **fields: Any,
 ) -> api.Node:
-    """A ready, active, accepted Linux node; `name` is its hostname."""
+    """Build a ready, active and accepted Linux node with `name` as its hostname."""
     hostname = name or f"node-{next(_counter)}"
     spec = api.NodeSpec(
         annotations=api.Annotations(labels=dict(labels or {})),
@@ -114,21 +116,21 @@ def node(
         resources=api.Resources(nano_cpus=int(cpus * NANO), memory_bytes=memory_bytes),
     )
     status = api.NodeStatus(state=state, addr="127.0.0.1")
-    built = api.Node(id=new_id(), spec=spec, description=description, status=status, role=role)
-    return _with(built, fields)
+    message = api.Node(id=new_id(), spec=spec, description=description, status=status, role=role)
+    return _replace_fields(message, fields)
 
 
 def cluster(
     name: str = "default", *, labels: Mapping[str, str] | None = None, **fields: Any
 ) -> api.Cluster:
-    """The one cluster, with SwarmKit's defaults: 5 tasks of history, 5 s of heartbeat period."""
+    """Build a cluster with SwarmKit's default task history, heartbeat and certificate expiry."""
     spec = api.ClusterSpec(
         annotations=annotations("cluster", name, labels),
         orchestration=api.OrchestrationConfig(task_history_retention_limit=5),
         dispatcher=api.DispatcherConfig(heartbeat_period=times.duration(5)),
         ca_config=api.CAConfig(node_cert_expiry=times.duration(90 * 24 * 3600)),
     )
-    return _with(api.Cluster(id=new_id(), spec=spec), fields)
+    return _replace_fields(api.Cluster(id=new_id(), spec=spec), fields)
 
 
 def secret(
@@ -139,7 +141,7 @@ def secret(
     **fields: Any,
 ) -> api.Secret:
     spec = api.SecretSpec(annotations=annotations("secret", name, labels), data=data)
-    return _with(api.Secret(id=new_id(), spec=spec), fields)
+    return _replace_fields(api.Secret(id=new_id(), spec=spec), fields)
 
 
 def config(
@@ -150,21 +152,21 @@ def config(
     **fields: Any,
 ) -> api.Config:
     spec = api.ConfigSpec(annotations=annotations("config", name, labels), data=data)
-    return _with(api.Config(id=new_id(), spec=spec), fields)
+    return _replace_fields(api.Config(id=new_id(), spec=spec), fields)
 
 
 def network(
     name: str | None = None, *, labels: Mapping[str, str] | None = None, **fields: Any
 ) -> api.Network:
     spec = api.NetworkSpec(annotations=annotations("network", name, labels))
-    return _with(api.Network(id=new_id(), spec=spec), fields)
+    return _replace_fields(api.Network(id=new_id(), spec=spec), fields)
 
 
 def extension(
     name: str | None = None, *, labels: Mapping[str, str] | None = None, **fields: Any
 ) -> api.Extension:
-    built = api.Extension(id=new_id(), annotations=annotations("extension", name, labels))
-    return _with(built, fields)
+    message = api.Extension(id=new_id(), annotations=annotations("extension", name, labels))
+    return _replace_fields(message, fields)
 
 
 def resource(
@@ -174,18 +176,20 @@ def resource(
     labels: Mapping[str, str] | None = None,
     **fields: Any,
 ) -> api.Resource:
-    built = api.Resource(id=new_id(), kind=kind, annotations=annotations("resource", name, labels))
-    return _with(built, fields)
+    message = api.Resource(
+        id=new_id(), kind=kind, annotations=annotations("resource", name, labels)
+    )
+    return _replace_fields(message, fields)
 
 
 def volume(
     name: str | None = None, *, labels: Mapping[str, str] | None = None, **fields: Any
 ) -> api.Volume:
     spec = api.VolumeSpec(annotations=annotations("volume", name, labels))
-    return _with(api.Volume(id=new_id(), spec=spec), fields)
+    return _replace_fields(api.Volume(id=new_id(), spec=spec), fields)
 
 
-def _with(message: _M, fields: Mapping[str, Any]) -> _M:
+def _replace_fields(message: _M, fields: Mapping[str, Any]) -> _M:
     for name, value in fields.items():
         message.ClearField(name)
         message.MergeFrom(type(message)(**{name: value}))

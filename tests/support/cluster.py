@@ -1,15 +1,15 @@
-"""A real node for tests: the processes that users run, on loopback, in a directory of its own.
+"""Run a real swarmd node on loopback in a temporary directory.
 
     with RealNode() as node:
-        node.run()                             # in the foreground; or node.start(): supervisord
+        node.run()                             # foreground; node.start() uses supervisord
         service = node.create_service("sleep", "1000", replicas=3)
-        pids = node.wait_running(service, 3)   # task id to process id
+        pids = node.wait_running(service, 3)   # task ID -> PID
         os.kill(node.worker_pid("agent"), signal.SIGKILL)
         node.wait_ready()
         assert pids == node.running(service)
 
-The end of the block kills whatever of it still runs, also after a failure: parents, workers,
-supervisords, tasks, and what these forked.
+Leaving the block kills all of the node's processes, even after a failure. This includes
+supervisord, tasks and their descendants.
 """
 
 import contextlib
@@ -44,36 +44,36 @@ from tests.fakes.running_node import is_alive
 from tests.support import builders, fork_client
 from tests.support.paths import ROOT
 
-READY_SECONDS = 60.0  # a start takes one; a loaded machine may take its time
+READY_SECONDS = 60.0  # startup takes about a second, but much longer under load
 _CALL_SECONDS = 20.0
-_LOST = {
+_CONNECTION_ERRORS = {
     grpc.StatusCode.CANCELLED,
     grpc.StatusCode.DEADLINE_EXCEEDED,
     grpc.StatusCode.UNAVAILABLE,
 }
-_RENEWED = "unable to get local issuer certificate"
-"""The manager's certificate is another than the one that we looked at: no call was sent."""
-_MARK = "NODE_OF_TEST"
+_STALE_CERTIFICATE_ERROR = "unable to get local issuer certificate"
+"""The manager renewed its certificate after it was fetched. The request was not sent."""
+_MARKER_VARIABLE = "NODE_OF_TEST"
 _TASK_ID = re.compile(rb"(?:^|\0)SWARMD_TASK_ID=([^\0]*)")
 _NOT_INHERITED = ("SWARM", "SUPERVISOR_", "NOTIFY_SOCKET", "GRPC_")
 
 
 def wait(
-    condition: Callable[[], Any], description: str = "it", seconds: float = READY_SECONDS
+    condition: Callable[[], Any], description: str = "condition", seconds: float = READY_SECONDS
 ) -> float:
-    """Wait until it holds; the seconds that took. Fails, naming it, when it never does.
+    """Poll until the condition is true and return the elapsed seconds. Fail on timeout.
 
-    To look is work, for which what is waited for has to wait: it gets three quarters of the time.
+    Polling uses at most a quarter of the time, so that it does not starve the code under test.
     """
-    begun = time.monotonic()
-    looked = begun
+    start = time.monotonic()
+    last_poll = start
     while not condition():
         now = time.monotonic()
-        spent = now - begun
-        assert spent < seconds, f"{description} did not happen within {seconds} s"
-        time.sleep(max(min(0.02 + spent / 20, 0.1), 3 * (now - looked)))
-        looked = time.monotonic()
-    return time.monotonic() - begun
+        elapsed = now - start
+        assert elapsed < seconds, f"timed out after {seconds} s waiting for: {description}"
+        time.sleep(max(min(0.02 + elapsed / 20, 0.1), 3 * (now - last_poll)))
+        last_poll = time.monotonic()
+    return time.monotonic() - start
 
 
 def free_port() -> int:
@@ -82,20 +82,20 @@ def free_port() -> int:
 
 
 def invoke_cli(
-    main: Command, name: str, words: Sequence[str], given: str, environment: Mapping[str, str]
+    main: Command, name: str, args: Sequence[str], stdin: str, environment: Mapping[str, str]
 ) -> "subprocess.CompletedProcess[str]":
-    """What a command does and says, in this process, as one of its own would."""
-    done = CliRunner(env=environment).invoke(main, words, given, prog_name=name)
-    if done.exception is not None and not isinstance(done.exception, SystemExit):
-        raise done.exception
-    return subprocess.CompletedProcess(words, done.exit_code, done.stdout, done.stderr)
+    """Run a Click command in this process and return the result as `subprocess.run` would."""
+    result = CliRunner(env=environment).invoke(main, args, stdin, prog_name=name)
+    if result.exception is not None and not isinstance(result.exception, SystemExit):
+        raise result.exception
+    return subprocess.CompletedProcess(args, result.exit_code, result.stdout, result.stderr)
 
 
 class RealNode:
-    """One state directory, and what runs with it. `options` are further ones of `swarmd run`."""
+    """A node's state directory and processes. `options` are passed to `swarmd run`."""
 
     def __init__(self, *options: str, state_dir: Path | None = None) -> None:
-        self.root = Path(tempfile.mkdtemp(prefix="swd"))  # short: unix sockets live in it
+        self.root = Path(tempfile.mkdtemp(prefix="swd"))  # Unix socket paths must be short
         self.state_dir = state_dir or self.root / "state"
         self.socket = self.root / "s.sock"
         self.remote = f"127.0.0.1:{free_port()}"
@@ -103,17 +103,17 @@ class RealNode:
         self.options = options
         inherited = {k: v for k, v in os.environ.items() if not k.startswith(_NOT_INHERITED)}
         self.environment = inherited | {
-            _MARK: str(self.root),
+            _MARKER_VARIABLE: str(self.root),
             "SWARM_SOCKET": str(self.socket),
-            "SWARM_RESOLVE_IMAGE": "never",  # no test asks a registry of the world
-            "SWARMD_NETWORKS": "off",  # this machine's own devices are no test's
+            "SWARM_RESOLVE_IMAGE": "never",  # never contact a public registry
+            "SWARMD_NETWORKS": "off",  # leave the host's network devices alone
         }
         self._foreground: list[subprocess.Popen[bytes]] = []
-        self._forgotten = 0  # of the log, in bytes
+        self._log_offset = 0  # bytes
         self._connection = contextlib.ExitStack()
         self._control: Any = None
-        self._dialled: tuple[int, int] | None = None
-        self._dialling = threading.Lock()
+        self._socket_identity: tuple[int, int] | None = None
+        self._connect_lock = threading.Lock()
 
     def __enter__(self) -> Self:
         return self
@@ -123,61 +123,61 @@ class RealNode:
         self.kill_all()
         shutil.rmtree(self.root, ignore_errors=True)
 
-    # Its commands.
+    # Commands.
 
     def argv(self, command: str = "run", *options: str) -> list[str]:
-        words = [sys.executable, "-m", "swarmd", command, f"--state-dir={self.state_dir}"]
+        args = [sys.executable, "-m", "swarmd", command, f"--state-dir={self.state_dir}"]
         if command in {"run", "start"}:
-            words += [f"--listen-control-api={self.socket}", f"--listen-remote-api={self.remote}"]
-            words += self.options
-        return [*words, *options]
+            args += [f"--listen-control-api={self.socket}", f"--listen-remote-api={self.remote}"]
+            args += self.options
+        return [*args, *options]
 
     def spawn(self) -> "subprocess.Popen[bytes]":
-        """`swarmd run`, which may not become ready; its output goes to `log`."""
+        """Start `swarmd run` without waiting for readiness. Its output goes to `log`."""
         with self.log_path.open("ab") as log:
             process = fork_client.spawn(self.argv(), self.environment, log)
         self._foreground.append(process)
         return process
 
     def run(self) -> "subprocess.Popen[bytes]":
-        """`swarmd run`, ready."""
+        """Start `swarmd run` and wait until the node is ready."""
         process = self.spawn()
         wait(lambda: process.poll() is not None or self.is_ready(process.pid), "ready")
         assert process.poll() is None, self.log
         return process
 
     def run_until_exit(self, seconds: float = READY_SECONDS) -> tuple[int, str]:
-        """The exit status and the last line of a `swarmd run` that has to end by itself."""
+        """Run `swarmd run` until it exits, and return its exit code and last log line."""
         status = self.spawn().wait(seconds)
         return status, self.log.splitlines()[-1]
 
     def wait_exit(self) -> int:
-        """The exit status of the last that was run or spawned."""
+        """Wait for the latest foreground process and return its exit code."""
         return self._foreground[-1].wait(30)
 
     def swarmd(
         self, command: str, *options: str, stdin: str = ""
     ) -> "subprocess.CompletedProcess[str]":
-        """Its commands that start nothing run in this process, as swarmctl does."""
+        """Run a swarmd command. Commands that start no processes run in this process."""
         if command in {"leave", "status", "stop", "store check", "unlock"}:
-            words = (*command.split(), *options, f"--state-dir={self.state_dir}")
-            return invoke_cli(swarmd, "swarmd", words, stdin, self.environment)
-        return self._command(self.argv(command, *options))
+            args = (*command.split(), *options, f"--state-dir={self.state_dir}")
+            return invoke_cli(swarmd, "swarmd", args, stdin, self.environment)
+        return self._run_command(self.argv(command, *options))
 
     def start(self) -> None:
-        """`swarmd start`: under supervisord, ready."""
-        done = self.swarmd("start")
-        assert done.returncode == 0, done.stderr
+        """Start the node under supervisord and wait until it is ready."""
+        result = self.swarmd("start")
+        assert result.returncode == 0, result.stderr
 
-    def ctl(self, *words: str) -> "subprocess.CompletedProcess[str]":
-        """swarmctl, in this process: hundreds of starts would take minutes of a run."""
-        return invoke_cli(swarmctl, "swarmctl", words, "", self.environment)
+    def ctl(self, *args: str) -> "subprocess.CompletedProcess[str]":
+        """Run swarmctl in this process, which saves minutes over a full test run."""
+        return invoke_cli(swarmctl, "swarmctl", args, "", self.environment)
 
-    def ctl_process(self, *words: str) -> "subprocess.CompletedProcess[str]":
-        """swarmctl as its users start it."""
-        return self._command([sys.executable, "-m", "swarmd.ctl", *words])
+    def ctl_process(self, *args: str) -> "subprocess.CompletedProcess[str]":
+        """Run swarmctl as a separate process."""
+        return self._run_command([sys.executable, "-m", "swarmd.ctl", *args])
 
-    def _command(self, argv: list[str]) -> "subprocess.CompletedProcess[str]":
+    def _run_command(self, argv: list[str]) -> "subprocess.CompletedProcess[str]":
         return subprocess.run(
             argv,
             env=self.environment,
@@ -188,53 +188,57 @@ class RealNode:
             check=False,
         )
 
-    # What it says of itself.
+    # Logs and status.
 
     @property
     def log(self) -> str:
-        """What was written in the foreground."""
+        """The output of the foreground processes."""
         if not self.log_path.exists():
             return ""
-        return self.log_path.read_bytes()[self._forgotten :].decode(errors="replace")
+        return self.log_path.read_bytes()[self._log_offset :].decode(errors="replace")
 
     def clear_log(self) -> None:
-        """`log` is what is written from here on."""
-        self._forgotten = self.log_path.stat().st_size
+        """Exclude all output so far from `log`."""
+        self._log_offset = self.log_path.stat().st_size
 
     @property
     def report(self) -> dict[str, Any]:
         try:
-            facts: dict[str, Any] = json.loads((self.state_dir / "run/node.json").read_bytes())
+            report: dict[str, Any] = json.loads((self.state_dir / "run/node.json").read_bytes())
         except (FileNotFoundError, NotADirectoryError):
             return {}
-        return facts if is_alive(facts["pid"]) else {}
+        return report if is_alive(report["pid"]) else {}
 
     @property
     def pid(self) -> int:
-        """Of the parent that lives; 0 without one."""
+        """The PID of the parent process, or 0 if it is not running."""
         return int(self.report.get("pid", 0))
 
     def worker_pid(self, name: str) -> int:
-        """0 while it has no process."""
-        found = (one["pid"] for one in self.report.get("processes", ()) if one["name"] == name)
-        return next(found, None) or 0
+        """Return the PID of the named subprocess, or 0 if it is not running."""
+        pids = (
+            process["pid"]
+            for process in self.report.get("processes", ())
+            if process["name"] == name
+        )
+        return next(pids, None) or 0
 
     def is_ready(self, pid: int = 0) -> bool:
         report = self.report
         return bool(report.get("ready")) and pid in (0, report["pid"])
 
     def wait_ready(self, *, without: int = 0) -> float:
-        """Ready, with no parent or worker of that process id; the seconds that took."""
+        """Wait until the node is ready and no longer lists PID `without`. Return the seconds."""
 
-        def again() -> bool:
+        def has_recovered() -> bool:
             report = self.report
-            pids = {report.get("pid"), *(one["pid"] for one in report.get("processes", ()))}
+            pids = {report.get("pid"), *(process["pid"] for process in report.get("processes", ()))}
             return bool(report.get("ready")) and without not in pids
 
-        return wait(again, "ready again")
+        return wait(has_recovered, "ready again")
 
     def is_locked(self) -> bool:
-        """Whether a parent, or a worker that it left behind, owns the state directory."""
+        """Return whether a parent or an orphaned subprocess holds the state directory lock."""
         with (self.state_dir / "swarmd.lock").open("rb") as file:
             try:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -242,53 +246,53 @@ class RealNode:
                 return True
         return False
 
-    # Its services and tasks.
+    # Services and tasks.
 
     @contextlib.contextmanager
     def control(self) -> Iterator[Any]:
-        """A stub of the control API; each call blocks."""
-        with socket.socket(socket.AF_UNIX) as plain:
-            plain.settimeout(_CALL_SECONDS)
-            plain.connect(str(self.socket))
-            shown = fetch_server_certificate(plain)
+        """Connect to the control API and yield a blocking stub."""
+        with socket.socket(socket.AF_UNIX) as sock:
+            sock.settimeout(_CALL_SECONDS)
+            sock.connect(str(self.socket))
+            certificate = fetch_server_certificate(sock)
         options = [("grpc.ssl_target_name_override", "swarm-manager")]
-        credentials = grpc.ssl_channel_credentials(shown)
+        credentials = grpc.ssl_channel_credentials(certificate)
         with grpc.secure_channel(f"unix:{self.socket}", credentials, options) as channel:
             yield ControlStub(channel)  # type: ignore[no-untyped-call]
 
     def call(self, method: str, request: Any) -> Any:
-        """On the connection of the call before, if it is still the same manager's.
+        """Call the control API, reusing the connection unless the manager has restarted.
 
-        Two handshakes are nine tenths of a call's work, and many a `wait` asks often.
+        The two TLS handshakes are 90% of the cost of a call, and tests poll frequently.
         """
-        with self._dialling:
-            bound = self.socket.stat()
-            if self._dialled != (bound.st_ino, bound.st_ctime_ns):
+        with self._connect_lock:
+            stat = self.socket.stat()
+            if self._socket_identity != (stat.st_ino, stat.st_ctime_ns):
                 self._connection.close()
                 self._control = self._connection.enter_context(self.control())
-                self._dialled = (bound.st_ino, bound.st_ctime_ns)
+                self._socket_identity = (stat.st_ino, stat.st_ctime_ns)
             control = self._control
         try:
             return getattr(control, method)(request, timeout=_CALL_SECONDS)
         except grpc.RpcError as error:
-            if error.code() in _LOST:  # type: ignore[attr-defined]
-                self._dialled = None
-            if _RENEWED in str(error.details()):  # type: ignore[attr-defined]
+            if error.code() in _CONNECTION_ERRORS:  # type: ignore[attr-defined]
+                self._socket_identity = None
+            if _STALE_CERTIFICATE_ERROR in str(error.details()):  # type: ignore[attr-defined]
                 return self.call(method, request)
             raise
 
     def create_service(
         self, *command: str, replicas: int = 1, task: dict[str, Any] | None = None, **container: Any
     ) -> str:
-        """A host service with that command; its id. It restarts soon."""
+        """Create a host process service with a short restart delay and return its ID."""
         spec = builders.container(command=command, **container)
-        built = builders.service(
+        service = builders.service(
             replicas=replicas,
             task_spec=api.TaskSpec(
                 container=spec, **{"restart": builders.quick_restart(), **(task or {})}
             ),
         )
-        request = api.CreateServiceRequest(spec=built.spec)
+        request = api.CreateServiceRequest(spec=service.spec)
         return str(self.call("CreateService", request).service.id)
 
     def remove_service(self, service_id: str) -> None:
@@ -299,7 +303,7 @@ class RealNode:
         return list(self.call("ListTasks", api.ListTasksRequest(filters=filters)).tasks)
 
     def running(self, service_id: str = "") -> dict[str, int]:
-        """Task id to process id of what the manager knows to run, and wants to."""
+        """Map task ID to PID for tasks whose current and desired states are RUNNING."""
         state = api.TaskState.RUNNING
         return {
             task.id: task.status.container.pid
@@ -310,53 +314,53 @@ class RealNode:
     def wait_running(
         self, service_id: str, count: int, exclude: Collection[str] = ()
     ) -> dict[str, int]:
-        """`running`, as soon as it has that many tasks; those `besides` do not count."""
+        """Wait for exactly `count` running tasks not in `exclude`, and return their PIDs."""
 
-        def found() -> dict[str, int]:
+        def matching_tasks() -> dict[str, int]:
             running = self.running(service_id)
             return {task: pid for task, pid in running.items() if task not in exclude}
 
-        wait(lambda: len(found()) == count, f"{count} running tasks")
-        return found()
+        wait(lambda: len(matching_tasks()) == count, f"{count} running tasks")
+        return matching_tasks()
 
-    # Its processes.
+    # Processes.
 
     def task_processes(self) -> dict[int, str]:
-        """Process id to task id of all that its tasks started and that still lives."""
-        found = {}
-        marks = [f"SWARMD_SUPERVISOR={one}".encode() for one in self._instances]
-        for pid, environment in _environments():
-            if any(mark in environment for mark in marks):
+        """Map PID to task ID for every live process started by this node's tasks."""
+        task_ids = {}
+        markers = [f"SWARMD_SUPERVISOR={instance}".encode() for instance in self._instances]
+        for pid, environment in _read_environments():
+            if any(marker in environment for marker in markers):
                 ids = _TASK_ID.findall(environment)
-                found[pid] = ids[0].decode() if ids else ""
-        return found
+                task_ids[pid] = ids[0].decode() if ids else ""
+        return task_ids
 
     def processes(self) -> dict[int, str]:
-        """Process id to command line of all that still lives of this node."""
-        places = (os.fsencode(self.root), os.fsencode(self.state_dir))
-        mark = f"{_MARK}={self.root}".encode()
-        found = dict.fromkeys(self.task_processes(), "a task")
-        for pid, environment in _environments():
+        """Map PID to command line for every live process of this node."""
+        paths = (os.fsencode(self.root), os.fsencode(self.state_dir))
+        marker = f"{_MARKER_VARIABLE}={self.root}".encode()
+        commands = dict.fromkeys(self.task_processes(), "a task")
+        for pid, environment in _read_environments():
             command = _read(f"/proc/{pid}/cmdline")
-            if mark in environment or any(place in command for place in places):
-                found[pid] = command.replace(b"\0", b" ").decode(errors="replace").strip()
-        return {pid: command for pid, command in found.items() if is_alive(pid)}
+            if marker in environment or any(path in command for path in paths):
+                commands[pid] = command.replace(b"\0", b" ").decode(errors="replace").strip()
+        return {pid: command for pid, command in commands.items() if is_alive(pid)}
 
     def supervisord_pid(self) -> int:
-        """Of the supervisord that runs swarmd."""
+        """Return the PID of the supervisord that runs swarmd."""
         return int((self.state_dir / "supervisord.pid").read_text())
 
     def cgroups(self) -> list[Path]:
-        """What is left in the host's trees of its supervisords' own, v2 or v1."""
+        """Return the node's existing cgroup directories, in v1 or v2 hierarchies."""
         root = Path("/sys/fs/cgroup")
         names = [f"swarmd/{instance}" for instance in self._instances]
         return [path for name in names for path in (*root.glob(name), *root.glob(f"*/{name}"))]
 
     def kill_all(self) -> None:
-        """Leave nothing behind, whatever the test did."""
+        """Kill all of the node's processes and remove its cgroups."""
         deadline = time.monotonic() + 10
-        while (left := self.processes()) and time.monotonic() < deadline:
-            for pid in left:
+        while (remaining := self.processes()) and time.monotonic() < deadline:
+            for pid in remaining:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
             time.sleep(0.02)
@@ -364,31 +368,31 @@ class RealNode:
             process.wait(10)
         for base in self.cgroups():
             _remove_cgroups(base)
-        assert not left, f"cannot be killed: {left}"
+        assert not remaining, f"processes survived SIGKILL: {remaining}"
 
     @property
     def _instances(self) -> list[str]:
-        """What the plugin in each supervisord of this node marks its tasks with."""
-        own = supervisord_socket(self.state_dir / "supervisor")
-        sockets = [self.state_dir / "supervisord.sock", own]
+        """The IDs with which the node's supervisord plugins mark their tasks."""
+        private_socket = supervisord_socket(self.state_dir / "supervisor")
+        sockets = [self.state_dir / "supervisord.sock", private_socket]
         return [hashlib.sha256(f"unix://{path}".encode()).hexdigest()[:12] for path in sockets]
 
 
-def _environments() -> Iterator[tuple[int, bytes]]:
-    for name in os.listdir("/proc"):  # noqa: PTH208  a thousand Paths cost more than the look
+def _read_environments() -> Iterator[tuple[int, bytes]]:
+    for name in os.listdir("/proc"):  # noqa: PTH208  creating Path objects is too slow here
         if name.isdigit() and int(name) != os.getpid():
             yield int(name), _read(f"/proc/{name}/environ")
 
 
 def _read(path: str) -> bytes:
     try:
-        with open(path, "rb", buffering=0) as file:  # noqa: PTH123  …
+        with open(path, "rb", buffering=0) as file:  # noqa: PTH123  faster than Path.open
             return file.read()
     except OSError:
-        return b""  # it ended meanwhile, or is not ours
+        return b""  # the process exited or belongs to another user
 
 
 def _remove_cgroups(base: Path) -> None:
-    for below, _, _ in os.walk(base, topdown=False):
+    for directory, _, _ in os.walk(base, topdown=False):
         with contextlib.suppress(OSError):
-            Path(below).rmdir()
+            Path(directory).rmdir()

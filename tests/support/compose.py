@@ -1,4 +1,4 @@
-"""Compose files from text, as `swarmctl stack deploy` reads them, with files that are there."""
+"""Load Compose files from strings as `swarmctl stack deploy` does, using in-memory files."""
 
 from collections.abc import Mapping
 from pathlib import Path, PurePath
@@ -14,36 +14,36 @@ from swarmd.ctl.compose.stack import Stack, build_stack
 
 
 def make_context(files: Mapping[str, bytes] | None = None, **environment: str) -> LoadContext:
-    """In /srv, with these files there, and this environment."""
-    known = {Path("/srv", name): data for name, data in (files or {}).items()}
+    """Return a context rooted at /srv with the specified files and environment."""
+    contents = {Path("/srv", name): data for name, data in (files or {}).items()}
 
     def read(path: Path) -> bytes:
-        if path not in known:
+        if path not in contents:
             raise FileNotFoundError(2, "No such file or directory")
-        return known[path]
+        return contents[path]
 
     return LoadContext(PurePath("/srv"), environment, read)
 
 
 def project(*texts: str, files: Mapping[str, bytes] | None = None, **environment: str) -> Project:
-    named = [(f"{n}.yml", dedent(text).encode()) for n, text in enumerate(texts)]
-    return load(named, make_context(files, **environment))
+    sources = [(f"{n}.yml", dedent(text).encode()) for n, text in enumerate(texts)]
+    return load(sources, make_context(files, **environment))
 
 
 def stack(*texts: str, files: Mapping[str, bytes] | None = None, **environment: str) -> Stack:
-    """As stack `st`."""
-    found = project(*texts, files=files, **environment)
-    return build_stack("st", found, make_context(files, **environment))
+    """Load the files as a stack named `st`."""
+    loaded = project(*texts, files=files, **environment)
+    return build_stack("st", loaded, make_context(files, **environment))
 
 
-def service(text: str, top_level: str = "", **given: Any) -> api.ServiceSpec:
-    """The spec of a service `web` with these lines, `below` it the file's other sections."""
+def service(text: str, top_level: str = "", **kwargs: Any) -> api.ServiceSpec:
+    """Return the spec of a service `web` defined by `text`. `top_level` adds other sections."""
     lines = "".join(f"    {line}\n" for line in ["image: host", *dedent(text).splitlines()])
-    return stack(f"services:\n  web:\n{lines}{dedent(top_level)}", **given).services["st_web"]
+    return stack(f"services:\n  web:\n{lines}{dedent(top_level)}", **kwargs).services["st_web"]
 
 
 def stack_error(*texts: str, files: Mapping[str, bytes] | None = None, **environment: str) -> str:
-    """The sentence that it is refused with."""
+    """Return the error message for invalid Compose files."""
     with pytest.raises(ComposeError) as caught:
         stack(*texts, files=files, **environment)
     return str(caught.value)

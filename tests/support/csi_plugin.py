@@ -1,8 +1,8 @@
-"""The plugin of tests/fakes/csi_driver.py as a process of its own, for real nodes.
+"""Run the CSI driver from tests/fakes/csi_driver.py as a separate process for real nodes.
 
     with CsiPlugin(path) as plugin, RealNode(plugin.option) as node: ...
 
-`path` is short: a unix socket lives in it. Several plugins can share the volumes of one `root`.
+`path` must be short enough for a Unix socket. Plugins with the same `root` share their volumes.
 """
 
 import subprocess
@@ -16,7 +16,7 @@ from tests.support.paths import ROOT
 
 
 class CsiPlugin:
-    """The plugin `dirs`. It can be killed and started again: what it knows is on disk."""
+    """The `dirs` plugin. It stores its state on disk, so it can be killed and restarted."""
 
     def __init__(self, path: Path, node_id: str = "here", root: Path | None = None) -> None:
         self.root = root or path / "storage"
@@ -33,7 +33,7 @@ class CsiPlugin:
 
     @property
     def option(self) -> str:
-        """For `swarmd run`."""
+        """The `swarmd run` option that registers this plugin."""
         return f"--csi-plugin=dirs={self.socket}"
 
     def start(self) -> None:
@@ -50,18 +50,18 @@ class CsiPlugin:
             self._process.wait(10)
         self._process = None
 
-    def configure(self, **knobs: dict[str, Any]) -> None:
-        csi_driver.set_faults(self.root, knobs)
+    def configure(self, **faults: dict[str, Any]) -> None:
+        csi_driver.set_faults(self.root, faults)
 
     @property
     def calls(self) -> list[str]:
         return csi_driver.calls(self.root)
 
     def attached_nodes(self, name: str) -> list[str] | None:
-        """To which nodes; None where there is no such volume."""
-        found = csi_driver.volumes(self.root).get(f"vol-{name}")
-        return None if found is None else list(found["nodes"])
+        """Return the nodes that the volume is attached to, or None if it does not exist."""
+        volume = csi_driver.volumes(self.root).get(f"vol-{name}")
+        return None if volume is None else list(volume["nodes"])
 
     def file(self, name: str, file: str) -> Path:
-        """A file on that volume, as its storage has it."""
+        """Return the path of a file in the volume's backing storage."""
         return self.root / "volumes" / f"vol-{name}" / file

@@ -1,8 +1,8 @@
-"""Small disks, which a test can fill: each a tmpfs of its own.
+"""Small tmpfs mounts for disk-full tests.
 
-with mounting() as mount:
-    place = mount("size=100m")
-    ballast = fill(place)                  # no room is left, until it is unlinked
+with tmpfs_mounts() as mount:
+    disk = mount("size=100m")
+    ballast = fill(disk)    # the disk is full until this file is deleted
 """
 
 import contextlib
@@ -18,26 +18,26 @@ import pytest
 
 @contextlib.contextmanager
 def tmpfs_mounts() -> Iterator[Callable[[str], Path]]:
-    """A function that mounts one with these options until the block ends, or skips the test."""
-    with contextlib.ExitStack() as mounted:
+    """Yield a function that mounts a tmpfs or skips the test. Unmount everything on exit."""
+    with contextlib.ExitStack() as cleanup:
 
         def tmpfs(options: str) -> Path:
             if os.getuid() != 0:
-                pytest.skip("only root may mount a small tmpfs")
-            place = Path(tempfile.mkdtemp(prefix="swd"))  # short: unix sockets live below it
-            mounted.callback(place.rmdir)
-            command = ["mount", "-t", "tmpfs", "-o", options, "tmpfs", str(place)]
-            done = subprocess.run(command, capture_output=True, text=True, check=False)
-            if done.returncode:
-                pytest.skip(f"a tmpfs cannot be mounted here: {done.stderr.strip()}")
-            mounted.callback(subprocess.run, ["umount", "--lazy", str(place)], check=True)
-            return place
+                pytest.skip("mounting a tmpfs requires root")
+            mount_point = Path(tempfile.mkdtemp(prefix="swd"))  # Unix socket paths must be short
+            cleanup.callback(mount_point.rmdir)
+            command = ["mount", "-t", "tmpfs", "-o", options, "tmpfs", str(mount_point)]
+            result = subprocess.run(command, capture_output=True, text=True, check=False)
+            if result.returncode:
+                pytest.skip(f"a tmpfs cannot be mounted here: {result.stderr.strip()}")
+            cleanup.callback(subprocess.run, ["umount", "--lazy", str(mount_point)], check=True)
+            return mount_point
 
         yield tmpfs
 
 
 def fill(disk: Path, keep_free: int = 0) -> Path:
-    """Take all room, or all but some, with one file; others may take some meanwhile."""
+    """Create a file that leaves only `keep_free` bytes free, allowing for concurrent writers."""
     ballast = disk / "ballast"
     with ballast.open("wb") as file:
         while (free := os.statvfs(disk).f_bavail * os.statvfs(disk).f_frsize - keep_free) > 0:

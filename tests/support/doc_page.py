@@ -1,9 +1,8 @@
-"""A page of docs/, and hosts whose operators type what stands on it, word for word.
+"""Run commands from a documentation page verbatim on simulated hosts.
 
-page = Page("operations/high-availability.md")
-one = Operator(net.host(), page)
-one.types("swarmd start --advertise-remote-api 10.0.0.1:4242")
-one.types("swarmctl node demote NODE", NODE="three")    # which words to put others in place of
+operator = Operator(net.host(), "one", DocPage("operations/high-availability.md"))
+operator.run_documented("swarmd start --advertise-remote-api 10.0.0.1:4242")
+operator.run_documented("swarmctl node demote NODE", NODE="three")    # fills in a placeholder
 """
 
 import re
@@ -20,7 +19,7 @@ from tests.support.networks import Host, NetNode
 from tests.support.paths import ROOT
 
 _PROGRAMS = ("swarmd", "swarmctl")
-_VERSION = "swarmd/__init__.py"
+_VERSION_FILE = "swarmd/__init__.py"
 
 
 class DocPage:
@@ -37,24 +36,28 @@ class DocPage:
         blocks = "".join(re.findall(r"```sh\n(.*?)```", self._main_text, re.DOTALL))
         lines = re.findall(r"^(\S.*?)(?: {2,}#.*)?$", blocks, re.MULTILINE)
         inline = re.findall(r"`([^`\n]+)`", self._main_text)
-        return {one for one in (*lines, *inline) if one.split()[0] in _PROGRAMS and " " in one}
+        return {
+            command
+            for command in (*lines, *inline)
+            if command.split()[0] in _PROGRAMS and " " in command
+        }
 
 
 class Operator(NetNode):
-    """A host with swarmd installed on it, in a tree of its own, and a person at its keyboard."""
+    """A host with its own swarmd installation, controlled through documented commands."""
 
     def __init__(self, host: Host, name: str, page: DocPage) -> None:
         super().__init__(host)
         self.name = name
         self._page = page
-        self._booting: subprocess.Popen[bytes] | None = None
-        self._tree = self.root / "installed"
+        self._start_process: subprocess.Popen[bytes] | None = None
+        self._install_dir = self.root / "installed"
         for part in ("swarmd", "workers"):
-            shutil.copytree(ROOT / part, self._tree / part)  # times too: byte code stays good
-        shutil.copy(ROOT / "supervisord.conf", self._tree)
+            shutil.copytree(ROOT / part, self._install_dir / part)  # preserves mtimes for bytecode
+        shutil.copy(ROOT / "supervisord.conf", self._install_dir)
         self.environment |= {
             "PATH": f"{Path(sys.executable).parent}:{self.environment['PATH']}",
-            "PYTHONPATH": str(self._tree),
+            "PYTHONPATH": str(self._install_dir),
             "SWARMD_HOSTNAME": name,
             "SWARMD_LISTEN_CONTROL_API": str(self.socket),
             "SWARMD_STATE_DIR": str(self.state_dir),
@@ -62,64 +65,67 @@ class Operator(NetNode):
         self._ip("route", "add", "default", "dev", "lan0")
 
     def run_documented(
-        self, words: str, stdin: str = "", status: int | None = 0, **names: str
+        self, command: str, stdin: str = "", status: int | None = 0, **placeholders: str
     ) -> "subprocess.CompletedProcess[str]":
-        """What came of it; these words have to stand on the page, and to end with that status."""
-        assert words in self._page.text, f"{words!r} is not on the page"
-        for name, value in names.items():
-            words = words.replace(name, value)
-        done = subprocess.run(
-            self.host.enter("sh", "-c", words),
-            **self._at_home,
+        """Run a command that must appear on the page, and check its exit status unless None."""
+        assert command in self._page.text, f"{command!r} is not on the page"
+        for name, value in placeholders.items():
+            command = command.replace(name, value)
+        result = subprocess.run(
+            self.host.enter("sh", "-c", command),
+            **self._process_options,
             input=stdin,
             capture_output=True,
             text=True,
             timeout=3 * READY_SECONDS,
             check=False,
         )
-        assert status in (None, done.returncode), (
-            f"{self.name}: {words}: {done.stdout}{done.stderr}"
+        assert status in (None, result.returncode), (
+            f"{self.name}: {command}: {result.stdout}{result.stderr}"
         )
-        return done
+        return result
 
     def spawn(self) -> "subprocess.Popen[bytes]":
-        """The host is switched on, unless it is."""
-        if self._booting is None or self._booting.poll() is not None:
+        """Run `swarmd start`, as on boot, unless a start is already in progress."""
+        if self._start_process is None or self._start_process.poll() is not None:
             with self.log_path.open("ab") as log:
-                self._booting = subprocess.Popen(
-                    self.host.enter("swarmd", "start"), stdout=log, stderr=log, **self._at_home
+                self._start_process = subprocess.Popen(
+                    self.host.enter("swarmd", "start"),
+                    stdout=log,
+                    stderr=log,
+                    **self._process_options,
                 )
-        return self._booting
+        return self._start_process
 
     def change_address(self, number: int) -> None:
-        """Another address in the same network; swarmd must not run meanwhile."""
-        had, self.address = self.address, f"10.0.0.{number}:4242"
-        self._ip("addr", "del", f"{had.partition(':')[0]}/24", "dev", "lan0")
+        """Change the last octet of the host's address. The node must be stopped."""
+        old_address, self.address = self.address, f"10.0.0.{number}:4242"
+        self._ip("addr", "del", f"{old_address.partition(':')[0]}/24", "dev", "lan0")
         self._ip("addr", "add", f"10.0.0.{number}/24", "dev", "lan0")
         self._ip("route", "replace", "default", "dev", "lan0")
 
     def install(self, version: str) -> None:
-        """swarmd anew, as of that version, while the one before runs."""
-        path = self._tree / _VERSION
+        """Change the installed version without restarting the node."""
+        path = self._install_dir / _VERSION_FILE
         path.write_text(
             re.sub(r'__version__ = ".*"', f'__version__ = "{version}"', path.read_text())
         )
 
     @property
     def log(self) -> str:
-        """All that swarmd said on this host."""
+        """The contents of the node's log file."""
         path = log_path(StateDir(self.state_dir))
         return path.read_text(errors="replace") if path.exists() else ""
 
     def kill_all(self) -> None:
-        if self._booting is not None:
-            self._booting.kill()
-            self._booting.wait()
+        if self._start_process is not None:
+            self._start_process.kill()
+            self._start_process.wait()
         super().kill_all()
 
     @property
-    def _at_home(self) -> dict[str, Any]:
+    def _process_options(self) -> dict[str, Any]:
         return {"env": self.environment, "cwd": self.root}
 
-    def _ip(self, *words: str) -> None:
-        subprocess.run(self.host.enter("ip", *words), check=True, capture_output=True)
+    def _ip(self, *args: str) -> None:
+        subprocess.run(self.host.enter("ip", *args), check=True, capture_output=True)

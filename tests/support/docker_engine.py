@@ -1,7 +1,7 @@
-"""A real dockerd of the tests' own, in a network and a mount namespace of its own.
+"""Run a real dockerd in separate network and mount namespaces.
 
-So two of them, or one of the host's, never meet on a bridge, in the packet filter or in the mounts,
-and nothing is left: what was published is reached with `in_network`.
+The namespaces isolate its bridges, firewall rules and mounts from the host and from other tests.
+Use `run_in_network` to reach published ports.
 """
 
 import asyncio
@@ -37,74 +37,74 @@ from workers.agent.executors.docker.executor import DockerExecutor
 from workers.agent.executors.docker.files import TaskFiles
 from workers.agent.executors.docker.ownership import read_owner
 
-IMAGE = "127.0.0.1:1/busybox"  # of a registry that is nowhere: no test pulls from the world
+IMAGE = "127.0.0.1:1/busybox"  # an unreachable registry, so nothing is pulled
 BUSYBOX = Path("/bin/busybox")
 _TOOLS = ("dockerd", "containerd", "unshare", "nsenter")
 
 
 def skip_reason() -> str:
-    """What this host lacks to run one; empty where nothing."""
+    """Return why Docker Engine cannot run on this host, or an empty string if it can."""
     if os.getuid() != 0:
-        return "a Docker engine needs root"
+        return "Docker Engine requires root"
     missing = [tool for tool in _TOOLS if shutil.which(tool) is None]
     if missing:
         return f"not installed: {', '.join(missing)}"
     return "" if BUSYBOX.exists() else "not installed: busybox-static"
 
 
-def _namespaces() -> subprocess.Popen[bytes]:
-    """A process that does nothing but have a network and a mount namespace of its own."""
+def _create_namespaces() -> subprocess.Popen[bytes]:
+    """Start an idle process that keeps new network and mount namespaces alive."""
     script = "echo here; exec sleep infinity"
     command = ["unshare", "--net", "--mount", "--propagation", "slave", "sh", "-c", script]
     holder = subprocess.Popen(command, stdout=subprocess.PIPE)
-    with holder.stdout as said:  # type: ignore[union-attr]
-        assert b"here\n" == said.readline()
+    with holder.stdout as stdout:  # type: ignore[union-attr]
+        assert b"here\n" == stdout.readline()
     return holder
 
 
 class Dockerd:
-    """One daemon. With `live_restore` its containers live on while it stops and starts again."""
+    """A Docker daemon. With `live_restore`, its containers survive a daemon restart."""
 
     def __init__(self, root: Path, *options: str, live_restore: bool = True) -> None:
         self.root = root
         self.options = [*options, *(["--live-restore"] if live_restore else [])]
         self.socket = root / "docker.sock"
         self.address = f"unix://{self.socket}"
-        self._holder = _namespaces()
+        self._holder = _create_namespaces()
         self._containerd: subprocess.Popen[bytes] | None = None
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        """Start it, and wait until it answers."""
+        """Start the daemon and wait until it responds."""
         if self._containerd is None:
             self.run_in_network("ip", "link", "set", "lo", "up")
             self._start_containerd()
         self._process = self._spawn("dockerd", *self._flags())
-        if not _comes_true(self._answers, seconds=40):
+        if not _poll_until(self._is_ready, seconds=40):
             raise AssertionError((self.root / "dockerd.log").read_text()[-4000:])
 
     def kill(self) -> None:
-        """At once."""
+        """Kill the daemon with SIGKILL."""
         self._signal(signal.SIGKILL)
 
     def stop(self) -> None:
-        """In good order."""
+        """Stop the daemon gracefully."""
         self._signal(signal.SIGTERM)
 
     def close(self) -> None:
-        """Remove every container, and end all that was started."""
+        """Remove all containers and stop all processes."""
         try:
             if self._process is not None:
                 with contextlib.closing(self.client()) as client:
-                    for each in client.containers(all=True):
-                        _remove(client, each["Id"])
+                    for container in client.containers(all=True):
+                        _remove(client, container["Id"])
                 self.stop()
         finally:
             for process in (self._process, self._containerd, self._holder):
                 if process is not None:
                     process.kill()
                     process.wait()
-            for pid in self._left():
+            for pid in self._leftover_pids():
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
 
@@ -112,18 +112,22 @@ class Dockerd:
         return APIClient(base_url=self.address, version="auto", timeout=30)
 
     def run_in_network(self, *command: str, seconds: float = 10) -> str:
-        """What a command prints that runs in the engine's own network."""
-        done = subprocess.run(
-            self._entered(*command), capture_output=True, text=True, timeout=seconds, check=True
+        """Run a command in the daemon's network namespace and return its output."""
+        result = subprocess.run(
+            self.nsenter_command(*command),
+            capture_output=True,
+            text=True,
+            timeout=seconds,
+            check=True,
         )
-        return done.stdout
+        return result.stdout
 
     def start_in_network(self, *command: str) -> subprocess.Popen[str]:
-        """A process there; the caller ends it."""
-        return subprocess.Popen(self._entered(*command), stdout=subprocess.PIPE, text=True)
+        """Start a process in the daemon's network namespace. The caller must stop it."""
+        return subprocess.Popen(self.nsenter_command(*command), stdout=subprocess.PIPE, text=True)
 
     def _start_containerd(self) -> None:
-        """Beside it, as where both are installed: it lives on while dockerd does not."""
+        """Run containerd separately, as distributions do, so that it outlives dockerd."""
         config = self.root / "containerd.toml"
         config.write_text('version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri"]\n')
         self._containerd = self._spawn(
@@ -136,9 +140,9 @@ class Dockerd:
 
     def _spawn(self, *command: str) -> subprocess.Popen[bytes]:
         with (self.root / "dockerd.log").open("ab") as log:
-            return subprocess.Popen(self._entered(*command), stdout=log, stderr=log)
+            return subprocess.Popen(self.nsenter_command(*command), stdout=log, stderr=log)
 
-    def _entered(self, *command: str) -> list[str]:
+    def nsenter_command(self, *command: str) -> list[str]:
         return ["nsenter", "-t", str(self._holder.pid), "-n", "-m", *command]
 
     def _flags(self) -> list[str]:
@@ -152,11 +156,11 @@ class Dockerd:
             *self.options,
         ]
 
-    def _answers(self) -> bool:
+    def _is_ready(self) -> bool:
         if self._process is not None and self._process.poll() is not None:
             return False
-        with socket.socket(socket.AF_UNIX) as visitor:
-            if visitor.connect_ex(str(self.socket)):
+        with socket.socket(socket.AF_UNIX) as sock:
+            if sock.connect_ex(str(self.socket)):
                 return False
         try:
             with contextlib.closing(self.client()) as client:
@@ -170,20 +174,20 @@ class Dockerd:
         self._process.wait(timeout=30)
         self._process = None
 
-    def _left(self) -> list[int]:
-        """Processes that name our directory: the shims of containers that are still there."""
-        mark = os.fsencode(self.root)
-        found = []
+    def _leftover_pids(self) -> list[int]:
+        """Return processes whose command line contains the root path, such as container shims."""
+        root = os.fsencode(self.root)
+        pids = []
         for entry in Path("/proc").iterdir():
             if entry.name.isdigit() and int(entry.name) != os.getpid():
                 with contextlib.suppress(OSError):
-                    if mark in (entry / "cmdline").read_bytes():
-                        found.append(int(entry.name))
-        return found
+                    if root in (entry / "cmdline").read_bytes():
+                        pids.append(int(entry.name))
+        return pids
 
 
 def _remove(client: APIClient, container: str) -> None:
-    """Remove it; another's removal of it that is under way, or was, will do."""
+    """Remove a container, unless it is already removed or being removed."""
     try:
         client.remove_container(container, force=True, v=True)
     except APIError as error:
@@ -193,7 +197,7 @@ def _remove(client: APIClient, container: str) -> None:
 
 @contextlib.contextmanager
 def docker_daemon(*options: str, live_restore: bool = True) -> Iterator[Dockerd]:
-    """A running one that has the image busybox; skips the test where none can run."""
+    """Run a daemon with the busybox image. Skip the test if it cannot run."""
     if reason := skip_reason():
         pytest.skip(reason)
     root = Path(tempfile.mkdtemp(prefix="swdk"))
@@ -210,7 +214,7 @@ def docker_daemon(*options: str, live_restore: bool = True) -> Iterator[Dockerd]
 
 
 def busybox_tar() -> bytes:
-    """A root directory with busybox under all its names."""
+    """Build a root filesystem archive with busybox and a symlink for each applet."""
     names = subprocess.run(
         [BUSYBOX, "--list"], capture_output=True, text=True, check=True
     ).stdout.split()
@@ -222,8 +226,8 @@ def busybox_tar() -> bytes:
                 link = tarfile.TarInfo(f"bin/{name}")
                 link.type, link.linkname = tarfile.SYMTYPE, "busybox"
                 tar.addfile(link)
-        _add(tar, "etc/passwd", b"root:x:0:0::/:/bin/sh\nweb:x:1234:1235::/:/bin/sh\n")
-        _add(tar, "etc/group", b"root:x:0:\nweb:x:1235:\nlogs:x:1240:\n")
+        _add_file(tar, "etc/passwd", b"root:x:0:0::/:/bin/sh\nweb:x:1234:1235::/:/bin/sh\n")
+        _add_file(tar, "etc/group", b"root:x:0:\nweb:x:1235:\nlogs:x:1240:\n")
         for name in ("tmp", "data"):
             directory = tarfile.TarInfo(name)
             directory.type, directory.mode = tarfile.DIRTYPE, 0o1777
@@ -231,14 +235,14 @@ def busybox_tar() -> bytes:
     return data.getvalue()
 
 
-def _add(tar: tarfile.TarFile, name: str, content: bytes) -> None:
-    about = tarfile.TarInfo(name)
-    about.size, about.mode = len(content), 0o644
-    tar.addfile(about, io.BytesIO(content))
+def _add_file(tar: tarfile.TarFile, name: str, content: bytes) -> None:
+    info = tarfile.TarInfo(name)
+    info.size, info.mode = len(content), 0o644
+    tar.addfile(info, io.BytesIO(content))
 
 
 class DockerEngine:
-    """An executor on a real engine, and what a test asks of it."""
+    """A Docker executor connected to a real daemon, with helpers to run tasks."""
 
     def __init__(self, daemon: Dockerd, state_dir: StateDir, executor: DockerExecutor) -> None:
         self.daemon = daemon
@@ -263,19 +267,19 @@ class DockerEngine:
         return controller
 
     async def run_task(self, *command: str, **fields: Any) -> str:
-        """What a command that ends well prints."""
+        """Run a command that must succeed and return its output."""
         controller = await self.start_task(*command, **fields)
         await controller.wait()
         return await read_output(controller)
 
     async def inspect(self, controller: DockerController) -> dict[str, Any]:
-        """All that the engine knows of its container."""
+        """Return the `docker inspect` data of the task's container."""
 
-        def ask() -> dict[str, Any]:
+        def inspect_container() -> dict[str, Any]:
             with contextlib.closing(self.daemon.client()) as client:
                 return dict(client.inspect_container(controller._name))
 
-        return await asyncio.to_thread(ask)
+        return await asyncio.to_thread(inspect_container)
 
 
 async def read_output(
@@ -288,36 +292,40 @@ async def read_output(
 def container_task(
     *command: str, service: str = "web", spec: Any = None, task: Any = None, **fields: Any
 ) -> api.Task:
-    """A task that runs that; further fields are those of the container spec.
+    """Build a task that runs a command. Extra keywords set container spec fields.
 
-    It is told to stop within a second, as a shell that is the first process minds no signal.
-    It has no network, which is half of the work of a start, unless it is told which; with
-    `networks=[]` it has the engine's own.
+    The stop grace period is one second because a shell ignores SIGTERM as PID 1. Networking is
+    disabled by default, which halves the startup time. Pass `task={"networks": []}` to use Docker's
+    default network.
     """
     task = {"networks": [network("none", "null")], **(task or {})}
     fields.setdefault("stop_grace_period", {"seconds": 1})
     fields.setdefault("image", IMAGE)
     container = builders.container(command=command, **fields)
-    of = builders.service(name=service, task_spec=api.TaskSpec(container=container, **(spec or {})))
-    return builders.task(service=of, slot=1, node_id="n1", **task)
+    owner = builders.service(
+        name=service, task_spec=api.TaskSpec(container=container, **(spec or {}))
+    )
+    return builders.task(service=owner, slot=1, node_id="n1", **task)
 
 
 def secret_file(secret: api.Secret, name: str = "", **target: Any) -> api.SecretReference:
     file = api.FileTarget(name=name or secret.spec.annotations.name, **{"mode": 0o444, **target})
-    title = secret.spec.annotations.name
-    return api.SecretReference(secret_id=secret.id, secret_name=title, file=file)
+    object_name = secret.spec.annotations.name
+    return api.SecretReference(secret_id=secret.id, secret_name=object_name, file=file)
 
 
 def config_file(config: api.Config, name: str = "", **target: Any) -> api.ConfigReference:
     file = api.FileTarget(name=name or config.spec.annotations.name, **{"mode": 0o444, **target})
-    title = config.spec.annotations.name
-    return api.ConfigReference(config_id=config.id, config_name=title, file=file)
+    object_name = config.spec.annotations.name
+    return api.ConfigReference(config_id=config.id, config_name=object_name, file=file)
 
 
 def make_dependencies(
     secrets: Sequence[api.Secret] = (), configs: Sequence[api.Config] = ()
 ) -> Dependencies:
-    return Dependencies({each.id: each for each in secrets}, {each.id: each for each in configs})
+    return Dependencies(
+        {secret.id: secret for secret in secrets}, {config.id: config for config in configs}
+    )
 
 
 @contextlib.contextmanager
@@ -333,7 +341,7 @@ def state_directory() -> Iterator[StateDir]:
 
 
 def remove_task_files(state_dir: StateDir) -> None:
-    """Those in memory, of tasks that still are there."""
+    """Remove the tmpfs files of any remaining tasks."""
     files = TaskFiles(read_owner(state_dir))
     for task_id in files.task_ids():
         files.remove(task_id)
@@ -347,27 +355,27 @@ async def docker_engine(
     adopt: Sequence[str] | None = None,
     address: str = "",
 ) -> AsyncIterator[DockerEngine]:
-    """The engine, connected; its containers stay when it goes, as when an agent goes."""
+    """Yield a connected executor. Its containers keep running afterwards, as on agent exit."""
     executor = DockerExecutor(address or daemon.address, state_dir, SystemClock(), random.Random())
-    running = asyncio.create_task(executor.run())
+    run_task = asyncio.create_task(executor.run())
     if adopt is not None:
         executor.adopt(adopt)
     try:
         await executor.describe(api.NodeDescription())
         yield DockerEngine(daemon, state_dir, executor)
     finally:
-        running.cancel()
-        await asyncio.wait([running])
+        run_task.cancel()
+        await asyncio.wait([run_task])
 
 
 @contextlib.asynccontextmanager
 async def tcp_proxy(daemon: Dockerd) -> AsyncIterator[int]:
-    """A port on loopback that leads to the daemon."""
+    """Forward a loopback TCP port to the daemon's socket and yield the port."""
 
     async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer), contextlib.suppress(OSError):
-            while piece := await reader.read(65536):
-                writer.write(piece)
+            while chunk := await reader.read(65536):
+                writer.write(chunk)
                 await writer.drain()
 
     async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -383,12 +391,12 @@ async def tcp_proxy(daemon: Dockerd) -> AsyncIterator[int]:
 
 def network(name: str, driver: str, *, predefined: bool = True) -> api.NetworkAttachment:
     labels = {"com.docker.swarm.predefined": "true"} if predefined else {}
-    found = builders.network(name, labels=labels)
-    found.driver_state.name = driver
-    return api.NetworkAttachment(network=found)
+    message = builders.network(name, labels=labels)
+    message.driver_state.name = driver
+    return api.NetworkAttachment(network=message)
 
 
-def _comes_true(condition: Any, seconds: float) -> bool:
+def _poll_until(condition: Any, seconds: float) -> bool:
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
         if condition():
@@ -397,6 +405,6 @@ def _comes_true(condition: Any, seconds: float) -> bool:
     return False
 
 
-def registry_auth(**words: str) -> str:
-    """As clients send it in a spec's pull options."""
-    return base64.urlsafe_b64encode(json.dumps(words).encode()).decode()
+def registry_auth(**fields: str) -> str:
+    """Encode registry credentials for a spec's pull options."""
+    return base64.urlsafe_b64encode(json.dumps(fields).encode()).decode()

@@ -1,7 +1,9 @@
-"""A registry with one image, app, whatever its tag; run as a program in an engine's own network.
+"""A minimal registry that serves the image `app` under any tag.
 
-python docker_registry.py <port> [<user>:<password>]       prints a line when it listens
-python docker_registry.py <port> hangs                     takes connections, and never answers
+Run it in a Docker Engine's network namespace:
+
+python docker_registry.py <port> [<user>:<password>]       prints a line once it is listening
+python docker_registry.py <port> hangs                     accepts connections but never responds
 """
 
 import base64
@@ -20,7 +22,7 @@ _CONFIG: Final = "application/vnd.docker.container.image.v1+json"
 _LAYER: Final = "application/vnd.docker.image.rootfs.diff.tar.gzip"
 
 
-def _layer() -> bytes:
+def _build_layer() -> bytes:
     data = io.BytesIO()
     with tarfile.open(fileobj=data, mode="w") as tar:
         tar.add("/bin/busybox", "bin/busybox")
@@ -35,13 +37,13 @@ def _digest(data: bytes) -> str:
     return f"sha256:{hashlib.sha256(data).hexdigest()}"
 
 
-def _described(data: bytes, media_type: str) -> dict[str, object]:
+def _descriptor(data: bytes, media_type: str) -> dict[str, object]:
     return {"mediaType": media_type, "size": len(data), "digest": _digest(data)}
 
 
 def build_image(message: str = "from the registry") -> tuple[bytes, dict[str, bytes]]:
-    """Its manifest, and its blobs by digest."""
-    layer = _layer()
+    """Return the image's manifest and its blobs, keyed by digest."""
+    layer = _build_layer()
     config = json.dumps(
         {
             "architecture": "amd64",
@@ -50,25 +52,25 @@ def build_image(message: str = "from the registry") -> tuple[bytes, dict[str, by
             "rootfs": {"type": "layers", "diff_ids": [_digest(layer)]},
         }
     ).encode()
-    zipped = gzip.compress(layer, 1, mtime=0)  # made again, it is the same
+    zipped = gzip.compress(layer, 1, mtime=0)  # a fixed mtime keeps the digest stable
     manifest = {
         "schemaVersion": 2,
         "mediaType": _MANIFEST,
-        "config": _described(config, _CONFIG),
-        "layers": [_described(zipped, _LAYER)],
+        "config": _descriptor(config, _CONFIG),
+        "layers": [_descriptor(zipped, _LAYER)],
     }
-    return json.dumps(manifest).encode(), {_digest(each): each for each in (config, zipped)}
+    return json.dumps(manifest).encode(), {_digest(blob): blob for blob in (config, zipped)}
 
 
 class Registry(http.server.BaseHTTPRequestHandler):
-    """As much of the protocol as a pull needs."""
+    """The subset of the registry API that a pull requires."""
 
     protocol_version = "HTTP/1.1"
     manifest, blobs = build_image()
     authorization = ""
     challenge = 'Basic realm="registry"'
     login = ""
-    """Who gets a token, where the challenge asks for one."""
+    """The Authorization header required to obtain a bearer token."""
     hangs = False
 
     def do_HEAD(self) -> None:
@@ -78,26 +80,26 @@ class Registry(http.server.BaseHTTPRequestHandler):
         if self.hangs:
             time.sleep(3600)
         if self.path.startswith("/token?"):
-            self._answer_with_token()
+            self._respond_with_token()
         elif self.authorization and self.headers.get("Authorization") != self.authorization:
-            self._answer(401, b"", ("WWW-Authenticate", self.challenge))
+            self._respond(401, b"", ("WWW-Authenticate", self.challenge))
         elif self.path == "/v2/":
-            self._answer(200, b"{}")
+            self._respond(200, b"{}")
         elif self.path.startswith("/v2/app/manifests/"):
-            self._answer(200, self.manifest, ("Content-Type", _MANIFEST))
+            self._respond(200, self.manifest, ("Content-Type", _MANIFEST))
         elif blob := self.blobs.get(self.path.removeprefix("/v2/app/blobs/")):
-            self._answer(200, blob, ("Content-Type", "application/octet-stream"))
+            self._respond(200, blob, ("Content-Type", "application/octet-stream"))
         else:
-            self._answer(404, b'{"errors": [{"code": "MANIFEST_UNKNOWN"}]}')
+            self._respond(404, b'{"errors": [{"code": "MANIFEST_UNKNOWN"}]}')
 
-    def _answer_with_token(self) -> None:
-        is_known = self.headers.get("Authorization") == self.login
-        self._answer(200 if is_known else 401, b'{"token": "t"}')
+    def _respond_with_token(self) -> None:
+        is_authorized = self.headers.get("Authorization") == self.login
+        self._respond(200 if is_authorized else 401, b'{"token": "t"}')
 
     def log_message(self, *_: object) -> None:
-        """Nothing is printed but the first line."""
+        """Disable request logging."""
 
-    def _answer(self, status: int, body: bytes, *headers: tuple[str, str]) -> None:
+    def _respond(self, status: int, body: bytes, *headers: tuple[str, str]) -> None:
         self.send_response(status)
         for name, value in headers:
             self.send_header(name, value)
@@ -109,10 +111,10 @@ class Registry(http.server.BaseHTTPRequestHandler):
 
 
 def main() -> None:
-    port, *words = sys.argv[1:]
-    Registry.hangs = words == ["hangs"]
-    if words and not Registry.hangs:
-        Registry.authorization = f"Basic {base64.b64encode(words[0].encode()).decode()}"
+    port, *args = sys.argv[1:]
+    Registry.hangs = args == ["hangs"]
+    if args and not Registry.hangs:
+        Registry.authorization = f"Basic {base64.b64encode(args[0].encode()).decode()}"
     server = http.server.ThreadingHTTPServer(("127.0.0.1", int(port)), Registry)
     sys.stdout.write("listening\n")
     sys.stdout.flush()

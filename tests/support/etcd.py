@@ -1,7 +1,7 @@
-"""Real etcd members of the tests' own, which reach each other by unix sockets.
+"""Run real etcd members that communicate over Unix sockets.
 
-A member's peers are sockets in its own directory, named by their members, as swarmd has them; here
-they are links to the other members' own, so that taking one away cuts a member off.
+As in swarmd, each member reaches its peers through sockets in its own directory. Here these are
+symlinks to the peers' sockets, so removing a link disconnects a peer.
 """
 
 import asyncio
@@ -17,33 +17,33 @@ from swarmd.store.etcd import EtcdClient
 
 
 def skip_reason() -> str:
-    """What this host lacks to run one; empty where nothing."""
+    """Return why etcd cannot run on this host, or an empty string if it can."""
     return "" if shutil.which("etcd") else "not installed: etcd-server"
 
 
 class Member:
-    """One etcd process; its directory outlives it."""
+    """An etcd process whose data directory persists across restarts."""
 
     def __init__(self, root: Path, name: str, names: list[str]) -> None:
         self.name = name
         self.directory = root / name
         self.socket = self.directory / "client:0"
-        self._cluster = ",".join(f"{one}=unix://{one}:0" for one in names)
+        self._cluster = ",".join(f"{peer}=unix://{peer}:0" for peer in names)
         self._process: subprocess.Popen[bytes] | None = None
         self.directory.mkdir()
-        for one in names:
-            if one != name:
-                (self.directory / f"{one}:0").symlink_to(root / one / f"{one}:0")
+        for peer in names:
+            if peer != name:
+                (self.directory / f"{peer}:0").symlink_to(root / peer / f"{peer}:0")
 
     @property
     def wal_dir(self) -> Path:
-        """The directory of its write-ahead log."""
+        """The write-ahead log directory."""
         return self.directory / "data/member/wal"
 
     def start(self, *options: str) -> None:
         url = f"unix://{self.name}:0"
-        for left in (self.socket, self.directory / f"{self.name}:0"):
-            left.unlink(missing_ok=True)  # etcd binds it anew, and a killed one leaves it
+        for stale_socket in (self.socket, self.directory / f"{self.name}:0"):
+            stale_socket.unlink(missing_ok=True)  # left behind if etcd was killed
         with (self.directory / "log").open("ab") as output:
             self._process = subprocess.Popen(
                 [
@@ -75,7 +75,7 @@ class Member:
 
 
 class Quorum:
-    """So many members, started; wait for `ready`."""
+    """A running etcd cluster. Call `wait_ready` before using it."""
 
     def __init__(self, root: Path, size: int) -> None:
         names = [f"m{number}" for number in range(size)]
@@ -87,8 +87,8 @@ class Quorum:
         for member in self.members:
             client = EtcdClient(member.socket)
             await client.status(30)
-            async with asyncio.timeout(60):  # on a busy machine a first leader may not last
-                while not await _answers(client):  # noqa: ASYNC110  nothing tells
+            async with asyncio.timeout(60):  # a busy machine may need several elections
+                while not await _is_available(client):  # noqa: ASYNC110  no event to wait for
                     await asyncio.sleep(0.1)
             await client.close()
 
@@ -97,7 +97,7 @@ class Quorum:
             member.kill()
 
 
-async def _answers(client: EtcdClient) -> bool:
+async def _is_available(client: EtcdClient) -> bool:
     with contextlib.suppress(UnavailableError):
         await client.get(b"any")
         return True

@@ -1,8 +1,8 @@
-"""Any one machine of a cluster is killed, in part or whole, stopped, or cut off; never two at once.
+"""Randomly kill, suspend or partition the hosts of a cluster, one host at a time.
 
-killing = Killing(managers, net, service, random.Random(1))
-killing.run(60)                                # seconds
-killing.done                                   # what was done to whom, for the message of a failure
+injector = FaultInjector(managers, net, service, random.Random(1))
+injector.run(60)    # seconds
+injector.events     # the injected faults, for assertion messages
 """
 
 import random
@@ -18,106 +18,124 @@ from tests.support.networks import Lan, NetNode
 from tests.support.quorum import Managers, etcd_pid, host_pids, node_id, signal_all, suspend
 
 _PAUSE_SECONDS: Final = (0.5, 4.0)
-_AWAY_SECONDS: Final = (0.5, 3.0)
-_AGAIN: Final = 0.25
-_WHOLE: Final = ("host",) * 4
-_PARTS: Final = ("swarmd", "parent", "manager", "agent", "etcd", "etcd worker", "stopped", "cut")
+_OUTAGE_SECONDS: Final = (0.5, 3.0)
+_REPEAT_PROBABILITY: Final = 0.25
+_HOST_FAULTS: Final = ("host",) * 4
+_PARTIAL_FAULTS: Final = (
+    "swarmd",
+    "parent",
+    "manager",
+    "agent",
+    "etcd",
+    "etcd worker",
+    "stopped",
+    "cut",
+)
 
 Tasks = Mapping[str, tuple[str, int]]
-"""Task id to the node and the process id."""
+"""Maps task ID to node ID and PID."""
 
 
 class FaultInjector:
-    """`service` is one that nobody touches: its tasks are killed with their machine, or never."""
+    """Injects faults and checks that the tasks of `service` die only when their host does."""
 
-    def __init__(self, managers: Managers, net: Lan, service: str, chance: random.Random) -> None:
+    def __init__(self, managers: Managers, net: Lan, service: str, rng: random.Random) -> None:
         self.events: list[str] = []
         self._managers = managers
         self._net = net
         self._service = service
-        self._chance = chance
+        self._rng = rng
         self._count = len(self._running())
 
     def run(self, seconds: float) -> None:
-        """Mostly once the one before is whole again, else the same machine again."""
-        begun = time.monotonic()
-        victim, untouched, elsewhere = self._next()
-        while time.monotonic() < begun + seconds:
-            fault = self._chance.choice(_WHOLE + _PARTS)
-            self.events.append(f"{time.monotonic() - begun:.1f} s: {victim.host.name}, {fault}")
+        """Inject faults, usually waiting for recovery but sometimes hitting a host again first."""
+        start = time.monotonic()
+        victim, untouched, elsewhere = self._choose_victim()
+        while time.monotonic() < start + seconds:
+            fault = self._rng.choice(_HOST_FAULTS + _PARTIAL_FAULTS)
+            self.events.append(f"{time.monotonic() - start:.1f} s: {victim.host.name}, {fault}")
             if fault == "host":
                 untouched = elsewhere
-            self._do(fault, victim)
-            time.sleep(self._chance.uniform(*_PAUSE_SECONDS))
-            if self._chance.random() > _AGAIN:
-                self._whole(untouched)
-                victim, untouched, elsewhere = self._next()
-        self._whole(untouched)
+            self._inject(fault, victim)
+            time.sleep(self._rng.uniform(*_PAUSE_SECONDS))
+            if self._rng.random() > _REPEAT_PROBABILITY:
+                self._wait_recovered(untouched)
+                victim, untouched, elsewhere = self._choose_victim()
+        self._wait_recovered(untouched)
 
-    def _next(self) -> tuple[NetNode, Tasks, Tasks]:
-        """The next machine, what runs before anything is done to it, and what of that elsewhere."""
-        victim = self._chance.choice(self._managers.nodes)
+    def _choose_victim(self) -> tuple[NetNode, Tasks, Tasks]:
+        """Return a random node, all running tasks, and the tasks on the other nodes."""
+        victim = self._rng.choice(self._managers.nodes)
         assert isinstance(victim, NetNode)
-        own, running = node_id(victim), self._running()
-        return victim, running, {one: at for one, at in running.items() if at[0] != own}
+        victim_id, running = node_id(victim), self._running()
+        return (
+            victim,
+            running,
+            {task: location for task, location in running.items() if location[0] != victim_id},
+        )
 
-    def _whole(self, untouched: Tasks) -> None:
-        """All three are there again, and all tasks; those of other machines are the very same."""
+    def _wait_recovered(self, untouched: Tasks) -> None:
+        """Wait for all managers and replicas, and check that `untouched` tasks still run."""
         self._managers.wait_healthy()
 
-        def all_there() -> bool:
+        def has_recovered() -> bool:
             running = self._running()
             return len(running) == self._count and untouched.items() <= running.items()
 
         try:
-            wait(all_there, f"the tasks {untouched}, of {self._count}")
+            wait(has_recovered, f"{self._count} tasks, including {untouched}")
         except AssertionError as error:
-            error.add_note("\n".join(map(_in_a_line, self._tasks())))
+            error.add_note("\n".join(map(_format_task, self._tasks())))
             raise
 
     def _tasks(self) -> Sequence[api.Task]:
         return self._managers.nodes[0].tasks(self._service)
 
     def _running(self) -> Tasks:
-        """As the managers know it, and as it is."""
+        """Return the tasks that are reported as running and have a live process."""
         state = api.TaskState.RUNNING
         return {
-            one.id: (one.node_id, one.status.container.pid)
-            for one in self._tasks()
-            if one.status.state == one.desired_state == state and is_alive(one.status.container.pid)
+            task.id: (task.node_id, task.status.container.pid)
+            for task in self._tasks()
+            if task.status.state == task.desired_state == state
+            and is_alive(task.status.container.pid)
         }
 
-    def _do(self, fault: str, victim: NetNode) -> None:
-        away = self._chance.uniform(*_AWAY_SECONDS)
+    def _inject(self, fault: str, victim: NetNode) -> None:
+        outage = self._rng.uniform(*_OUTAGE_SECONDS)
         if fault == "cut":
             with self._net.partition(victim.host):
-                time.sleep(away)
+                time.sleep(outage)
         elif fault == "stopped":
             with suspend(host_pids(victim)):
-                time.sleep(away)
+                time.sleep(outage)
         elif fault == "host":
             victim.kill_all()
-            time.sleep(away)
+            time.sleep(outage)
             victim.spawn()
         else:
-            signal_all(_pids(fault, victim), signal.SIGKILL)
+            signal_all(_target_pids(fault, victim), signal.SIGKILL)
 
 
-def _in_a_line(task: api.Task) -> str:
-    """For the message of a failure: what it is, what it is to be, where, and why."""
-    state, wanted = (api.TaskState.Name(one) for one in (task.status.state, task.desired_state))
-    at = f"{task.node_id} {task.status.container.pid}"
-    why = f"{task.status.message} {task.status.err}".strip()
+def _format_task(task: api.Task) -> str:
+    """Format a task for an assertion message."""
+    state, desired = (
+        api.TaskState.Name(value) for value in (task.status.state, task.desired_state)
+    )
+    location = f"{task.node_id} {task.status.container.pid}"
+    reason = f"{task.status.message} {task.status.err}".strip()
     since = task.status.timestamp.ToJsonString()
-    return f"{task.id} slot {task.slot} at {at}: {state}, to be {wanted}; {why} ({since})"
+    return (
+        f"{task.id} slot {task.slot} at {location}: {state}, desired {desired}; {reason} ({since})"
+    )
 
 
-def _pids(fault: str, node: RealNode) -> list[int]:
-    """Those that live at the moment."""
-    found = {
+def _target_pids(fault: str, node: RealNode) -> list[int]:
+    """Return the current PIDs that the fault applies to."""
+    targets = {
         "swarmd": host_pids(node),
         "parent": [node.pid],
         "etcd": [etcd_pid(node)],
         "etcd worker": [node.worker_pid("etcd")],
     }
-    return [pid for pid in found.get(fault, [node.worker_pid(fault)]) if pid]
+    return [pid for pid in targets.get(fault, [node.worker_pid(fault)]) if pid]

@@ -1,8 +1,8 @@
-"""Nodes of the tests, copied from a process that has imported what they need.
+"""Start test nodes quickly by forking them from fork_server.
 
-Imports are three quarters of the work of a node's start, and a run of the tests starts hundreds.
-The copy is what `python -m swarmd run` becomes (copied_node.py). What starts a node in another way
-(supervisord, a terminal, another release) executes it, as users do.
+Imports take three quarters of a node's startup time, and the suite starts hundreds of nodes. Only
+`python -m swarmd run` is forked. Nodes that run under supervisord, in a terminal or from another
+release are executed normally.
 """
 
 import atexit
@@ -22,24 +22,23 @@ from typing import IO, Any, Final
 from swarmd.supervision.template import as_subreaper
 from tests.support.paths import ROOT
 
-SOCKET_FD_VARIABLE: Final = "SOCKET_OF_TESTS"
+SOCKET_FD_VARIABLE: Final = "FORK_SERVER_SOCKET_FD"
 MAX_REQUEST_BYTES: Final = 1 << 17
-"""A request in bytes."""
-_ROOM: Final = "ROOM_OF_TESTS"
+_PADDING_VARIABLE: Final = "FORK_SERVER_PADDING"
 _PROGRAM: Final = [sys.executable, "-m", "swarmd", "run"]
-_turn = threading.Lock()
+_lock = threading.Lock()
 
 
 class ForkedProcess:
-    """A child that was forked, not executed; what subprocess.Popen is to the others."""
+    """A forked child process with the interface of subprocess.Popen."""
 
     def __init__(self, pid: int) -> None:
         self.pid = pid
         self.returncode: int | None = None
-        self._ended = os.pidfd_open(pid)
+        self._pidfd = os.pidfd_open(pid)
 
     def __del__(self) -> None:
-        os.close(self._ended)
+        os.close(self._pidfd)
 
     def poll(self) -> int | None:
         with contextlib.suppress(subprocess.TimeoutExpired):
@@ -48,9 +47,9 @@ class ForkedProcess:
 
     def wait(self, timeout: float | None = None) -> int:
         if self.returncode is None:
-            ended = select.poll()
-            ended.register(self._ended, select.POLLIN)
-            if not ended.poll(None if timeout is None else 1000 * timeout):
+            poller = select.poll()
+            poller.register(self._pidfd, select.POLLIN)
+            if not poller.poll(None if timeout is None else 1000 * timeout):
                 raise subprocess.TimeoutExpired(f"process {self.pid}", timeout or 0)
             self.returncode = os.waitstatus_to_exitcode(os.waitpid(self.pid, 0)[1])
         return self.returncode
@@ -67,50 +66,46 @@ class ForkedProcess:
 
 
 def spawn(argv: Sequence[str], environment: Mapping[str, str], log: IO[bytes]) -> Any:
-    """That command, which writes to the log: a copy where it runs a node of this source."""
+    """Start a command with its output in `log`, using the fork server if possible."""
     program, network = list(argv), ""
     if argv[0] == "nsenter" and argv[2] == "--":
         network, program = argv[1].removeprefix("--net="), program[3:]
     if program[: len(_PROGRAM)] != _PROGRAM:
         return subprocess.Popen(argv, stdout=log, stderr=log, env=environment, cwd=ROOT)
     request = {"argv": program, "environment": dict(environment), "network": network}
-    with _turn, as_subreaper():
-        link = _original(frozenset(_for_loading(environment).items()))
-        socket.send_fds(link, [json.dumps(request).encode()], [log.fileno()])
-        return ForkedProcess(int(link.recv(MAX_REQUEST_BYTES)))
+    with _lock, as_subreaper():
+        server = _start_server(frozenset(_startup_variables(environment).items()))
+        socket.send_fds(server, [json.dumps(request).encode()], [log.fileno()])
+        return ForkedProcess(int(server.recv(MAX_REQUEST_BYTES)))
 
 
-def _for_loading(environment: Mapping[str, str]) -> dict[str, str]:
-    """What an interpreter and its loader read as they start, and not later."""
+def _startup_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that Python and the dynamic loader read only at startup."""
     return {k: v for k, v in environment.items() if k.startswith(("PYTHON", "LD_"))}
 
 
 @functools.cache
-def _original(loaded_with: frozenset[tuple[str, str]]) -> socket.socket:
-    """To the process that is copied by nodes with this; it ends with this one."""
-    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    with theirs:
+def _start_server(startup_variables: frozenset[tuple[str, str]]) -> socket.socket:
+    """Start one fork server per set of variables and return its socket. It stops at exit."""
+    client_socket, server_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    with server_socket:
         process = subprocess.Popen(
-            [
-                sys.executable,
-                "-m",
-                "tests.support.fork_server",
-                "x" * 4096,
-            ],  # room for the words of a copy
+            # The padding reserves space for each fork's command line and environment.
+            [sys.executable, "-m", "tests.support.fork_server", "x" * 4096],
             stdin=subprocess.DEVNULL,
-            pass_fds=(theirs.fileno(),),
+            pass_fds=(server_socket.fileno(),),
             env={
                 **os.environ,
-                **dict(loaded_with),
-                SOCKET_FD_VARIABLE: str(theirs.fileno()),
-                _ROOM: "x" * (MAX_REQUEST_BYTES // 2),
+                **dict(startup_variables),
+                SOCKET_FD_VARIABLE: str(server_socket.fileno()),
+                _PADDING_VARIABLE: "x" * (MAX_REQUEST_BYTES // 2),
             },
             cwd=ROOT,
         )
 
     @atexit.register
-    def end() -> None:
-        ours.close()
+    def stop_server() -> None:
+        client_socket.close()
         process.wait()
 
-    return ours
+    return client_socket

@@ -1,7 +1,7 @@
-"""python -m tests.support.fork_server: has imported what a node needs; each of the tests' is a copy.
+"""A server that imports swarmd once and forks a node for each request from fork_client.
 
-A copy runs `swarmd run`, beside two more: its template, and what becomes its agent's supervisord.
-gRPC survives no fork once it is in use, so each is made before anything of its node runs.
+Each fork runs `swarmd run`, and forks again for its template process and its agent's supervisord.
+gRPC is not fork-safe once in use, so every fork happens before that process uses gRPC.
 """
 
 import asyncio
@@ -21,18 +21,18 @@ import traceback
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, NoReturn
 
-from supervisor import rpcinterface, supervisord  # noqa: F401  which its configuration names
+from supervisor import rpcinterface, supervisord  # noqa: F401  preload for supervisord
 
-from swarmd.supervision import template as kept_template
+from swarmd.supervision import template as template_manager
 from swarmd.supervision import template_process
 from swarmd.supervision.environment import child_environment
 from tests.support.fork_client import MAX_REQUEST_BYTES, SOCKET_FD_VARIABLE, ForkedProcess
 from tests.support.namespaces import enter_network_namespace
 from workers import template
 from workers.agent.executors.supervisor import private_supervisord
-from workers.agent.executors.supervisor.plugin import interface  # noqa: F401  …
+from workers.agent.executors.supervisor.plugin import interface  # noqa: F401  preload
 
-_IMPORTED: Final = (
+_PRELOADED_MODULES: Final = (
     "swarmd.cli.main",
     "swarmd.node",
     "workers.agent.__main__",
@@ -42,7 +42,7 @@ _IMPORTED: Final = (
 
 
 def _serve(link: socket.socket) -> None:
-    """Until the tests' end closes it. A thread may have asked first, and its end is not theirs."""
+    """Serve until the socket closes, even if the thread that started this process exits."""
     while True:
         line, descriptors, _, _ = socket.recv_fds(link, MAX_REQUEST_BYTES, 1)
         if not line:
@@ -52,95 +52,95 @@ def _serve(link: socket.socket) -> None:
             link.send(str(pid).encode())
         else:
             link.close()
-            _be(**json.loads(line), log=descriptors[0])
+            _run_node(**json.loads(line), log=descriptors[0])
 
 
-def _be(argv: list[str], environment: dict[str, str], network: str, log: int) -> NoReturn:
-    """Be that `python -m swarmd run`."""
+def _run_node(argv: list[str], environment: dict[str, str], network: str, log: int) -> NoReturn:
+    """Run `python -m swarmd run` in this forked process."""
     if network:
         enter_network_namespace(network)
-    for number in (1, 2):
-        os.dup2(log, number)
+    for fd in (1, 2):
+        os.dup2(log, fd)
     os.close(log)
-    _live_in(environment)
+    _set_environment(environment)
     template.set_process_title(*argv)
     gc.enable()
     execute = template_process.execute
 
     def fork_first(environment: Mapping[str, str]) -> template_process.TemplateProcess:
-        template_process.execute = execute  # by then this process has a loop, and perhaps threads
-        return _forked_template(environment)
+        template_process.execute = execute  # later forks would inherit a loop and threads
+        return _fork_template(environment)
 
     template_process.execute = fork_first
-    kept_template.IDLE_TIMEOUT_SECONDS = math.inf  # another would have to import
+    template_manager.IDLE_TIMEOUT_SECONDS = math.inf  # a new template would repeat the imports
     sys.argv = argv[2:]
     importlib.import_module("swarmd.__main__").run()
     sys.exit()
 
 
-def _forked_template(environment: Mapping[str, str]) -> template_process.TemplateProcess:
-    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    ours.setblocking(False)
+def _fork_template(environment: Mapping[str, str]) -> template_process.TemplateProcess:
+    parent_socket, child_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    parent_socket.setblocking(False)
     pid = os.fork()
     if pid:
-        theirs.close()
+        child_socket.close()
         return template_process.TemplateProcess(
-            ForkedProcess(pid), ours, template_process.source_mtime()
+            ForkedProcess(pid), parent_socket, template_process.source_mtime()
         )
-    ours.close()
+    parent_socket.close()
     template.exit_with_parent()
     os.setsid()
-    _live_in(child_environment(environment))
+    _set_environment(child_environment(environment))
     template.set_process_title(sys.executable, "-P", "-m", "workers.template")
-    sys.modules["ssl"] = ssl  # which the parent does without
+    sys.modules["ssl"] = ssl  # the parent process blocks this import
     agent = importlib.import_module("workers.agent.__main__")
     agent.main = _with_supervisord(agent.main)
     gc.disable()
-    template.serve(theirs)
+    template.serve(child_socket)
     os._exit(0)
 
 
 def _with_supervisord(main: Callable[[Any], Awaitable[None]]) -> Callable[[Any], Awaitable[None]]:
-    """The agent, beside a process that can be its supervisord: later gRPC lets none be forked."""
+    """Wrap the agent's main function to fork its supervisord before gRPC is in use."""
 
-    async def with_it(link: Any) -> None:
-        private_supervisord.execute = _forked_supervisord()
+    async def wrapper(link: Any) -> None:
+        private_supervisord.execute = _fork_supervisord()
         await main(link)
 
-    return with_it
+    return wrapper
 
 
-def _forked_supervisord() -> Callable[..., Awaitable[tuple[int, str]]]:
-    """What `own_supervisord.execute` is to be."""
-    order, give = os.pipe()
-    said, say = os.pipe()
+def _fork_supervisord() -> Callable[..., Awaitable[tuple[int, str]]]:
+    """Fork a standby process and return a replacement for `private_supervisord.execute`."""
+    options_read, options_write = os.pipe()
+    output_read, output_write = os.pipe()
     pid = os.fork()
     if not pid:
-        os.dup2(order, 0)
-        for number in (1, 2):
-            os.dup2(say, number)
+        os.dup2(options_read, 0)
+        for fd in (1, 2):
+            os.dup2(output_write, fd)
         os.closerange(3, os.sysconf("SC_OPEN_MAX"))
-        _be_supervisord()
-    os.close(order)
-    os.close(say)
+        _run_supervisord()
+    os.close(options_read)
+    os.close(output_write)
     execute = private_supervisord.execute
 
-    def told(options: Sequence[str]) -> tuple[int, str]:
-        with os.fdopen(give, "w") as file:
+    def start_blocking(options: Sequence[str]) -> tuple[int, str]:
+        with os.fdopen(options_write, "w") as file:
             json.dump(options, file)
-        with os.fdopen(said) as file:
+        with os.fdopen(output_read) as file:
             text = file.read()
         return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]), text
 
-    async def tell(*options: str) -> tuple[int, str]:
-        private_supervisord.execute = execute  # this process can be it once
-        return await asyncio.to_thread(told, options)
+    async def start(*options: str) -> tuple[int, str]:
+        private_supervisord.execute = execute  # the standby process can be used only once
+        return await asyncio.to_thread(start_blocking, options)
 
-    return tell
+    return start
 
 
-def _be_supervisord() -> NoReturn:
-    """Once it is told its options; without any it ends, as its agent has."""
+def _run_supervisord() -> NoReturn:
+    """Read options from stdin and run supervisord. Exit if the agent exits without sending any."""
     options = sys.stdin.read()
     status: Any = 0
     if options:
@@ -149,16 +149,16 @@ def _be_supervisord() -> NoReturn:
         signal.set_wakeup_fd(-1)
         for number in (signal.SIGINT, signal.SIGTERM):
             signal.signal(number, signal.SIG_DFL)
-        atexit._clear()  # those of an agent
-        _live_in(private_supervisord.environment())
+        atexit._clear()  # inherited from the agent
+        _set_environment(private_supervisord.environment())
         template.set_process_title(
             sys.executable, "-m", "supervisor.supervisord", *json.loads(options)
         )
         try:
             supervisord.main(json.loads(options))
-        except SystemExit as end:
-            status = end.code
-        except BaseException:  # noqa: BLE001  else it would go on as an agent
+        except SystemExit as error:
+            status = error.code
+        except BaseException:  # noqa: BLE001  never return into the agent's code
             traceback.print_exc()
             status = 1
         atexit._run_exitfuncs()
@@ -167,17 +167,17 @@ def _be_supervisord() -> NoReturn:
     os._exit(status or 0)
 
 
-def _live_in(environment: Mapping[str, str]) -> None:
-    """Have that environment, also where /proc shows it."""
+def _set_environment(environment: Mapping[str, str]) -> None:
+    """Replace the process environment, including the copy visible in /proc."""
     os.environ.clear()
     os.environ.update(environment)
     with contextlib.suppress(AttributeError):
-        ctypes.CDLL(None).open_shift()  # of shifted_clock.c, where that is loaded
+        ctypes.CDLL(None).open_shift()  # defined if shifted_clock.c is preloaded
     template.overwrite_strings(template.ENVIRONMENT, [f"{k}={v}" for k, v in environment.items()])
 
 
 if __name__ == "__main__":
     gc.disable()
-    for module in _IMPORTED:
+    for module in _PRELOADED_MODULES:
         importlib.import_module(module)
     _serve(socket.socket(fileno=int(os.environ[SOCKET_FD_VARIABLE])))

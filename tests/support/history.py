@@ -1,10 +1,10 @@
-"""A history of calls on registers, and whether one order of them explains it all.
+"""Record calls on registers and check that the history is linearizable.
 
-Each call has a beginning and an end, and happened, if at all, at one moment between them. Whether
-such moments exist is asked for each register by itself: linearizability is a property of each of
-them (Herlihy and Wing). The search is Wing and Gong's, with Lowe's memory of where it was before.
+A history is linearizable if each call can take effect at a single instant between its start and
+end. Linearizability is a local property (Herlihy and Wing), so each register is checked separately,
+using Wing and Gong's search with Lowe's memoization.
 
-A call whose outcome nobody was told may have happened at any time after it began, or never.
+A call with an unknown outcome may take effect at any time after it starts, or never.
 """
 
 import itertools
@@ -20,12 +20,12 @@ FOREVER: Final = float("inf")
 
 @dataclass(slots=True, eq=False)
 class Call:
-    """`kind` on the register of that name.
+    """An operation on a named register.
 
-    create(value), update(id, expected version, value), remove(id) and read. Each time a register is
-    created it gets a new id. `found`, `id` and `version` are what was answered: ok, exists, stale,
-    absent, or unknown, as long as nothing was. `expected` and `version` are 0 where they say
-    nothing of who wrote: others than the writers here may have raised them.
+    `kind` is create(value), update(id, expected, value), remove(id) or read. A register gets a new
+    ID each time it is created. `outcome`, `id` and `version` come from the response. The outcome is
+    ok, exists, stale or absent, or unknown if there was no response. `expected` and `version` are 0
+    if writers outside the history can also change the version.
     """
 
     name: str
@@ -41,80 +41,82 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """What a register holds; version 0 and no id where nobody was told which they are."""
+    """A register's contents. An unknown version is 0 and an unknown ID is empty."""
 
     value: str
     version: int
     id: str
 
     def matches(self, call: Call) -> bool:
-        """Whether it is, or may be, the one that the call is about."""
+        """Return whether the call may refer to this instance of the register."""
         return self.id in {"", call.id}
 
 
 class History:
-    """Calls of many threads, in the order in which they began."""
+    """A thread-safe list of calls, ordered by start time."""
 
     def __init__(self) -> None:
         self.calls: list[Call] = []
         self._lock = threading.Lock()
 
-    def begin(self, name: str, kind: str, **asked: Any) -> Call:
-        call = Call(name, kind, **asked, start_time=time.monotonic())
+    def begin(self, name: str, kind: str, **fields: Any) -> Call:
+        call = Call(name, kind, **fields, start_time=time.monotonic())
         with self._lock:
             self.calls.append(call)
         return call
 
-    def end(self, call: Call, found: str, **told: Any) -> None:
-        for name, one in told.items():
-            setattr(call, name, one)
-        call.outcome, call.end_time = found, time.monotonic()
+    def end(self, call: Call, outcome: str, **fields: Any) -> None:
+        for name, value in fields.items():
+            setattr(call, name, value)
+        call.outcome, call.end_time = outcome, time.monotonic()
 
     def acknowledged(self, since: float = 0.0) -> list[Call]:
-        """Writes that somebody was told of, which began after that."""
+        """Return the successful writes that started at or after `since`."""
         return [
-            one
-            for one in list(self.calls)
-            if one.kind != "read" and one.outcome == "ok" and one.start_time >= since
+            call
+            for call in list(self.calls)
+            if call.kind != "read" and call.outcome == "ok" and call.start_time >= since
         ]
 
 
 def find_violations(calls: Iterable[Call]) -> list[str]:
-    """What no order of these calls explains, in a sentence each; empty for a sound history."""
-    known = list(calls)
+    """Return a message for each consistency violation in the history."""
+    all_calls = list(calls)
     registers: dict[str, list[Call]] = defaultdict(list)
-    for call in known:
+    for call in all_calls:
         registers[call.name].append(call)
-    found = [
-        f"{name}: no order explains it" for name, of in registers.items() if not is_linearizable(of)
+    violations = [
+        f"{name}: not linearizable"
+        for name, register_calls in registers.items()
+        if not is_linearizable(register_calls)
     ]
-    return found + list(_out_of_turn(known))
+    return violations + list(_find_version_violations(all_calls))
 
 
 def is_linearizable(calls: Iterable[Call]) -> bool:
-    """Whether the calls on one register, absent at first, have an order that explains them."""
-    search = _Search(sorted(calls, key=lambda one: one.start_time))
+    """Check the calls on a single register that initially does not exist."""
+    search = _Search(sorted(calls, key=lambda call: call.start_time))
     return search.run()
 
 
-def _out_of_turn(calls: Iterable[Call]) -> Iterator[str]:
-    """Writes of two leaders, interleaved: one that began after another's end has an older version.
+def _find_version_violations(calls: Iterable[Call]) -> Iterator[str]:
+    """Find duplicate or decreasing versions, which indicate two concurrent leaders.
 
-    Versions are of the store as a whole, one for each transaction.
+    Versions are global to the store and increase with each transaction.
     """
-    writes = [one for one in calls if one.kind in {"create", "update"} and one.outcome == "ok"]
-    by_end = sorted(writes, key=lambda one: one.end_time)
-    newest, done = 0, 0
-    for write in sorted(writes, key=lambda one: one.start_time):
-        while done < len(by_end) and by_end[done].end_time < write.start_time:
-            newest = max(newest, by_end[done].version)
-            done += 1
+    writes = [call for call in calls if call.kind in {"create", "update"} and call.outcome == "ok"]
+    by_end = sorted(writes, key=lambda call: call.end_time)
+    newest, finished = 0, 0
+    for write in sorted(writes, key=lambda call: call.start_time):
+        while finished < len(by_end) and by_end[finished].end_time < write.start_time:
+            newest = max(newest, by_end[finished].version)
+            finished += 1
         if write.version <= newest:
             yield f"{write.name}: version {write.version} after {newest} was acknowledged"
-    versions = sorted(one.version for one in writes)
-    for one, other in itertools.pairwise(versions):
-        if one == other:
-            yield f"version {one} was given twice"
+    versions = sorted(call.version for call in writes)
+    for version, next_version in itertools.pairwise(versions):
+        if version == next_version:
+            yield f"version {version} was assigned twice"
 
 
 @dataclass(slots=True)
@@ -123,38 +125,40 @@ class _Search:
     _seen: set[tuple[int, State | None]] = field(default_factory=set)
 
     def run(self) -> bool:
-        """Depth first, without recursion; a place where it was before is not tried again."""
-        told = sum(1 << at for at, one in enumerate(self.calls) if one.outcome != "unknown")
+        """Search depth-first without recursion, skipping states that were already visited."""
+        required = sum(
+            1 << index for index, call in enumerate(self.calls) if call.outcome != "unknown"
+        )
         steps = [self._steps(0, None)]
         while steps:
             step = next(steps[-1], None)
             if step is None:
                 steps.pop()
                 continue
-            done, state = step
-            if done & told == told:
+            applied, state = step
+            if applied & required == required:
                 return True
             if step not in self._seen:
                 self._seen.add(step)
-                steps.append(self._steps(done, state))
-        return not told
+                steps.append(self._steps(applied, state))
+        return not required
 
-    def _steps(self, done: int, state: State | None) -> Iterator[tuple[int, State | None]]:
-        """Each call that may come next, by time and by what it found; those with an end first."""
-        left = [at for at in range(len(self.calls)) if not done >> at & 1]
-        first_end = min((self.calls[at].end_time for at in left), default=FOREVER)
-        ready = [at for at in left if self.calls[at].start_time <= first_end]
-        for at in sorted(ready, key=lambda one: self.calls[one].end_time):
-            for after in next_states(self.calls[at], state):
-                yield done | 1 << at, after
+    def _steps(self, applied: int, state: State | None) -> Iterator[tuple[int, State | None]]:
+        """Yield each valid next step, trying completed calls first. `applied` is a bit mask."""
+        pending = [index for index in range(len(self.calls)) if not applied >> index & 1]
+        first_end = min((self.calls[index].end_time for index in pending), default=FOREVER)
+        ready = [index for index in pending if self.calls[index].start_time <= first_end]
+        for index in sorted(ready, key=lambda i: self.calls[i].end_time):
+            for after in next_states(self.calls[index], state):
+                yield applied | 1 << index, after
 
 
 def next_states(call: Call, state: State | None) -> Iterator[State | None]:
-    """The register after that call, if it can have happened to it as it is: none, or one."""
+    """Yield the state after the call, or nothing if the call is impossible in this state."""
     if call.outcome == "unknown":
-        yield from _untold(call, state)
+        yield from _states_after_unknown(call, state)
     elif call.outcome == "ok":
-        yield from _done(call, state)
+        yield from _states_after_success(call, state)
     elif call.outcome == "exists":
         yield from [state] if state is not None else ()
     elif call.kind == "read":
@@ -165,7 +169,7 @@ def next_states(call: Call, state: State | None) -> Iterator[State | None]:
         yield from [state] if not call.expected or state.version != call.expected else ()
 
 
-def _done(call: Call, state: State | None) -> Iterator[State | None]:
+def _states_after_success(call: Call, state: State | None) -> Iterator[State | None]:
     if call.kind == "create":
         yield from [State(call.value, call.version, call.id)] if state is None else ()
     elif state is None or not state.matches(call):
@@ -173,30 +177,30 @@ def _done(call: Call, state: State | None) -> Iterator[State | None]:
     elif call.kind == "remove":
         yield None
     else:
-        reads = call.kind == "read"
-        as_known = _agree(state.version, call.version if reads else call.expected)
-        if as_known and (not reads or state.value == call.value):
+        is_read = call.kind == "read"
+        version_matches = _versions_match(state.version, call.version if is_read else call.expected)
+        if version_matches and (not is_read or state.value == call.value):
             yield State(call.value, call.version or state.version, call.id)
 
 
-def _untold(call: Call, state: State | None) -> Iterator[State | None]:
+def _states_after_unknown(call: Call, state: State | None) -> Iterator[State | None]:
     if call.kind == "create":
         yield from [State(call.value, 0, "")] if state is None else ()
     elif call.kind != "read" and state is not None and state.matches(call):
         if call.kind == "remove":
             yield None
-        elif _agree(state.version, call.expected):
+        elif _versions_match(state.version, call.expected):
             yield State(call.value, 0, call.id)
 
 
-def _agree(version: int, other: int) -> bool:
+def _versions_match(version: int, other: int) -> bool:
     return 0 in {version, other} or version == other
 
 
 def describe(calls: Iterable[Call]) -> Any:
-    """For the message of a test that failed."""
+    """Format calls for an assertion message."""
     return "\n".join(
-        f"{one.start_time:.4f} to {one.end_time:.4f} {one.kind} {one.name} {one.value} "
-        f"{one.expected or ''} gives {one.outcome} {one.version or ''}"
-        for one in sorted(calls, key=lambda one: one.start_time)
+        f"{call.start_time:.4f} to {call.end_time:.4f} {call.kind} {call.name} {call.value} "
+        f"{call.expected or ''} -> {call.outcome} {call.version or ''}"
+        for call in sorted(calls, key=lambda call: call.start_time)
     )

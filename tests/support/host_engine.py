@@ -1,4 +1,4 @@
-"""The engine for host processes on a supervisord of its own, for tests with real processes."""
+"""Run the host process executor against a real, private supervisord."""
 
 import asyncio
 import contextlib
@@ -28,7 +28,7 @@ from workers.agent.executors.supervisor.rpc import SupervisorClient
 
 
 class HostEngine:
-    """An executor, and what a test asks of it."""
+    """A host process executor, with helpers to run tasks."""
 
     def __init__(self, state_dir: StateDir, executor: SupervisorExecutor) -> None:
         self.state_dir = state_dir
@@ -48,7 +48,7 @@ class HostEngine:
         return controller
 
     async def run_task(self, *command: str, **fields: Any) -> str:
-        """What a command that ends well prints on stdout."""
+        """Run a command that must succeed and return its stdout."""
         controller = await self.start_task(*command, **fields)
         await controller.wait()
         options = api.LogSubscriptionOptions(streams=[api.LogStream.LOG_STREAM_STDOUT])
@@ -69,19 +69,21 @@ class HostEngine:
 
     @property
     def pid(self) -> int:
-        """Of its supervisord."""
+        """The PID of supervisord."""
         return int((self.state_dir.supervisor / "supervisord.pid").read_text())
 
 
 def host_task(*command: str, service: str = "web", spec: Any = None, **fields: Any) -> api.Task:
-    """A task that runs that on the host; further fields are those of the container spec."""
+    """Build a host process task. Extra keywords set container spec fields."""
     container = builders.container(command=command, **fields)
-    of = builders.service(name=service, task_spec=api.TaskSpec(container=container, **(spec or {})))
-    return builders.task(service=of, slot=1, node_id="n1")
+    owner = builders.service(
+        name=service, task_spec=api.TaskSpec(container=container, **(spec or {}))
+    )
+    return builders.task(service=owner, slot=1, node_id="n1")
 
 
 async def wait_exit_error(controller: SupervisorController) -> ExitError:
-    """How a task that ends badly is told."""
+    """Wait for a task to fail and return its error."""
     with pytest.raises(ExitError) as caught:
         await controller.wait()
     return caught.value
@@ -92,16 +94,16 @@ async def task_pid(controller: SupervisorController) -> int:
 
 
 async def first_line(controller: SupervisorController) -> bytes:
-    """What a task prints first."""
+    """Return the first line of a task's output."""
     async with contextlib.aclosing(controller.logs(api.LogSubscriptionOptions(follow=True))) as log:
         async for message in log:
             return message.data
-    raise AssertionError("it said nothing")
+    raise AssertionError("the task produced no output")
 
 
 @contextlib.contextmanager
 def state_directory() -> Iterator[StateDir]:
-    """A short one, with no supervisord left in it."""
+    """Yield a state directory with a short path, and stop its supervisord on exit."""
     root = Path(tempfile.mkdtemp(prefix="swd"))
     state_dir = StateDir(root)
     state_dir.make()
@@ -116,19 +118,19 @@ def state_directory() -> Iterator[StateDir]:
 async def host_engine(
     state_dir: StateDir, address: str = "supervisor://"
 ) -> AsyncIterator[HostEngine]:
-    """The engine, connected; its supervisord stays when it goes, as when an agent goes."""
+    """Yield a connected executor. Its supervisord keeps running afterwards, as on agent exit."""
     executor = SupervisorExecutor(address, state_dir, SystemClock(), random.Random())
-    running = asyncio.create_task(executor.run())
+    run_task = asyncio.create_task(executor.run())
     try:
         await executor.describe(api.NodeDescription())
         yield HostEngine(state_dir, executor)
     finally:
-        running.cancel()
-        await asyncio.wait([running])
+        run_task.cancel()
+        await asyncio.wait([run_task])
 
 
 def stop_supervisord(directory: Path) -> None:
-    """Stop the one with that directory, and wait until it is gone."""
+    """Stop the supervisord that uses this directory and wait for it to exit."""
     try:
         pid = int((directory / "supervisord.pid").read_text())
     except (FileNotFoundError, ValueError):
@@ -139,17 +141,17 @@ def stop_supervisord(directory: Path) -> None:
         os.kill(pid, signal.SIGKILL)
 
 
-def supervisorctl(directory: Path, *words: str) -> str:
+def supervisorctl(directory: Path, *args: str) -> str:
     command = [sys.executable, "-m", "supervisor.supervisorctl", "-c"]
     config = str(directory / "supervisord.conf")
-    done = subprocess.run(
-        [*command, config, *words], capture_output=True, text=True, check=False, timeout=20
+    result = subprocess.run(
+        [*command, config, *args], capture_output=True, text=True, check=False, timeout=20
     )
-    return done.stdout
+    return result.stdout
 
 
 def is_alive(pid: int) -> bool:
-    """Whether it is there, and no zombie."""
+    """Return whether the process exists and is not a zombie."""
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
     except FileNotFoundError:
@@ -157,7 +159,7 @@ def is_alive(pid: int) -> bool:
 
 
 def poll_until(condition: Callable[[], bool], seconds: float = 5.0) -> bool:
-    """For what no event tells of."""
+    """Poll a condition and return whether it became true before the timeout."""
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
         if condition():
@@ -167,5 +169,5 @@ def poll_until(condition: Callable[[], bool], seconds: float = 5.0) -> bool:
 
 
 async def eventually(condition: Callable[[], bool], seconds: float = 5.0) -> bool:
-    """The same, while the loop runs on."""
+    """Run `poll_until` without blocking the event loop."""
     return await asyncio.to_thread(poll_until, condition, seconds)

@@ -1,6 +1,6 @@
-"""supervisord's plugin as 0.1.0 had it, to an agent: it refuses what it does not know."""
+"""Emulate the 0.1.0 supervisord plugin, which rejects unknown task settings."""
 
-# ruff: noqa: N802, N815 - the methods have the names that XML-RPC shows
+# ruff: noqa: N802, N815 - XML-RPC method names
 
 import json
 from typing import Any
@@ -15,16 +15,16 @@ KNOWN = {
 }
 
 
-class FirstInterface(interface.SwarmdInterface):
-    getPlugin = None  # so supervisord answers that there is no such method
+class LegacyInterface(interface.SwarmdInterface):
+    getPlugin = None  # makes supervisord report an unknown method
 
     def addTasks(self, settings: str) -> str:
-        for each in json.loads(settings):
-            if unknown := each.keys() - KNOWN:
-                return json.dumps({each["id"]: f"unexpected keyword arguments {unknown}"})
+        for task in json.loads(settings):
+            if unknown := task.keys() - KNOWN:
+                return json.dumps({task["id"]: f"unexpected keyword arguments {unknown}"})
         return super().addTasks(settings)
 
 
-def make_interface(supervisord: Any, **_: Any) -> FirstInterface:
-    made = interface.make_interface(supervisord)
-    return FirstInterface(supervisord, made._tasks)
+def make_interface(supervisord: Any, **_: Any) -> LegacyInterface:
+    current = interface.make_interface(supervisord)
+    return LegacyInterface(supervisord, current._tasks)

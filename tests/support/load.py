@@ -1,10 +1,10 @@
-"""Clients whose every call is recorded, and held against the rules at the end.
+"""Generate control API load, record every call, and check the history for consistency.
 
-load = Load(nodes, clients=3, patience=15)     # of configs; or registers=Services()
+load = Load(nodes, clients=3, timeout=15)      # uses configs, or pass registers=Services()
 load.start()
-…
+...
 load.stop()
-load.check()                                   # nothing lost, nothing out of order
+load.check()                                   # fails on lost or reordered writes
 """
 
 import contextlib
@@ -22,8 +22,8 @@ from tests.support.cluster import RealNode, wait
 from tests.support.history import Call, History, describe, find_violations
 from tests.support.registers import Configs, Registers
 
-_AWAY_SECONDS: Final = 0.1  # where no manager answers, more handshakes only keep it from that
-_TOLD: Final = {
+_RECONNECT_SECONDS: Final = 0.1  # constant handshakes would slow down a recovering manager
+_OUTCOMES: Final = {
     grpc.StatusCode.NOT_FOUND: "absent",
     grpc.StatusCode.ALREADY_EXISTS: "exists",
     grpc.StatusCode.UNKNOWN: "stale",  # update out of sequence
@@ -31,7 +31,7 @@ _TOLD: Final = {
 
 
 class Load:
-    """So many clients, over a few registers that they share."""
+    """Concurrent clients that share a small set of registers."""
 
     def __init__(
         self,
@@ -42,9 +42,9 @@ class Load:
     ) -> None:
         self.history = History()
         self._nodes = nodes
-        self._patience = timeout
+        self._timeout = timeout
         self._registers = registers or Configs()
-        self._prefix = f"r{random.randrange(1 << 40):x}"  # a run before may have left its own
+        self._prefix = f"r{random.randrange(1 << 40):x}"  # avoid names left by earlier runs
         self._serial = itertools.count()
         self._stopped = threading.Event()
         self._errors: list[Exception] = []
@@ -58,16 +58,16 @@ class Load:
             thread.start()
 
     def stop(self) -> None:
-        """Calls under way end first."""
+        """Stop the clients after their active calls finish."""
         self._stopped.set()
         for thread in self._threads:
-            thread.join(2 * self._patience)
-            assert not thread.is_alive(), "a call hangs"
+            thread.join(2 * self._timeout)
+            assert not thread.is_alive(), "a client did not stop"
         if self._errors:
             raise self._errors[0]
 
     def wait_written(self, count: int = 3, seconds: float = 60.0) -> float:
-        """Wait for so many acknowledged writes of those that begin from now on; the seconds."""
+        """Wait for `count` new writes to be acknowledged and return the elapsed seconds."""
         since = time.monotonic()
         return wait(
             lambda: self._errors or len(self.history.acknowledged(since)) >= count,
@@ -76,43 +76,40 @@ class Load:
         )
 
     def longest_gap(self) -> float:
-        """The longest time in which no write was acknowledged."""
-        ends = sorted(one.end_time for one in self.history.acknowledged())
+        """Return the longest interval between acknowledged writes."""
+        ends = sorted(call.end_time for call in self.history.acknowledged())
         return max((b - a for a, b in itertools.pairwise(ends)), default=0.0)
 
     def check(self) -> dict[str, Any]:
-        """Read all registers once more, then hold the whole history against the rules.
-
-        What is left, by name: what the rules allow to be there, and nothing else.
-        """
-        reading = self._client(0)
+        """Read every register, check the history, and return the remaining objects by name."""
+        reader = self._client(0)
         for name in self._names():
-            wait(lambda name=name: reading.read(name) is not None, f"a last read of {name}")
-        reading.close()
-        found = find_violations(self.history.calls)
-        assert [] == found, f"{found}\n{describe(self.history.calls)}"
-        return reading.known
+            wait(lambda name=name: reader.read(name) is not None, f"a last read of {name}")
+        reader.close()
+        violations = find_violations(self.history.calls)
+        assert [] == violations, f"{violations}\n{describe(self.history.calls)}"
+        return reader.known
 
     def _names(self) -> list[str]:
         return [f"{self._prefix}-{number}" for number in range(self._registers.count)]
 
     def _client(self, number: int) -> "_Client":
-        return _Client(self.history, self._registers, self._nodes, number, self._patience)
+        return _Client(self.history, self._registers, self._nodes, number, self._timeout)
 
     def _run(self, number: int) -> None:
         client = self._client(number)
-        chance, names = random.Random(number), self._names()
+        rng, names = random.Random(number), self._names()
         try:
             while not self._stopped.wait(self._registers.pause_seconds):
-                client.step(chance.choice(names), f"{number}.{next(self._serial)}", chance)
-        except Exception as error:  # noqa: BLE001  raised where the test waits
+                client.step(rng.choice(names), f"{number}.{next(self._serial)}", rng)
+        except Exception as error:  # noqa: BLE001  re-raised by stop()
             self._errors.append(error)
         finally:
             client.close()
 
 
 class _Client:
-    """One user, at one manager until that does not answer, then at the next."""
+    """A client that switches to the next manager when its manager becomes unavailable."""
 
     def __init__(
         self,
@@ -120,60 +117,60 @@ class _Client:
         registers: Registers,
         nodes: Sequence[RealNode],
         number: int,
-        patience: float,
+        timeout: float,
     ) -> None:
         self.known: dict[str, Any] = {}
         self._history = history
         self._registers = registers
-        self._patience = patience
+        self._timeout = timeout
         self._nodes = itertools.cycle(
             [*nodes[number % len(nodes) :], *nodes[: number % len(nodes)]]
         )
         self._session: Any = None
         self._control: Any = None
 
-    def step(self, name: str, value: str, chance: random.Random) -> None:
+    def step(self, name: str, value: str, rng: random.Random) -> None:
         known = self.known.get(name)
-        if known is None or chance.random() < 0.3:
+        if known is None or rng.random() < 0.3:
             if self.read(name) == "absent":
-                self.create(name, value, chance)
-        elif chance.random() < 0.8:
-            self.update(known, value, chance)
+                self.create(name, value, rng)
+        elif rng.random() < 0.8:
+            self.update(known, value, rng)
         else:
             self.remove(known)
 
     def read(self, name: str) -> str | None:
-        """What was found, ok or absent; None where nobody answered."""
+        """Read a register and return "ok", "absent", or None if the call failed."""
         call = self._history.begin(name, "read")
-        answer, _ = self._ask("List", filters={"names": [name]})
-        if answer is None:
+        response, _ = self._call("List", filters={"names": [name]})
+        if response is None:
             return None
-        one = next(iter(getattr(answer, f"{self._field}s")), None)
-        self._take(name, one)
-        if one is None:
+        obj = next(iter(getattr(response, f"{self._field}s")), None)
+        self._cache(name, obj)
+        if obj is None:
             self._history.end(call, "absent")
         else:
-            value = one.spec.annotations.labels["v"]
-            self._history.end(call, "ok", value=value, id=one.id, version=self._version(one))
+            value = obj.spec.annotations.labels["v"]
+            self._history.end(call, "ok", value=value, id=obj.id, version=self._version(obj))
         return call.outcome
 
-    def create(self, name: str, value: str, chance: random.Random) -> None:
-        spec = self._registers.new(name, value, chance)
+    def create(self, name: str, value: str, rng: random.Random) -> None:
+        spec = self._registers.new(name, value, rng)
         call = self._history.begin(name, "create", value=value)
-        self._note(call, *self._ask("Create", spec=spec))
+        self._record(call, *self._call("Create", spec=spec))
 
-    def update(self, known: Any, value: str, chance: random.Random) -> None:
+    def update(self, known: Any, value: str, rng: random.Random) -> None:
         spec = type(known.spec)()
         spec.CopyFrom(known.spec)
-        self._registers.change(spec, value, chance)
-        about = {"id": known.id, "expected": self._version(known)}
-        call = self._history.begin(spec.annotations.name, "update", value=value, **about)
-        this = {f"{self._field}_id": known.id, f"{self._field}_version": known.meta.version}
-        self._note(call, *self._ask("Update", spec=spec, **this))
+        self._registers.change(spec, value, rng)
+        expectation = {"id": known.id, "expected": self._version(known)}
+        call = self._history.begin(spec.annotations.name, "update", value=value, **expectation)
+        target = {f"{self._field}_id": known.id, f"{self._field}_version": known.meta.version}
+        self._record(call, *self._call("Update", spec=spec, **target))
 
     def remove(self, known: Any) -> None:
         call = self._history.begin(known.spec.annotations.name, "remove", id=known.id)
-        self._note(call, *self._ask("Remove", **{f"{self._field}_id": known.id}))
+        self._record(call, *self._call("Remove", **{f"{self._field}_id": known.id}))
 
     def close(self) -> None:
         session, self._session, self._control = self._session, None, None
@@ -184,45 +181,45 @@ class _Client:
     def _field(self) -> str:
         return self._registers.kind.lower()
 
-    def _version(self, one: Any) -> int:
-        """0 where it says nothing of who wrote."""
-        return one.meta.version.index if self._registers.versions_are_writers else 0
+    def _version(self, obj: Any) -> int:
+        """Return the object's version, or 0 if the manager can also change it."""
+        return obj.meta.version.index if self._registers.only_clients_write else 0
 
-    def _note(self, call: Call, answer: Any, error: Any) -> None:
-        if answer is not None:
-            one = getattr(answer, self._field, None)
-            self._take(call.name, one)
-            told = {"id": one.id, "version": one.meta.version.index} if one else {}
-            self._history.end(call, "ok", **told)
-        elif error is not None and error.code() in _TOLD:
-            self._take(call.name, None)
-            self._history.end(call, _TOLD[error.code()])
+    def _record(self, call: Call, response: Any, error: Any) -> None:
+        if response is not None:
+            obj = getattr(response, self._field, None)
+            self._cache(call.name, obj)
+            fields = {"id": obj.id, "version": obj.meta.version.index} if obj else {}
+            self._history.end(call, "ok", **fields)
+        elif error is not None and error.code() in _OUTCOMES:
+            self._cache(call.name, None)
+            self._history.end(call, _OUTCOMES[error.code()])
 
-    def _take(self, name: str, one: Any) -> None:
+    def _cache(self, name: str, obj: Any) -> None:
         self.known.pop(name, None)
-        if one is not None:
-            self.known[name] = one
+        if obj is not None:
+            self.known[name] = obj
 
-    def _ask(self, verb: str, **fields: Any) -> tuple[Any, Any]:
-        """The answer, or the error; neither where there is no manager to ask at the moment."""
+    def _call(self, verb: str, **fields: Any) -> tuple[Any, Any]:
+        """Return (response, error). Both are None if the connection could not be opened."""
         method = f"{verb}{self._registers.kind}{'s' * (verb == 'List')}"
         request = getattr(api, f"{method}Request")(**fields)
         try:
             if self._control is None:
                 self._session = contextlib.ExitStack()
                 self._control = self._session.enter_context(next(self._nodes).control())
-            return getattr(self._control, method)(request, timeout=self._patience), None
+            return getattr(self._control, method)(request, timeout=self._timeout), None
         except OSError:
-            self._away()
+            self._back_off()
             return None, None
         except grpc.RpcError as error:
             code = error.code()  # type: ignore[attr-defined]
             hung = code is grpc.StatusCode.DEADLINE_EXCEEDED
-            assert not hung, f"{method} has no answer after {self._patience} s"
+            assert not hung, f"{method} timed out after {self._timeout} s"
             if code in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED}:
-                self._away()
+                self._back_off()
             return None, error
 
-    def _away(self) -> None:
+    def _back_off(self) -> None:
         self.close()
-        time.sleep(_AWAY_SECONDS)
+        time.sleep(_RECONNECT_SECONDS)

@@ -1,8 +1,8 @@
-"""Nodes in one ingress network, with nothing of them but their mesh, and small servers as tasks.
+"""Run only the routing mesh of several nodes on an ingress network, with echo servers as tasks.
 
 with mesh(tmp_path, nodes=3) as net:
     net.publish(8080, net.process(net.nodes[0]), net.container(net.nodes[1]))
-    net.ask(net.client, net.nodes[2])         # who answered, and whom it saw: [("10.255.1.1", …)]
+    net.probe(net.client, net.nodes[2])    # [(server address, client address), ...]
 """
 
 import contextlib
@@ -26,24 +26,24 @@ from workers.agent.networks.ingress import ruleset
 from workers.agent.networks.ingress.plan import Peer
 
 DEVICE = "sw4096"
-_TARGET = 80
+_TARGET_PORT = 80
 _ROOT = Path(__file__).parents[2]
 
 _SERVER = """
 import socket, sys, threading, signal
 port, name = int(sys.argv[1]), sys.argv[2]
-def answer_udp():
+def serve_udp():
     udp = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     udp.bind(("0.0.0.0", port))
     while True:
         _, client = udp.recvfrom(100)
         udp.sendto(f"{name} {client[0]}".encode(), client)
-def serve(one, client):
-    with one:
-        one.sendall(f"{name} {client[0]}\\n".encode())
-        while data := one.recv(100):
-            one.sendall(data)
-threading.Thread(target=answer_udp, daemon=True).start()
+def serve(sock, client):
+    with sock:
+        sock.sendall(f"{name} {client[0]}\\n".encode())
+        while data := sock.recv(100):
+            sock.sendall(data)
+threading.Thread(target=serve_udp, daemon=True).start()
 server = socket.create_server(("0.0.0.0", port), backlog=512)
 print("ready", flush=True)
 while True:
@@ -52,40 +52,40 @@ while True:
 
 _CLIENT = """
 import socket, sys
-address, port, count, kind, own, wait = sys.argv[1:]
+address, port, count, kind, source_port, timeout = sys.argv[1:]
 for _ in range(int(count)):
-    one = socket.socket(socket.AF_INET, socket.SOCK_DGRAM if kind == "udp" else socket.SOCK_STREAM)
-    with one:
-        one.settimeout(float(wait))
-        one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        one.bind(("0.0.0.0", int(own)))
+    sock = socket.socket(socket.AF_INET, socket.SOCK_DGRAM if kind == "udp" else socket.SOCK_STREAM)
+    with sock:
+        sock.settimeout(float(timeout))
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        sock.bind(("0.0.0.0", int(source_port)))
         try:
-            one.connect((address, int(port)))
+            sock.connect((address, int(port)))
             if kind == "udp":
-                one.send(b"hello")
-            print(one.recv(100).decode().strip())
+                sock.send(b"hello")
+            print(sock.recv(100).decode().strip())
         except OSError as error:
             print(type(error).__name__, "-")
 """
 
 
-_HOLDER = """
+_PERSISTENT_CLIENT = """
 import socket, sys
-address, port, own = sys.argv[1:]
-one = socket.socket()
-one.settimeout(10)
-one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-one.bind(("0.0.0.0", int(own)))
-one.connect((address, int(port)))
-print(one.recv(100).decode().strip(), flush=True)
+address, port, source_port = sys.argv[1:]
+sock = socket.socket()
+sock.settimeout(10)
+sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+sock.bind(("0.0.0.0", int(source_port)))
+sock.connect((address, int(port)))
+print(sock.recv(100).decode().strip(), flush=True)
 for line in sys.stdin:
-    one.sendall(line.encode())
-    print(one.recv(100).decode().strip(), flush=True)
+    sock.sendall(line.encode())
+    print(sock.recv(100).decode().strip(), flush=True)
 """
 
 
 class Connection:
-    """One that stays open, in a process of its own."""
+    """A persistent TCP connection, held by a separate process."""
 
     def __init__(self, process: "subprocess.Popen[str]") -> None:
         self._process = process
@@ -115,9 +115,9 @@ class MeshNode:
     def address(self) -> str:
         return self.host.address
 
-    def send_command(self, word: str, name: str) -> float:
-        """Have its mesh do that; how long it took."""
-        _stream(self.program.stdin).write(f"{word} {name}\n")
+    def send_command(self, command: str, argument: str) -> float:
+        """Send a command to the node's mesh_program and return its duration in seconds."""
+        _stream(self.program.stdin).write(f"{command} {argument}\n")
         _stream(self.program.stdin).flush()
         return float(_stream(self.program.stdout).readline())
 
@@ -125,13 +125,13 @@ class MeshNode:
         return self.host.enter(*command)
 
     def sysctl(self, name: str, value: str) -> None:
-        """A setting of the kernel for its network."""
+        """Set a network sysctl in the node's namespace."""
         _run(*self.enter("sh", "-c", f"echo {value} > /proc/sys/net/{name}"))
 
 
 @dataclass
 class Server:
-    """A task, as managers tell of it, and its process."""
+    """A task's service discovery record and its process."""
 
     node: MeshNode
     task: FoundTask
@@ -156,17 +156,17 @@ class MeshLan:
         self._services: dict[str, FoundService] = {}
         self._tasks: dict[str, FoundTask] = {}
         hosts = [net.host() for _ in range(nodes)]
-        self._peers = [Peer(one.address, f"10.255.0.{n}") for n, one in enumerate(hosts, 1)]
-        self.nodes = [self._node(*pair) for pair in zip(hosts, self._peers, strict=True)]
+        self._peers = [Peer(host.address, f"10.255.0.{n}") for n, host in enumerate(hosts, 1)]
+        self.nodes = [self._create_node(*pair) for pair in zip(hosts, self._peers, strict=True)]
 
-    def process(self, node: MeshNode, port: int = _TARGET) -> Server:
-        """A host process, with an address of its own in the ingress network."""
+    def process(self, node: MeshNode, port: int = _TARGET_PORT) -> Server:
+        """Start a host process with its own address on the ingress network."""
         address = self._next_address()
         _run(*node.enter("ip", "addr", "add", f"{address}/32", "dev", DEVICE))
         return self._serve(node, address, node.enter(), port, image="host")
 
-    def container(self, node: MeshNode, port: int = _TARGET) -> Server:
-        """A network of its own on the bridge, as Docker makes it."""
+    def container(self, node: MeshNode, port: int = _TARGET_PORT) -> Server:
+        """Start a server in a network namespace attached to the bridge, like a container."""
         address = self._next_address()
         number = len(self._tasks)
         name = f"{node.host.name}c{number}"
@@ -187,16 +187,16 @@ class MeshLan:
         name: str = "web",
         to: Sequence[MeshNode] | None = None,
     ) -> None:
-        """These take the connections to that port now, and no others; all nodes hear of it."""
+        """Make `servers` the only backends of the port and notify `to` (default: all nodes)."""
         self._services[name] = _service(name, port)
-        self._tasks = {key: one for key, one in self._tasks.items() if one.service_id != name}
+        self._tasks = {key: task for key, task in self._tasks.items() if task.service_id != name}
         for server in servers:
             server.task.service_id = name
             self._tasks[server.task.id] = server.task
         self.send_state(*(self.nodes if to is None else to))
 
     def publish_many(self, count: int, server: Server) -> None:
-        """So many services more, each with one task there."""
+        """Publish `count` additional services, each backed by `server`."""
         for number in range(count):
             name = f"crowd{number}"
             self._services[name] = _service(name, 10000 + number)
@@ -207,25 +207,25 @@ class MeshLan:
         self.send_state(*self.nodes)
 
     def send_state(self, *nodes: MeshNode) -> float:
-        """These nodes hear all that managers know; how long the slowest took to act on it."""
-        path = self._directory / "told"
-        told = FollowResponse(
+        """Send the full discovery state to the nodes and return the longest time to apply it."""
+        path = self._directory / "discovery-state"
+        state = FollowResponse(
             complete=True,
             networks=[FoundNetwork(id="ingress", name="ingress", ingress=True)],
             nodes=[
-                FoundNode(id=one.id, host=one.address, addresses={"ingress": one.peer.address})
-                for one in self.nodes
+                FoundNode(id=node.id, host=node.address, addresses={"ingress": node.peer.address})
+                for node in self.nodes
             ],
             services=self._services.values(),
             tasks=self._tasks.values(),
         )
-        path.write_bytes(told.SerializeToString())
+        path.write_bytes(state.SerializeToString())
         return max((node.send_command("learn", str(path)) for node in nodes), default=0)
 
     def probe(
         self,
-        who: Host | MeshNode | Server,
-        whom: MeshNode | str,
+        source: Host | MeshNode | Server,
+        target: MeshNode | str,
         port: int = 8080,
         *,
         count: int = 4,
@@ -233,37 +233,37 @@ class MeshLan:
         source_port: int = 0,
         seconds: float = 2,
     ) -> list[tuple[str, str]]:
-        """The address of who answered, and the one that it saw; or the name of an error."""
-        address = whom if isinstance(whom, str) else whom.address
+        """Return (server address, client address) or (error name, "-") for each attempt."""
+        address = target if isinstance(target, str) else target.address
         options = (address, str(port), str(count), kind, str(source_port), str(seconds))
-        lines = _run(*who.enter(), sys.executable, "-c", _CLIENT, *options).splitlines()
+        lines = _run(*source.enter(), sys.executable, "-c", _CLIENT, *options).splitlines()
         return [(line.split()[0], line.split()[1]) for line in lines]
 
     @contextlib.contextmanager
-    def run_python(self, node: MeshNode, *words: str) -> Iterator[int]:
-        """A program of the host that is no task: Python with these words; its process id."""
-        process = subprocess.Popen(node.enter(sys.executable, *words), stderr=subprocess.DEVNULL)
+    def run_python(self, node: MeshNode, *args: str) -> Iterator[int]:
+        """Run Python on the node's host, outside any task, and yield its PID."""
+        process = subprocess.Popen(node.enter(sys.executable, *args), stderr=subprocess.DEVNULL)
         try:
             yield process.pid
         finally:
             process.kill()
             process.wait()
 
-    def http(self, who: Host, whom: MeshNode, port: int = 8080) -> str:
-        """The first line that a web server there answers."""
-        asks = (
+    def http(self, source: Host, target: MeshNode, port: int = 8080) -> str:
+        """Send an HTTP request and return the start of the response."""
+        script = (
             "import socket, sys;"
-            "one = socket.create_connection((sys.argv[1], int(sys.argv[2])), 5);"
-            'one.sendall(b"GET / HTTP/1.0\\r\\n\\r\\n"); print(one.recv(100).decode())'
+            "sock = socket.create_connection((sys.argv[1], int(sys.argv[2])), 5);"
+            'sock.sendall(b"GET / HTTP/1.0\\r\\n\\r\\n"); print(sock.recv(100).decode())'
         )
-        return _run(*who.enter(sys.executable, "-c", asks, whom.address, str(port)))
+        return _run(*source.enter(sys.executable, "-c", script, target.address, str(port)))
 
     @contextlib.contextmanager
     def connect(
-        self, who: Host, whom: MeshNode, port: int = 8080, *, source_port: int = 0
+        self, source: Host, target: MeshNode, port: int = 8080, *, source_port: int = 0
     ) -> Iterator[Connection]:
-        command = who.enter(
-            sys.executable, "-c", _HOLDER, whom.address, str(port), str(source_port)
+        command = source.enter(
+            sys.executable, "-c", _PERSISTENT_CLIENT, target.address, str(port), str(source_port)
         )
         pipe = subprocess.PIPE
         with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
@@ -281,35 +281,35 @@ class MeshLan:
             process.communicate()
 
     def start(self, node: MeshNode) -> None:
-        """Its mesh again, after it was killed. It knows what the one before knew."""
-        node.program = self._program(node.host, node.log)
+        """Restart a node's killed mesh program with its saved state."""
+        node.program = self._start_program(node.host, node.log)
         self.send_tasks(node)
 
-    def _node(self, host: Host, me: Peer) -> MeshNode:
+    def _create_node(self, host: Host, local: Peer) -> MeshNode:
         def run(*command: str) -> None:
             _run(*host.enter(*command))
 
         vxlan = ("type", "vxlan", "id", "4096", "dstport", "4789", "local", host.address)
-        run("ip", "link", "add", "name", DEVICE, "address", ruleset.mac(me), "type", "bridge")
-        run("ip", "addr", "add", f"{me.address}/16", "dev", DEVICE)
+        run("ip", "link", "add", "name", DEVICE, "address", ruleset.mac(local), "type", "bridge")
+        run("ip", "addr", "add", f"{local.address}/16", "dev", DEVICE)
         run("ip", "link", "add", "vx4096", *vxlan)
         run("ip", "link", "set", "vx4096", "mtu", "1450", "master", DEVICE, "up")
         run("ip", "link", "set", DEVICE, "mtu", "1450", "up")
         for peer in self._peers:
-            if peer != me:
-                every = ("00:00:00:00:00:00", "dev", "vx4096", "dst", peer.host)
-                run("bridge", "fdb", "append", *every)
+            if peer != local:
+                flood_entry = ("00:00:00:00:00:00", "dev", "vx4096", "dst", peer.host)
+                run("bridge", "fdb", "append", *flood_entry)
         masquerade = (  # as Docker does for each of its networks
             "table ip docker { chain post { type nat hook postrouting priority 100; "
             f'ip saddr 10.255.0.0/16 oifname != "{DEVICE}" masquerade; }}; }}'
         )
         run("nft", masquerade)
         log = self._directory / f"{host.name}.log"
-        node = MeshNode(host, me, self._program(host, log), log)
+        node = MeshNode(host, local, self._start_program(host, log), log)
         node.sysctl("ipv4/ip_forward", "1")
         return node
 
-    def _program(self, host: Host, log: Path) -> "subprocess.Popen[str]":
+    def _start_program(self, host: Host, log: Path) -> "subprocess.Popen[str]":
         directory = self._directory / host.name
         directory.mkdir(exist_ok=True)
         command = host.enter(
@@ -335,19 +335,19 @@ class MeshLan:
         )
         self._processes.append(process)
         assert "ready\n" == _stream(process.stdout).readline()
-        found = FoundTask(
+        discovered = FoundTask(
             id=f"task{number}", slot=number, node_id=node.id, addresses={"ingress": address}
         )
-        self._tasks[found.id] = found
-        task = api.Task(id=found.id, service_annotations=api.Annotations(name="web"))
+        self._tasks[discovered.id] = discovered
+        task = api.Task(id=discovered.id, service_annotations=api.Annotations(name="web"))
         task.spec.container.image = image
-        joined = task.networks.add(addresses=[f"{address}/16"])
-        joined.network.spec.ingress = True
+        attachment = task.networks.add(addresses=[f"{address}/16"])
+        attachment.network.spec.ingress = True
         task.status.state = api.TaskState.RUNNING
         task.status.container.pid = process.pid
         node.running.append(task)
         self.send_tasks(node)
-        self.servers[address] = Server(node, found, process, enter)
+        self.servers[address] = Server(node, discovered, process, enter)
         return self.servers[address]
 
     def send_tasks(self, node: MeshNode) -> None:
@@ -358,20 +358,21 @@ class MeshLan:
 
 @contextlib.contextmanager
 def mesh(directory: Path, nodes: int) -> Iterator[MeshLan]:
-    """Such nodes until the block ends; skips the test where this user may make none."""
+    """Run the nodes until the block exits. Skip the test if namespaces are unavailable."""
     with lan() as net:
-        made = MeshLan(net, directory, nodes)
+        mesh_lan = MeshLan(net, directory, nodes)
         try:
-            yield made
+            yield mesh_lan
         finally:
-            made.close()
+            mesh_lan.close()
 
 
 def _service(name: str, port: int) -> FoundService:
-    """One that publishes that port, for TCP and UDP."""
+    """Build a service that publishes the port for TCP and UDP."""
     protocols = (api.PortConfig.TCP, api.PortConfig.UDP)
     ports = [
-        api.PortConfig(protocol=one, published_port=port, target_port=_TARGET) for one in protocols
+        api.PortConfig(protocol=protocol, published_port=port, target_port=_TARGET_PORT)
+        for protocol in protocols
     ]
     return FoundService(
         id=name, name=name, networks=[FoundService.Network(id="ingress")], ports=ports
@@ -384,6 +385,6 @@ def _stream(stream: IO[str] | None) -> IO[str]:
 
 
 def _run(*command: str) -> str:
-    done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=60)
-    assert 0 == done.returncode, f"{command}: {done.stderr}"
-    return done.stdout
+    result = subprocess.run(command, check=False, capture_output=True, text=True, timeout=60)
+    assert 0 == result.returncode, f"{command}: {result.stderr}"
+    return result.stdout

@@ -1,9 +1,9 @@
-"""The mesh of one node, without the rest of its agent: run in a host's network by tests/support/mesh.py.
+"""Run one node's routing mesh without the rest of the agent. Started by tests.support.mesh.
 
-Reads a line at a time, and answers each with one:
-    learn FILE          all that managers tell, a FollowResponse
-    close TASK          as before the task is stopped; answers with the seconds that it took
-    tasks FILE          what runs here, the tasks of a StoreSnapshot
+Reads one command per line and prints its duration in seconds:
+    learn FILE          apply the discovery state in a FollowResponse
+    close TASK          drain a task, as the agent does before stopping it
+    tasks FILE          set the local tasks from a StoreSnapshot
 """
 
 import asyncio
@@ -27,26 +27,28 @@ async def main(node_id: str, directory: str) -> None:
     reader = asyncio.StreamReader()
     loop = asyncio.get_running_loop()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
-    keeping = asyncio.create_task(mesh.run(lambda: ((task, task.status) for task in running)))
+    mesh_task = asyncio.create_task(mesh.run(lambda: ((task, task.status) for task in running)))
     while line := (await reader.readline()).decode().split():
-        word, name = line
+        command, argument = line
         started = clock.monotonic()
-        match word:
+        match command:
             case "learn":
-                await discovery.apply([FollowResponse.FromString(Path(name).read_bytes())])
+                await discovery.apply([FollowResponse.FromString(Path(argument).read_bytes())])
                 mesh.refresh()
-                await mesh._wait_done(mesh._wanted)
+                await mesh._wait_applied(mesh._requested_generation)
             case "tasks":
-                whole = api.StoreSnapshot.FromString(Path(name).read_bytes())
-                running[:] = whole.tasks
+                snapshot = api.StoreSnapshot.FromString(Path(argument).read_bytes())
+                running[:] = snapshot.tasks
                 mesh.refresh()
-                await mesh._wait_done(mesh._wanted)
+                await mesh._wait_applied(mesh._requested_generation)
             case "close":
-                await mesh.drain(next((one for one in running if one.id == name), api.Task()))
+                await mesh.drain(
+                    next((task for task in running if task.id == argument), api.Task())
+                )
         sys.stdout.write(f"{clock.monotonic() - started}\n")
         sys.stdout.flush()
-    keeping.cancel()
-    await asyncio.gather(keeping, return_exceptions=True)
+    mesh_task.cancel()
+    await asyncio.gather(mesh_task, return_exceptions=True)
 
 
 if __name__ == "__main__":

@@ -1,13 +1,13 @@
-"""Into a network namespace: only the calling thread goes, and what it starts from then on."""
+"""Move the calling thread, and processes that it starts later, into a network namespace."""
 
 import ctypes
 from pathlib import Path
 from typing import Final
 
-_NEW_NETWORK: Final = 0x40000000  # CLONE_NEWNET
+_CLONE_NEWNET: Final = 0x40000000
 
 
 def enter_network_namespace(path: str) -> None:
-    with Path(path).open("rb") as there:
-        if ctypes.CDLL(None, use_errno=True).setns(there.fileno(), _NEW_NETWORK):
+    with Path(path).open("rb") as namespace:
+        if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), _CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), f"cannot enter {path}")

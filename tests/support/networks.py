@@ -1,8 +1,8 @@
-"""Hosts that are network namespaces on one switch, with nothing of this machine's network in it.
+"""Simulate hosts as network namespaces on a switch that is isolated from the real network.
 
 with lan() as net:
-    one, two = net.host(), net.host()      # one.address, one.enter("ip", "addr")
-    with net.cut(two): …                   # packets vanish, as when a cable is pulled elsewhere
+    first, second = net.host(), net.host()    # first.address, first.enter("ip", "addr")
+    with net.partition(second): ...           # silently drops its packets
 """
 
 import contextlib
@@ -28,19 +28,19 @@ _serial = itertools.count()
 
 @dataclass(frozen=True)
 class Host:
-    """One namespace: its name, and its address on the switch."""
+    """A network namespace with an address and a switch port."""
 
     name: str
     address: str
     port: str
 
     def enter(self, *command: str) -> list[str]:
-        """That command, in this host's network; everything else stays this machine's."""
+        """Wrap a command so that it runs in this host's network namespace."""
         return ["nsenter", f"--net=/run/netns/{self.name}", "--", *command]
 
 
 class Lan:
-    """The switch, and who is connected to it."""
+    """A virtual switch and its hosts."""
 
     def __init__(self) -> None:
         self._prefix = f"swd{os.getpid()}x{next(_serial)}"
@@ -51,7 +51,7 @@ class Lan:
         _run(*self._in_switch("ip", "link", "set", "lan", "up"))
 
     def host(self, namespace: str = "") -> Host:
-        """A new host; `namespace` is a process id whose network it shall be, if not a new one."""
+        """Add a host. If `namespace` is a PID, use that process's network namespace."""
         number = len(self._names)
         name = f"{self._prefix}h{number}"
         if namespace:
@@ -65,45 +65,45 @@ class Lan:
         _run("ip", "-n", name, "addr", "add", f"{host.address}/24", "dev", "lan0")
         for link in ("lo", "lan0"):
             _run("ip", "-n", name, "link", "set", link, "up")
-        self._plug(host.port, "lan")
+        self._attach(host.port, "lan")
         return host
 
     @contextlib.contextmanager
     def partition(self, host: Host) -> Iterator[None]:
-        """Nothing goes to it or comes from it; neither side is told."""
-        self._set(host, _DISABLED)
+        """Silently drop all packets to and from the host until the block exits."""
+        self._set_port_state(host, _DISABLED)
         try:
             yield
         finally:
             self.heal(host)
 
     def heal(self, host: Host) -> None:
-        """The end of a cut, before its block ends."""
-        self._set(host, _FORWARDING)
+        """End a partition early."""
+        self._set_port_state(host, _FORWARDING)
 
     @contextlib.contextmanager
     def slow(self, host: Host, seconds: float, loss: float) -> Iterator[None]:
-        """What it sends arrives that much later, or is lost with that probability."""
-        near, far, between = (f"{host.port}{end}" for end in ("n", "f", "b"))
-        _run(*self._in_switch("ip", "link", "add", "name", between, "type", "bridge"))
-        _run(*self._in_switch("ip", "link", "set", between, "up"))
+        """Delay the host's outgoing packets by `seconds` and drop them with probability `loss`."""
+        near, far, link_bridge = (f"{host.port}{end}" for end in ("n", "f", "b"))
+        _run(*self._in_switch("ip", "link", "add", "name", link_bridge, "type", "bridge"))
+        _run(*self._in_switch("ip", "link", "set", link_bridge, "up"))
         with lossy_link(self._switch, near, far, seconds, loss):
-            for port, bridge in ((near, between), (far, "lan"), (host.port, between)):
-                self._plug(port, bridge)
+            for port, bridge in ((near, link_bridge), (far, "lan"), (host.port, link_bridge)):
+                self._attach(port, bridge)
             try:
                 yield
             finally:
-                self._plug(host.port, "lan")
-        _run(*self._in_switch("ip", "link", "del", between))
+                self._attach(host.port, "lan")
+        _run(*self._in_switch("ip", "link", "del", link_bridge))
 
     def close(self) -> None:
         for name in self._names:
             subprocess.run(["ip", "netns", "delete", name], check=False)
 
-    def _set(self, host: Host, state: str) -> None:
+    def _set_port_state(self, host: Host, state: str) -> None:
         _run(*self._in_switch("bridge", "link", "set", "dev", host.port, "state", state))
 
-    def _plug(self, port: str, bridge: str) -> None:
+    def _attach(self, port: str, bridge: str) -> None:
         _run(*self._in_switch("ip", "link", "set", port, "master", bridge, "up"))
 
     def _in_switch(self, *command: str) -> list[str]:
@@ -115,7 +115,7 @@ class Lan:
 
 
 class NetNode(RealNode):
-    """A real node on a host of its own, listening on every address of it."""
+    """A real node that listens on all addresses of a simulated host."""
 
     def __init__(self, host: Host, *options: str) -> None:
         super().__init__(f"--hostname={host.name}", *options)
@@ -131,11 +131,11 @@ class NetNode(RealNode):
         return str(self.report["node_id"])
 
     def join(self, address: str, token: str) -> None:
-        """Join, ready."""
+        """Join a cluster and wait until the node is ready."""
         self.environment |= {"SWARMD_JOIN_ADDR": address, "SWARMD_JOIN_TOKEN": token}
         self.run()
 
-    # As its manager.
+    # Manager operations.
 
     @property
     def cluster(self) -> api.Cluster:
@@ -146,30 +146,30 @@ class NetNode(RealNode):
         return str(self.cluster.root_ca.join_tokens.worker)
 
     def set_heartbeat_period(self, seconds: float) -> None:
-        """Have nodes say so often that they live; one is down after three times that long."""
-        found = self.cluster
-        found.spec.dispatcher.heartbeat_period.CopyFrom(times.duration(seconds))
+        """Set the heartbeat period. A node is marked down after three missed heartbeats."""
+        cluster = self.cluster
+        cluster.spec.dispatcher.heartbeat_period.CopyFrom(times.duration(seconds))
         request = api.UpdateClusterRequest(
-            cluster_id=found.id, cluster_version=found.meta.version, spec=found.spec
+            cluster_id=cluster.id, cluster_version=cluster.meta.version, spec=cluster.spec
         )
         self.call("UpdateCluster", request)
 
     def node(self, node_id: str) -> api.Node:
-        found: api.Node = self.call("GetNode", api.GetNodeRequest(node_id=node_id)).node
-        return found
+        node: api.Node = self.call("GetNode", api.GetNodeRequest(node_id=node_id)).node
+        return node
 
     def wait_state(self, node_id: str, state: int, seconds: float = 30) -> float:
         name = api.NodeStatus.State.Name(state)
         return wait(lambda: self.node(node_id).status.state == state, name, seconds)
 
     def tasks_by_node(self, service_id: str) -> dict[str, list[str]]:
-        """Node id to ids of the tasks that run there, and are meant to."""
-        found: dict[str, list[str]] = {}
+        """Map node ID to the IDs of tasks whose current and desired states are RUNNING."""
+        task_ids: dict[str, list[str]] = {}
         running = api.TaskState.RUNNING
         for task in self.tasks(service_id):
             if task.status.state == task.desired_state == running:
-                found.setdefault(task.node_id, []).append(task.id)
-        return found
+                task_ids.setdefault(task.node_id, []).append(task.id)
+        return task_ids
 
     def task_counts(self, service_id: str) -> dict[str, int]:
         return {node_id: len(tasks) for node_id, tasks in self.tasks_by_node(service_id).items()}
@@ -177,19 +177,19 @@ class NetNode(RealNode):
 
 @contextlib.contextmanager
 def lan() -> Iterator[Lan]:
-    """A switch until the block ends; skips the test where this user may not make one."""
+    """Create a switch for the block. Skip the test if network namespaces are unavailable."""
     if os.getuid() != 0:
         pytest.skip("network namespaces need root")
     if missing := [tool for tool in _TOOLS if shutil.which(tool) is None]:
         pytest.skip(f"not installed: {', '.join(missing)}")
     try:
-        made = Lan()
+        net = Lan()
     except subprocess.CalledProcessError as error:
         pytest.skip(f"no network namespaces here: {error.stderr.strip()}")
     try:
-        yield made
+        yield net
     finally:
-        made.close()
+        net.close()
 
 
 def _run(*command: str) -> None:

@@ -1,8 +1,8 @@
-"""What is on the wire of a host in a network namespace, as anybody there could read it.
+"""Capture the packets of a simulated host.
 
-with tapped(host) as packets:
-    …
-assert any(b"secret" in one for one in packets)    # once the block has ended
+with capture_packets(host) as packets:
+    ...
+assert any(b"secret" in packet for packet in packets)    # filled when the block exits
 """
 
 import contextlib
@@ -13,28 +13,28 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.support.namespaces import enter_network_namespace
 from tests.support.networks import Host
 
-_EVERYTHING = 0x0003
-_BUFFER = 33  # SO_RCVBUFFORCE: all that the block sends has to fit
-_BUFFER_BYTES = 256 << 20
-_LARGEST = 1 << 17
+_ETH_P_ALL = 0x0003
+_SO_RCVBUFFORCE = 33
+_BUFFER_BYTES = 256 << 20  # must hold the entire capture
+_MAX_PACKET_BYTES = 1 << 17
 
 
 @contextlib.contextmanager
 def capture_packets(host: Host, device: str = "lan0") -> Iterator[list[bytes]]:
-    """All packets that pass this device in either direction until the block ends."""
+    """Capture packets on a device in both directions until the block exits."""
     packets: list[bytes] = []
-    with ThreadPoolExecutor(1) as other, other.submit(_tap, host, device).result() as tap:
+    with ThreadPoolExecutor(1) as pool, pool.submit(_open_socket, host, device).result() as sock:
         yield packets
         with contextlib.suppress(BlockingIOError):
             while True:
-                packets.append(tap.recv(_LARGEST))
+                packets.append(sock.recv(_MAX_PACKET_BYTES))
 
 
-def _tap(host: Host, device: str) -> socket.socket:
-    """In a thread that goes into the host's network for it, and ends there."""
+def _open_socket(host: Host, device: str) -> socket.socket:
+    """Open a packet socket. Use a temporary thread, because this enters the host's namespace."""
     enter_network_namespace(f"/run/netns/{host.name}")
-    tap = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
-    tap.setsockopt(socket.SOL_SOCKET, _BUFFER, _BUFFER_BYTES)
-    tap.bind((device, _EVERYTHING))
-    tap.setblocking(False)
-    return tap
+    sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
+    sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _BUFFER_BYTES)
+    sock.bind((device, _ETH_P_ALL))
+    sock.setblocking(False)
+    return sock

@@ -1,4 +1,4 @@
-"""Where the checkout is; tests/swarmkit has the facts about SwarmKit."""
+"""The location of the source tree."""
 
 from pathlib import Path
 from typing import Final

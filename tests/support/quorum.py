@@ -1,10 +1,10 @@
-"""Managers in a quorum, as users run them, and clients whose every call is recorded.
+"""Run a cluster of real managers and check its consistency under load.
 
-with formed(3) as managers:
-    with managers.load() as load:              # clients at each manager, until the block ends
+with manager_cluster(3) as managers:
+    with managers.load() as load:              # runs clients against every manager
         os.kill(managers.leader.worker_pid("manager"), signal.SIGKILL)
-        load.wait_written()                    # acknowledged, of what began from here on
-    load.check()                               # nothing lost, nothing out of order
+        load.wait_written()                    # waits for new writes to be acknowledged
+    load.check()                               # fails on lost or reordered writes
 """
 
 import contextlib
@@ -28,22 +28,22 @@ from tests.support.registers import Registers
 
 __all__ = ["FAILOVER_SECONDS", "Load", "Managers", "manager_cluster", "skip_reason"]
 FAILOVER_SECONDS: Final = 12.0
-"""Without a write at most; bench/failover.py has a fifth of it where nobody else works beside."""
+"""The longest allowed write outage. bench/failover.py measures a fifth of this when idle."""
 _CALL_SECONDS: Final = 15.0
 
 
 class Managers:
-    """Nodes of one cluster, all of them managers."""
+    """A cluster in which every node is a manager."""
 
     def __init__(self, nodes: Sequence[RealNode]) -> None:
         self.nodes = list(nodes)
         self.service = ""
-        """Of tasks that no test may disturb."""
+        """The ID of a service whose tasks must survive every test."""
 
     def form(self) -> None:
-        """Start the first, and have all others join it at once.
+        """Start the first manager and join the others concurrently.
 
-        It begins on etcd: how a store moves there is for tests of its own.
+        The first manager starts directly on etcd. Store migration has separate tests.
         """
         first, *others = self.nodes
         first.environment["SWARMD_STORE"] = "etcd"
@@ -54,66 +54,66 @@ class Managers:
 
     @property
     def leader_id(self) -> str:
-        """Of the node that has the election key now; empty where none has."""
+        """The ID of the node that holds the election key, or an empty string."""
         return self.leader_at(self.nodes)
 
     def leader_at(self, nodes: Sequence[RealNode]) -> str:
-        """As the first of these knows it that answers."""
+        """Return the leader ID reported by the first of these nodes that responds."""
         for node in nodes:
             with contextlib.suppress(grpc.RpcError):
                 return read_leader_id(node)
         return ""
 
-    def others(self, one: RealNode) -> list[RealNode]:
-        return [node for node in self.nodes if node is not one]
+    def others(self, excluded: RealNode) -> list[RealNode]:
+        return [node for node in self.nodes if node is not excluded]
 
     @property
     def leader(self) -> RealNode:
-        """The node that leads, as soon as one does."""
-        found: list[RealNode] = []
+        """The leader. Blocks until one is elected."""
+        leaders: list[RealNode] = []
 
-        def known() -> bool:
+        def has_leader() -> bool:
             leader = self.leader_id
-            found[:] = [node for node in self.nodes if node_id(node) == leader]
-            return bool(leader and found)
+            leaders[:] = [node for node in self.nodes if node_id(node) == leader]
+            return bool(leader and leaders)
 
-        wait(known, "a leader")
-        return found[0]
+        wait(has_leader, "a leader")
+        return leaders[0]
 
     @property
     def followers(self) -> list[RealNode]:
         return self.others(self.leader)
 
     def wait_healthy(self) -> None:
-        """Every node is ready, every manager a voter that is reached, and one of them leads."""
+        """Wait until every manager is a ready, reachable voter and one is the leader."""
         for node in self.nodes:
             if not node.report:
                 node.spawn()
         wait(lambda: all(node.is_ready() for node in self.nodes), "every node ready", 120)
         try:
-            wait(self._is_whole, "a whole quorum", 120)
+            wait(self._is_healthy, "a healthy quorum", 120)
         except AssertionError as failure:
-            for node in self.nodes:  # their logs are removed with them
+            for node in self.nodes:  # teardown deletes the logs
                 failure.add_note(f"--- {node_id(node)}\n{node.log[-4000:]}")
             raise
 
-    def _is_whole(self) -> bool:
-        up, ready = api.RaftMemberStatus.Reachability.REACHABLE, api.NodeStatus.State.READY
+    def _is_healthy(self) -> bool:
+        reachable, ready = api.RaftMemberStatus.Reachability.REACHABLE, api.NodeStatus.State.READY
         try:
-            found = self.nodes[-1].call("ListNodes", api.ListNodesRequest()).nodes
+            nodes = self.nodes[-1].call("ListNodes", api.ListNodesRequest()).nodes
         except (grpc.RpcError, OSError):
             return False
-        managers = [node for node in found if node.HasField("manager_status")]
+        managers = [node for node in nodes if node.HasField("manager_status")]
         return (
             len(managers) == len(self.nodes)
-            and all(one.manager_status.reachability == up for one in managers)
-            and all(one.status.state == ready for one in managers)
-            and sum(one.manager_status.leader for one in managers) == 1
-            and all(self._votes(node) for node in self.nodes)
+            and all(node.manager_status.reachability == reachable for node in managers)
+            and all(node.status.state == ready for node in managers)
+            and sum(node.manager_status.leader for node in managers) == 1
+            and all(self._is_voter(node) for node in self.nodes)
         )
 
-    def _votes(self, node: RealNode) -> bool:
-        with contextlib.suppress(grpc.RpcError), _etcd(node) as channel:
+    def _is_voter(self, node: RealNode) -> bool:
+        with contextlib.suppress(grpc.RpcError), _etcd_channel(node) as channel:
             stub = etcd_pb2_grpc.MaintenanceStub(channel)
             return not stub.Status(etcd.StatusRequest(), timeout=2).isLearner
         return False
@@ -126,9 +126,9 @@ class Managers:
         timeout: float = _CALL_SECONDS,
         registers: Registers | None = None,
     ) -> Iterator[Load]:
-        """Clients that create, read, update and remove, each at a manager that answers.
+        """Run clients that create, read, update and remove objects through available managers.
 
-        A call without an answer after that many seconds fails the test: none may hang.
+        A call that takes longer than `timeout` seconds fails the test.
         """
         load = Load(nodes or self.nodes, clients, timeout, registers)
         load.start()
@@ -140,50 +140,53 @@ class Managers:
 
 
 def manager_token(node: RealNode) -> str:
-    found = node.call("ListClusters", api.ListClustersRequest()).clusters[0]
-    return str(found.root_ca.join_tokens.manager)
+    cluster = node.call("ListClusters", api.ListClustersRequest()).clusters[0]
+    return str(cluster.root_ca.join_tokens.manager)
 
 
 def join_environment(manager: RealNode) -> dict[str, str]:
-    """The environment of a node that joins that one, as a manager."""
+    """Return the environment that makes a node join this manager's cluster as a manager."""
     return {"SWARMD_JOIN_ADDR": node_address(manager), "SWARMD_JOIN_TOKEN": manager_token(manager)}
 
 
-def is_reachable(at: RealNode, node: str) -> bool:
-    """Whether the one manager has the other node for a manager that is there."""
-    up = api.RaftMemberStatus.Reachability.REACHABLE
+def is_reachable(manager: RealNode, node: str) -> bool:
+    """Return whether `manager` reports `node` as a reachable manager."""
+    reachable = api.RaftMemberStatus.Reachability.REACHABLE
     with contextlib.suppress(grpc.RpcError, OSError):  # there is no quorum at the moment
-        return get_node(at, node).manager_status.reachability == up
+        return get_node(manager, node).manager_status.reachability == reachable
     return False
 
 
 def is_plain_worker(node: RealNode) -> bool:
-    """A worker, ready, with the agent alone and nothing left of a manager's store."""
-    processes = {one["name"] for one in node.report.get("processes", ()) if one["pid"]}
-    left = (node.state_dir / "etcd").exists()
+    """Return whether the node is a ready worker with only an agent and no etcd data."""
+    processes = {process["name"] for process in node.report.get("processes", ()) if process["pid"]}
+    has_store = (node.state_dir / "etcd").exists()
     return (
-        node.is_ready() and node.report["role"] == "worker" and processes == {"agent"} and not left
+        node.is_ready()
+        and node.report["role"] == "worker"
+        and processes == {"agent"}
+        and not has_store
     )
 
 
 def wait_quorum_error(node: RealNode) -> str:
-    """What a call is told, once there is none."""
-    told: list[str] = []
+    """Wait until calls fail for lack of quorum and return the error message."""
+    errors: list[str] = []
 
-    def is_told() -> bool:
+    def reports_no_quorum() -> bool:
         try:
             get_node(node, node_id(node))
-        except grpc.RpcError as refusal:
-            told.append(str(refusal.details()))  # type: ignore[attr-defined]
-        return bool(told) and "there is no quorum" in told[-1]
+        except grpc.RpcError as error:
+            errors.append(str(error.details()))  # type: ignore[attr-defined]
+        return bool(errors) and "there is no quorum" in errors[-1]
 
-    wait(is_told, "told that there is no quorum", 120)
-    return told[-1]
+    wait(reports_no_quorum, "a quorum error", 120)
+    return errors[-1]
 
 
-def get_node(at: RealNode, node: str) -> api.Node:
-    """That node, as the manager knows it."""
-    return at.call("GetNode", api.GetNodeRequest(node_id=node)).node
+def get_node(manager: RealNode, node: str) -> api.Node:
+    """Fetch a node from the manager by ID."""
+    return manager.call("GetNode", api.GetNodeRequest(node_id=node)).node
 
 
 def node_address(node: RealNode) -> str:
@@ -195,21 +198,21 @@ def node_id(node: RealNode) -> str:
 
 
 @contextlib.contextmanager
-def _etcd(node: RealNode) -> Iterator[Any]:
+def _etcd_channel(node: RealNode) -> Iterator[Any]:
     with grpc.insecure_channel(f"unix:{node.state_dir}/etcd/client:0") as channel:
         yield channel
 
 
 def read_leader_id(node: RealNode) -> str:
-    """As a quorum has it, by that node's etcd; raises grpc.RpcError."""
-    with _etcd(node) as channel:
+    """Read the leader ID through the node's etcd. Raise grpc.RpcError without a quorum."""
+    with _etcd_channel(node) as channel:
         request = etcd.RangeRequest(key=LEADER)
         kvs = etcd_pb2_grpc.KVStub(channel).Range(request, timeout=2).kvs
         return kvs[0].value.decode() if kvs else ""
 
 
 def etcd_pid(node: RealNode) -> int:
-    """Of the etcd that the etcd worker runs; 0 without one."""
+    """Return the PID of the etcd server, or 0 if it is not running."""
     worker = node.worker_pid("etcd")
     with contextlib.suppress(OSError):
         children = Path(f"/proc/{worker}/task/{worker}/children").read_text()
@@ -218,29 +221,29 @@ def etcd_pid(node: RealNode) -> int:
 
 
 def is_raft_leader(node: RealNode) -> bool:
-    with _etcd(node) as channel:
+    with _etcd_channel(node) as channel:
         status = etcd_pb2_grpc.MaintenanceStub(channel).Status(etcd.StatusRequest(), timeout=5)
         return bool(status.leader == status.header.member_id)
 
 
 def host_pids(node: RealNode) -> list[int]:
-    """Of swarmd's own processes on that host: the parent first; its tasks are not among them."""
-    workers = [node.worker_pid(name) for name in ("manager", "agent", "etcd")]
-    return [pid for pid in (node.pid, *workers, etcd_pid(node)) if pid and is_alive(pid)]
+    """Return the PIDs of swarmd's processes, parent first, excluding tasks."""
+    children = [node.worker_pid(name) for name in ("manager", "agent", "etcd")]
+    return [pid for pid in (node.pid, *children, etcd_pid(node)) if pid and is_alive(pid)]
 
 
 def signal_all(pids: Sequence[int], number: signal.Signals) -> None:
-    """What is killed by it is gone when this returns, and nothing takes it for alive."""
+    """Signal the processes. For SIGKILL, also wait until they have exited."""
     for pid in pids:
         with contextlib.suppress(ProcessLookupError):
             os.kill(pid, number)
     if number == signal.SIGKILL:
-        wait(lambda: not any(map(is_alive, pids)), "the end of what was killed")
+        wait(lambda: not any(map(is_alive, pids)), "the killed processes to exit")
 
 
 @contextlib.contextmanager
 def suspend(pids: Sequence[int]) -> Iterator[None]:
-    """SIGSTOP until the block ends."""
+    """Suspend the processes with SIGSTOP until the block exits."""
     signal_all(pids, signal.SIGSTOP)
     try:
         yield
@@ -252,7 +255,7 @@ def suspend(pids: Sequence[int]) -> Iterator[None]:
 def manager_cluster(
     size: int, make: Callable[[int], RealNode] = lambda _: RealNode()
 ) -> Iterator[Managers]:
-    """A quorum of that size; nothing of it is left at the end of the block."""
+    """Run a cluster of `size` managers until the block exits."""
     with contextlib.ExitStack() as stack:
         managers = Managers([stack.enter_context(make(number)) for number in range(size)])
         managers.form()

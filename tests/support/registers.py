@@ -1,6 +1,6 @@
-"""What the clients of a load share: objects of the control API that are created, changed, removed.
+"""Control API objects that load clients use as registers.
 
-Each has a name, and a value: its label `v`.
+A register is identified by the object's name and stores its value in the label `v`.
 """
 
 import random
@@ -9,16 +9,16 @@ from typing import Any, Final
 from swarmd import api
 from tests.support import builders
 
-_MOST_REPLICAS: Final = 3
+_MAX_REPLICAS: Final = 3
 
 
 class Configs:
-    """Nobody but their writers changes them, so that their versions are the writers' too."""
+    """Config registers. Only clients modify configs, so their versions can be checked."""
 
     kind = "Config"
     count = 6
     pause_seconds = 0.1
-    versions_are_writers = True
+    only_clients_write = True
 
     def new(self, name: str, value: str, _: random.Random) -> api.ConfigSpec:
         annotations = api.Annotations(name=name, labels={"v": value})
@@ -29,36 +29,36 @@ class Configs:
 
 
 class Services:
-    """Host processes, up to three of each, that every other change replaces.
+    """Service registers with up to three host processes. Half of the updates replace the tasks.
 
-    The orchestrators write services too, as their updates go on. A change is never given up for
-    tasks that were killed.
+    Orchestrators also write to services during updates, so versions cannot be checked. Updates
+    continue if tasks are killed.
     """
 
     kind = "Service"
     count = 4
     pause_seconds = 0.3
-    versions_are_writers = False
+    only_clients_write = False
 
-    def new(self, name: str, value: str, chance: random.Random) -> api.ServiceSpec:
+    def new(self, name: str, value: str, rng: random.Random) -> api.ServiceSpec:
         container = builders.container(command=("sleep", "10000"), env=[f"V={value}"])
         update = api.UpdateConfig(failure_action=api.UpdateConfig.FailureAction.CONTINUE)
         update.monitor.FromMilliseconds(100)
         task = api.TaskSpec(container=container, restart=builders.quick_restart())
         spec = builders.service(name, labels={"v": value}, task_spec=task).spec
         spec.update.CopyFrom(update)
-        spec.replicated.replicas = self._replicas(chance)
+        spec.replicated.replicas = self._replicas(rng)
         return spec
 
-    def change(self, spec: Any, value: str, chance: random.Random) -> None:
+    def change(self, spec: Any, value: str, rng: random.Random) -> None:
         spec.annotations.labels["v"] = value
-        if chance.random() < 0.5:
-            spec.replicated.replicas = self._replicas(chance)
+        if rng.random() < 0.5:
+            spec.replicated.replicas = self._replicas(rng)
         else:
             spec.task.container.env[:] = [f"V={value}"]
 
-    def _replicas(self, chance: random.Random) -> int:
-        return chance.randint(1, _MOST_REPLICAS)
+    def _replicas(self, rng: random.Random) -> int:
+        return rng.randint(1, _MAX_REPLICAS)
 
 
 Registers = Configs | Services

@@ -1,5 +1,6 @@
-"""Releases of swarmd side by side, and a link to one of them, as `deploy/install` has them."""
+"""Install several swarmd releases and switch between them by symlink, as `deploy/install` does."""
 
+import shutil
 import subprocess
 import sysconfig
 import venv
@@ -12,38 +13,40 @@ from tests.support.cluster import RealNode
 from tests.support.paths import ROOT
 
 RELEASED: Final = "c9c789f"
-"""The commit that counts as the last release."""
+"""The commit of release 0.1.0."""
 
 
-def check_out(commit: str, place: Path) -> Path:
-    """The source as of that commit; the test is skipped in a clone that does not have it."""
+def check_out(commit: str, directory: Path) -> Path:
+    """Extract a commit's source. Skip the test if git or the commit is unavailable."""
+    if shutil.which("git") is None:
+        pytest.skip(f"not installed: git (required to check out release {commit})")
     parts = ["swarmd", "workers", "supervisord.conf"]
     archive = subprocess.run(
         ["git", "archive", commit, *parts], cwd=ROOT, capture_output=True, check=False
     )
     if archive.returncode:
-        pytest.skip(f"this clone has no commit {commit}: git fetch --unshallow")
-    place.mkdir()
-    subprocess.run(["tar", "x"], cwd=place, input=archive.stdout, check=True)
-    return place
+        pytest.skip(f"commit {commit} is unavailable: this test requires a full git clone")
+    directory.mkdir()
+    subprocess.run(["tar", "x"], cwd=directory, input=archive.stdout, check=True)
+    return directory
 
 
-def install_release(source: Path, place: Path) -> Path:
-    """An environment that runs that source, with what is installed beside the tests."""
-    venv.create(place, symlinks=True)
-    (packages,) = place.glob("lib/python*/site-packages")
+def install_release(source: Path, directory: Path) -> Path:
+    """Create a virtual environment that runs `source` with the tests' dependencies."""
+    venv.create(directory, symlinks=True)
+    (packages,) = directory.glob("lib/python*/site-packages")
     (packages / "release.pth").write_text(f"{source}\n{sysconfig.get_path('purelib')}\n")
     for name, module in (("swarmd", "swarmd.__main__"), ("swarmctl", "swarmd.ctl.__main__")):
-        script = place / "bin" / name
-        script.write_text(f"#!{place}/bin/python\nfrom runpy import run_module\n")
+        script = directory / "bin" / name
+        script.write_text(f"#!{directory}/bin/python\nfrom runpy import run_module\n")
         with script.open("a") as file:
             file.write(f"run_module({module!r}, run_name='__main__', alter_sys=False)\n")
         script.chmod(0o755)
-    return place
+    return directory
 
 
 class UpgradableNode(RealNode):
-    """A node whose commands are a link's, which leads to one release or another."""
+    """A node that runs the release selected by its `current` symlink."""
 
     def use(self, release: Path) -> None:
         link = self.root / "current"
@@ -53,10 +56,10 @@ class UpgradableNode(RealNode):
     def argv(self, command: str = "run", *options: str) -> list[str]:
         return [f"{self.root}/current/bin/swarmd", *super().argv(command, *options)[3:]]
 
-    def ctl(self, *words: str) -> "subprocess.CompletedProcess[str]":
-        return self._command([f"{self.root}/current/bin/swarmctl", *words])
+    def ctl(self, *args: str) -> "subprocess.CompletedProcess[str]":
+        return self._run_command([f"{self.root}/current/bin/swarmctl", *args])
 
     def runs(self, release: Path) -> bool:
-        """Whether its manager is that release's."""
+        """Return whether the manager process runs from this release."""
         command = Path(f"/proc/{self.worker_pid('manager')}/cmdline").read_text()
         return command.startswith(f"{release}/")

@@ -1,5 +1,5 @@
-/* Shows a process a wall clock that is off, by as many seconds as CLOCK_SHIFT_FILE holds (an int64),
- * from one moment to the next. What only goes forward stays as it is: so does a host whose clock is set. */
+/* LD_PRELOAD library that offsets the wall clock by the seconds in CLOCK_SHIFT_FILE (an int64).
+ * Changes apply immediately. Monotonic clocks are unaffected, as when a host's clock is set. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -10,16 +10,16 @@
 #include <time.h>
 #include <unistd.h>
 
-static const volatile int64_t none = 0;
-static const volatile int64_t *shift = &none;
+static const volatile int64_t no_shift = 0;
+static const volatile int64_t *shift = &no_shift;
 
-/* Again in a process that was copied: it has another file. */
+/* The fork server calls this again because each forked node has its own file. */
 __attribute__((constructor)) void open_shift(void) {
     const char *path = getenv("CLOCK_SHIFT_FILE");
     int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (file < 0) return;
-    void *seen = mmap(NULL, sizeof *shift, PROT_READ, MAP_SHARED, file, 0);
-    if (seen != MAP_FAILED) shift = seen;
+    void *mapping = mmap(NULL, sizeof *shift, PROT_READ, MAP_SHARED, file, 0);
+    if (mapping != MAP_FAILED) shift = mapping;
     close(file);
 }
 
@@ -32,11 +32,11 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
 }
 
 int gettimeofday(struct timeval *now, void *zone) {
-    struct timespec found;
+    struct timespec current;
     (void)zone;
-    if (clock_gettime(CLOCK_REALTIME, &found)) return -1;
-    now->tv_sec = found.tv_sec;
-    now->tv_usec = found.tv_nsec / 1000;
+    if (clock_gettime(CLOCK_REALTIME, &current)) return -1;
+    now->tv_sec = current.tv_sec;
+    now->tv_usec = current.tv_nsec / 1000;
     return 0;
 }
 

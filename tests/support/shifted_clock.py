@@ -1,12 +1,12 @@
-"""A wall clock that a test sets, for the processes of one node: as if its host's clock were set.
+"""Shift the wall clock of one node's processes.
 
     clock = ShiftedClock(directory)
     node.environment |= clock.environment
-    clock.shift(3600)                      # from now on it is an hour later there
+    clock.shift(3600)                      # the node is now one hour ahead
 
-The C library's functions that tell the wall time are overlaid in those processes; etcd, which asks
-the kernel itself, and the time that only goes forward stay as they are. libfaketime, which does the
-same and more, has Python's time.sleep fail.
+A preloaded library overrides the C library's wall clock functions. It does not affect monotonic
+clocks, or etcd, which bypasses the C library. libfaketime is not used because it breaks Python's
+time.sleep.
 """
 
 import shutil
@@ -16,13 +16,13 @@ from pathlib import Path
 _SOURCE = Path(__file__).with_name("shifted_clock.c")
 
 
-def why_not() -> str:
-    """What this host lacks; empty where nothing."""
+def skip_reason() -> str:
+    """Return why the library cannot be built on this host, or an empty string if it can."""
     return "" if shutil.which("cc") else "not installed: gcc"
 
 
 class ShiftedClock:
-    """It begins as the host's own."""
+    """An adjustable clock with an initial offset of zero."""
 
     def __init__(self, directory: Path) -> None:
         library = directory / "shifted_clock.so"
@@ -35,6 +35,6 @@ class ShiftedClock:
         self.environment = {"LD_PRELOAD": str(library), "CLOCK_SHIFT_FILE": str(self._file)}
 
     def shift(self, seconds: int) -> None:
-        """It is so much later there than it is."""
+        """Set the offset from the real time."""
         with self._file.open("r+b") as file:
             file.write(seconds.to_bytes(8, "little", signed=True))

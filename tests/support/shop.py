@@ -1,6 +1,6 @@
-"""A stack of host processes that wait for each other, with a job each five seconds.
+"""A sample stack of dependent host processes and a job that runs every five seconds.
 
-MARKS is a directory in which they leave what they did.
+Replace MARKS with a directory in which the services can write marker files.
 """
 
 SHOP = """

@@ -1,7 +1,6 @@
-"""A long cable between two ends of a switch's: frames arrive late, or never.
+"""Simulate latency and packet loss on a network link.
 
-Each end is a TAP device of ours. A thread carries what comes out of one into the other; this needs
-nothing of the kernel but /dev/net/tun.
+A thread forwards frames between two TAP devices, so the only kernel requirement is /dev/net/tun.
 """
 
 import contextlib
@@ -21,57 +20,59 @@ from tests.support.namespaces import enter_network_namespace
 
 _TUNSETIFF: Final = 0x400454CA
 _TAP: Final = 0x0002 | 0x1000  # IFF_TAP | IFF_NO_PI
-_FRAME: Final = 65_536  # bytes; no longer one comes
-_LOOK_SECONDS: Final = 0.1
+_MAX_FRAME_BYTES: Final = 65_536
+_POLL_SECONDS: Final = 0.1
 
 
 @contextlib.contextmanager
-def lossy_link(network: str, near: str, far: str, seconds: float, loss: float) -> Iterator[None]:
-    """Two TAP devices of these names in that network namespace, one cable, until the block ends.
+def lossy_link(namespace: str, near: str, far: str, seconds: float, loss: float) -> Iterator[None]:
+    """Connect two new TAP devices in a network namespace until the block exits.
 
-    What goes into `near` comes out of `far` that much later, or is lost with that probability;
-    what comes back is as quick as ever.
+    Frames from `near` to `far` are delayed by `seconds` and dropped with probability `loss`. The
+    reverse direction is unaffected.
     """
     with contextlib.ExitStack() as stack:
-        ends = _tap(network, near), _tap(network, far)
-        for end in ends:
-            stack.callback(os.close, end)
-        pulled = threading.Event()
-        carrying = threading.Thread(target=_carry, args=(*ends, seconds, loss, pulled), daemon=True)
-        carrying.start()
-        stack.callback(carrying.join)
-        stack.callback(pulled.set)
+        taps = _create_tap(namespace, near), _create_tap(namespace, far)
+        for tap in taps:
+            stack.callback(os.close, tap)
+        stop = threading.Event()
+        forwarder = threading.Thread(
+            target=_forward, args=(*taps, seconds, loss, stop), daemon=True
+        )
+        forwarder.start()
+        stack.callback(forwarder.join)
+        stack.callback(stop.set)
         yield
 
 
-def _tap(network: str, name: str) -> int:
-    """The descriptor of a new device there; it goes with the descriptor."""
-    found: list[int] = []
+def _create_tap(namespace: str, name: str) -> int:
+    """Create a TAP device and return its descriptor. Closing it removes the device."""
+    descriptors: list[int] = []
 
-    def make() -> None:
-        enter_network_namespace(f"/run/netns/{network}")
+    def create() -> None:
+        enter_network_namespace(f"/run/netns/{namespace}")
         tap = os.open("/dev/net/tun", os.O_RDWR | os.O_NONBLOCK | os.O_CLOEXEC)
         fcntl.ioctl(tap, _TUNSETIFF, struct.pack("16sH22x", name.encode(), _TAP))
-        found.append(tap)
+        descriptors.append(tap)
         subprocess.run(["ip", "link", "set", name, "up"], check=True)
 
-    enters = threading.Thread(target=make)  # only its own network is another one
-    enters.start()
-    enters.join()
-    return found[0]
+    thread = threading.Thread(target=create)  # setns() affects only the calling thread
+    thread.start()
+    thread.join()
+    return descriptors[0]
 
 
-def _carry(near: int, far: int, seconds: float, loss: float, pulled: threading.Event) -> None:
-    chance = random.Random(0)
-    under_way: deque[tuple[float, bytes]] = deque()  # when each is due
-    while not pulled.is_set():
-        due = under_way[0][0] - time.monotonic() if under_way else _LOOK_SECONDS
-        readable, _, _ = select.select([near, far], [], [], min(max(due, 0), _LOOK_SECONDS))
+def _forward(near: int, far: int, seconds: float, loss: float, stop: threading.Event) -> None:
+    rng = random.Random(0)
+    in_flight: deque[tuple[float, bytes]] = deque()  # (delivery time, frame)
+    while not stop.is_set():
+        due = in_flight[0][0] - time.monotonic() if in_flight else _POLL_SECONDS
+        readable, _, _ = select.select([near, far], [], [], min(max(due, 0), _POLL_SECONDS))
         if far in readable:
-            os.write(near, os.read(far, _FRAME))
+            os.write(near, os.read(far, _MAX_FRAME_BYTES))
         if near in readable:
-            frame = os.read(near, _FRAME)
-            if chance.random() >= loss:
-                under_way.append((time.monotonic() + seconds, frame))
-        while under_way and under_way[0][0] <= time.monotonic():
-            os.write(far, under_way.popleft()[1])
+            frame = os.read(near, _MAX_FRAME_BYTES)
+            if rng.random() >= loss:
+                in_flight.append((time.monotonic() + seconds, frame))
+        while in_flight and in_flight[0][0] <= time.monotonic():
+            os.write(far, in_flight.popleft()[1])

@@ -1,4 +1,4 @@
-"""Objects of any kind put into a store and changed there, by what they are."""
+"""Create, update and dump store objects of any type."""
 
 from collections.abc import Callable
 from typing import Any
@@ -8,35 +8,35 @@ from swarmd.store import Store
 from swarmd.store.tables import KINDS
 
 
-def table(tx: Any, one: Any) -> Any:
-    """The transaction's table of the object's kind."""
-    return getattr(tx, type(one).DESCRIPTOR.name.lower() + "s")
+def table(tx: Any, obj: Any) -> Any:
+    """Return the transaction's table for the object's type."""
+    return getattr(tx, type(obj).DESCRIPTOR.name.lower() + "s")
 
 
 async def add(store: Store, *objects: Any) -> None:
-    """Create them all at once."""
+    """Create the objects in one transaction."""
 
     def change(tx: Any) -> None:
-        for one in objects:
-            table(tx, one).create(one)
+        for obj in objects:
+            table(tx, obj).create(obj)
 
     await store.update(change)
 
 
-async def edit(store: Store, one: Any, how: Callable[[Any], object]) -> Any:
-    """Change it as it is in the store now; what became of it."""
+async def edit(store: Store, obj: Any, modify: Callable[[Any], object]) -> Any:
+    """Apply `modify` to the stored version of an object and return the result."""
 
     def change(tx: Any) -> Any:
-        own = table(tx, one).copy(one.id)
-        how(own)
-        return table(tx, one).update(own)
+        copy = table(tx, obj).copy(obj.id)
+        modify(copy)
+        return table(tx, obj).update(copy)
 
     return await store.update(change)
 
 
 def dump_store(store: Store) -> api.StoreSnapshot:
-    """Every object in it, to be compared with another time's."""
-    found = api.StoreSnapshot()
+    """Return a snapshot of all objects for comparison."""
+    snapshot = api.StoreSnapshot()
     for kind in KINDS:
-        getattr(found, kind.table).extend(getattr(store.view(), kind.table).find())
-    return found
+        getattr(snapshot, kind.table).extend(getattr(store.view(), kind.table).find())
+    return snapshot

@@ -1,11 +1,13 @@
-"""The move of a store, killed at its n-th step, for every n: `python -m tests.support.store_migration DIR STEP`.
+"""Migrate a store to etcd and crash at a chosen step.
 
-STEP    the number of the step before which the process kills itself, from 1; 0: never
-        with `e` before it: there it kills its etcd instead, and goes on
+Usage: python -m tests.support.store_migration DIR STEP
 
-A step is each rename in or of the etcd directory, each time that it is opened to be synced or
-locked, the start of etcd, and each of its transactions. Meanwhile it counts on in one object of the
-store, and keeps in DIR/acknowledged how far that was acknowledged.
+The process kills itself before step number STEP, counted from 1. With 0, it runs to completion.
+With the prefix `e`, it kills etcd instead and continues.
+
+The steps are the start of etcd, each etcd transaction, each rename in or of the etcd directory, and
+each time that directory is opened to be synced or locked. During the migration the process
+increments a counter in the store and writes the last acknowledged value to DIR/acknowledged.
 """
 
 import asyncio
@@ -33,28 +35,28 @@ from workers.etcd.command import command_line
 from workers.manager.quorum.migration import StoreMigration
 from workers.manager.startup.encrypted_store import open_backend
 
-_STORED = 600  # objects: more than one transaction of the move
-_SYNCED = "open"  # a directory is, to be synced
+_OBJECT_COUNT = 600  # requires more than one migration transaction
+_OPEN_EVENT = "open"  # a directory must be opened to be synced
 
 
-class Steps:
-    """Counts them, and does what is to be done before one."""
+class StepCounter:
+    """Counts migration steps and injects the crash."""
 
-    def __init__(self, last: str, directory: Path) -> None:
-        self._kills_etcd = last.startswith("e")
-        self._last = int(last.lstrip("e"))
+    def __init__(self, crash_step: str, directory: Path) -> None:
+        self._kills_etcd = crash_step.startswith("e")
+        self._crash_step = int(crash_step.lstrip("e"))
         self._directory = directory
         self.count = 0
         self.etcd: subprocess.Popen[bytes] | None = None
 
     def audit(self, event: str, arguments: tuple[Any, ...]) -> None:
         renamed = event == "os.rename" and str(arguments[0]).startswith(str(self._directory))
-        if renamed or (event == _SYNCED and str(arguments[0]) == str(self._directory)):
-            self.take()
+        if renamed or (event == _OPEN_EVENT and str(arguments[0]) == str(self._directory)):
+            self.advance()
 
-    def take(self) -> None:
+    def advance(self) -> None:
         self.count += 1
-        if self.count == self._last:
+        if self.count == self._crash_step:
             if self._kills_etcd and self.etcd is not None:
                 self.etcd.kill()
                 self.etcd.wait()
@@ -62,40 +64,40 @@ class Steps:
                 os.kill(os.getpid(), signal.SIGKILL)
 
 
-async def move(state_dir: StateDir, last: str) -> str:
-    """How it ended; `undone` with the reason, where it did not happen."""
-    steps = Steps(last, state_dir.etcd)
+async def migrate(state_dir: StateDir, crash_step: str) -> str:
+    """Run the migration and return a description of the outcome."""
+    steps = StepCounter(crash_step, state_dir.etcd)
     clock = SystemClock()
 
     def report(message: Up) -> None:
         if message == Quorum(shared=True):
-            steps.take()
+            steps.advance()
             steps.etcd = run_etcd(state_dir)
 
     async with Store(await open_backend(state_dir), clock) as store:
         if not len(store.view().configs):
-            await store.batch([create(str(number)) for number in range(_STORED)])
-        writing = asyncio.create_task(write(store, state_dir.root / "acknowledged"))
+            await store.batch([create(str(number)) for number in range(_OBJECT_COUNT)])
+        writer = asyncio.create_task(write(store, state_dir.root / "acknowledged"))
         sys.addaudithook(steps.audit)
         count_transactions(steps)
         try:
             await StoreMigration(store, state_dir, report, clock=clock).migrate("n1", "127.0.0.1:1")
-        except Exception as error:  # noqa: BLE001  told to who started this
-            await store.update(increment_counter)  # it takes changes again
+        except Exception as error:  # noqa: BLE001  reported to the test on stdout
+            await store.update(increment_counter)  # the store must accept writes again
             return f"undone: {error!r}"
         finally:
-            writing.cancel()
+            writer.cancel()
         return f"moved in {steps.count} steps"
 
 
-def count_transactions(steps: Steps) -> None:
+def count_transactions(steps: StepCounter) -> None:
     txn = EtcdClient.txn
 
-    async def seen(self: EtcdClient, *arguments: Any) -> Any:
-        steps.take()
+    async def counting_txn(self: EtcdClient, *arguments: Any) -> Any:
+        steps.advance()
         return await txn(self, *arguments)
 
-    EtcdClient.txn = seen  # type: ignore[method-assign]
+    EtcdClient.txn = counting_txn  # type: ignore[method-assign]
 
 
 def create(name: str) -> Any:
@@ -115,15 +117,15 @@ def increment_counter(tx: WriteTx) -> int:
 
 
 def read_counter(store: Store) -> int:
-    """How far that is; fails where something else is missing."""
-    assert _STORED == len(store.view().configs)
+    """Return the counter's value, after checking that no object is missing."""
+    assert _OBJECT_COUNT == len(store.view().configs)
     config = store.view().configs.get("id-0")
     assert config is not None
     return int(config.spec.annotations.labels["v"] or 0)
 
 
 async def write(store: Store, acknowledged: Path) -> None:
-    """Until a change is refused."""
+    """Increment the counter until a write fails."""
     with acknowledged.open("w") as file:
         while True:
             number = await store.update(increment_counter)
@@ -134,11 +136,11 @@ async def write(store: Store, acknowledged: Path) -> None:
 
 
 def run_etcd(state_dir: StateDir) -> "subprocess.Popen[bytes]":
-    """It ends with this process."""
+    """Start an etcd that exits with this process."""
     quorum = QuorumFile.load(state_dir.quorum)
     assert quorum is not None
-    for left in state_dir.etcd.glob("*:0"):
-        left.unlink()  # etcd binds them anew
+    for stale_socket in state_dir.etcd.glob("*:0"):
+        stale_socket.unlink()  # etcd recreates its sockets
     command = command_line(
         find_etcd().path, NodeConfig(state_dir=state_dir.root, hostname="n1"), quorum
     )
@@ -147,8 +149,8 @@ def run_etcd(state_dir: StateDir) -> "subprocess.Popen[bytes]":
 
 @contextlib.asynccontextmanager
 async def open_store(state_dir: StateDir) -> AsyncIterator[Store]:
-    """The store, wherever it is."""
-    clock, chance = SystemClock(), Random(0)
+    """Open the store with whichever backend currently holds the data."""
+    clock, rng = SystemClock(), Random(0)
     if QuorumFile.load(state_dir.quorum) is None:
         async with Store(await open_backend(state_dir), clock) as store:
             yield store
@@ -156,10 +158,10 @@ async def open_store(state_dir: StateDir) -> AsyncIterator[Store]:
     etcd = run_etcd(state_dir)
     try:
         client = EtcdClient(state_dir.etcd / "client:0")
-        lease = EtcdLease(client, "n1", 2, clock, chance)
+        lease = EtcdLease(client, "n1", 2, clock, rng)
         await client.get(b"any", 30)
-        sealer = data_key.ensure_data_keys(state_dir.node_key).make_cipher(state_dir.node_key)
-        async with Store(EtcdBackend(client, lease, sealer, clock, chance), clock) as store:
+        cipher = data_key.ensure_data_keys(state_dir.node_key).make_cipher(state_dir.node_key)
+        async with Store(EtcdBackend(client, lease, cipher, clock, rng), clock) as store:
             yield store
     finally:
         etcd.kill()
@@ -167,4 +169,4 @@ async def open_store(state_dir: StateDir) -> AsyncIterator[Store]:
 
 
 if __name__ == "__main__":
-    sys.stdout.write(asyncio.run(move(StateDir(Path(sys.argv[1])), sys.argv[2])))
+    sys.stdout.write(asyncio.run(migrate(StateDir(Path(sys.argv[1])), sys.argv[2])))

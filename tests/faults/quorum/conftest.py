@@ -1,4 +1,4 @@
-"""The cluster of the tests here."""
+"""The three-manager cluster shared by this package."""
 
 import os
 import tempfile
@@ -12,15 +12,15 @@ from tests.support.cluster import RealNode, wait
 from tests.support.disks import tmpfs_mounts
 from tests.support.quorum import Managers, manager_cluster, skip_reason
 from tests.support.shifted_clock import ShiftedClock
-from tests.support.shifted_clock import why_not as why_no_clock
+from tests.support.shifted_clock import skip_reason as clock_skip_reason
 
 QUOTA: Final = 32 << 20
 TASKS: Final = 6
-_DISK: Final = "size=500m"  # etcd keeps five files of 64 MiB of its log
+_DISK_OPTIONS: Final = "size=500m"  # etcd keeps five WAL files of 64 MiB
 
 
 class QuorumCluster(Managers):
-    """`clocks` are the nodes' own, and so are their small disks, where this host can make such."""
+    """Managers that each have an adjustable clock and a small disk, if the host supports it."""
 
     clocks: dict[RealNode, ShiftedClock]
 
@@ -32,19 +32,19 @@ def cluster() -> Iterator[QuorumCluster]:
     clocks: dict[RealNode, ShiftedClock] = {}
     with tempfile.TemporaryDirectory(prefix="swd") as directory, tmpfs_mounts() as mount:
 
-        def make(_: int) -> RealNode:
-            disk = mount(_DISK) / "state" if os.getuid() == 0 else None
+        def make_node(_: int) -> RealNode:
+            disk = mount(_DISK_OPTIONS) / "state" if os.getuid() == 0 else None
             node = RealNode(f"--quota-backend-bytes={QUOTA}", state_dir=disk)
-            if not why_no_clock():
+            if not clock_skip_reason():
                 clocks[node] = ShiftedClock(Path(directory))
                 node.environment |= clocks[node].environment
             return node
 
-        with manager_cluster(3, make) as managers:
+        with manager_cluster(3, make_node) as managers:
             cluster = QuorumCluster(managers.nodes)
             cluster.clocks = clocks
             first = managers.nodes[0]
-            # On a busy machine a killed node is away for long; its tasks are not to be given up.
+            # A killed node restarts slowly on a busy machine. Do not reschedule its tasks.
             assert 0 == first.ctl("cluster", "update", "--heartbeatperiod=20s").returncode
             cluster.service = first.create_service("sleep", "10000", replicas=TASKS)
             first.wait_running(cluster.service, TASKS)
@@ -53,15 +53,15 @@ def cluster() -> Iterator[QuorumCluster]:
 
 @pytest.fixture
 def three(cluster: QuorumCluster) -> QuorumCluster:
-    """All of them whole."""
+    """Provide the cluster once all three managers are healthy."""
     cluster.wait_healthy()
     return cluster
 
 
 @pytest.fixture
 def managers(three: QuorumCluster) -> Iterator[QuorumCluster]:
-    """The tasks that run before the test run after it, the same processes."""
+    """Provide the cluster, and check afterwards that the test restarted no task."""
     before = three.nodes[0].wait_running(three.service, TASKS)
     yield three
     three.wait_healthy()
-    wait(lambda: three.nodes[0].running(three.service) == before, "the very same tasks")
+    wait(lambda: three.nodes[0].running(three.service) == before, "the original tasks")

@@ -1,4 +1,4 @@
-"""Three managers, and a disk is full: the others go on, and with room all of them do."""
+"""A three-manager cluster tolerates full disks and recovers when space is freed."""
 
 import time
 from collections.abc import Sequence
@@ -14,69 +14,70 @@ from tests.support.quorum import Managers
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
-_BIG = 400_000  # bytes; a config may have 500
+_CONFIG_BYTES = 400_000  # the limit is 500 KiB
 
 
-def test_disks_are_full_one_after_the_other(managers: Managers) -> None:
+def test_full_disk_on_follower_leader_and_majority(managers: Managers) -> None:
     if not all(node.state_dir.parent.is_mount() for node in managers.nodes):
-        pytest.skip("only root may mount a small tmpfs")
-    goes_on_without(managers, [managers.followers[0]])
-    goes_on_without(managers, [managers.leader])
-    is_refused_without(managers, managers.followers)
+        pytest.skip("mounting a tmpfs requires root")
+    check_writes_continue(managers, [managers.followers[0]])
+    check_writes_continue(managers, [managers.leader])
+    check_writes_fail(managers, managers.followers)
 
 
-def goes_on_without(managers: Managers, full: Sequence[RealNode]) -> None:
+def check_writes_continue(managers: Managers, full: Sequence[RealNode]) -> None:
     others = [node for node in managers.nodes if node not in full]
     ballast = [fill(node.state_dir.parent) for node in full]
     with managers.load(clients=2, nodes=others) as load:
-        kept = [write_big(others[0]) for _ in range(8)]
+        config_ids = [create_large_config(others[0]) for _ in range(8)]
         load.wait_written(30)
     load.check()
-    make_room(managers, ballast)
-    remove(managers, kept)
+    free_space(managers, ballast)
+    remove(managers, config_ids)
 
 
 def remove(managers: Managers, configs: Sequence[str | None]) -> None:
-    for one in filter(None, configs):
-        managers.leader.call("RemoveConfig", api.RemoveConfigRequest(config_id=one))
+    for config_id in filter(None, configs):
+        managers.leader.call("RemoveConfig", api.RemoveConfigRequest(config_id=config_id))
 
 
-def is_refused_without(managers: Managers, full: Sequence[RealNode]) -> None:
-    """Two of three: writes are refused in so many words, none that was not is lost; tasks run on.
+def check_writes_fail(managers: Managers, full: Sequence[RealNode]) -> None:
+    """Fill two of three disks, and check that writes fail but no acknowledged write is lost.
 
-    The log has room of its own, and etcd needs more of the disk a moment after it acknowledged.
+    The WAL is preallocated, so etcd may acknowledge a write shortly before it runs out of space.
     """
     other = next(node for node in managers.nodes if node not in full)
     ballast = [fill(node.state_dir.parent) for node in full]
-    kept: list[str | None] = []
+    config_ids: list[str | None] = []
 
-    def is_refused() -> bool:
-        kept.append(write_big(other))
-        return kept[-1] is None
+    def write_fails() -> bool:
+        config_ids.append(create_large_config(other))
+        return config_ids[-1] is None
 
-    wait(is_refused, "a refusal")
-    make_room(managers, ballast)
-    found = {
-        one.id for one in managers.leader.call("ListConfigs", api.ListConfigsRequest()).configs
+    wait(write_fails, "a failed write")
+    free_space(managers, ballast)
+    stored = {
+        config.id
+        for config in managers.leader.call("ListConfigs", api.ListConfigsRequest()).configs
     }
-    assert set() == {one for one in kept if one} - found
-    remove(managers, kept)
+    assert set() == {config_id for config_id in config_ids if config_id} - stored
+    remove(managers, config_ids)
 
 
-def write_big(node: RealNode) -> str | None:
-    """The id of what was acknowledged; None where it was refused in so many words."""
+def create_large_config(node: RealNode) -> str | None:
+    """Return the new config's ID, or None if the call failed with UNAVAILABLE."""
     annotations = api.Annotations(name=f"big-{time.time_ns()}")
-    spec = api.ConfigSpec(annotations=annotations, data=bytes(_BIG))
+    spec = api.ConfigSpec(annotations=annotations, data=bytes(_CONFIG_BYTES))
     try:
         reply = node.call("CreateConfig", api.CreateConfigRequest(spec=spec))
-    except grpc.RpcError as refusal:
-        if refusal.code() is not grpc.StatusCode.UNAVAILABLE:  # type: ignore[attr-defined]
+    except grpc.RpcError as error:
+        if error.code() is not grpc.StatusCode.UNAVAILABLE:  # type: ignore[attr-defined]
             raise
         return None
     return str(reply.config.id)
 
 
-def make_room(managers: Managers, ballast: Sequence[Path]) -> None:
-    for one in ballast:
-        one.unlink()
+def free_space(managers: Managers, ballast: Sequence[Path]) -> None:
+    for path in ballast:
+        path.unlink()
     managers.wait_healthy()

@@ -1,4 +1,4 @@
-"""Three managers, and one loses a process: nothing acknowledged is lost, no task is touched."""
+"""Killing or suspending manager processes loses no acknowledged write and restarts no task."""
 
 import contextlib
 import os
@@ -33,7 +33,7 @@ def manager(node: RealNode) -> Sequence[int]:
     return [node.worker_pid("manager")]
 
 
-def etcd_worker(node: RealNode) -> Sequence[int]:
+def etcd_runner(node: RealNode) -> Sequence[int]:
     return [node.worker_pid("etcd")]
 
 
@@ -45,13 +45,13 @@ def parent(node: RealNode) -> Sequence[int]:
     return [node.pid]
 
 
-def but_the_agent(node: RealNode) -> Sequence[int]:
-    """A node whose agent is silent for so long would be given up, and its tasks with it."""
+def pids_except_agent(node: RealNode) -> Sequence[int]:
+    """Exclude the agent, whose missed heartbeats would cause its tasks to be rescheduled."""
     return [pid for pid in host_pids(node) if pid != node.worker_pid("agent")]
 
 
-@pytest.mark.parametrize("victim", [manager, etcd, etcd_worker, parent, host_pids])
-def test_a_leader_is_killed(managers: Managers, victim: Victim) -> None:
+@pytest.mark.parametrize("victim", [manager, etcd, etcd_runner, parent, host_pids])
+def test_writes_continue_after_leader_is_killed(managers: Managers, victim: Victim) -> None:
     with managers.load() as load:
         signal_all(victim(managers.leader), signal.SIGKILL)
         load.wait_written(30)
@@ -60,7 +60,7 @@ def test_a_leader_is_killed(managers: Managers, victim: Victim) -> None:
 
 
 @pytest.mark.parametrize("victim", [manager, etcd, host_pids])
-def test_a_follower_is_killed(managers: Managers, victim: Victim) -> None:
+def test_writes_continue_after_follower_is_killed(managers: Managers, victim: Victim) -> None:
     with managers.load() as load:
         signal_all(victim(managers.followers[0]), signal.SIGKILL)
         load.wait_written(30)
@@ -69,7 +69,7 @@ def test_a_follower_is_killed(managers: Managers, victim: Victim) -> None:
 
 
 @pytest.mark.parametrize("victim", [manager, etcd, host_pids])
-def test_a_leader_is_stopped_for_two_seconds(managers: Managers, victim: Victim) -> None:
+def test_writes_continue_after_leader_is_suspended(managers: Managers, victim: Victim) -> None:
     with managers.load() as load:
         with suspend(victim(managers.leader)):
             time.sleep(2)
@@ -77,16 +77,17 @@ def test_a_leader_is_stopped_for_two_seconds(managers: Managers, victim: Victim)
     load.check()
 
 
-def test_a_deposed_leader_that_wakes_after_a_while_writes_nothing_of_its_own(
+def test_deposed_leader_does_not_write_after_resuming(
     managers: Managers,
 ) -> None:
     deposed = managers.leader
     deposed.clear_log()
-    # Clients of the stopped one, too: what they asked it meanwhile is the first that it finds.
+    # Include clients of the old leader, so that it has queued requests when it resumes.
     with managers.load(clients=6, timeout=60) as load:
-        with suspend(but_the_agent(deposed)):
+        with suspend(pids_except_agent(deposed)):
             wait(
-                lambda: managers.leader_at(managers.others(deposed)) != node_id(deposed), "another"
+                lambda: managers.leader_at(managers.others(deposed)) != node_id(deposed),
+                "a new leader",
             )
             time.sleep(8)  # several leases
             load.wait_written(10)
@@ -95,28 +96,28 @@ def test_a_deposed_leader_that_wakes_after_a_while_writes_nothing_of_its_own(
     assert "this manager is no longer the leader" in deposed.log
 
 
-def test_all_three_are_killed_amid_a_thousand_creates(managers: Managers) -> None:
+def test_acknowledged_writes_survive_killing_all_managers(managers: Managers) -> None:
     acknowledged: list[str] = []
-    creating = [
+    threads = [
         threading.Thread(target=create_many, args=(node, number, acknowledged))
         for number, node in enumerate(managers.nodes)
     ]
-    for thread in creating:
+    for thread in threads:
         thread.start()
     wait(lambda: len(acknowledged) > 200, "creates")
     signal_all([pid for node in managers.nodes for pid in host_pids(node)], signal.SIGKILL)
-    for thread in creating:
+    for thread in threads:
         thread.join(60)
     for node in random.sample(managers.nodes, 3):
         node.spawn()
     managers.wait_healthy()
     for node in managers.nodes:
-        found = node.call("ListConfigs", api.ListConfigsRequest()).configs
-        assert set() == set(acknowledged) - {one.id for one in found}
+        configs = node.call("ListConfigs", api.ListConfigsRequest()).configs
+        assert set() == set(acknowledged) - {config.id for config in configs}
 
 
 def create_many(node: RealNode, number: int, acknowledged: list[str]) -> None:
-    """Until it is killed."""
+    """Create configs until the manager is killed."""
     with contextlib.suppress(grpc.RpcError), node.control() as control:
         for count in range(334):
             labels = {"run": str(number)}
@@ -128,12 +129,12 @@ def create_many(node: RealNode, number: int, acknowledged: list[str]) -> None:
             acknowledged.append(reply.config.id)
 
 
-def test_a_leader_that_is_stopped_hands_over(managers: Managers) -> None:
+def test_leader_hands_over_on_shutdown(managers: Managers) -> None:
     leader, others = managers.leader, managers.followers
     pid = leader.pid
     with managers.load(nodes=others) as load:
         os.kill(pid, signal.SIGTERM)
         load.wait_written(20)
     load.check()
-    wait(lambda: not is_alive(pid), "its end")  # or it would not be started again
+    wait(lambda: not is_alive(pid), "the leader to exit")  # so that the fixture restarts it
     assert load.longest_gap() < FAILOVER_SECONDS

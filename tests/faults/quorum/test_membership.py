@@ -1,4 +1,4 @@
-"""Managers that come, go and are lost, by way of what an operator has: promote, demote, leave …"""
+"""Promotion, demotion and removal of managers through the CLI."""
 
 import grpc
 import pytest
@@ -26,24 +26,24 @@ from tests.support.quorum import (
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(600)]
 
 
-def ctl(node: RealNode, *words: str) -> str:
-    done = node.ctl(*words)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+def ctl(node: RealNode, *args: str) -> str:
+    result = node.ctl(*args)
+    assert result.returncode == 0, result.stderr
+    return result.stdout
 
 
-def promote(at: RealNode, node: RealNode) -> None:
-    """And wait until it answers as a manager."""
-    ctl(at, "node", "promote", node_id(node))
-    wait(lambda: is_reachable(at, node_id(node)), "promoted", 120)
-    wait(lambda: is_reachable(node, node_id(at)), "answers as a manager", 120)
+def promote(manager: RealNode, node: RealNode) -> None:
+    """Promote a node and wait until it serves the control API."""
+    ctl(manager, "node", "promote", node_id(node))
+    wait(lambda: is_reachable(manager, node_id(node)), "promoted", 120)
+    wait(lambda: is_reachable(node, node_id(manager)), "the new manager to respond", 120)
 
 
-def refusal(at: RealNode, certificates: NodeCertificates) -> str:
-    """What that manager answers to who shows these, and asks for the join tokens."""
+def list_clusters_error(manager: RealNode, certificates: NodeCertificates) -> str:
+    """Request the join tokens with these certificates and return the error, if any."""
     options = [("grpc.ssl_target_name_override", MANAGER)]
     credentials = channel_credentials(certificates)
-    with grpc.secure_channel(at.remote, credentials, options) as channel:
+    with grpc.secure_channel(manager.remote, credentials, options) as channel:
         try:
             ControlStub(channel).ListClusters(api.ListClustersRequest(), timeout=20)
         except grpc.RpcError as error:
@@ -51,26 +51,28 @@ def refusal(at: RealNode, certificates: NodeCertificates) -> str:
     return ""
 
 
-def test_every_manager_but_the_leader_says_how_far_it_is_behind(three: Managers):
-    def tells(node: RealNode) -> bool:
+def test_only_followers_report_lag(three: Managers):
+    def reports_lag(node: RealNode) -> bool:
         return "Lag         : none" in ctl(node, "node", "inspect", "self")
 
-    wait(lambda: all(map(tells, three.followers)), "the leader has asked")
-    assert not tells(three.leader)
+    wait(lambda: all(map(reports_lag, three.followers)), "lag reports")
+    assert not reports_lag(three.leader)
 
 
-def test_a_manager_is_demoted_and_promoted_again_under_load(three: Managers):
-    """A copy of the certificate that it had is refused by every manager meanwhile."""
+def test_demote_and_promote_under_load(three: Managers):
+    """Check also that every manager rejects the demoted node's old certificate."""
     node = three.followers[0]
     others = three.others(node)
     pids = others[0].wait_running(three.service, TASKS)
-    copied = NodeCertificates.load(StateDir(node.state_dir))
-    assert ["", ""] == [refusal(one, copied) for one in others]
+    old_certificates = NodeCertificates.load(StateDir(node.state_dir))
+    assert ["", ""] == [list_clusters_error(other, old_certificates) for other in others]
     with three.load(nodes=others) as load:
         ctl(others[0], "node", "demote", node_id(node))
         wait(lambda: get_node(others[0], node_id(node)).role == api.NodeRole.WORKER, "a worker")
-        for one in others:
-            assert refusal(one, copied).startswith("PERMISSION_DENIED: permission denied: this")
+        for other in others:
+            assert list_clusters_error(other, old_certificates).startswith(
+                "PERMISSION_DENIED: permission denied: this"
+            )
         wait(lambda: is_plain_worker(node), "demoted", 120)
         load.wait_written()
         promote(others[0], node)
@@ -79,7 +81,7 @@ def test_a_manager_is_demoted_and_promoted_again_under_load(three: Managers):
     load.check()
 
 
-def test_a_leader_that_is_demoted_hands_over_and_one_that_leaves_is_missed_by_no_quorum(
+def test_cluster_shrinks_to_one_manager_by_demote_and_leave(
     three: Managers,
 ):
     first, (second, last) = three.leader, three.followers
@@ -90,52 +92,55 @@ def test_a_leader_that_is_demoted_hands_over_and_one_that_leaves_is_missed_by_no
     load.check()
 
     name = node_id(second)
-    left = second.swarmd("leave")
-    assert left.returncode == 0, left.stderr
+    leave = second.swarmd("leave")
+    assert leave.returncode == 0, leave.stderr
     wait(lambda: get_node(last, name).role == api.NodeRole.WORKER, "a worker")
-    last.remove_service(last.create_service("true", replicas=0))  # writes go on, by one vote
-    alone = last.swarmd("leave")
-    assert (1, True) == (alone.returncode, "the cluster is lost" in alone.stderr)
+    last.remove_service(last.create_service("true", replicas=0))  # one manager can still write
+    last_leave = last.swarmd("leave")
+    assert (1, True) == (last_leave.returncode, "the cluster is lost" in last_leave.stderr)
     refused = last.ctl("node", "demote", "--force", node_id(last))
     assert "last manager" in refused.stderr
 
-    ctl(last, "node", "remove", "--force", name)  # its tasks are replaced at once
+    ctl(last, "node", "remove", "--force", name)  # reschedules its tasks immediately
     second.environment |= join_environment(last)
     ctl(last, "node", "promote", node_id(first))
     three.wait_healthy()
 
 
-def test_where_a_demotion_would_cost_the_quorum_it_is_refused_or_forced(three: Managers):
-    first, (second, away) = three.leader, three.followers
-    lost, name = node_id(away), node_id(second)
-    away.kill_all()
-    wait(lambda: not is_reachable(first, lost), "seen as away")
+def test_demotion_that_loses_quorum_requires_force(three: Managers):
+    first, (second, offline) = three.leader, three.followers
+    offline_id, name = node_id(offline), node_id(second)
+    offline.kill_all()
+    wait(lambda: not is_reachable(first, offline_id), "an unreachable manager")
     refused = first.ctl("node", "demote", name)
     assert (1, True) == (refused.returncode, "which is no quorum" in refused.stderr)
     assert get_node(first, name).spec.desired_role == api.NodeRole.MANAGER
 
     forced = first.ctl("node", "demote", "--force", name)
     assert (0, True) == (forced.returncode, "no call answered until it is back" in forced.stderr)
-    said = wait_quorum_error(first)
-    assert "1 of the 2 managers cannot be reached" in said
-    assert f"at {away.remote}), and 2 have to run" in said
+    message = wait_quorum_error(first)
+    assert "1 of the 2 managers cannot be reached" in message
+    assert f"at {offline.remote}), and 2 have to run" in message
     status = first.swarmd("status")
-    assert (4, True) == (status.returncode, f"({lost} at {away.remote} cannot be" in status.stdout)
-    away.spawn()
+    assert (4, True) == (
+        status.returncode,
+        f"({offline_id} at {offline.remote} cannot be" in status.stdout,
+    )
+    offline.spawn()
     wait(lambda: is_plain_worker(second), "demoted once there is a quorum again", 120)
     promote(first, second)
     three.wait_healthy()
 
 
 @pytest.mark.parametrize("part", ["manager", "etcd"])
-def test_a_manager_of_which_a_part_hangs_counts_as_away(three: Managers, part: str):
+def test_manager_with_hung_process_is_unreachable(three: Managers, part: str):
     first, (second, hung) = three.leader, three.followers
     pids = {
         "manager": [hung.pid, hung.worker_pid("manager")],
         "etcd": [hung.pid, hung.worker_pid("etcd"), etcd_pid(hung)],
     }
     with suspend(pids[part]):
-        wait(lambda: not is_reachable(first, node_id(hung)), "seen as away")
+        wait(lambda: not is_reachable(first, node_id(hung)), "an unreachable manager")
         refused = first.ctl("node", "demote", node_id(second))
     assert (1, True) == (refused.returncode, "which is no quorum" in refused.stderr)
     three.wait_healthy()

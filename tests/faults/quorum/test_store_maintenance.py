@@ -1,4 +1,4 @@
-"""What three managers do for the store in etcd: there is room, and the key to it is a secret."""
+"""Quota enforcement, defragmentation and data key rotation with three managers."""
 
 import contextlib
 import itertools
@@ -29,79 +29,82 @@ from tests.support.quorum import Managers, host_pids, is_raft_leader, signal_all
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300)]
 
-_BIG = 480_000  # bytes; a config may have 500
-_LOOK_SECONDS = 2.5  # a manager looks every other second how much is in use
-_REFUSED = {grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNAVAILABLE}
-_REWRITTEN = re.compile(r"^(\S+) .*defragmented etcd's database.* seconds=(\S+)", re.MULTILINE)
+_CONFIG_BYTES = 480_000  # the limit is 500 KiB
+_POLL_SECONDS = 2.5  # managers check the database size every two seconds
+_EXPECTED_ERRORS = {grpc.StatusCode.RESOURCE_EXHAUSTED, grpc.StatusCode.UNAVAILABLE}
+_DEFRAGMENTED = re.compile(r"^(\S+) .*defragmented etcd's database.* seconds=(\S+)", re.MULTILINE)
 
 
-def test_what_grows_is_refused_in_time_and_taken_again_once_some_is_removed(three: Managers):
+def test_writes_are_rejected_near_quota_until_objects_are_removed(three: Managers):
     leader = three.leader
-    before = in_use_without_the_past(leader)
-    with leader.control() as control, big_configs(control) as made:
-        answers = (write(control, made) for _ in range(200))
-        said = next(one for one in answers if one and "leader" not in one)
-        assert "the store is nearly full" in said
-        assert "--quota-backend-bytes" in said
-        assert 0.7 * QUOTA < before + len(made) * _BIG < 0.95 * QUOTA
-        wait(lambda: "nearly full" in quorum_facts(leader)["etcd alarms"], "that status says so")
-        tasks_go_on(three)
-        assert_kept(three.followers[0], made)
+    before = compact_and_measure(leader)
+    with leader.control() as control, temporary_configs(control) as config_ids:
+        errors = (write(control, config_ids) for _ in range(200))
+        message = next(error for error in errors if error and "leader" not in error)
+        assert "the store is nearly full" in message
+        assert "--quota-backend-bytes" in message
+        assert 0.7 * QUOTA < before + len(config_ids) * _CONFIG_BYTES < 0.95 * QUOTA
+        wait(lambda: "nearly full" in quorum_status(leader)["etcd alarms"], "the alarm")
+        check_task_is_replaced(three)
+        assert_stored(three.followers[0], config_ids)
         for _ in range(12):
-            remove(control, made.pop())
-        wait(lambda: not write(control, made), "that a config is taken again")
-        wait(lambda: not quorum_facts(leader)["etcd alarms"], "that status is content")
-        assert_kept(three.followers[0], made)
+            remove(control, config_ids.pop())
+        wait(lambda: not write(control, config_ids), "a successful write")
+        wait(lambda: not quorum_status(leader)["etcd alarms"], "the alarm to clear")
+        assert_stored(three.followers[0], config_ids)
 
 
-def test_files_full_of_air_are_written_anew_one_after_the_other(three: Managers):
-    """What the test before removed."""
-    wait(lambda: all(_REWRITTEN.search(node.log) for node in three.nodes), "all of them")
-    spans = sorted(span for node in three.nodes for span in rewritten(node))
+def test_members_defragment_one_at_a_time(three: Managers):
+    """Rely on the space freed by the previous test."""
+    wait(lambda: all(_DEFRAGMENTED.search(node.log) for node in three.nodes), "defragmentation")
+    spans = sorted(span for node in three.nodes for span in defragmentation_spans(node))
     assert all(before[1] <= after[0] for before, after in itertools.pairwise(spans))
 
 
-def test_a_quota_that_others_used_up_is_mended(three: Managers):
+def test_cluster_recovers_from_quota_exhausted_by_foreign_keys(three: Managers):
     leader = three.leader
     before = three.nodes[0].running(three.service)
-    with ballast(leader) as refusal:
-        assert "database space exceeded" in refusal
-    with leader.control() as control, big_configs(control) as made:
-        wait(lambda: not write(control, made), "that a config is taken")
-        wait(lambda: not any(alarms(node) for node in three.nodes), "that all are content")
+    with ballast(leader) as error:
+        assert "database space exceeded" in error
+    with leader.control() as control, temporary_configs(control) as config_ids:
+        wait(lambda: not write(control, config_ids), "a successful write")
+        wait(lambda: not any(alarms(node) for node in three.nodes), "the alarms to clear")
     assert before == three.nodes[0].running(three.service)
 
 
-def test_locking_brings_another_data_key_once_every_manager_has_it(three: Managers):
-    away = three.followers[0]
-    others = three.others(away)
-    first = record(others[0])
+def test_autolock_rotates_data_key_once_all_managers_have_it(three: Managers):
+    offline = three.followers[0]
+    others = three.others(offline)
+    first = key_record(others[0])
     assert first.exposed
-    with unlocked_after(three):
-        signal_all(host_pids(away), signal.SIGKILL)
+    with disable_autolock_on_exit(three):
+        signal_all(host_pids(offline), signal.SIGKILL)
         with three.load(nodes=others) as load:
-            key = lock(others[0])
-            wait(lambda: record(others[0]).is_distributing, "a key that waits for who is away")
+            key = enable_autolock(others[0])
+            wait(lambda: key_record(others[0]).is_distributing, "key distribution to start")
             load.wait_written(10)
-            assert {first.newest} == under(others[0])
-            away.run()
-            wait(lambda: len(record(others[0]).ids) == 1, "the end of the old key", 120)
+            assert {first.newest} == key_ids_in_use(others[0])
+            offline.run()
+            wait(lambda: len(key_record(others[0]).ids) == 1, "removal of the old key", 120)
             load.wait_written(10)
         load.check()
-        found = record(others[0])
-        assert found.newest != first.newest
-        assert {found.newest} == under(others[0])
-        wait(lambda: all(held_by(node, key) == found.ids for node in three.nodes), "the only one")
+        rotated = key_record(others[0])
+        assert rotated.newest != first.newest
+        assert {rotated.newest} == key_ids_in_use(others[0])
+        wait(
+            lambda: all(local_key_ids(node, key) == rotated.ids for node in three.nodes),
+            "only the new key on every manager",
+        )
 
 
-def in_use_without_the_past(node: RealNode) -> int:
-    """Bytes in its etcd, once that keeps nothing that was replaced, and its manager knows.
+def compact_and_measure(node: RealNode) -> int:
+    """Compact etcd, wait for the manager to notice, and return the bytes in use.
 
-    Until a manager looks again, what tests before replaced is as good as in use to it.
+    Until its next poll, the manager still counts old revisions written by earlier tests.
     """
     wait(
         lambda: not is_raft_leader(node),
-        "the hand-over of the raft, during which writes are dropped",
+        "the Raft leadership transfer, which drops writes",
     )
     nudge = etcd.PutRequest(key=b"nudge", value=b"")
     request = etcd.TxnRequest(success=[etcd.RequestOp(request_put=nudge)])
@@ -109,46 +112,46 @@ def in_use_without_the_past(node: RealNode) -> int:
         stub = etcd_pb2_grpc.KVStub(channel)
         revision = stub.Txn(request, timeout=30).header.revision
         stub.Compact(etcd.CompactionRequest(revision=revision, physical=True), timeout=30)
-        for _ in range(2):  # etcd counts as free what it freed only with the writes after it
+        for _ in range(2):  # etcd reports freed pages only after further writes
             stub.Txn(request, timeout=30)
-            time.sleep(_LOOK_SECONDS)
+            time.sleep(_POLL_SECONDS)
         status = etcd_pb2_grpc.MaintenanceStub(channel).Status(etcd.StatusRequest(), timeout=5)
         return int(status.dbSizeInUse)
 
 
 @contextlib.contextmanager
-def big_configs(control: Any) -> Iterator[list[str]]:
-    """The ids of those that `write` makes; at the end they are gone."""
-    made: list[str] = []
+def temporary_configs(control: Any) -> Iterator[list[str]]:
+    """Yield a list for `write` to append config IDs to, and remove the configs on exit."""
+    config_ids: list[str] = []
     try:
-        yield made
+        yield config_ids
     finally:
-        for one in made:
-            remove(control, one)
+        for config_id in config_ids:
+            remove(control, config_id)
 
 
 @contextlib.contextmanager
-def unlocked_after(three: Managers) -> Iterator[None]:
-    """At the end all managers are there, and open."""
+def disable_autolock_on_exit(three: Managers) -> Iterator[None]:
+    """Restore all managers and disable autolock when the block exits."""
     try:
         yield
     finally:
         three.wait_healthy()
         assert 0 == three.nodes[0].ctl("cluster", "update", "--no-autolock").returncode
         paths = [StateDir(node.state_dir).node_key for node in three.nodes]
-        wait(lambda: not any(map(is_encrypted, paths)), "open everywhere")
+        wait(lambda: not any(map(is_encrypted, paths)), "unencrypted keys")
 
 
-def write(control: Any, made: list[str]) -> str:
-    """One more big config; the sentence where it is refused, or a leader is awaited."""
+def write(control: Any, config_ids: list[str]) -> str:
+    """Create a large config. Return the error if the store is full or has no leader."""
     annotations = api.Annotations(name=f"big-{os.urandom(8).hex()}")
-    spec = api.ConfigSpec(annotations=annotations, data=os.urandom(_BIG))
+    spec = api.ConfigSpec(annotations=annotations, data=os.urandom(_CONFIG_BYTES))
     try:
         reply = control.CreateConfig(api.CreateConfigRequest(spec=spec), timeout=30)
-    except grpc.RpcError as refusal:
-        assert refusal.code() in _REFUSED, refusal  # type: ignore[attr-defined]  # noqa: PT017
-        return str(refusal.details())  # type: ignore[attr-defined]
-    made.append(reply.config.id)
+    except grpc.RpcError as error:
+        assert error.code() in _EXPECTED_ERRORS, error  # type: ignore[attr-defined]  # noqa: PT017
+        return str(error.details())  # type: ignore[attr-defined]
+    config_ids.append(reply.config.id)
     return ""
 
 
@@ -156,40 +159,42 @@ def remove(control: Any, config_id: str) -> None:
     control.RemoveConfig(api.RemoveConfigRequest(config_id=config_id), timeout=30)
 
 
-def assert_kept(node: RealNode, made: list[str]) -> None:
+def assert_stored(node: RealNode, config_ids: list[str]) -> None:
     with node.control() as control:
-        for one in made:
-            found = control.GetConfig(api.GetConfigRequest(config_id=one), timeout=30).config
-            assert _BIG == len(found.spec.data)
+        for config_id in config_ids:
+            config = control.GetConfig(api.GetConfigRequest(config_id=config_id), timeout=30).config
+            assert _CONFIG_BYTES == len(config.spec.data)
 
 
-def tasks_go_on(three: Managers) -> None:
-    """One that fails is replaced; a service gets smaller, and is removed."""
+def check_task_is_replaced(three: Managers) -> None:
+    """Kill a task and wait for its replacement."""
     node = three.nodes[0]
     task, pid = next(iter(node.wait_running(three.service, TASKS).items()))
     os.kill(pid, signal.SIGKILL)
-    wait(lambda: task not in node.running(three.service), "its end")
+    wait(lambda: task not in node.running(three.service), "the task to exit")
     node.wait_running(three.service, TASKS)
 
 
-def quorum_facts(node: RealNode) -> dict[str, str]:
-    found: dict[str, str] = json.loads(node.swarmd("status", "--json").stdout)["quorum"]
-    return found
+def quorum_status(node: RealNode) -> dict[str, str]:
+    status: dict[str, str] = json.loads(node.swarmd("status", "--json").stdout)["quorum"]
+    return status
 
 
-def rewritten(node: RealNode) -> list[tuple[float, float]]:
-    """When it began and when it ended, each time."""
-    ends = [(datetime.fromisoformat(at).timestamp(), float(s)) for at, s in found_in(node)]
+def defragmentation_spans(node: RealNode) -> list[tuple[float, float]]:
+    """Return the start and end time of each defragmentation."""
+    ends = [
+        (datetime.fromisoformat(at).timestamp(), float(s)) for at, s in defragmentation_logs(node)
+    ]
     return [(end - seconds, end) for end, seconds in ends]
 
 
-def found_in(node: RealNode) -> list[tuple[str, str]]:
-    return _REWRITTEN.findall(node.log)
+def defragmentation_logs(node: RealNode) -> list[tuple[str, str]]:
+    return _DEFRAGMENTED.findall(node.log)
 
 
 @contextlib.contextmanager
 def ballast(node: RealNode) -> Iterator[str]:
-    """Keys beside swarmd's, until etcd takes no more, as it says; at the end they are gone."""
+    """Fill etcd with foreign keys, yield its quota error, and delete the keys on exit."""
     with grpc.insecure_channel(f"unix:{node.state_dir}/etcd/client:0") as channel:
         stub = etcd_pb2_grpc.KVStub(channel)
         remove_all = channel.unary_unary(
@@ -197,13 +202,13 @@ def ballast(node: RealNode) -> Iterator[str]:
             request_serializer=etcd.DeleteRangeRequest.SerializeToString,
         )
         try:
-            yield next(said for number in range(100) if (said := _put_ballast(stub, number)))
+            yield next(message for number in range(100) if (message := _put_ballast(stub, number)))
         finally:
             remove_all(etcd.DeleteRangeRequest(key=b"ballast", range_end=b"ballasu"), timeout=30)
 
 
 def _put_ballast(stub: etcd_pb2_grpc.KVStub, number: int) -> str:
-    """What etcd says where it has no room for it; at other times it may just have no leader."""
+    """Write a large key and return the quota error, if any. Ignore other errors."""
     put = etcd.PutRequest(key=b"ballast%d" % number, value=bytes(6 << 20))
     try:
         stub.Txn(etcd.TxnRequest(success=[etcd.RequestOp(request_put=put)]), timeout=30)
@@ -219,32 +224,32 @@ def alarms(node: RealNode) -> list[str]:
         return list(stub.Status(etcd.StatusRequest(), timeout=5).errors)
 
 
-def lock(node: RealNode) -> str:
-    shown = node.ctl("cluster", "update", "default", "--autolock")
-    assert 0 == shown.returncode, shown.stderr
-    found = re.search(r"SWMKEY-1-\S+", shown.stdout)
-    assert found is not None, shown.stdout
-    return found[0]
+def enable_autolock(node: RealNode) -> str:
+    result = node.ctl("cluster", "update", "default", "--autolock")
+    assert 0 == result.returncode, result.stderr
+    match = re.search(r"SWMKEY-1-\S+", result.stdout)
+    assert match is not None, result.stdout
+    return match[0]
 
 
-def record(node: RealNode) -> KeyRecord:
-    return KeyRecord.from_bytes(in_etcd(node, keys.DATA_KEYS, b"")[0].value)
+def key_record(node: RealNode) -> KeyRecord:
+    return KeyRecord.from_bytes(read_range(node, keys.DATA_KEYS, b"")[0].value)
 
 
-def under(node: RealNode) -> set[str]:
-    """The ids of the keys that objects in etcd are under."""
-    found = in_etcd(node, keys.OBJECTS, keys.prefix_end(keys.OBJECTS))
-    return {keys.unpack_value(one.value)[1][1:5].hex() for one in found}
+def key_ids_in_use(node: RealNode) -> set[str]:
+    """Return the IDs of the keys that encrypt the objects in etcd."""
+    entries = read_range(node, keys.OBJECTS, keys.prefix_end(keys.OBJECTS))
+    return {keys.unpack_value(entry.value)[1][1:5].hex() for entry in entries}
 
 
-def held_by(node: RealNode, key: str) -> tuple[str, ...]:
+def local_key_ids(node: RealNode, key: str) -> tuple[str, ...]:
     path = StateDir(node.state_dir).node_key
     unlock_key.cache(path, unlock_key.parse(key))
-    found = data_key.read_data_keys(path)
-    return tuple(map(key_id, found.all)) if found else ()
+    data_keys = data_key.read_data_keys(path)
+    return tuple(map(key_id, data_keys.all)) if data_keys else ()
 
 
-def in_etcd(node: RealNode, start: bytes, end: bytes) -> list[etcd.KeyValue]:
+def read_range(node: RealNode, start: bytes, end: bytes) -> list[etcd.KeyValue]:
     with grpc.insecure_channel(f"unix:{node.state_dir}/etcd/client:0") as channel:
         request = etcd.RangeRequest(key=start, range_end=end)
         return list(etcd_pb2_grpc.KVStub(channel).Range(request, timeout=10).kvs)
