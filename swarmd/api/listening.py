@@ -109,11 +109,11 @@ def collect_addresses(ports: Iterable[tuple[api.PortConfig, str]]) -> dict[str, 
     return bindings
 
 
-def set_on(spec: api.ServiceSpec, places: Mapping[str, str]) -> None:
+def set_on(spec: api.ServiceSpec, wanted: Mapping[str, str]) -> None:
     """Set the addresses of these ports. Other entries are kept, even if they are invalid."""
     text = spec.annotations.labels.pop(labels.LISTEN, "")
-    kept = [(port, address) for port, address in _entries(text) if port not in places]
-    if label := _format_label(places, kept):
+    kept = [(port, address) for port, address in _entries(text) if port not in wanted]
+    if label := _format_label(wanted, kept):
         spec.annotations.labels[labels.LISTEN] = label
 
 

@@ -141,3 +141,6 @@ async def keep_report(
             yield report
         finally:
             report.close()
+
+
+NodeReport = ReportWriter  # the name in 0.1.0
