@@ -1,9 +1,4 @@
-"""Tests.
-
-Long work lets others in.
-
-A time limit means the same on every Python 3.11.
-"""
+"""Event waits, cooperative iteration and timeouts."""
 
 import asyncio
 
@@ -13,7 +8,7 @@ from swarmd.clock import iter_cooperatively, time_limit, wait_event
 from tests.fakes.clock import FakeClock
 
 
-async def test_a_wait_ends_with_the_event_and_leaves_no_sleeper():
+async def test_wait_returns_when_the_event_is_set():
     clock, event = FakeClock(), asyncio.Event()
     waiting = asyncio.create_task(wait_event(event, clock, 10))
     await clock.wait_sleepers()
@@ -22,7 +17,7 @@ async def test_a_wait_ends_with_the_event_and_leaves_no_sleeper():
     assert 0 == clock.sleepers
 
 
-async def test_a_wait_ends_when_its_time_is_over():
+async def test_wait_returns_after_the_timeout():
     clock, event = FakeClock(), asyncio.Event()
     waiting = asyncio.create_task(wait_event(event, clock, 10))
     await clock.wait_sleepers()
@@ -31,7 +26,7 @@ async def test_a_wait_ends_when_its_time_is_over():
     assert not event.is_set()
 
 
-async def test_a_wait_without_a_time_is_for_the_event_alone():
+async def test_wait_without_timeout_starts_no_timer():
     clock, event = FakeClock(), asyncio.Event()
     waiting = asyncio.create_task(wait_event(event, clock, None))
     await asyncio.sleep(0)
@@ -40,7 +35,7 @@ async def test_a_wait_without_a_time_is_for_the_event_alone():
     await waiting
 
 
-async def test_a_cancelled_wait_leaves_no_sleeper():
+async def test_cancelled_wait_cancels_its_timer():
     clock = FakeClock()
     waiting = asyncio.create_task(wait_event(asyncio.Event(), clock, 10))
     await clock.wait_sleepers()
@@ -50,7 +45,7 @@ async def test_a_cancelled_wait_leaves_no_sleeper():
     assert 0 == clock.sleepers
 
 
-async def test_others_run_after_every_so_many():
+async def test_other_tasks_run_between_batches():
     seen: list[int | str] = []
 
     async def other() -> None:
@@ -58,26 +53,26 @@ async def test_others_run_after_every_so_many():
 
     running = asyncio.create_task(other())
     async for number in iter_cooperatively(range(5), batch_size=3):
-        seen.append(number)  # noqa: PERF401  one by one, as that is what is shown
+        seen.append(number)  # noqa: PERF401 - the interleaving is under test
     await running
     assert [0, 1, 2, "other", 3, 4] == seen
 
 
-async def test_of_nothing_nothing_comes():
-    assert [] == [one async for one in iter_cooperatively([])]
+async def test_empty_iterable_yields_nothing():
+    assert [] == [item async for item in iter_cooperatively([])]
 
 
-async def wait_for_ever(seconds):
+async def wait_forever(seconds):
     async with time_limit(seconds):
         await asyncio.Event().wait()
 
 
-async def test_it_times_out_while_a_cancelled_task_cleans_up():
+async def test_time_limit_works_during_cancellation_cleanup():
     async def work():
         try:
             await asyncio.Event().wait()
         finally:
-            await wait_for_ever(0)
+            await wait_forever(0)
 
     task = asyncio.create_task(work())
     await asyncio.sleep(0)
@@ -88,8 +83,8 @@ async def test_it_times_out_while_a_cancelled_task_cleans_up():
 
 
 @pytest.mark.parametrize("seconds", [None, 0, 60])
-async def test_a_cancellation_within_it_stays_one(seconds):
-    task = asyncio.create_task(wait_for_ever(seconds))
+async def test_time_limit_propagates_cancellation(seconds):
+    task = asyncio.create_task(wait_forever(seconds))
     await asyncio.sleep(0)
     task.cancel()
     await asyncio.wait([task])

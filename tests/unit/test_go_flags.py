@@ -1,4 +1,4 @@
-"""Every command and flag of the Go programs is one of ours, with the same short form."""
+"""All commands, flags and aliases of SwarmKit's swarmd and swarmctl are supported."""
 
 import json
 from collections.abc import Iterator
@@ -23,26 +23,26 @@ def _commands(node: dict[str, Any], path: tuple[str, ...] = ()) -> Iterator[tupl
         yield from _commands(child, (*path, name))
 
 
-def _ours(group: click.Command, path: tuple[str, ...]) -> click.Command:
+def _find_command(group: click.Command, path: tuple[str, ...]) -> click.Command:
     for name in path:
         assert isinstance(group, click.Group)
-        found = group.get_command(click.Context(group), name)
-        assert found is not None, f"no command {' '.join(path)}"
-        group = found
+        command = group.get_command(click.Context(group), name)
+        assert command is not None, f"no command {' '.join(path)}"
+        group = command
     return group
 
 
-def _check(command: click.Command, theirs: dict[str, Any]) -> None:
+def _check_flags(command: click.Command, expected: dict[str, Any]) -> None:
     flags = {opt: p for p in command.params for opt in (*p.opts, *p.secondary_opts)}
-    for flag in theirs["flags"]:
+    for flag in expected["flags"]:
         assert f"--{flag['name']}" in flags
         if "short" in flag:
             assert f"-{flag['short']}" in flags[f"--{flag['name']}"].opts
 
 
 def test_swarmd_has_every_flag(reference: dict[str, Any]):
-    _check(swarmd, reference["swarmd"])
-    _check(
+    _check_flags(swarmd, reference["swarmd"])
+    _check_flags(
         swarmd.commands["run"],
         {"flags": [f for f in reference["swarmd"]["flags"] if f["name"] != "version"]},
     )
@@ -51,16 +51,18 @@ def test_swarmd_has_every_flag(reference: dict[str, Any]):
 def test_swarmctl_has_every_command_and_flag(reference: dict[str, Any]):
     tree = reference["swarmctl"]
     for path in _commands(tree):
-        theirs = tree
+        expected = tree
         for name in path:
-            theirs = theirs["commands"][name]
-        _check(_ours(swarmctl, path), theirs)
+            expected = expected["commands"][name]
+        _check_flags(_find_command(swarmctl, path), expected)
 
 
-def test_swarmctl_knows_the_aliases(reference: dict[str, Any]):
+def test_swarmctl_has_every_alias(reference: dict[str, Any]):
     for noun, node in reference["swarmctl"]["commands"].items():
         for alias in node.get("aliases", ()):
-            assert _ours(swarmctl, (alias,)) is _ours(swarmctl, (noun,))
+            assert _find_command(swarmctl, (alias,)) is _find_command(swarmctl, (noun,))
         for verb, child in node.get("commands", {}).items():
             for alias in child.get("aliases", ()):
-                assert _ours(swarmctl, (noun, alias)) is _ours(swarmctl, (noun, verb))
+                assert _find_command(swarmctl, (noun, alias)) is _find_command(
+                    swarmctl, (noun, verb)
+                )

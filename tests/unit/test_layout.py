@@ -10,12 +10,12 @@ from tests.support.paths import ROOT
 
 FILES = sorted(
     path
-    for room in ("swarmd", "workers", "tests", "bench")
-    for path in (ROOT / room).rglob("*.py")
+    for package in ("swarmd", "workers", "tests", "bench")
+    for path in (ROOT / package).rglob("*.py")
     if "protos" not in path.parts or path.name == "__init__.py"
 )
-OTHER_WORDS = {"why": "reason", "error": "reason", "retry_in": "retry_seconds"}  # of log fields
-VAGUE = {"utils", "util", "helpers", "common", "misc", "manager2"}
+PREFERRED_LOG_FIELDS = {"why": "reason", "error": "reason", "retry_in": "retry_seconds"}
+VAGUE_NAMES = {"utils", "util", "helpers", "common", "misc", "manager2"}
 
 
 def _name(path: Path) -> str:
@@ -23,12 +23,14 @@ def _name(path: Path) -> str:
 
 
 def test_modules_have_specific_names_and_docstrings():
-    assert [] == [_name(path) for path in FILES if path.stem in VAGUE]
-    silent = [one for one in FILES if not one.is_relative_to(ROOT / "tests") and not _says(one)]
-    assert [] == [_name(path) for path in silent]
+    assert [] == [_name(path) for path in FILES if path.stem in VAGUE_NAMES]
+    undocumented = [
+        path for path in FILES if not path.is_relative_to(ROOT / "tests") and not _docstring(path)
+    ]
+    assert [] == [_name(path) for path in undocumented]
 
 
-def _says(path: Path) -> str:
+def _docstring(path: Path) -> str:
     return ast.get_docstring(_tree(path)) or ""
 
 
@@ -37,32 +39,32 @@ def _tree(path: Path) -> ast.Module:
     return ast.parse(path.read_text())
 
 
-def test_a_log_field_has_one_name_everywhere():
-    """So that an operator finds every line with one search."""
-    found = [
-        f"{_name(path)}:{call.lineno}: {word.arg} is called {OTHER_WORDS[word.arg]}"
+def test_log_field_names_are_consistent():
+    """Consistent names let operators find all related lines with one search."""
+    violations = [
+        f"{_name(path)}:{call.lineno}: {keyword.arg} should be {PREFERRED_LOG_FIELDS[keyword.arg]}"
         for path in FILES
         if path.relative_to(ROOT).parts[0] in ("swarmd", "workers")
         for call in ast.walk(_tree(path))
         if isinstance(call, ast.Call)
-        for word in call.keywords
-        if word.arg in OTHER_WORDS and ast.unparse(call.func).endswith("fields")
+        for keyword in call.keywords
+        if keyword.arg in PREFERRED_LOG_FIELDS and ast.unparse(call.func).endswith("fields")
     ]
-    assert [] == found
+    assert [] == violations
 
 
-def test_imports_point_down():
-    done = subprocess.run(
+def test_import_contracts():
+    result = subprocess.run(
         [str(Path(sys.executable).parent / "lint-imports"), "--no-cache"],
         cwd=ROOT,
         capture_output=True,
         text=True,
         check=False,
     )
-    assert 0 == done.returncode, done.stdout
+    assert 0 == result.returncode, result.stdout
 
 
-def test_the_parent_imports_no_grpc_and_no_crypto():
+def test_parent_imports_no_heavy_dependencies():
     heavy = ("grpc", "cryptography", "google.protobuf", "supervisor", "rich", "_ssl", "_hashlib")
     code = (
         "import sys; sys.argv[1:] = ['run', '--help']; from swarmd.__main__ import run\n"
@@ -70,7 +72,7 @@ def test_the_parent_imports_no_grpc_and_no_crypto():
         "except SystemExit: import swarmd.node.run\n"
         f"print([name for name in {heavy} if name in sys.modules])"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True
     )
-    assert "[]" == done.stdout.splitlines()[-1]
+    assert "[]" == result.stdout.splitlines()[-1]

@@ -1,4 +1,4 @@
-"""Logins are found in every form in which Docker takes them."""
+"""Registry credentials in each format that Docker accepts."""
 
 import base64
 import json
@@ -20,7 +20,7 @@ def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path / "config.json"
 
 
-def found(image: str = IMAGE) -> dict[str, str]:
+def read_credentials(image: str = IMAGE) -> dict[str, str]:
     header = registry_login.header(image)
     return dict(json.loads(base64.urlsafe_b64decode(header))) if header else {}
 
@@ -28,36 +28,36 @@ def found(image: str = IMAGE) -> dict[str, str]:
 @pytest.mark.parametrize("login", [{"auth": AUTH}, LOGIN, {**LOGIN, "auth": ""}])
 @pytest.mark.parametrize("key", ["127.0.0.1:5000", "http://127.0.0.1:5000/v2/"])
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
-def test_a_login_is_found(config: Path, login: object, key: str, encoding: str) -> None:
+def test_credentials_are_found(config: Path, login: object, key: str, encoding: str) -> None:
     config.write_text(json.dumps({"auths": {key: login}}), encoding=encoding)
-    assert LOGIN.items() <= found().items()
+    assert LOGIN.items() <= read_credentials().items()
 
 
-def test_a_file_of_logins_alone_will_do(config: Path) -> None:
+def test_legacy_file_without_auths_section(config: Path) -> None:
     config.write_text(json.dumps({"127.0.0.1:5000": LOGIN}))
-    assert LOGIN.items() <= found().items()
+    assert LOGIN.items() <= read_credentials().items()
 
 
-def test_a_token_counts_before_a_password(config: Path) -> None:
+def test_identity_token_takes_precedence(config: Path) -> None:
     config.write_text(json.dumps({"auths": {"127.0.0.1:5000": {**LOGIN, "identitytoken": "t"}}}))
-    assert {"IdentityToken": "t"} == found()
+    assert {"IdentityToken": "t"} == read_credentials()
 
 
 @pytest.mark.parametrize("content", [{}, {"auths": {}}, {"auths": {"127.0.0.1:5000": {}}}])
-def test_no_login_is_none(config: Path, content: object) -> None:
+def test_missing_entry_has_no_credentials(config: Path, content: object) -> None:
     config.write_text(json.dumps(content))
-    assert {} == found()
+    assert {} == read_credentials()
 
 
-def test_no_file_is_none(config: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_file_has_no_credentials(config: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HOME", str(config.parent))
-    assert {} == found()
+    assert {} == read_credentials()
 
 
 @pytest.mark.parametrize(
     "content", ["{", "[]", '{"auths": [1]}', '{"auths": {"127.0.0.1:5000": {"auth": "?"}}}']
 )
-def test_a_broken_file_is_named(config: Path, content: str) -> None:
+def test_invalid_file_is_reported(config: Path, content: str) -> None:
     config.write_text(content)
     with pytest.raises(RegistryLoginError, match=r"config\.json"):
-        found()
+        read_credentials()

@@ -1,4 +1,4 @@
-"""The .proto files are SwarmKit's wire, and the code beside them is made from them."""
+"""The .proto files match SwarmKit's wire format, and the generated code is up to date."""
 
 import subprocess
 import sys
@@ -24,25 +24,25 @@ def descriptor_set(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return out
 
 
-def test_every_message_and_method_is_that_of_the_table(descriptor_set: Path):
-    done = subprocess.run(
+def test_protos_match_swarmkit(descriptor_set: Path):
+    result = subprocess.run(
         [sys.executable, str(CHECK), str(descriptor_set)],
         capture_output=True,
         text=True,
         check=False,
     )
-    assert 0 == done.returncode, done.stdout
+    assert 0 == result.returncode, result.stdout
 
 
-def test_the_committed_code_is_what_the_protos_make(tmp_path: Path):
+def test_generated_code_is_up_to_date(tmp_path: Path):
     generate(ROOT, tmp_path)
-    made = {path.name: path.read_text() for path in (tmp_path / PACKAGE).iterdir()}
+    generated = {path.name: path.read_text() for path in (tmp_path / PACKAGE).iterdir()}
     committed = {path.name: path.read_text() for path in (ROOT / PACKAGE).glob("*_pb2*")}
-    assert sorted(made) == sorted(committed)
-    stale = [name for name in made if _code(made[name]) != _code(committed[name])]
+    assert sorted(generated) == sorted(committed)
+    stale = [name for name in generated if _code(generated[name]) != _code(committed[name])]
     assert [] == stale, "run python swarmd/api/generate.py"
 
 
 def _code(text: str) -> list[str]:
-    """The lines that count: the versions of the tools that made it are another machine's matter."""
+    """Return the lines without tool versions, which differ between machines."""
     return [line for line in text.splitlines() if "ersion" not in line and "VERSION" not in line]

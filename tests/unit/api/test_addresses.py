@@ -1,4 +1,4 @@
-"""IP addresses as users write them."""
+"""IP address parsing."""
 
 from ipaddress import ip_address
 
@@ -18,5 +18,5 @@ from swarmd.api import addresses
         ("", None),
     ],
 )
-def test_an_address_is_the_same_however_it_is_written(text, expected):
+def test_parse_normalizes_addresses(text, expected):
     assert expected == addresses.parse(text)

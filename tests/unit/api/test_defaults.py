@@ -1,27 +1,29 @@
+"""Default values of unset spec fields."""
+
 from swarmd import api
 from swarmd.api import defaults, times
 
 Condition = api.RestartPolicy.RestartCondition
 
 
-def test_only_a_wholly_absent_restart_policy_restarts_on_any_end():
+def test_only_an_absent_restart_policy_defaults_to_any():
     assert Condition.ANY == defaults.restart_condition(api.TaskSpec())
     assert Condition.NONE == defaults.restart_condition(api.TaskSpec(restart={}))
 
 
-def test_a_restart_waits_five_seconds_unless_the_spec_says_so():
-    told = api.TaskSpec(restart={"delay": times.duration(0)})
+def test_restart_delay_defaults_to_five_seconds():
+    explicit = api.TaskSpec(restart={"delay": times.duration(0)})
     assert 5 == defaults.restart_delay(api.TaskSpec())
     assert 5 == defaults.restart_delay(api.TaskSpec(restart={}))
-    assert 0 == defaults.restart_delay(told)
+    assert 0 == defaults.restart_delay(explicit)
 
 
-def test_a_monitor_of_zero_is_not_an_unset_one():
+def test_zero_monitor_differs_from_unset():
     assert 5 == defaults.monitor(api.UpdateConfig())
     assert 0 == defaults.monitor(api.UpdateConfig(monitor=times.duration(0)))
 
 
-def test_interpolation_says_what_was_unsaid_and_keeps_what_was_said():
+def test_interpolate_fills_defaults_and_keeps_explicit_values():
     spec = api.ServiceSpec(
         task={"container": {"image": "nginx"}, "restart": {"max_attempts": 3}},
         update={"parallelism": 0},
@@ -41,6 +43,6 @@ def test_interpolation_says_what_was_unsaid_and_keeps_what_was_said():
     assert full.task.HasField("placement")
 
 
-def test_a_task_without_a_container_gets_none():
+def test_interpolate_does_not_add_a_container():
     full = defaults.interpolate(api.ServiceSpec(task={"generic": {"kind": "thing"}}))
     assert "generic" == full.task.WhichOneof("runtime")

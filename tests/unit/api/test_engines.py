@@ -1,4 +1,4 @@
-"""engine_of: the one place that knows which engine a task needs."""
+"""Engine selection."""
 
 import pytest
 
@@ -17,5 +17,5 @@ from swarmd.api.engines import EngineKind, engine_of
         ({}, None),
     ],
 )
-def test_a_task_needs_the_engine_of_its_runtime_and_image(spec, engine) -> None:
+def test_engine_depends_on_runtime_and_image(spec, engine) -> None:
     assert engine is engine_of(api.Task(spec=api.TaskSpec(**spec)))

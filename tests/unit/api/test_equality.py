@@ -1,23 +1,23 @@
-"""What objects say, aside from what is observed of them."""
+"""Comparison of objects without their status and metadata."""
 
 from swarmd import api
 from swarmd.api import equality
 from tests.support import builders
 
 
-def test_a_status_and_a_version_say_nothing():
-    one = builders.task(state=api.TaskState.NEW)
+def test_task_status_and_version_are_ignored():
+    original = builders.task(state=api.TaskState.NEW)
     other = api.Task()
-    other.CopyFrom(one)
+    other.CopyFrom(original)
     other.status.state = api.TaskState.RUNNING
     other.meta.version.index += 1
-    assert equality.is_same(one, other)
+    assert equality.is_same(original, other)
     other.spec.container.image = "other"
-    assert not equality.is_same(one, other)
+    assert not equality.is_same(original, other)
 
 
-def test_a_node_is_asked_in_the_same_way():
-    one = builders.node("a", id="n")
+def test_node_status_is_ignored():
+    original = builders.node("a", id="n")
     other = builders.node("a", id="n", state=api.NodeStatus.State.DOWN)
-    assert equality.is_same(one, other)
-    assert not equality.is_same(one, builders.node("b", id="n"))
+    assert equality.is_same(original, other)
+    assert not equality.is_same(original, builders.node("b", id="n"))

@@ -1,4 +1,4 @@
-"""What no node can run as a host process is told before anything is made."""
+"""Validation of host process specs."""
 
 from typing import Any
 
@@ -16,7 +16,7 @@ HOST = api.PortConfig.PublishMode.HOST
 AUTO = {"swarmd.port": "auto"}
 
 
-def fault(
+def validation_error(
     container: api.ContainerSpec,
     ports: Any = (),
     labels: Any = None,
@@ -33,48 +33,54 @@ def fault(
 
 
 @pytest.mark.parametrize(
-    ("fields", "said"),
+    ("fields", "message"),
     [
         ({"dir": "."}, "dir: . is not an absolute path"),
         ({"command": ()}, "command: a host process needs a command or args"),
-        ({"tty": True}, "tty: a host process gets no terminal"),
+        ({"tty": True}, "tty: a host process has no terminal"),
         ({"stop_signal": "SIGNOTHING"}, "stop_signal: there is no signal SIGNOTHING"),
         ({"ulimits": [{"name": "files"}]}, "ulimits: there is no ulimit files"),
         ({"healthcheck": {"test": ["curl"]}}, "healthcheck: test must be CMD with a command"),
     ],
 )
-def test_a_container_spec_that_no_host_process_can_have(fields: dict[str, Any], said: str) -> None:
-    assert fault(builders.container(**fields)).startswith(said)
+def test_invalid_container_spec_is_rejected(fields: dict[str, Any], message: str) -> None:
+    assert validation_error(builders.container(**fields)).startswith(message)
 
 
 @pytest.mark.parametrize("name", ["syslog", "journald"])
-def test_a_log_driver_that_keeps_no_files(name: str) -> None:
-    said = fault(builders.container(), log_driver=api.Driver(name=name))
-    assert f"log_driver: {name} is not for host processes" == said
+def test_unsupported_log_driver_is_rejected(name: str) -> None:
+    message = validation_error(builders.container(), log_driver=api.Driver(name=name))
+    assert f"log_driver: {name} is not supported for host processes" == message
 
 
-def test_what_a_template_will_give_is_not_judged() -> None:
-    assert "" == fault(builders.container(dir="{{.Service.Name}}"))
+def test_templates_are_not_validated() -> None:
+    assert "" == validation_error(builders.container(dir="{{.Service.Name}}"))
 
 
-def test_images_are_for_other_engines_to_judge() -> None:
-    assert "" == fault(builders.container(image="nginx", command=(), dir=".", tty=True), INGRESS)
-    said = fault(builders.container(), INGRESS, networked=False)
-    assert said.startswith("ports: 80 is published on every node, but no node carries")
+def test_container_tasks_are_not_validated() -> None:
+    assert "" == validation_error(
+        builders.container(image="nginx", command=(), dir=".", tty=True), INGRESS
+    )
+    message = validation_error(builders.container(), INGRESS, networked=False)
+    assert message.startswith("ports: 80 is published on every node, but no node supports")
 
 
-def test_networks_are_for_clusters_whose_nodes_carry_some() -> None:
+def test_networks_require_overlay_support() -> None:
     networks = [api.NetworkAttachmentConfig(target="net")]
-    assert "" == fault(builders.container(), INGRESS, networks=networks)
-    said = fault(builders.container(), networks=networks, networked=False)
-    assert said.startswith("networks: no node carries networks for host processes")
+    assert "" == validation_error(builders.container(), INGRESS, networks=networks)
+    message = validation_error(builders.container(), networks=networks, networked=False)
+    assert message.startswith("networks: no node supports overlay networks for host processes")
 
 
 @pytest.mark.parametrize(
-    ("ports", "labels", "said"),
+    ("ports", "labels", "message"),
     [
         (INGRESS, AUTO, ""),
-        ([api.PortConfig(target_port=80, published_port=80, publish_mode=HOST)], AUTO, "ports: 80"),
+        (
+            [api.PortConfig(target_port=80, published_port=80, publish_mode=HOST)],
+            AUTO,
+            "ports: host-mode port 80",
+        ),
         (
             [*INGRESS, api.PortConfig(target_port=81)],
             AUTO,
@@ -82,12 +88,12 @@ def test_networks_are_for_clusters_whose_nodes_carry_some() -> None:
         ),
     ],
 )
-def test_a_node_chooses_one_port_for_a_process(ports: Any, labels: Any, said: str) -> None:
-    assert fault(builders.container(), ports, labels).startswith(said)
+def test_auto_port_requires_a_single_dynamic_port(ports: Any, labels: Any, message: str) -> None:
+    assert validation_error(builders.container(), ports, labels).startswith(message)
 
 
-def test_a_host_process_takes_the_port_that_it_listens_on() -> None:
-    """A container in the mesh takes none; nor does a process whose node chooses for it."""
+def test_host_process_occupies_its_target_port() -> None:
+    """Ingress ports of containers and dynamic ports occupy no fixed port on the node."""
     ports = [
         api.PortConfig(target_port=80, published_port=8080),
         api.PortConfig(target_port=90, published_port=9090, publish_mode=HOST),

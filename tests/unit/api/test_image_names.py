@@ -1,4 +1,4 @@
-"""What an image may be called."""
+"""The grammar of image references."""
 
 import pytest
 
@@ -25,11 +25,11 @@ SHA256 = "sha256:" + "a" * 64
         f"img:1@{SHA256}",
         "img@sha512:" + "0" * 128,
         "img:" + "t" * 128,
-        "a" * 237,  # with docker.io/library/ just 255
+        "a" * 237,  # exactly 255 characters with docker.io/library/
         "0" * 63,
     ],
 )
-def test_is_one(name: str) -> None:
+def test_valid_reference(name: str) -> None:
     assert is_image_name(name)
 
 
@@ -64,5 +64,5 @@ def test_is_one(name: str) -> None:
         "a" * 1_000_000,
     ],
 )
-def test_is_none(name: str) -> None:
+def test_invalid_reference(name: str) -> None:
     assert not is_image_name(name)

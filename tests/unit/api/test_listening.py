@@ -1,4 +1,4 @@
-"""Ports that are open at one address of a node: what users write, the label, and who reads it."""
+"""Bind addresses of published ports: flags, label and warnings."""
 
 import click
 import pytest
@@ -9,17 +9,17 @@ from swarmd.ctl.commands.service.flags.ports import merge_ports
 
 
 def spec(**flags: list[str]) -> api.ServiceSpec:
-    made = api.ServiceSpec()
-    merge_ports(made, flags)
-    return made
+    service = api.ServiceSpec()
+    merge_ports(service, flags)
+    return service
 
 
-def said(of: api.ServiceSpec) -> str:
-    return of.annotations.labels.get(labels.LISTEN, "")
+def listen_label(service: api.ServiceSpec) -> str:
+    return service.annotations.labels.get(labels.LISTEN, "")
 
 
 @pytest.mark.parametrize(
-    ("given", "label"),
+    ("value", "label"),
     [
         ("127.0.0.1:8080:80", "8080/tcp=127.0.0.1"),
         ("eth1:53:5353/udp", "53/udp=eth1"),
@@ -30,51 +30,51 @@ def said(of: api.ServiceSpec) -> str:
         ("80", ""),
     ],
 )
-def test_publish_takes_an_address_or_an_interface(given: str, label: str):
-    made = spec(publish_add=[given])
-    assert label == said(made)
-    assert made.endpoint.ports[0].target_port in (80, 5353)
+def test_publish_accepts_an_address_or_interface(value: str, label: str):
+    service = spec(publish_add=[value])
+    assert label == listen_label(service)
+    assert service.endpoint.ports[0].target_port in (80, 5353)
 
 
 @pytest.mark.parametrize(
-    "given", ["999.1.1.1:8080:80", "host_ip=127.0.0.1,target=80", "127.0.0.1:80", "::1:8080:80"]
+    "value", ["999.1.1.1:8080:80", "host_ip=127.0.0.1,target=80", "127.0.0.1:80", "::1:8080:80"]
 )
-def test_what_is_no_place_is_refused(given: str):
+def test_invalid_bind_address_is_rejected(value: str):
     with pytest.raises(click.BadParameter):
-        spec(publish_add=[given])
+        spec(publish_add=[value])
 
 
-def test_a_port_that_is_published_no_more_leaves_the_label():
-    made = spec(publish_add=["127.0.0.1:8080:80", "127.0.0.1:8081:81"])
-    merge_ports(made, {"publish_rm": ["80"]})
-    assert "8081/tcp=127.0.0.1" == said(made)
-    merge_ports(made, {"publish_add": ["0.0.0.0:8081:81"]})
-    assert "" == said(made), "open everywhere again"
+def test_unpublished_port_is_removed_from_the_label():
+    service = spec(publish_add=["127.0.0.1:8080:80", "127.0.0.1:8081:81"])
+    merge_ports(service, {"publish_rm": ["80"]})
+    assert "8081/tcp=127.0.0.1" == listen_label(service)
+    merge_ports(service, {"publish_add": ["0.0.0.0:8081:81"]})
+    assert "" == listen_label(service), "the port is open on all addresses again"
 
 
 def test_invalid_stored_address_is_read_as_loopback():
     assert {"80/tcp": "eth0", "81/tcp": "127.0.0.1"} == listening.read("80/tcp=eth0,81/tcp=, ")
 
 
-def test_an_interface_means_its_addresses_on_each_node():
-    own = {"eth0": ["10.0.0.1", "10.0.0.2"], "lo": ["127.0.0.1"]}
-    assert ["10.0.0.1", "10.0.0.2"] == list(listening.addresses("eth0", own))
-    assert [] == list(listening.addresses("eth7", own))
-    assert ["127.0.0.1"] == list(listening.addresses("127.0.0.1", own))
+def test_interface_resolves_to_its_addresses():
+    interfaces = {"eth0": ["10.0.0.1", "10.0.0.2"], "lo": ["127.0.0.1"]}
+    assert ["10.0.0.1", "10.0.0.2"] == list(listening.addresses("eth0", interfaces))
+    assert [] == list(listening.addresses("eth7", interfaces))
+    assert ["127.0.0.1"] == list(listening.addresses("127.0.0.1", interfaces))
 
 
-def test_an_address_that_no_node_can_have_is_named():
+def test_unusable_bind_address_causes_a_warning():
     def node(kind: str, name: str) -> api.Node:
-        made = api.Node()
-        made.description.engine.plugins.add(type=kind, name=name)
-        return made
+        result = api.Node()
+        result.description.engine.plugins.add(type=kind, name=name)
+        return result
 
-    asked = ["10.0.0.9:80:80", "10.9.9.9:81:81", "127.0.0.1:82:82", "eth7:83:83"]
-    ours, engine = node(networks.HOST_SUBNET, "10.0.0.0/24"), node("Network", "overlay")
-    (sentence,) = listening.bind_warnings(spec(publish_add=asked), [ours])
-    assert "port 81/tcp is open nowhere: no node is on a network with 10.9.9.9" == sentence
-    first, *_ = listening.bind_warnings(spec(publish_add=asked), [ours, engine])
+    ports = ["10.0.0.9:80:80", "10.9.9.9:81:81", "127.0.0.1:82:82", "eth7:83:83"]
+    native, engine = node(networks.HOST_SUBNET, "10.0.0.0/24"), node("Network", "overlay")
+    (warning,) = listening.bind_warnings(spec(publish_add=ports), [native])
+    assert "port 81/tcp is not open on any node: no node is on a network with 10.9.9.9" == warning
+    first, *_ = listening.bind_warnings(spec(publish_add=ports), [native, engine])
     assert "Docker Engine nodes open port 80/tcp on all addresses, not only on 10.0.0.9" == first
-    assert [] == list(listening.bind_warnings(spec(publish_add=asked), [api.Node()])), (
-        "it does not tell"
+    assert [] == list(listening.bind_warnings(spec(publish_add=ports), [api.Node()])), (
+        "the node reports no subnets"
     )

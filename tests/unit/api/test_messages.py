@@ -1,4 +1,4 @@
-"""Every message and enum of the wire has its plain name in `api`."""
+"""`swarmd.api` exports all of SwarmKit's messages and enums."""
 
 import importlib
 from pathlib import Path
@@ -18,16 +18,16 @@ FILES = [
 
 
 @pytest.mark.parametrize("file", FILES, ids=lambda file: file.__name__.rpartition(".")[2])
-def test_each_name_of_the_wire_is_there(file):
-    named = [*file.DESCRIPTOR.message_types_by_name, *file.DESCRIPTOR.enum_types_by_name]
-    assert [getattr(file, name) for name in named] == [getattr(api, name) for name in named]
+def test_all_protobuf_types_are_exported(file):
+    names = [*file.DESCRIPTOR.message_types_by_name, *file.DESCRIPTOR.enum_types_by_name]
+    assert [getattr(file, name) for name in names] == [getattr(api, name) for name in names]
 
 
-def test_members_of_enums_are_plain_attributes():
+def test_enum_members_are_cached():
     for enum in (api.TaskState, api.NodeStatus.State, api.LogStream, api.WatchActionKind):
         assert dict(enum.items()).items() <= vars(enum).items()
 
 
-def test_an_unknown_name_is_an_attribute_error():
+def test_unknown_name_raises_attribute_error():
     with pytest.raises(AttributeError, match="Nothing"):
         api.Nothing  # noqa: B018

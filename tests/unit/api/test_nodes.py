@@ -1,3 +1,5 @@
+"""Node state predicates and etcd version compatibility."""
+
 import pytest
 
 from swarmd import api
@@ -8,29 +10,29 @@ Availability = api.NodeSpec.Availability
 NodeState = api.NodeStatus.State
 
 
-def test_a_node_that_is_gone_keeps_and_takes_nothing():
+def test_deleted_node_cannot_keep_or_take_tasks():
     assert not nodes.can_keep_tasks(None)
     assert not nodes.can_take_tasks(None)
 
 
-def test_a_paused_node_keeps_its_tasks_and_takes_no_more():
+def test_paused_node_keeps_tasks_but_takes_none():
     paused = builders.node(availability=Availability.PAUSE)
     assert nodes.can_keep_tasks(paused)
     assert not nodes.can_take_tasks(paused)
 
 
-def test_a_drained_or_down_node_gives_up_its_tasks():
+def test_drained_or_down_node_cannot_keep_tasks():
     assert not nodes.can_keep_tasks(builders.node(availability=Availability.DRAIN))
     assert not nodes.can_keep_tasks(builders.node(state=NodeState.DOWN))
 
 
-def test_an_unknown_or_disconnected_node_keeps_its_tasks_for_now():
+def test_unknown_or_disconnected_node_keeps_tasks():
     assert nodes.can_keep_tasks(builders.node(state=NodeState.UNKNOWN))
     assert nodes.can_keep_tasks(builders.node(state=NodeState.DISCONNECTED))
     assert not nodes.can_take_tasks(builders.node(state=NodeState.UNKNOWN))
 
 
-def test_a_manager_is_known_by_its_certificates_role():
+def test_is_manager_ignores_the_desired_role():
     promoted = builders.node(spec={"desired_role": api.NodeRole.MANAGER})
     assert not nodes.is_manager(promoted)
     assert nodes.is_manager(builders.node(role=api.NodeRole.MANAGER))
@@ -51,8 +53,8 @@ def with_etcd(version: str) -> api.Node:
         ("3.5.1", ["3.5.26"], True),
         ("3.10.0", ["3.9.1"], True),
         ("3.4.23", ["", ""], True),
-        ("", ["3.5.26"], True),  # of a release before, which does not tell it
+        ("", ["3.5.26"], True),  # older releases do not report the version
     ],
 )
-def test_an_etcd_that_is_older_than_all_of_the_managers_cannot_join_them(version, managers, fits):
+def test_etcd_older_than_all_managers_cannot_join(version, managers, fits):
     assert fits == (not nodes.why_too_old(version, map(with_etcd, managers)))

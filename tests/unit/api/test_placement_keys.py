@@ -8,10 +8,10 @@ from workers.manager.placement import constraints
 
 
 @pytest.mark.parametrize(
-    ("expression", "said"),
+    ("expression", "hint"),
     [
-        ("mining==dd", "a label of nodes is written node.labels.mining"),
-        ("mining != dd", "a label of nodes is written node.labels.mining"),
+        ("mining==dd", "for a node label, use node.labels.mining"),
+        ("mining != dd", "for a node label, use node.labels.mining"),
         ("node.label.zone==a", "did you mean node.labels.zone?"),
         ("node.labels.==a", "did you mean node.labels.NAME?"),
         ("node.hostame==a", "did you mean node.hostname?"),
@@ -19,34 +19,39 @@ from workers.manager.placement import constraints
         ("node.role==managers", "a role is manager or worker"),
     ],
 )
-def test_a_constraint_that_no_node_fits_is_told(expression: str, said: str):
+def test_impossible_constraint_is_reported(expression: str, hint: str):
     placement = api.Placement(constraints=["node.role==worker", expression])
-    assert [("constraints", 1, f"no node fits {expression}: {said}")] == list(
+    assert [("constraints", 1, f"no node fits {expression}: {hint}")] == list(
         find_mistakes(placement)
     )
 
 
 @pytest.mark.parametrize("key", [*KEYS, "node.labels.a", "Engine.Labels.a"])
-def test_what_the_manager_knows_is_no_cause_for_doubt(key: str):
+def test_supported_keys_are_not_reported(key: str):
     assert constraints.value(key, api.Node()) is not None
     assert [] == list(find_mistakes(api.Placement(constraints=[f"{key}!=worker"])))
 
 
-def test_to_spread_over_anything_but_a_label_is_told():
+def test_spreading_over_a_non_label_is_reported():
     placement = api.Placement()
     for descriptor in ("node.labels.zone", "node.label.zone"):
         placement.preferences.add().spread.spread_descriptor = descriptor
-    (found,) = find_mistakes(placement)
-    meant = "node.label.zone spreads over nothing: did you mean node.labels.zone?"
-    assert ("preferences", 1, meant) == found
+    (mistake,) = find_mistakes(placement)
+    message = "spreading over node.label.zone has no effect: did you mean node.labels.zone?"
+    assert ("preferences", 1, message) == mistake
 
 
-def test_a_label_that_no_node_has_yet_is_told_with_the_command_that_gives_it():
+def test_missing_label_is_reported_with_a_fix():
     node = api.Node()
     node.description.hostname = "vm"
     node.spec.annotations.labels["zone"] = "A"
-    wanted = ["node.labels.zone==a", "node.labels.disk==ssd", "node.labels.os!=x", "node.id==1"]
-    placement = api.Placement(constraints=[*wanted, "node.hostname==vm", "node.hostname==vm2"])
+    expressions = [
+        "node.labels.zone==a",
+        "node.labels.disk==ssd",
+        "node.labels.os!=x",
+        "node.id==1",
+    ]
+    placement = api.Placement(constraints=[*expressions, "node.hostname==vm", "node.hostname==vm2"])
     assert [
         "no node fits node.labels.disk==ssd yet: swarmctl node update --label-add disk=ssd NODE",
         "no node fits node.hostname==vm2 yet",

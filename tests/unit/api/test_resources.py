@@ -1,4 +1,4 @@
-"""Generic resources: what is parsed, and that nothing is given away twice."""
+"""Parsing and allocation of generic resources."""
 
 import pytest
 from hypothesis import given
@@ -17,20 +17,20 @@ from swarmd.api.resources import (
 OFFERED = [discrete("fpga", 4), named("gpu", "UUID1"), named("gpu", "UUID2"), named("gpu", "UUID3")]
 
 
-def test_number_is_discrete_and_words_are_names() -> None:
+def test_numbers_are_discrete_and_other_values_are_named() -> None:
     assert [discrete("fpga", 2), named("gpu", "UUID1"), named("gpu", "UUID2")] == parse(
         "fpga=2, gpu=UUID1,gpu = UUID2"
     )
 
 
-def test_quoted_term_may_hold_a_comma() -> None:
+def test_quoted_term_may_contain_a_comma() -> None:
     assert [named("gpu", "a,b")] == parse('"gpu=a,b"')
 
 
 @pytest.mark.parametrize(
     "text", ["", "fpga", "fpga=", "=2", "a=b=c", "fpga=-1", "gpu=1,gpu=red", "a=1,a=2", "a=1\nb=2"]
 )
-def test_text_that_names_no_resources_is_refused(text: str) -> None:
+def test_malformed_text_is_rejected(text: str) -> None:
     if text == "":
         assert [] == parse(text)
         return
@@ -38,21 +38,21 @@ def test_text_that_names_no_resources_is_refused(text: str) -> None:
         parse(text)
 
 
-def test_task_gets_that_many_names_and_nobody_else_the_same() -> None:
+def test_named_resources_are_claimed_exclusively() -> None:
     pool = GenericPool(OFFERED)
     assert [named("gpu", "UUID1"), named("gpu", "UUID2")] == pool.claim({"gpu": 2})
     assert [named("gpu", "UUID3")] == pool.claim({"gpu": 1})
     assert not pool.fits({"gpu": 1})
 
 
-def test_released_names_are_given_again() -> None:
+def test_released_names_are_reused() -> None:
     pool = GenericPool(OFFERED)
-    held = pool.claim({"gpu": 3})
-    pool.release(held[1:2])
-    assert held[1:2] == pool.claim({"gpu": 1})
+    claimed = pool.claim({"gpu": 3})
+    pool.release(claimed[1:2])
+    assert claimed[1:2] == pool.claim({"gpu": 1})
 
 
-def test_kind_the_node_lacks_fits_nothing_not_even_zero() -> None:
+def test_missing_kind_does_not_fit_even_a_zero_request() -> None:
     assert not GenericPool(OFFERED).fits({"tpu": 0})
 
 
@@ -63,7 +63,7 @@ def test_capacity_is_how_many_tasks_fit() -> None:
     assert 0 == pool.capacity({"fpga": 5}, most=9)
 
 
-def test_claiming_too_much_is_a_mistake_of_ours() -> None:
+def test_overclaiming_fails_an_assertion() -> None:
     with pytest.raises(AssertionError):
         GenericPool(OFFERED).claim({"fpga": 5})
 
@@ -78,15 +78,15 @@ def test_shrunk_node_has_nothing_free_until_enough_is_released() -> None:
     assert 1 == pool.free("fpga")
 
 
-def test_kinds_are_summed_over_a_reservation_and_names_are_none_of_its_business() -> None:
-    asked = [discrete("fpga", 1), discrete("fpga", 2), named("gpu", "UUID1")]
-    assert {"fpga": 3} == wanted(asked)
+def test_reservations_are_summed_and_names_are_ignored() -> None:
+    reservations = [discrete("fpga", 1), discrete("fpga", 2), named("gpu", "UUID1")]
+    assert {"fpga": 3} == wanted(reservations)
 
 
-def test_environment_names_what_the_task_was_given() -> None:
-    given_ = [discrete("fpga", 2), named("gpu", "a"), named("gpu", "b")]
-    told = environment(given_, "DOCKER_RESOURCE")
-    assert {"DOCKER_RESOURCE_FPGA": "2", "DOCKER_RESOURCE_GPU": "a,b"} == told
+def test_environment_lists_assigned_resources() -> None:
+    assigned = [discrete("fpga", 2), named("gpu", "a"), named("gpu", "b")]
+    variables = environment(assigned, "DOCKER_RESOURCE")
+    assert {"DOCKER_RESOURCE_FPGA": "2", "DOCKER_RESOURCE_GPU": "a,b"} == variables
 
 
 @given(
@@ -98,25 +98,27 @@ def test_environment_names_what_the_task_was_given() -> None:
         max_size=40,
     )
 )
-def test_claims_never_exceed_what_is_offered_and_all_of_it_comes_back(steps) -> None:
-    pool, held = GenericPool(OFFERED), []
+def test_claims_never_exceed_capacity_and_are_fully_released(steps) -> None:
+    pool, claimed = GenericPool(OFFERED), []
     for step in steps:
         if isinstance(step, int):
-            if held:
-                pool.release(held.pop(step % len(held)))
+            if claimed:
+                pool.release(claimed.pop(step % len(claimed)))
         elif pool.fits(step):
-            held.append(pool.claim(step))
+            claimed.append(pool.claim(step))
         names = [
-            r.named_resource_spec.value
-            for claim in held
-            for r in claim
-            if r.named_resource_spec.value
+            resource.named_resource_spec.value
+            for claim in claimed
+            for resource in claim
+            if resource.named_resource_spec.value
         ]
         assert len(set(names)) == len(names)
         assert 3 - len(names) == pool.free("gpu")
-        fpgas = sum(r.discrete_resource_spec.value for claim in held for r in claim)
+        fpgas = sum(
+            resource.discrete_resource_spec.value for claim in claimed for resource in claim
+        )
         assert 4 - fpgas == pool.free("fpga")
         assert 4 >= fpgas
-    for claim in held:
+    for claim in claimed:
         pool.release(claim)
     assert (4, 3) == (pool.free("fpga"), pool.free("gpu"))

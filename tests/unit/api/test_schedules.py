@@ -1,3 +1,5 @@
+"""Schedule labels of swarmd and swarm-cronjob."""
+
 import pytest
 
 from swarmd import api
@@ -8,40 +10,40 @@ from swarmd.errors import InvalidArgumentError
 NOW = 1_777_636_800.0  # 1 May 2026, 12:00 UTC
 
 
-def job(**told):
-    """A job with `swarmd.cron` and what begins so: keep="3" is swarmd.cron.keep."""
+def job(**settings):
+    """Build a job with schedule labels. For example, `keep` sets swarmd.cron.keep."""
     names = {"cron": "swarmd.cron"}
     labels = {
         names.get(name, f"swarmd.cron.{name.replace('_', '-')}"): value
-        for name, value in told.items()
+        for name, value in settings.items()
     }
     return api.ServiceSpec(annotations={"name": "backup", "labels": labels}, replicated_job={})
 
 
-def for_swarm_cronjob(**told):
-    labels = {f"swarm.cronjob.{name.replace('_', '-')}": value for name, value in told.items()}
+def for_swarm_cronjob(**settings):
+    labels = {f"swarm.cronjob.{name.replace('_', '-')}": value for name, value in settings.items()}
     return api.ServiceSpec(annotations={"name": "date", "labels": labels}, replicated={})
 
 
-def test_a_service_without_such_labels_has_no_schedule():
+def test_service_without_labels_has_no_schedule():
     assert schedules.read(api.ServiceSpec(replicated_job={})) is None
     schedules.check(api.ServiceSpec(replicated={}), NOW)
 
 
-def test_a_time_is_enough():
-    found = schedules.read(job(cron="30 3 * * *"))
-    assert NOW + 15.5 * 3600 == found.next_after(NOW)
-    assert (Overlap.SKIP, Missed.RUN) == (found.overlap, found.missed)
+def test_schedule_defaults():
+    schedule = schedules.read(job(cron="30 3 * * *"))
+    assert NOW + 15.5 * 3600 == schedule.next_after(NOW)
+    assert (Overlap.SKIP, Missed.RUN) == (schedule.overlap, schedule.missed)
     assert (None, None, False, "") == (
-        found.keep,
-        found.timeout_seconds,
-        found.paused,
-        found.on_failure,
+        schedule.keep,
+        schedule.timeout_seconds,
+        schedule.paused,
+        schedule.on_failure,
     )
 
 
 def test_every_label_is_read():
-    found = schedules.read(
+    schedule = schedules.read(
         job(
             cron="30 3 * * *",
             timezone="Asia/Tokyo",
@@ -53,22 +55,25 @@ def test_every_label_is_read():
             on_failure="mail -s failed ops",
         )
     )
-    assert NOW + 6.5 * 3600 == found.next_after(NOW)
-    assert (Overlap.QUEUE, Missed.SKIP) == (found.overlap, found.missed)
+    assert NOW + 6.5 * 3600 == schedule.next_after(NOW)
+    assert (Overlap.QUEUE, Missed.SKIP) == (schedule.overlap, schedule.missed)
     assert (3, 7200, True, "mail -s failed ops") == (
-        found.keep,
-        found.timeout_seconds,
-        found.paused,
-        found.on_failure,
+        schedule.keep,
+        schedule.timeout_seconds,
+        schedule.paused,
+        schedule.on_failure,
     )
 
 
 @pytest.mark.parametrize(
-    ("told", "reason"),
+    ("settings", "reason"),
     [
         ({"cron": "0 3 30 2 *"}, 'swarmd.cron "0 3 30 2 [*]": bad day-of-month'),
         ({"cron": "0 0 */20 * 1L"}, "no date matches this schedule"),
-        ({"cron": "@daily", "timezone": "Berlin"}, 'swarmd.cron.timezone "Berlin": no time zone'),
+        (
+            {"cron": "@daily", "timezone": "Berlin"},
+            'swarmd.cron.timezone "Berlin": unknown time zone',
+        ),
         (
             {"cron": "@daily", "overlap": "allow"},
             'overlap "allow": must be one of skip, queue, replace',
@@ -82,38 +87,38 @@ def test_every_label_is_read():
         ({"keep": "3"}, "keep .* requires swarmd.cron"),
     ],
 )
-def test_a_bad_label_is_refused_by_its_name(told, reason):
+def test_invalid_label_is_rejected_by_name(settings, reason):
     with pytest.raises(InvalidArgumentError, match=reason):
-        schedules.check(job(**told), NOW)
+        schedules.check(job(**settings), NOW)
 
 
-def test_only_jobs_have_our_labels():
+def test_only_jobs_can_have_a_schedule():
     web = job(cron="@daily")
     web.replicated.replicas = 1
     with pytest.raises(InvalidArgumentError, match="use mode replicated-job or global-job"):
         schedules.check(web, NOW)
 
 
-def test_labels_of_swarm_cronjob_mean_what_they_mean_to_it():
+def test_swarm_cronjob_labels_are_read():
     spec = for_swarm_cronjob(
         enable="true", schedule="CRON_TZ=Asia/Tokyo 0 0 6 * * *", skip_running="true", replicas="4"
     )
-    found = schedules.read(spec)
-    assert NOW + 9 * 3600 == found.next_after(NOW)
-    assert (Overlap.SKIP, Missed.SKIP, 4) == (found.overlap, found.missed, found.replicas)
+    schedule = schedules.read(spec)
+    assert NOW + 9 * 3600 == schedule.next_after(NOW)
+    assert (Overlap.SKIP, Missed.SKIP, 4) == (schedule.overlap, schedule.missed, schedule.replicas)
 
 
-def test_unless_told_otherwise_swarm_cronjob_replaces_what_runs():
+def test_swarm_cronjob_replaces_active_runs_by_default():
     assert (
         Overlap.REPLACE == schedules.read(for_swarm_cronjob(enable="T", schedule="@daily")).overlap
     )
 
 
-def test_a_service_that_swarm_cronjob_would_leave_alone_has_no_schedule():
+def test_disabled_swarm_cronjob_has_no_schedule():
     assert schedules.read(for_swarm_cronjob(enable="false", schedule="@daily")) is None
     assert schedules.read(for_swarm_cronjob(schedule="@daily")) is None
 
 
-def test_a_service_for_swarm_cronjob_needs_a_time():
+def test_swarm_cronjob_requires_a_schedule():
     with pytest.raises(InvalidArgumentError, match='schedule "": five or six fields'):
         schedules.read(for_swarm_cronjob(enable="true"))

@@ -1,3 +1,5 @@
+"""Service mode and update status predicates."""
+
 from swarmd import api
 from swarmd.api import services
 from tests.support import builders
@@ -5,14 +7,14 @@ from tests.support import builders
 State = api.UpdateStatus.UpdateState
 
 
-def test_a_service_that_is_gone_is_of_no_kind():
+def test_deleted_service_has_no_mode():
     assert "" == services.mode(None)
     assert not services.is_replicated(None)
     assert not services.is_global(None)
     assert not services.is_job(None)
 
 
-def test_each_mode_is_known_by_its_name():
+def test_mode_predicates():
     job = api.Service(spec={"replicated_job": {}})
     global_job = api.Service(spec={"global_job": {}})
     assert services.is_replicated(builders.service(replicas=0))
@@ -24,17 +26,17 @@ def test_each_mode_is_known_by_its_name():
     assert services.is_per_node(global_job)
 
 
-def test_a_paused_update_is_not_under_way():
+def test_paused_update_is_not_in_progress():
     paused = builders.service(update_status={"state": State.PAUSED})
-    going = builders.service(update_status={"state": State.ROLLBACK_STARTED})
+    rolling_back = builders.service(update_status={"state": State.ROLLBACK_STARTED})
     assert services.update_paused(paused)
     assert not services.update_under_way(paused)
-    assert services.update_under_way(going)
-    assert services.rolling_back(going)
+    assert services.update_under_way(rolling_back)
+    assert services.rolling_back(rolling_back)
     assert not services.update_under_way(builders.service())
 
 
-def test_asking_leaves_the_message_as_it_was():
+def test_predicates_do_not_modify_the_service():
     service = builders.service()
     before = service.SerializeToString()
     assert 0 == services.job_iteration(service)

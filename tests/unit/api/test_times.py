@@ -1,4 +1,4 @@
-"""Seconds to protobuf's times and back."""
+"""Conversion between seconds and protobuf's time types."""
 
 import pytest
 from google.protobuf.duration_pb2 import Duration
@@ -16,7 +16,7 @@ from swarmd.api import times
         (1.999_999_999_9, Timestamp(seconds=2)),
     ],
 )
-def test_timestamp_has_nanos_that_count_forward(seconds: float, expected: Timestamp) -> None:
+def test_timestamp_nanos_are_never_negative(seconds: float, expected: Timestamp) -> None:
     assert expected == times.timestamp(seconds)
 
 
@@ -29,20 +29,20 @@ def test_timestamp_has_nanos_that_count_forward(seconds: float, expected: Timest
         (-1.5, Duration(seconds=-1, nanos=-500_000_000)),
     ],
 )
-def test_duration_has_both_parts_of_one_sign(seconds: float, expected: Duration) -> None:
+def test_duration_fields_have_the_same_sign(seconds: float, expected: Duration) -> None:
     assert expected == times.duration(seconds)
 
 
 @pytest.mark.parametrize("seconds", [0.0, 5.0, 0.05, -2.25, 7_776_000.0])
-def test_seconds_come_back_as_they_went(seconds: float) -> None:
+def test_round_trip(seconds: float) -> None:
     assert seconds == times.seconds(times.duration(seconds))
     assert seconds == times.seconds(times.timestamp(seconds))
 
 
-def test_todays_date_keeps_its_microseconds() -> None:
+def test_current_date_keeps_microsecond_precision() -> None:
     now = 1_763_900_000.123456
     assert now == pytest.approx(times.seconds(times.timestamp(now)), abs=1e-6)
 
 
-def test_an_unset_time_is_zero() -> None:
+def test_unset_timestamp_is_zero() -> None:
     assert 0.0 == times.seconds(Timestamp())

@@ -1,4 +1,4 @@
-"""Backup files for tests, as `swarmctl backup` writes them."""
+"""Create backup files for tests."""
 
 from pathlib import Path
 
@@ -24,14 +24,14 @@ async def write_backup(
     cluster: api.Cluster | None = None,
     kind: SecretKind = SecretKind.RECOVERY_KEY,
 ) -> None:
-    """A cluster with a manager and these secrets, under KEY, or under PASSPHRASE."""
+    """Back up a cluster with one manager and these secrets, encrypted with KEY or PASSPHRASE."""
     clock = SystemClock()
-    addr = api.ManagerStatus(leader=True, addr="10.0.0.1:4242")
-    old = builders.node("old", role=api.NodeRole.MANAGER, manager_status=addr)
+    status = api.ManagerStatus(leader=True, addr="10.0.0.1:4242")
+    manager = builders.node("old", role=api.NodeRole.MANAGER, manager_status=status)
     async with Store(MemoryBackend(), clock) as store:
         await store.update(lambda tx: tx.clusters.create(cluster or rooted_cluster()))
-        await store.update(lambda tx: tx.nodes.create(old))
-        await store.batch([lambda tx, one=one: tx.secrets.create(one) for one in objects])
+        await store.update(lambda tx: tx.nodes.create(manager))
+        await store.batch([lambda tx, item=item: tx.secrets.create(item) for item in objects])
         parts = list(backup.iter_parts(backup.take_snapshot(store, clock.now())))
     with path.open("wb") as file:
         secret = KEY if kind is SecretKind.RECOVERY_KEY else PASSPHRASE.encode()

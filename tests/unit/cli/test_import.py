@@ -1,4 +1,4 @@
-"""What `swarmd import` refuses before it reads anything."""
+"""Source validation in `swarmd import`."""
 
 import pytest
 from click.testing import CliRunner
@@ -7,17 +7,17 @@ from swarmd.cli.main import main
 
 
 @pytest.mark.parametrize(
-    ("words", "status", "said"),
+    ("arguments", "status", "message"),
     [
-        ((), 2, "give either --state-dir or --from-socket"),
-        (("--state-dir=/a", "--from-socket=/b"), 2, "give either --state-dir or --from-socket"),
-        (("--state-dir=/a", "--secrets=/"), 2, "--secrets goes with --from-socket"),
+        ((), 2, "specify either --state-dir or --from-socket"),
+        (("--state-dir=/a", "--from-socket=/b"), 2, "specify either --state-dir or --from-socket"),
+        (("--state-dir=/a", "--secrets=/"), 2, "--secrets requires --from-socket"),
         (("--state-dir=/nowhere",), 1, "/nowhere is not the state directory of SwarmKit's manager"),
         (("--from-socket=/nowhere",), 1, "no swarmd answers at /nowhere"),
     ],
 )
-def test_what_cannot_be_a_source_is_refused(tmp_path, words, status, said):
-    done = CliRunner().invoke(main, ["import", f"--into={tmp_path / 'state'}", *words])
-    assert status == done.exit_code
-    assert said in done.output
+def test_invalid_source_is_rejected(tmp_path, arguments, status, message):
+    result = CliRunner().invoke(main, ["import", f"--into={tmp_path / 'state'}", *arguments])
+    assert status == result.exit_code
+    assert message in result.output
     assert not (tmp_path / "state").exists()

@@ -1,4 +1,4 @@
-"""swarmd logs: whose lines, how many, and what follows a rotation."""
+"""Line selection in `swarmd logs`."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -18,7 +18,7 @@ LINES = [
 
 
 @pytest.fixture
-def shown(tmp_path: Path) -> Callable[..., list[str]]:
+def show_logs(tmp_path: Path) -> Callable[..., list[str]]:
     path = log_path(StateDir(tmp_path))
     path.parent.mkdir()
     path.write_text("\n".join(LINES) + "\n")
@@ -31,23 +31,23 @@ def shown(tmp_path: Path) -> Callable[..., list[str]]:
     return show
 
 
-def test_all_lines_are_shown(shown: Callable[..., list[str]]) -> None:
-    assert LINES == shown()
+def test_all_lines_are_shown(show_logs: Callable[..., list[str]]) -> None:
+    assert LINES == show_logs()
 
 
-def test_the_last_lines_are_shown(shown: Callable[..., list[str]]) -> None:
-    assert LINES[-2:] == shown("-n", "2")
-    assert [] == shown("-n", "0")
+def test_lines_option_limits_output(show_logs: Callable[..., list[str]]) -> None:
+    assert LINES[-2:] == show_logs("-n", "2")
+    assert [] == show_logs("-n", "0")
 
 
-def test_a_workers_lines_are_told_by_their_process_in_both_forms(
-    shown: Callable[..., list[str]],
+def test_process_filter_matches_text_and_json(
+    show_logs: Callable[..., list[str]],
 ) -> None:
-    assert [LINES[1], LINES[3]] == shown("--worker", "manager")
-    assert [LINES[2]] == shown("--worker", "agent")
-    assert [LINES[3]] == shown("--worker", "manager", "-n", "1")
+    assert [LINES[1], LINES[3]] == show_logs("--worker", "manager")
+    assert [LINES[2]] == show_logs("--worker", "agent")
+    assert [LINES[3]] == show_logs("--worker", "manager", "-n", "1")
 
 
-def test_a_node_in_the_foreground_has_no_file(tmp_path: Path) -> None:
+def test_missing_log_file_is_explained(tmp_path: Path) -> None:
     result = CliRunner().invoke(logs, ["--state-dir", str(tmp_path)])
-    assert (1, True) == (result.exit_code, "its own terminal" in result.output)
+    assert (1, True) == (result.exit_code, "logs to its terminal" in result.output)

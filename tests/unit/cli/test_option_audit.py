@@ -1,4 +1,4 @@
-"""Each node option takes effect, or the user is told."""
+"""Each node option either takes effect or causes a warning."""
 
 import socket
 
@@ -115,9 +115,11 @@ def test_join_flags_override_the_configuration_file(parse, tmp_path):
 
 @pytest.mark.parametrize("process", ["swarmd", "manager", "etcd", "web", "names"])
 def test_logs_selects_any_process_with_its_tracebacks(tmp_path, process):
-    wanted = (
+    expected = (
         f"2026-01-01T00:00:00.000Z ERROR {process} failed\nTraceback (most recent call last):\n"
     )
     (tmp_path / "log").mkdir()
-    (tmp_path / "log/swarmd.log").write_text(wanted + "2026-01-01T00:00:01.000Z INFO  agent ok\n")
-    assert wanted == CliRunner().invoke(main, ["logs", f"-d{tmp_path}", "--worker", process]).output
+    (tmp_path / "log/swarmd.log").write_text(expected + "2026-01-01T00:00:01.000Z INFO  agent ok\n")
+    assert (
+        expected == CliRunner().invoke(main, ["logs", f"-d{tmp_path}", "--worker", process]).output
+    )

@@ -1,4 +1,4 @@
-"""What a node is told: flags, SWARMD_* variables, the TOML file; in that order of precedence."""
+"""Node options from flags, SWARMD_* variables and the configuration file."""
 
 import json
 from pathlib import Path
@@ -14,35 +14,35 @@ from swarmd.state.state_dir import StateDir
 
 DEFAULT = Path("/var/lib/swarmd")
 is_member = options._is_member
-seen: list[tuple[NodeConfig, click.Context]] = []
+parsed: list[tuple[NodeConfig, click.Context]] = []
 
 
 @click.command()
 @node_options
 @click.pass_context
 def probe(ctx: click.Context, **values: object) -> None:
-    seen.append((node_config(values), ctx))
+    parsed.append((node_config(values), ctx))
 
 
 def run(*arguments: str, **variables: str) -> Result:
     return CliRunner().invoke(probe, arguments, env=variables)
 
 
-def told(*arguments: str, **variables: str) -> NodeConfig:
-    seen.clear()
+def parse(*arguments: str, **variables: str) -> NodeConfig:
+    parsed.clear()
     result = run(*arguments, **variables)
     assert 0 == result.exit_code, result.output
-    return seen[0][0]
+    return parsed[0][0]
 
 
-def refused(*arguments: str, **variables: str) -> str:
+def parse_error(*arguments: str, **variables: str) -> str:
     result = run(*arguments, **variables)
     assert 2 == result.exit_code
     return result.output
 
 
 @pytest.fixture(autouse=True)
-def _no_settings_of_this_host(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def _isolate_from_host(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(options, "DEFAULT_CONFIG", tmp_path / "default.toml")
     monkeypatch.setattr(options, "_is_member", lambda path: is_member(path) and path != DEFAULT)
 
@@ -54,25 +54,25 @@ def file(tmp_path: Path) -> Path:
     return path
 
 
-def test_the_defaults_are_those_of_the_go_program():
-    config = told()
+def test_defaults_match_swarmkit():
+    config = parse()
     assert Path("/var/lib/swarmd") == config.state_dir
     assert Path("/var/run/swarmd.sock") == config.listen_control_api
     assert "0.0.0.0:4242" == config.listen_remote_api
     assert "info" == config.log_level
 
 
-def test_managers_elect_another_within_a_second_and_after_six_heartbeats():
-    config = told()
+def test_election_tick_defaults_to_six_heartbeats():
+    config = parse()
     assert (0.1, 0.6) == (config.heartbeat_tick, pytest.approx(config.election_tick))
-    assert 12.0 == told("--heartbeat-tick", "2").election_tick
+    assert 12.0 == parse("--heartbeat-tick", "2").election_tick
 
 
-def test_a_flag_beats_a_variable_beats_the_file(file: Path):
-    assert "error" == told("--config", str(file)).log_level
-    assert "warn" == told("--config", str(file), SWARMD_LOG_LEVEL="warn").log_level
-    given = told("--config", str(file), "--log-level", "debug", SWARMD_LOG_LEVEL="warn")
-    assert "debug" == given.log_level
+def test_precedence_is_flag_then_variable_then_file(file: Path):
+    assert "error" == parse("--config", str(file)).log_level
+    assert "warn" == parse("--config", str(file), SWARMD_LOG_LEVEL="warn").log_level
+    config = parse("--config", str(file), "--log-level", "debug", SWARMD_LOG_LEVEL="warn")
+    assert "debug" == config.log_level
 
 
 def test_every_option_has_a_variable_and_a_key(tmp_path: Path):
@@ -86,38 +86,38 @@ def test_every_option_has_a_variable_and_a_key(tmp_path: Path):
     )
 
 
-def test_the_file_gives_lists_and_numbers(file: Path):
-    config = told("--config", str(file))
+def test_file_supports_lists_and_numbers(file: Path):
+    config = parse("--config", str(file))
     assert ("supervisor://",) == config.engine_addr
     assert 2.0 == config.heartbeat_tick
 
 
-def test_many_engines_come_from_one_variable():
-    config = told(SWARMD_ENGINE_ADDR="supervisor:///a supervisor:///b")
+def test_variable_can_list_several_engines():
+    config = parse(SWARMD_ENGINE_ADDR="supervisor:///a supervisor:///b")
     assert ("supervisor:///a", "supervisor:///b") == config.engine_addr
 
 
-def test_a_plugin_is_a_name_and_the_path_of_its_socket():
-    config = told("--csi-plugin", "ebs=/run/ebs.sock", "--csi-plugin", "nfs.x=unix:///run/n.sock")
+def test_csi_plugin_syntax():
+    config = parse("--csi-plugin", "ebs=/run/ebs.sock", "--csi-plugin", "nfs.x=unix:///run/n.sock")
     assert ("ebs=/run/ebs.sock", "nfs.x=/run/n.sock") == config.csi_plugin
     assert config == NodeConfig.from_json(config.to_json())
 
 
-def test_a_node_of_a_cluster_needs_no_token_to_be_told_where_its_managers_are(tmp_path: Path):
+def test_cluster_member_needs_no_join_token(tmp_path: Path):
     options = ("--state-dir", str(tmp_path), "--join-addr", "10.0.0.1:4242")
-    assert "go together" in refused(*options)
+    assert "must be used together" in parse_error(*options)
     certificate = StateDir(tmp_path).node_certificate
     certificate.parent.mkdir()
     certificate.touch()
-    assert ("10.0.0.1:4242", "") == (told(*options).join_addr, told(*options).join_token)
+    assert ("10.0.0.1:4242", "") == (parse(*options).join_addr, parse(*options).join_token)
 
 
 @pytest.mark.parametrize(
-    ("arguments", "words"),
+    ("arguments", "message"),
     [
-        (["--csi-plugin", "/run/ebs.sock"], "is not NAME=/path/of/its.sock"),
-        (["--csi-plugin", "a/b=/run/ebs.sock"], "is not NAME=/path/of/its.sock"),
-        (["--csi-plugin", "ebs="], "is not NAME=/path/of/its.sock"),
+        (["--csi-plugin", "/run/ebs.sock"], "is not NAME=/path/to/plugin.sock"),
+        (["--csi-plugin", "a/b=/run/ebs.sock"], "is not NAME=/path/to/plugin.sock"),
+        (["--csi-plugin", "ebs="], "is not NAME=/path/to/plugin.sock"),
         (["--csi-plugin", "e=/a", "--csi-plugin", "e=/b"], "plugin e is given twice"),
         (["--listen-remote-api", "4242"], "'4242' is not HOST:PORT"),
         (["--listen-remote-api", "0.0.0.0:70000"], "is not HOST:PORT"),
@@ -127,90 +127,92 @@ def test_a_node_of_a_cluster_needs_no_token_to_be_told_where_its_managers_are(tm
         (["--heartbeat-tick", "nan"], "must be more than"),
         (["--label", "rack=\udce9"], "is not UTF-8 text"),
         (["--state-dir", ""], "cannot be a directory"),
-        (["--join-addr", "10.0.0.1:4242"], "--join-addr and a join token go together"),
+        (["--join-addr", "10.0.0.1:4242"], "--join-addr and a join token must be used together"),
         (["--join-addr", "10.0.0.1", "--join-token", "t"], "'10.0.0.1' is not HOST:PORT"),
         (["--label", "a b"], "is not key=value"),
         (["--no-such-flag"], "No such option"),
     ],
 )
-def test_a_flag_that_does_not_parse_is_refused_with_a_sentence(arguments: list[str], words: str):
-    assert words in refused(*arguments)
+def test_invalid_flag_is_rejected(arguments: list[str], message: str):
+    assert message in parse_error(*arguments)
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("log-level = ", "Invalid value"),
         ('colour = "red"', "no option is named 'colour'"),
         ('log-level = "loud"', "'loud' is not one of"),
     ],
 )
-def test_a_bad_file_is_named(tmp_path: Path, text: str, words: str):
+def test_invalid_file_is_rejected(tmp_path: Path, text: str, message: str):
     path = tmp_path / "bad.toml"
     path.write_text(text)
-    assert words in refused("--config", str(path))
+    assert message in parse_error("--config", str(path))
 
 
-def test_a_missing_file_is_named(tmp_path: Path):
-    assert "missing.toml" in refused("--config", str(tmp_path / "missing.toml"))
+def test_missing_file_is_reported(tmp_path: Path):
+    assert "missing.toml" in parse_error("--config", str(tmp_path / "missing.toml"))
 
 
-def test_what_was_given_can_be_given_on(file: Path):
-    told("--config", str(file), "-l", "warn", SWARMD_ENGINE_ADDR="supervisor:///a")
+def test_explicit_options_are_exported_as_variables(file: Path):
+    parse("--config", str(file), "-l", "warn", SWARMD_ENGINE_ADDR="supervisor:///a")
     expected = {
         "SWARMD_CONFIG": str(file),
         "SWARMD_LOG_LEVEL": "warn",
         "SWARMD_ENGINE_ADDR": "supervisor:///a",
     }
-    assert expected == environment(seen[0][1])
+    assert expected == environment(parsed[0][1])
 
 
-def test_a_path_with_a_space_comes_by_the_file_alone(tmp_path: Path):
-    told("--engine-addr", "unix:///my docker.sock")
-    with pytest.raises(click.UsageError, match="put it into the --config file"):
-        environment(seen[-1][1])
+def test_list_value_with_a_space_cannot_be_exported(tmp_path: Path):
+    parse("--engine-addr", "unix:///my docker.sock")
+    with pytest.raises(click.UsageError, match="set it in the --config file"):
+        environment(parsed[-1][1])
 
 
-def test_a_reload_takes_the_log_level_of_the_file(file: Path):
-    config = told("--config", str(file))
+def test_reload_applies_only_the_log_level(file: Path):
+    config = parse("--config", str(file))
     file.write_text('log-level = "debug"\nheartbeat-tick = 9\n')
-    again = with_live_changes(config, seen[0][1])
-    assert ("debug", 2.0) == (again.log_level, again.heartbeat_tick)
+    reloaded = with_live_changes(config, parsed[0][1])
+    assert ("debug", 2.0) == (reloaded.log_level, reloaded.heartbeat_tick)
 
 
-def test_a_reload_does_not_overrule_a_flag(file: Path):
-    config = told("--config", str(file), "--log-level", "warn")
+def test_reload_does_not_override_a_flag(file: Path):
+    config = parse("--config", str(file), "--log-level", "warn")
     file.write_text('log-level = "debug"\n')
-    assert "warn" == with_live_changes(config, seen[0][1]).log_level
+    assert "warn" == with_live_changes(config, parsed[0][1]).log_level
 
 
-def test_a_config_survives_the_pipe_to_a_worker():
-    config = told("--engine-addr", "supervisor:///x", "--hostname", "häuschen")
+def test_config_json_round_trip():
+    config = parse("--engine-addr", "supervisor:///x", "--hostname", "häuschen")
     assert config == NodeConfig.from_json(config.to_json())
 
 
-def test_an_unlock_key_of_another_form_is_refused_without_repeating_it():
-    output = refused("--unlock-key", "hunter2hunter2")
+def test_invalid_unlock_key_is_not_echoed():
+    output = parse_error("--unlock-key", "hunter2hunter2")
     assert "invalid unlock key" in output
     assert "hunter2" not in output
 
 
-def test_an_unlock_key_is_given_on_to_nobody():
+def test_unlock_key_is_never_exported():
     """`start` would write it into supervisord.conf."""
-    told("--unlock-key", "SWMKEY-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8")
+    parse("--unlock-key", "SWMKEY-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8")
     with pytest.raises(click.UsageError, match="swarmd unlock"):
-        environment(seen[0][1])
+        environment(parsed[0][1])
 
 
-def test_a_worker_of_the_first_release_is_told_no_option_that_came_later():
-    """It would refuse it, and end the node that has just been put back to that release."""
-    released = set(json.loads(told().to_json()))
+def test_unset_newer_options_are_not_serialized():
+    """After a downgrade, a 0.1.0 subprocess would reject them and stop the node."""
+    released = set(json.loads(parse().to_json()))
     assert "control_group" not in released
-    assert "wheel" == NodeConfig.from_json(told("--control-group", "wheel").to_json()).control_group
+    assert (
+        "wheel" == NodeConfig.from_json(parse("--control-group", "wheel").to_json()).control_group
+    )
 
 
-def test_a_new_clusters_networks_come_from_the_pools_that_are_given():
-    config = told(
+def test_address_pool_options():
+    config = parse(
         *("--default-addr-pool", "10.10.0.0/16", "--default-addr-pool", "192.168.0.0/20"),
         *("--default-addr-pool-mask-length", "26", "--data-path-port", "7777"),
     )
@@ -220,14 +222,14 @@ def test_a_new_clusters_networks_come_from_the_pools_that_are_given():
         config.data_path_port,
     )
     assert config == NodeConfig.from_json(config.to_json())
-    assert ("10.0.0.0/8",) == told("--default-addr-pool-mask-length", "26").default_addr_pool
+    assert ("10.0.0.0/8",) == parse("--default-addr-pool-mask-length", "26").default_addr_pool
 
 
 @pytest.mark.parametrize(
-    ("given", "reason"),
+    ("arguments", "reason"),
     [
-        (("--default-addr-pool", "10.10.0.1/16"), "no IPv4 subnet"),
-        (("--default-addr-pool", "fd00::/64"), "no IPv4 subnet"),
+        (("--default-addr-pool", "10.10.0.1/16"), "not an IPv4 subnet"),
+        (("--default-addr-pool", "fd00::/64"), "not an IPv4 subnet"),
         (("--default-addr-pool", "10.10.0.0/26"), "smaller than one subnet"),
         (
             ("--default-addr-pool", "10.0.0.0/8", "--default-addr-pool", "10.1.0.0/16"),
@@ -237,5 +239,5 @@ def test_a_new_clusters_networks_come_from_the_pools_that_are_given():
         (("--data-path-port", "80"), "1024<=x<=49151"),
     ],
 )
-def test_pools_that_give_no_subnet_are_refused(given: tuple[str, ...], reason: str):
-    assert reason in refused(*given)
+def test_invalid_network_options_are_rejected(arguments: tuple[str, ...], reason: str):
+    assert reason in parse_error(*arguments)

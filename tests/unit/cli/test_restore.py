@@ -1,4 +1,4 @@
-"""swarmd restore: a state directory out of a backup, or one line and nothing changed."""
+"""`swarmd restore` creates a state directory, or fails without changing anything."""
 
 import asyncio
 import fcntl
@@ -19,7 +19,7 @@ from swarmd.store.consistency import decode_objects, find_inconsistencies
 from tests.support import builders
 from tests.unit.cli.backups import KEY, PASSPHRASE, rooted_cluster, write_backup
 
-SHOWN = recovery_key.encode(KEY)
+ENCODED_KEY = recovery_key.encode(KEY)
 
 
 @pytest.fixture
@@ -30,94 +30,94 @@ def file(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> StateDir:
+def state_dir(tmp_path: Path) -> StateDir:
     return StateDir(tmp_path / "state")
 
 
-def run(place: StateDir, file: Path, *options: str, text: str = SHOWN) -> Result:
-    words = ["--state-dir", str(place.root), *options, str(file)]
-    return CliRunner().invoke(restore, words, input=text + "\n")
+def run(state_dir: StateDir, file: Path, *options: str, text: str = ENCODED_KEY) -> Result:
+    arguments = ["--state-dir", str(state_dir.root), *options, str(file)]
+    return CliRunner().invoke(restore, arguments, input=text + "\n")
 
 
-def stored(place: StateDir) -> Snapshot:
-    async def look() -> Snapshot:
-        keys = data_key.read_data_keys(place.node_key)
+def read_store(state_dir: StateDir) -> Snapshot:
+    async def read() -> Snapshot:
+        keys = data_key.read_data_keys(state_dir.node_key)
         assert keys is not None
-        backend = SqliteBackend(place.store, keys.make_cipher(place.node_key))
+        backend = SqliteBackend(state_dir.store, keys.make_cipher(state_dir.node_key))
         try:
             return await backend.read_snapshot()
         finally:
             await backend.close()
 
-    return asyncio.run(look())
+    return asyncio.run(read())
 
 
 def contents(root: Path) -> dict[str, bytes]:
     return {
-        str(one.relative_to(root)): one.read_bytes() for one in root.rglob("*") if one.is_file()
+        str(item.relative_to(root)): item.read_bytes() for item in root.rglob("*") if item.is_file()
     }
 
 
-def test_a_restored_directory_is_that_of_the_clusters_only_manager(
-    place: StateDir, file: Path
-) -> None:
-    done = run(place, file)
-    assert ExitStatus.CLEAN == done.exit_code, done.output
-    loaded = stored(place)
-    assert [] == find_inconsistencies(loaded)
-    objects = decode_objects(loaded, "")
+def test_restore_creates_a_single_manager(state_dir: StateDir, file: Path) -> None:
+    result = run(state_dir, file)
+    assert ExitStatus.CLEAN == result.exit_code, result.output
+    snapshot = read_store(state_dir)
+    assert [] == find_inconsistencies(snapshot)
+    objects = decode_objects(snapshot, "")
     (cluster,) = objects["cluster"].values()
     (node,) = objects["node"].values()
-    identity = NodeCertificates.load(place).identity
+    identity = NodeCertificates.load(state_dir).identity
     assert (node.id, MANAGER, cluster.id) == (
         identity.node_id,
         identity.role,
         identity.cluster_id,
     )
-    assert [b"hidden"] == [one.spec.data for one in objects["secret"].values()]
-    assert {0o600} == {one.stat().st_mode & 0o777 for one in (place.store, place.node_key)}
+    assert [b"hidden"] == [item.spec.data for item in objects["secret"].values()]
+    assert {0o600} == {
+        item.stat().st_mode & 0o777 for item in (state_dir.store, state_dir.node_key)
+    }
 
 
-def test_it_says_what_there_is_now_and_where_workers_look(place: StateDir, file: Path) -> None:
-    output = run(place, file).output
+def test_output_lists_contents_and_manager_addresses(state_dir: StateDir, file: Path) -> None:
+    output = run(state_dir, file).output
     assert "secret 1" in output
-    assert "removed, its tasks replaced" in output
+    assert "removed managers (tasks are replaced)" in output
     assert "workers look for a manager at 10.0.0.1:4242" in output
 
 
-def test_a_dry_run_changes_nothing(place: StateDir, file: Path) -> None:
-    done = run(place, file, "--dry-run")
-    assert ExitStatus.CLEAN == done.exit_code
-    assert "secret 1" in done.output
-    assert not place.root.exists()
+def test_dry_run_changes_nothing(state_dir: StateDir, file: Path) -> None:
+    result = run(state_dir, file, "--dry-run")
+    assert ExitStatus.CLEAN == result.exit_code
+    assert "secret 1" in result.output
+    assert not state_dir.root.exists()
 
 
-def test_a_passphrase_opens_what_it_sealed(place: StateDir, tmp_path: Path) -> None:
+def test_passphrase_decrypts_the_backup(state_dir: StateDir, tmp_path: Path) -> None:
     asyncio.run(write_backup(tmp_path / "b", kind=SecretKind.PASSPHRASE))
-    done = run(place, tmp_path / "b", text="guessed")
+    result = run(state_dir, tmp_path / "b", text="guessed")
     assert (ExitStatus.FAILED, f"Error: wrong passphrase for {tmp_path / 'b'}\n") == (
-        done.exit_code,
-        done.stderr,
+        result.exit_code,
+        result.stderr,
     )
     (tmp_path / "pass").write_text(PASSPHRASE + "\r\nmore\r\n", "utf-16")
-    done = run(place, tmp_path / "b", "--passphrase-file", str(tmp_path / "pass"), text="")
-    assert ExitStatus.CLEAN == done.exit_code
+    result = run(state_dir, tmp_path / "b", "--passphrase-file", str(tmp_path / "pass"), text="")
+    assert ExitStatus.CLEAN == result.exit_code
 
 
-def test_a_backup_whose_passphrase_had_a_files_mark_before_it_opens_with_and_without(
-    place: StateDir, tmp_path: Path
-) -> None:
+def test_passphrase_with_a_legacy_bom_is_accepted(state_dir: StateDir, tmp_path: Path) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("tests.unit.cli.backups.PASSPHRASE", f"\ufeff{PASSPHRASE}")
         asyncio.run(write_backup(tmp_path / "b", kind=SecretKind.PASSPHRASE))
     (tmp_path / "pass").write_text(PASSPHRASE, "utf-8-sig")
-    marked = run(place, tmp_path / "b", "--dry-run", "--passphrase-file", str(tmp_path / "pass"))
-    typed = run(place, tmp_path / "b", "--dry-run", text=PASSPHRASE)
-    assert [ExitStatus.CLEAN] * 2 == [marked.exit_code, typed.exit_code]
+    from_file = run(
+        state_dir, tmp_path / "b", "--dry-run", "--passphrase-file", str(tmp_path / "pass")
+    )
+    from_stdin = run(state_dir, tmp_path / "b", "--dry-run", text=PASSPHRASE)
+    assert [ExitStatus.CLEAN] * 2 == [from_file.exit_code, from_stdin.exit_code]
 
 
 @pytest.mark.parametrize(
-    ("place_of_damage", "status", "reason"),
+    ("damage", "status", "reason"),
     [
         ("key", ExitStatus.FAILED, "wrong recovery key for"),
         ("cut", ExitStatus.CANNOT_BOOT, "is damaged (it is cut short)"),
@@ -126,83 +126,81 @@ def test_a_backup_whose_passphrase_had_a_files_mark_before_it_opens_with_and_wit
         ("other", ExitStatus.CANNOT_BOOT, "is not a backup of swarmd"),
     ],
 )
-def test_what_cannot_be_restored_is_said_in_one_line_and_nothing_changes(
-    place: StateDir, file: Path, place_of_damage: str, status: ExitStatus, reason: str
+def test_unusable_backup_is_rejected_without_changes(
+    state_dir: StateDir, file: Path, damage: str, status: ExitStatus, reason: str
 ) -> None:
     data = bytearray(file.read_bytes())
-    if place_of_damage == "cut":
+    if damage == "cut":
         del data[-1]
-    elif place_of_damage == "bit":
+    elif damage == "bit":
         data[-1] ^= 1
-    elif place_of_damage == "version":
+    elif damage == "version":
         data[14] = 9
-    elif place_of_damage == "other":
+    elif damage == "other":
         data[:] = b"something else"
     file.write_bytes(data)
-    done = run(
-        place, file, text=recovery_key.encode(bytes(32)) if place_of_damage == "key" else SHOWN
+    result = run(
+        state_dir, file, text=recovery_key.encode(bytes(32)) if damage == "key" else ENCODED_KEY
     )
-    assert status == done.exit_code
-    (line,) = done.stderr.splitlines()
+    assert status == result.exit_code
+    (line,) = result.stderr.splitlines()
     assert line.startswith(f"Error: {'wrong' if status == ExitStatus.FAILED else file}")
     assert reason in line
-    assert not place.root.exists()
+    assert not state_dir.root.exists()
 
 
-def test_a_directory_that_holds_a_node_is_left_alone(place: StateDir, file: Path) -> None:
-    assert ExitStatus.CLEAN == run(place, file).exit_code
-    before = contents(place.root)
-    done = run(place, file)
-    assert ExitStatus.FAILED == done.exit_code
-    assert "holds a node already (certificates, store)" in done.stderr
-    assert before == contents(place.root)
+def test_existing_node_is_not_overwritten(state_dir: StateDir, file: Path) -> None:
+    assert ExitStatus.CLEAN == run(state_dir, file).exit_code
+    before = contents(state_dir.root)
+    result = run(state_dir, file)
+    assert ExitStatus.FAILED == result.exit_code
+    assert "already contains a node (certificates, store)" in result.stderr
+    assert before == contents(state_dir.root)
 
 
-def test_with_force_what_was_there_is_moved_aside_whole(place: StateDir, file: Path) -> None:
-    run(place, file)
-    (place.root / "swarmd.toml").write_text("stays")
-    place.remotes.write_text("[]")
-    before = contents(place.root)
-    done = run(place, file, "--force")
-    assert ExitStatus.CLEAN == done.exit_code, done.output
-    (aside,) = place.root.glob("before-restore-*")
-    assert 0o700 == aside.stat().st_mode & 0o777
+def test_force_moves_existing_state_aside(state_dir: StateDir, file: Path) -> None:
+    run(state_dir, file)
+    (state_dir.root / "swarmd.toml").write_text("stays")
+    state_dir.remotes.write_text("[]")
+    before = contents(state_dir.root)
+    result = run(state_dir, file, "--force")
+    assert ExitStatus.CLEAN == result.exit_code, result.output
+    (old_state,) = state_dir.root.glob("before-restore-*")
+    assert 0o700 == old_state.stat().st_mode & 0o777
     moved = {name for name in before if not name.startswith(("swarmd.lock", "swarmd.toml"))}
-    assert {name: before[name] for name in moved} == contents(aside)
-    assert "stays" == (place.root / "swarmd.toml").read_text()
-    assert not place.remotes.exists()
-    assert [] == find_inconsistencies(stored(place))
+    assert {name: before[name] for name in moved} == contents(old_state)
+    assert "stays" == (state_dir.root / "swarmd.toml").read_text()
+    assert not state_dir.remotes.exists()
+    assert [] == find_inconsistencies(read_store(state_dir))
 
 
-def test_a_directory_in_use_is_left_alone(
-    place: StateDir, file: Path, monkeypatch: pytest.MonkeyPatch
+def test_locked_directory_is_not_modified(
+    state_dir: StateDir, file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("swarmd.node.lock.OWNER_SECONDS", 0.0)
     monkeypatch.setattr("swarmd.node.lock.ORPHAN_SECONDS", 0.0)
-    place.root.mkdir()
-    with place.lock.open("w") as lock:
+    state_dir.root.mkdir()
+    with state_dir.lock.open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        done = run(place, file)
-    assert ExitStatus.FAILED == done.exit_code
-    assert "is held by workers" in done.stderr
-    assert [place.lock] == list(place.root.iterdir())
+        result = run(state_dir, file)
+    assert ExitStatus.FAILED == result.exit_code
+    assert "is still locked by subprocesses" in result.stderr
+    assert [state_dir.lock] == list(state_dir.root.iterdir())
 
 
-def test_a_cluster_whose_root_signs_elsewhere_cannot_be_restored(
-    place: StateDir, tmp_path: Path
-) -> None:
+def test_cluster_without_a_root_key_cannot_be_restored(state_dir: StateDir, tmp_path: Path) -> None:
     cluster = rooted_cluster()
     cluster.root_ca.ca_key = b""
     asyncio.run(write_backup(tmp_path / "b", cluster=cluster))
-    done = run(place, tmp_path / "b")
-    assert ExitStatus.CANNOT_BOOT == done.exit_code
-    assert "has no usable key of the cluster's root CA" in done.stderr
-    assert not place.root.exists()
+    result = run(state_dir, tmp_path / "b")
+    assert ExitStatus.CANNOT_BOOT == result.exit_code
+    assert "has no usable key of the cluster's root CA" in result.stderr
+    assert not state_dir.root.exists()
 
 
-def test_what_an_interrupted_restore_left_is_in_nobodys_way(place: StateDir, file: Path) -> None:
-    (place.root / "restoring" / "store").mkdir(parents=True)
-    (place.root / "restoring" / "store" / "swarm.db").write_text("half")
-    assert ExitStatus.CLEAN == run(place, file).exit_code
-    assert not (place.root / "restoring").exists()
-    assert [] == find_inconsistencies(stored(place))
+def test_interrupted_restore_is_cleaned_up(state_dir: StateDir, file: Path) -> None:
+    (state_dir.root / "restoring" / "store").mkdir(parents=True)
+    (state_dir.root / "restoring" / "store" / "swarm.db").write_text("half")
+    assert ExitStatus.CLEAN == run(state_dir, file).exit_code
+    assert not (state_dir.root / "restoring").exists()
+    assert [] == find_inconsistencies(read_store(state_dir))

@@ -1,4 +1,4 @@
-"""The settings file as people write and save it: taken, or refused by file and key."""
+"""Encodings, value types and errors of the configuration and token files."""
 
 from pathlib import Path
 
@@ -10,13 +10,13 @@ from swarmd.cli import options
 from swarmd.cli.options import CONFIG_OPTION, STATE_DIR_OPTION, node_config, node_options
 from swarmd.config import NodeConfig
 
-seen: list[NodeConfig] = []
+parsed: list[NodeConfig] = []
 
 
 @click.command()
 @node_options
 def run(**values: object) -> None:
-    seen.append(node_config(values))
+    parsed.append(node_config(values))
 
 
 @click.command()
@@ -34,17 +34,17 @@ def read(path: Path, text: str | bytes, command: click.Command = run) -> Result:
 @pytest.fixture
 def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr(options, "DEFAULT_CONFIG", tmp_path / "default.toml")
-    seen.clear()
+    parsed.clear()
     return tmp_path / "swarmd.toml"
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-def test_a_file_is_read_however_an_editor_saved_it(file: Path, encoding: str, end: str):
+def test_encodings_and_line_endings(file: Path, encoding: str, end: str):
     text = f'Log-Level = "warn"{end}hostname = "häuschen"{end}'
     result = read(file, text.encode(encoding))
     assert 0 == result.exit_code, result.output
-    assert ("warn", "häuschen") == (seen[0].log_level, seen[0].hostname)
+    assert ("warn", "häuschen") == (parsed[0].log_level, parsed[0].hostname)
 
 
 @pytest.mark.parametrize(
@@ -56,13 +56,13 @@ def test_a_file_is_read_however_an_editor_saved_it(file: Path, encoding: str, en
         ('[label]\nzone = "a"', ("zone=a",)),
     ],
 )
-def test_labels_are_a_text_a_list_or_a_table(file: Path, text: str, labels: tuple[str, ...]):
+def test_labels_can_be_a_string_list_or_table(file: Path, text: str, labels: tuple[str, ...]):
     assert 0 == read(file, text).exit_code
-    assert labels == seen[0].label
+    assert labels == parsed[0].label
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "message"),
     [
         ("autolock = 1", "autolock: 1 is neither true nor false"),
         ("hostname = true", "hostname: True is not text"),
@@ -71,57 +71,57 @@ def test_labels_are_a_text_a_list_or_a_table(file: Path, text: str, labels: tupl
         ('label = "a b"', "label: 'a b' is not key=value"),
         ('listen-remote-api = "4242"', "listen-remote-api: '4242' is not HOST:PORT"),
         ('heartbeat-tick = "soon"', "heartbeat-tick: 'soon' is not a valid float"),
-        ('log-level = "a"\nlog_level = "b"', "log_level is there twice"),
+        ('log-level = "a"\nlog_level = "b"', "log_level is set twice"),
         ("x = " + "[" * 100_000, "nested too deeply"),
         ("hostname = 'h\u00e4uschen'".encode("latin-1"), "line 1 is not UTF-8 text: save the file"),
         ("hostname = 'a'\n".encode("utf-16-le"), "is not UTF-8 text"),
         ('tea-time = "5"', "no option is named 'tea-time'"),
-        (b"#" * (2 << 20), "is larger than any settings file"),
+        (b"#" * (2 << 20), "is larger than 1048576 bytes"),
     ],
 )
-def test_what_is_wrong_is_said_by_file_and_key(file: Path, text: str | bytes, words: str):
+def test_error_names_the_file_and_key(file: Path, text: str | bytes, message: str):
     result = read(file, text)
     assert 2 == result.exit_code
     assert f"Error: {file}: " in result.output
-    assert words in result.output
+    assert message in result.output
     assert "SWARMD_" not in result.output
 
 
-def test_who_only_looks_or_stops_goes_on_beside_an_option_of_another_version(file: Path):
+def test_status_only_warns_about_unknown_keys(file: Path):
     result = read(file, 'tea-time = 5\nstate-dir = "/srv/x"', status)
     assert 0 == result.exit_code
     assert "no option is named 'tea-time'" in result.output
     assert f"{file} /srv/x" in result.output
 
 
-def test_the_hosts_own_file_is_passed_over_by_who_may_not_read_it(file: Path, monkeypatch):
-    class Closed(type(file)):
+def test_unreadable_default_file_is_ignored(file: Path, monkeypatch):
+    class UnreadablePath(type(file)):
         def open(self, *_: object, **__: object) -> None:
             raise PermissionError
 
-    monkeypatch.setattr(options, "DEFAULT_CONFIG", Closed("/etc/swarmd/swarmd.toml"))
+    monkeypatch.setattr(options, "DEFAULT_CONFIG", UnreadablePath("/etc/swarmd/swarmd.toml"))
     result = CliRunner().invoke(run)
     assert 0 == result.exit_code
     assert "ignored /etc/swarmd/swarmd.toml" in result.output
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_token_file_is_read_however_an_editor_saved_it(file: Path, encoding: str):
+def test_token_file_encodings(file: Path, encoding: str):
     file.write_bytes("SWMTKN-1-x\r\n".encode(encoding))
-    words = ["--join-addr", "10.0.0.1:4242", "--join-token-file", str(file)]
-    assert 0 == CliRunner().invoke(run, words).exit_code
-    assert "SWMTKN-1-x" == seen[0].join_token
+    arguments = ["--join-addr", "10.0.0.1:4242", "--join-token-file", str(file)]
+    assert 0 == CliRunner().invoke(run, arguments).exit_code
+    assert "SWMTKN-1-x" == parsed[0].join_token
 
 
-def test_a_token_is_read_as_a_shell_puts_such_a_file_into_a_flag():
-    words = ["--join-addr", "10.0.0.1:4242", "--join-token", "\ufeffSWMTKN-1-x\r"]
-    assert 0 == CliRunner().invoke(run, words).exit_code
-    assert "SWMTKN-1-x" == seen[0].join_token
+def test_token_flag_is_stripped_of_bom_and_whitespace():
+    arguments = ["--join-addr", "10.0.0.1:4242", "--join-token", "\ufeffSWMTKN-1-x\r"]
+    assert 0 == CliRunner().invoke(run, arguments).exit_code
+    assert "SWMTKN-1-x" == parsed[0].join_token
 
 
-def test_a_token_file_that_is_none_is_refused_at_once(file: Path):
+def test_oversized_token_file_is_rejected(file: Path):
     file.write_bytes(b"x" * 5_000_000)
-    words = ["--join-addr", "10.0.0.1:4242", "--join-token-file", str(file)]
-    result = CliRunner().invoke(run, words)
+    arguments = ["--join-addr", "10.0.0.1:4242", "--join-token-file", str(file)]
+    result = CliRunner().invoke(run, arguments)
     assert 2 == result.exit_code
-    assert f"{file}: is longer than any join token" in result.output
+    assert f"{file}: the file is longer than any join token" in result.output

@@ -1,4 +1,4 @@
-"""swarmd status: one look at a node, in a terminal of 80 columns."""
+"""The content and layout of `swarmd status`."""
 
 import time
 from typing import Any
@@ -14,12 +14,12 @@ from swarmd.state.state_dir import StateDir
 NOW = time.time()
 
 
-def program(name: str, state: str, pid: int = 0, **more: Any) -> dict[str, Any]:
-    """As supervisord tells of it."""
+def program(name: str, state: str, pid: int = 0, **overrides: Any) -> dict[str, Any]:
+    """Build supervisord's process info for a task."""
     service, _, slot = name.partition(":")
     started = NOW - 100 if state != "STOPPED" else 0
     info = {"group": service, "name": slot, "statename": state, "pid": pid, "start": started}
-    return info | {"stop": 0, "exitstatus": 0, "description": "Not started"} | more
+    return info | {"stop": 0, "exitstatus": 0, "description": "Not started"} | overrides
 
 
 TASKS = [
@@ -32,20 +32,20 @@ TASKS = [
         program("agent-of-all:6sq0gjx4tl21hr72i5b4ruscn.eeeeeeeeeeeeeeeeeeeeeeeee", "RUNNING", 8),
     )
 ]
-MEASURED = {7: (12.0, 36 << 20), 8: (0.5, 1 << 20)}
+USAGE = {7: (12.0, 36 << 20), 8: (0.5, 1 << 20)}
 
 
-def test_a_service_says_what_runs_of_what_is_wanted_and_how_it_failed_last():
-    other, api = summarize_services(TASKS, MEASURED)
+def test_service_summary():
+    other, api = summarize_services(TASKS, USAGE)
     assert ("api", 1, 2, 2) == tuple(api[key] for key in ("name", "running", "wanted", "restarts"))
     assert (12.0, 36 << 20) == (api["cpu_percent"], api["memory_bytes"])
     assert {"task": "b" * 25, "exit_code": 3, "at": NOW - 6} == api["last_failure"]
     assert (1, 1, None) == (other["running"], other["wanted"], other["last_failure"])
 
 
-def page(monkeypatch: pytest.MonkeyPatch, *, ended: bool = False) -> str:
+def render(monkeypatch: pytest.MonkeyPatch, *, ended: bool = False) -> str:
     monkeypatch.setattr(status_page.time, "time", lambda: NOW)
-    services = summarize_services(TASKS, MEASURED)
+    services = summarize_services(TASKS, USAGE)
     services[1]["last_failure"]["said"] = "ImportError: no module named payments " + "x" * 100
     facts = {
         "state": "ready",
@@ -57,7 +57,7 @@ def page(monkeypatch: pytest.MonkeyPatch, *, ended: bool = False) -> str:
         "state_dir": "/var/lib/swarmd",
         "services": services,
         "processes": [],
-        "tasks": [status._task_row(task, MEASURED) for task in TASKS],
+        "tasks": [status._task_row(task, USAGE) for task in TASKS],
     }
     monkeypatch.setattr(status_page, "_PIPE_WIDTH", 80)
     runner = CliRunner()
@@ -66,29 +66,29 @@ def page(monkeypatch: pytest.MonkeyPatch, *, ended: bool = False) -> str:
         return out.getvalue().decode()
 
 
-def test_the_page_fits_a_terminal(monkeypatch: pytest.MonkeyPatch):
+def test_output_fits_80_columns(monkeypatch: pytest.MonkeyPatch):
     for ended in (False, True):
-        assert all(len(line) <= 80 for line in page(monkeypatch, ended=ended).splitlines())
+        assert all(len(line) <= 80 for line in render(monkeypatch, ended=ended).splitlines())
 
 
-def test_the_page_has_the_reason_of_a_failure_and_hides_what_ended(monkeypatch: pytest.MonkeyPatch):
-    text = page(monkeypatch)
+def test_output_shows_failures_and_hides_exited_tasks(monkeypatch: pytest.MonkeyPatch):
+    text = render(monkeypatch)
     assert "exit 3, 0:00:06 ago" in text
     assert "api: ImportError: no module named payments" in text
     assert "0.2.0 (supervisord's plugin 0.1.0)" in text
-    assert "and 2 that ended: `swarmd status --all`" in text
+    assert "2 exited (not shown): use `swarmd status --all`" in text
     assert "exit 4" not in text
-    assert "exit 4" in page(monkeypatch, ended=True)
+    assert "exit 4" in render(monkeypatch, ended=True)
 
 
-def test_json_keeps_the_keys_of_a_task():
-    row = status._task_row(TASKS[1], MEASURED)
+def test_json_keeps_the_released_task_keys():
+    row = status._task_row(TASKS[1], USAGE)
     assert f"api:2.{'b' * 25}" == row["name"]
     released = "name state pid uptime_seconds restarts cpu_percent memory_bytes reason"
     assert set(released.split()) <= set(row)
 
 
-def test_the_last_line_of_a_task_cannot_steer_the_terminal(tmp_path):
+def test_last_line_replaces_control_characters(tmp_path):
     assert "" == last_line(tmp_path)
     (tmp_path / "stdout.log").write_text("out\n")
     assert "out" == last_line(tmp_path)
@@ -97,7 +97,7 @@ def test_the_last_line_of_a_task_cannot_steer_the_terminal(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("facts", "words"),
+    ("facts", "prefix"),
     [
         ({}, ""),
         ({"phase": "stopped", "reason": ""}, ""),
@@ -105,22 +105,22 @@ def test_the_last_line_of_a_task_cannot_steer_the_terminal(tmp_path):
         ({"phase": "ready", "pid": 1}, "it was killed, or its host went down"),
     ],
 )
-def test_a_stopped_node_says_whether_somebody_wanted_that(tmp_path, facts, words):
+def test_stopped_node_reports_the_reason(tmp_path, facts, prefix):
     state, reason = status._state(NodeReport(alive=False, facts=facts), StateDir(tmp_path))
     assert "stopped" == state
-    assert reason.startswith(words)
+    assert reason.startswith(prefix)
 
 
-def test_a_node_whose_disk_is_full_is_not_ready(tmp_path, monkeypatch):
-    place = StateDir(tmp_path)
-    place.make()
+def test_full_disk_degrades_the_node(tmp_path, monkeypatch):
+    state_dir = StateDir(tmp_path)
+    state_dir.make()
     report = NodeReport(alive=True, facts={"ready": True})
-    assert ("ready", "") == status._state(report, place)
+    assert ("ready", "") == status._state(report, state_dir)
 
-    def full(*_: object) -> None:
+    def raise_disk_full(*_: object) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr("os.posix_fallocate", full)
-    state, reason = status._state(report, place)
+    monkeypatch.setattr("os.posix_fallocate", raise_disk_full)
+    state, reason = status._state(report, state_dir)
     assert "degraded" == state
     assert "No space left on device" in reason

@@ -1,4 +1,4 @@
-"""swarmd store: check, dump and object, on a directory that nobody runs."""
+"""`swarmd store check`, `dump` and `object` on a stopped manager."""
 
 import asyncio
 import contextlib
@@ -22,137 +22,135 @@ SECRET = builders.secret("Key", data=b"hidden")
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> StateDir:
-    place = StateDir(tmp_path / "state")
+def state_dir(tmp_path: Path) -> StateDir:
+    state_dir = StateDir(tmp_path / "state")
     asyncio.run(write_backup(tmp_path / "backup", SECRET))
-    words = ["--state-dir", str(place.root), str(tmp_path / "backup")]
-    done = CliRunner().invoke(restore, words, input=recovery_key.encode(KEY))
-    assert ExitStatus.CLEAN == done.exit_code, done.output
-    return place
+    args = ["--state-dir", str(state_dir.root), str(tmp_path / "backup")]
+    result = CliRunner().invoke(restore, args, input=recovery_key.encode(KEY))
+    assert ExitStatus.CLEAN == result.exit_code, result.output
+    return state_dir
 
 
-def run(place: StateDir, command: str, *words: str, text: str = "") -> Result:
-    arguments = [command, "--state-dir", str(place.root), *words]
+def run(state_dir: StateDir, command: str, *args: str, text: str = "") -> Result:
+    arguments = [command, "--state-dir", str(state_dir.root), *args]
     return CliRunner().invoke(store, arguments, input=text)
 
 
 def contents(root: Path) -> dict[str, bytes]:
-    return {one.name: one.read_bytes() for one in root.rglob("*.*") if one.is_file()}
+    return {path.name: path.read_bytes() for path in root.rglob("*.*") if path.is_file()}
 
 
-def test_a_sound_store_is_said_to_be_sound_and_left_as_it_is(place: StateDir) -> None:
-    before = contents(place.root)
-    done = run(place, "check")
-    assert (ExitStatus.CLEAN, "") == (done.exit_code, done.stderr)
-    assert "3 objects" in done.stdout
-    assert done.stdout.endswith(": sound\n")
-    assert before.items() <= contents(place.root).items()
+def test_check_accepts_a_consistent_store_without_modifying_it(state_dir: StateDir) -> None:
+    before = contents(state_dir.root)
+    result = run(state_dir, "check")
+    assert (ExitStatus.CLEAN, "") == (result.exit_code, result.stderr)
+    assert "3 objects" in result.stdout
+    assert result.stdout.endswith(": OK\n")
+    assert before.items() <= contents(state_dir.root).items()
 
 
-def test_what_does_not_fit_is_named(place: StateDir) -> None:
+def test_check_reports_inconsistencies(state_dir: StateDir) -> None:
     other = builders.secret("key")
-    asyncio.run(commit(place, Row("secret", other.id, 0, other.SerializeToString())))
-    done = run(place, "check")
-    assert ExitStatus.FAILED == done.exit_code
-    assert f"secret {other.id}" in done.stdout
-    assert "both have the name key" in done.stdout
-    assert "1 do not fit" in done.stdout
+    asyncio.run(commit(state_dir, Row("secret", other.id, 0, other.SerializeToString())))
+    result = run(state_dir, "check")
+    assert ExitStatus.FAILED == result.exit_code
+    assert f"secret {other.id}" in result.stdout
+    assert "both have the name key" in result.stdout
+    assert "1 inconsistent" in result.stdout
 
 
-async def commit(place: StateDir, row: Row) -> None:
-    keys = data_key.ensure_data_keys(place.node_key)
-    backend = SqliteBackend(place.store, keys.make_cipher(place.node_key))
+async def commit(state_dir: StateDir, row: Row) -> None:
+    keys = data_key.ensure_data_keys(state_dir.node_key)
+    backend = SqliteBackend(state_dir.store, keys.make_cipher(state_dir.node_key))
     version = (await backend.load()).version
     await backend.commit(version + 1, [row])
     await backend.close()
 
 
-def test_what_only_a_newer_version_knows_is_counted_and_shown_unread(place: StateDir) -> None:
-    asyncio.run(commit(place, Row("sidecar", "s1", 1, b"hidden")))
-    done = run(place, "check")
-    assert ExitStatus.CLEAN == done.exit_code
-    assert "sidecar: 1 kept unread, as only a newer swarmd knows this kind" in done.stdout
-    assert 'sidecar {\n  id: "s1"\n  data: "REDACTED"\n}' in run(place, "dump").stdout
-    shown = run(place, "dump", "--format=json", "--redact=false").stdout.splitlines()[-1]
-    assert {"kind": "sidecar", "object": {"id": "s1", "data": "aGlkZGVu"}} == json.loads(shown)
+def test_unknown_kind_is_counted_and_dumped_raw(state_dir: StateDir) -> None:
+    asyncio.run(commit(state_dir, Row("sidecar", "s1", 1, b"hidden")))
+    result = run(state_dir, "check")
+    assert ExitStatus.CLEAN == result.exit_code
+    assert "sidecar: 1 not checked, because this kind requires a newer swarmd" in result.stdout
+    assert 'sidecar {\n  id: "s1"\n  data: "REDACTED"\n}' in run(state_dir, "dump").stdout
+    line = run(state_dir, "dump", "--format=json", "--redact=false").stdout.splitlines()[-1]
+    assert {"kind": "sidecar", "object": {"id": "s1", "data": "aGlkZGVu"}} == json.loads(line)
 
 
-@pytest.mark.parametrize("words", [("check",), ("dump",), ("object", "secret", "key")])
-def test_an_object_that_cannot_be_read_is_said_in_one_line(
-    place: StateDir, words: tuple[str, ...]
-) -> None:
-    asyncio.run(commit(place, Row("secret", "odd", 1, b"\xff\xff")))
-    done = run(place, *words)
-    assert ExitStatus.CANNOT_BOOT == done.exit_code
-    (line,) = done.stderr.splitlines()
+@pytest.mark.parametrize("args", [("check",), ("dump",), ("object", "secret", "key")])
+def test_undecodable_object_is_reported(state_dir: StateDir, args: tuple[str, ...]) -> None:
+    asyncio.run(commit(state_dir, Row("secret", "odd", 1, b"\xff\xff")))
+    result = run(state_dir, *args)
+    assert ExitStatus.CANNOT_BOOT == result.exit_code
+    (line,) = result.stderr.splitlines()
     assert "secret odd cannot be read" in line
 
 
-def test_a_damaged_file_is_named_and_so_is_the_row(place: StateDir) -> None:
-    with contextlib.closing(sqlite3.connect(place.store)) as connection, connection:
+def test_corruption_error_names_the_file_and_row(state_dir: StateDir) -> None:
+    with contextlib.closing(sqlite3.connect(state_dir.store)) as connection, connection:
         connection.execute("UPDATE objects SET data = x'00' WHERE id = ?", (SECRET.id,))
-    done = run(place, "check")
-    assert ExitStatus.CANNOT_BOOT == done.exit_code
-    (line,) = done.stderr.splitlines()
-    assert line.startswith(f"Error: {place.store} is corrupt")
+    result = run(state_dir, "check")
+    assert ExitStatus.CANNOT_BOOT == result.exit_code
+    (line,) = result.stderr.splitlines()
+    assert line.startswith(f"Error: {state_dir.store} is corrupt")
     assert SECRET.id in line
 
 
-def test_a_directory_without_a_store_is_told_to_be_none(tmp_path: Path) -> None:
-    done = run(StateDir(tmp_path), "check")
-    assert ExitStatus.CANNOT_BOOT == done.exit_code
-    assert f"Error: {tmp_path} has no store: is this node a manager?\n" == done.stderr
+def test_missing_store_is_reported(tmp_path: Path) -> None:
+    result = run(StateDir(tmp_path), "check")
+    assert ExitStatus.CANNOT_BOOT == result.exit_code
+    assert f"Error: {tmp_path} has no store: is this node a manager?\n" == result.stderr
     assert [] == list(tmp_path.iterdir())
 
 
-def test_a_locked_store_is_opened_with_its_unlock_key(place: StateDir, tmp_path: Path) -> None:
+def test_locked_store_requires_the_unlock_key(state_dir: StateDir, tmp_path: Path) -> None:
     key = bytes(range(32))
-    keys = data_key.set_unlock_key(place.node_key, key, 1 << 40)
-    asyncio.run(reseal(place, keys))
-    data_key.finish_rotation(place.node_key)
-    unlock_key.cache(place.node_key, b"")
-    done = run(place, "check")
-    assert ExitStatus.CANNOT_BOOT == done.exit_code
-    assert "is locked: give --unlock-key-file" in done.stderr
+    keys = data_key.set_unlock_key(state_dir.node_key, key, 1 << 40)
+    asyncio.run(reencrypt(state_dir, keys))
+    data_key.finish_rotation(state_dir.node_key)
+    unlock_key.cache(state_dir.node_key, b"")
+    result = run(state_dir, "check")
+    assert ExitStatus.CANNOT_BOOT == result.exit_code
+    assert "is locked: use --unlock-key-file" in result.stderr
     (tmp_path / "key").write_text(unlock_key.encode(key) + "\n")
-    done = run(place, "check", "--unlock-key-file", str(tmp_path / "key"))
-    assert ExitStatus.CLEAN == done.exit_code
+    result = run(state_dir, "check", "--unlock-key-file", str(tmp_path / "key"))
+    assert ExitStatus.CLEAN == result.exit_code
 
 
-async def reseal(place: StateDir, keys: data_key.DataKeys) -> None:
-    backend = SqliteBackend(place.store, keys.make_cipher(place.node_key))
+async def reencrypt(state_dir: StateDir, keys: data_key.DataKeys) -> None:
+    backend = SqliteBackend(state_dir.store, keys.make_cipher(state_dir.node_key))
     await backend.load()
     await backend.close()
 
 
-def test_a_dump_shows_every_object_and_no_secret(place: StateDir) -> None:
-    done = run(place, "dump", "--format", "json")
-    lines = [json.loads(line) for line in done.stdout.splitlines()]
+def test_dump_redacts_secrets_by_default(state_dir: StateDir) -> None:
+    result = run(state_dir, "dump", "--format", "json")
+    lines = [json.loads(line) for line in result.stdout.splitlines()]
     assert ["cluster", "node", "secret"] == [line["kind"] for line in lines]
     assert "root_ca" not in lines[0]["object"]
     assert SECRET.id == lines[2]["object"]["id"]
-    assert "aGlkZGVu" not in done.stdout
-    assert "aGlkZGVu" in run(place, "dump", "--format=json", "--redact=false").stdout
+    assert "aGlkZGVu" not in result.stdout
+    assert "aGlkZGVu" in run(state_dir, "dump", "--format=json", "--redact=false").stdout
 
 
-def test_a_dump_can_be_of_some_kinds(place: StateDir) -> None:
-    done = run(place, "dump", "--kind", "secret")
-    assert done.stdout.startswith("secret {\n")
-    assert 1 == done.stdout.count("\n}\n")
+def test_dump_filters_by_kind(state_dir: StateDir) -> None:
+    result = run(state_dir, "dump", "--kind", "secret")
+    assert result.stdout.startswith("secret {\n")
+    assert 1 == result.stdout.count("\n}\n")
 
 
-@pytest.mark.parametrize("which", [SECRET.id, SECRET.id[:6], "Key", "key"])
-def test_one_object_is_found_by_id_beginning_or_name(place: StateDir, which: str) -> None:
-    done = run(place, "object", "secret", which)
-    assert ExitStatus.CLEAN == done.exit_code
-    assert f'id: "{SECRET.id}"' in done.stdout
-    assert "REDACTED" in done.stdout
-    assert "hidden" in run(place, "object", "secret", which, "--redact=false").stdout
+@pytest.mark.parametrize("reference", [SECRET.id, SECRET.id[:6], "Key", "key"])
+def test_object_lookup_by_id_prefix_or_name(state_dir: StateDir, reference: str) -> None:
+    result = run(state_dir, "object", "secret", reference)
+    assert ExitStatus.CLEAN == result.exit_code
+    assert f'id: "{SECRET.id}"' in result.stdout
+    assert "REDACTED" in result.stdout
+    assert "hidden" in run(state_dir, "object", "secret", reference, "--redact=false").stdout
 
 
-def test_one_that_is_not_there_is_said(place: StateDir) -> None:
-    done = run(place, "object", "task", "nothing")
+def test_missing_object_is_reported(state_dir: StateDir) -> None:
+    result = run(state_dir, "object", "task", "nothing")
     assert (ExitStatus.FAILED, "Error: task nothing: not found\n") == (
-        done.exit_code,
-        done.stderr,
+        result.exit_code,
+        result.stderr,
     )

@@ -1,3 +1,5 @@
+"""Encoding and decoding of IPC messages."""
+
 import contextlib
 import json
 
@@ -45,23 +47,23 @@ DOWN = st.one_of(
 
 
 @given(UP)
-def test_what_a_worker_says_arrives(message):
+def test_up_messages_round_trip(message):
     assert message == messages.decode_up(messages.encode(message))
 
 
 @given(DOWN)
-def test_what_the_parent_says_arrives(message):
+def test_down_messages_round_trip(message):
     assert message == messages.decode_down(messages.encode(message))
 
 
 @given(st.one_of(UP, DOWN))
-def test_a_message_is_one_line(message):
+def test_message_is_one_line(message):
     line = messages.encode(message)
     assert [line] == line.splitlines(keepends=True)
 
 
 @given(st.binary())
-def test_any_bytes_are_a_message_or_refused(line):
+def test_arbitrary_bytes_only_raise_bad_message_error(line):
     with contextlib.suppress(BadMessageError):
         messages.decode_up(line)
 
@@ -88,20 +90,20 @@ def test_any_bytes_are_a_message_or_refused(line):
         b"[" * 100_000,
     ],
 )
-def test_what_is_no_message_is_refused(line):
+def test_invalid_message_is_rejected(line):
     with pytest.raises(BadMessageError, match="not a message"):
         messages.decode_up(line)
 
 
-def test_addresses_must_be_texts():
+def test_addresses_must_be_strings():
     with pytest.raises(BadMessageError):
         messages.decode_down(b'{"kind": "Managers", "addrs": [1]}')
 
 
-def test_a_field_of_a_later_version_is_passed_over():
+def test_unknown_field_is_ignored():
     line = json.dumps({"kind": "Failed", "reason": "why", "cannot_boot": True, "mood": "bad"})
     assert Failed("why", cannot_boot=True) == messages.decode_up(line.encode())
 
 
-def test_a_field_with_a_default_may_lack():
+def test_missing_field_uses_its_default():
     assert Failed("why") == messages.decode_up(b'{"kind": "Failed", "reason": "why"}')

@@ -1,3 +1,5 @@
+"""A subprocess's link to its parent."""
+
 from swarmd.config import NodeConfig
 from swarmd.ipc.messages import CertificateRenewed, Managers, Ready
 from swarmd.ipc.parent_link import ParentLink
@@ -5,13 +7,13 @@ from swarmd.ipc.parent_link import ParentLink
 CONFIG = NodeConfig(hostname="host")
 
 
-def test_what_is_reported_goes_up():
+def test_report_sends_the_message():
     sent = []
     ParentLink(CONFIG, sent.append).report(Ready())
     assert [Ready()] == sent
 
 
-async def test_updates_come_in_order_and_end_with_the_parent():
+async def test_updates_arrive_in_order_until_eof():
     link = ParentLink(CONFIG, [].append)
     for message in (Managers(("a",)), CertificateRenewed(), None):
         link.deliver(message)

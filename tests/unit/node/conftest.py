@@ -1,4 +1,4 @@
-"""A node with fake children in a state directory of its own."""
+"""Fixtures that run a node with fake subprocesses in a temporary state directory."""
 
 import asyncio
 import random
@@ -14,7 +14,7 @@ from tests.fakes.child import FakeSpawn
 from tests.fakes.clock import FakeClock
 
 
-class NodeBench:
+class NodeHarness:
     def __init__(self, state_dir, listen_engine_api=("none",), **config):
         self.clock = FakeClock()
         self.spawns = {"manager": FakeSpawn(), "agent": FakeSpawn()}
@@ -41,12 +41,12 @@ class NodeBench:
         return await self.spawns[name].wait_child(number)
 
     async def make_ready(self):
-        """A first node, as far as ready."""
+        """Start the first node of a cluster and make it ready."""
         await self.node.start()
         manager = await self.child("manager")
-        manager.say(NodeChanged("node-1", "cluster-1", "manager", "127.0.0.1:4242"))
-        manager.say(Ready())
-        (await self.child("agent")).say(Ready())
+        manager.emit(NodeChanged("node-1", "cluster-1", "manager", "127.0.0.1:4242"))
+        manager.emit(Ready())
+        (await self.child("agent")).emit(Ready())
         await self.node.ready.wait()
 
     async def close(self):
@@ -57,14 +57,14 @@ class NodeBench:
 
 
 @pytest.fixture
-async def bench(tmp_path):
-    bench = NodeBench(tmp_path)
-    yield bench
-    await bench.close()
+async def harness(tmp_path):
+    harness = NodeHarness(tmp_path)
+    yield harness
+    await harness.close()
 
 
 @pytest.fixture
 async def joining(tmp_path):
-    bench = NodeBench(tmp_path, join_addr="10.0.0.1:4242")
-    yield bench
-    await bench.close()
+    harness = NodeHarness(tmp_path, join_addr="10.0.0.1:4242")
+    yield harness
+    await harness.close()

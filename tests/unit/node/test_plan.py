@@ -1,3 +1,5 @@
+"""The subprocesses and configuration for each node state."""
+
 import datetime as dt
 from dataclasses import replace
 
@@ -43,75 +45,75 @@ CONFIGURE, LEVEL = Configure("{}"), LogLevel("info")
         (NodeFacts(joins=True, role="manager"), {"manager": Need.RUN, "agent": Need.RUN}),
     ],
 )
-def test_role_and_certificate_say_which_workers_exist(facts, workers):
+def test_subprocesses_for_each_role(facts, workers):
     assert workers == wanted_workers(facts)
 
 
-def test_a_locked_nodes_agent_waits_for_the_key_with_which_its_files_open():
+def test_agent_waits_until_the_node_is_unlocked():
     locked = with_lock(MANAGER, Locked("LOCKED: …"))
     assert {"manager": Need.RUN, "agent": Need.WAIT} == wanted_workers(locked)
     assert "LOCKED: …" == missing(locked, {"manager", "agent"})
-    opened = with_lock(locked, UnlockKey("SWMKEY-1-x"))
-    assert "" == missing(opened, {"manager", "agent"})
-    for told in config_messages(opened, CONFIGURE, LEVEL).values():
-        assert (UnlockKey("SWMKEY-1-x"), CONFIGURE) == told[:2]
+    unlocked = with_lock(locked, UnlockKey("SWMKEY-1-x"))
+    assert "" == missing(unlocked, {"manager", "agent"})
+    for messages in config_messages(unlocked, CONFIGURE, LEVEL).values():
+        assert (UnlockKey("SWMKEY-1-x"), CONFIGURE) == messages[:2]
 
 
-def test_an_unlock_key_is_not_in_what_a_log_might_show():
+def test_unlock_key_is_hidden_from_repr():
     facts = with_lock(MANAGER, UnlockKey("SWMKEY-1-x"))
     assert "SWMKEY" not in repr(facts) + repr(UnlockKey("SWMKEY-1-x"))
 
 
-def test_a_manager_is_started_before_its_agent():
+def test_manager_starts_before_the_agent():
     assert ["manager", "agent"] == list(wanted_workers(MANAGER))
 
 
-def test_the_first_managers_word_gives_the_node_its_certificate():
+def test_first_manager_sets_the_identity():
     facts = with_identity(FIRST, "manager", NodeChanged("n", "c", "manager", "10.0.0.1:4242"))
     assert facts == MANAGER
 
 
-def test_a_joining_agents_word_gives_the_node_its_role():
+def test_joining_agent_sets_the_role():
     facts = with_identity(JOINING, "agent", NodeChanged("n", "c", "manager"))
     assert {"manager", "agent"} == set(wanted_workers(facts))
 
 
-def test_a_demotion_takes_the_manager_and_leaves_the_agent():
+def test_demotion_removes_only_the_manager():
     facts = with_identity(MANAGER, "agent", NodeChanged("n", "c", "worker"))
     assert facts == WORKER
     assert {"agent": Need.RUN} == wanted_workers(facts)
 
 
-def test_a_drained_managers_word_does_not_undo_a_demotion():
+def test_stopping_manager_cannot_undo_a_demotion():
     assert with_identity(WORKER, "manager", NodeChanged("n", "c", "manager", "a:1")) == WORKER
 
 
-def test_the_agents_word_leaves_the_managers_address():
+def test_agent_report_keeps_the_manager_address():
     assert with_identity(MANAGER, "agent", NodeChanged("n", "c", "manager")) == MANAGER
 
 
 @pytest.mark.parametrize(
     ("facts", "running", "reason"),
     [
-        (FIRST, {"manager"}, "has no certificate yet"),
-        (MANAGER, set(), "waits for manager and agent"),
-        (MANAGER, {"manager"}, "waits for agent"),
+        (FIRST, {"manager"}, "waiting for a certificate"),
+        (MANAGER, set(), "waiting for manager and agent"),
+        (MANAGER, {"manager"}, "waiting for agent"),
         (MANAGER, {"agent", "manager"}, ""),
         (WORKER, {"agent"}, ""),
-        (WORKER, {"manager"}, "waits for agent"),
+        (WORKER, {"manager"}, "waiting for agent"),
     ],
 )
-def test_a_node_is_ready_when_all_that_should_run_does(facts, running, reason):
+def test_readiness_requires_all_required_subprocesses(facts, running, reason):
     assert reason == missing(facts, running)
 
 
-def test_a_first_nodes_agent_is_told_nothing_yet():
+def test_first_agent_is_not_configured_initially():
     assert {"manager": (CONFIGURE, LEVEL), "agent": ()} == config_messages(FIRST, CONFIGURE, LEVEL)
 
 
-def test_an_agent_is_told_where_the_manager_beside_it_listens():
-    told = config_messages(MANAGER, CONFIGURE, LEVEL)
-    assert (CONFIGURE, LEVEL, Managers(("10.0.0.1:4242",))) == told["agent"]
+def test_agent_receives_the_local_manager_address():
+    messages = config_messages(MANAGER, CONFIGURE, LEVEL)
+    assert (CONFIGURE, LEVEL, Managers(("10.0.0.1:4242",))) == messages["agent"]
 
 
 def certificate(*units: str) -> bytes:
@@ -145,5 +147,5 @@ def certificate(*units: str) -> bytes:
         (b"-----BEGIN CERTIFICATE-----\nA\n-----END CERTIFICATE-----", ""),
     ],
 )
-def test_a_certificate_says_the_role(pem, role):
+def test_role_is_extracted_from_the_certificate(pem, role):
     assert role == role_in_certificate(pem)

@@ -1,3 +1,5 @@
+"""The node's status report file."""
+
 import asyncio
 import json
 from dataclasses import replace
@@ -22,38 +24,38 @@ AGENT = WorkerState(
     version="0.2.0",
 )
 MANAGER = WorkerState("manager", Phase.RUNNING, pid=8, facts={"leader": "true"})
-DOWN = WorkerState("manager", Phase.BACKOFF, reason="no luck")
+DOWN = WorkerState("manager", Phase.BACKOFF, reason="I/O error")
 
 
 @pytest.mark.parametrize(
-    ("phase", "workers", "told"),
+    ("phase", "workers", "expected"),
     [
-        (NodePhase.STARTING, [DOWN, AGENT], ("starting", False, "waits for manager (no luck)")),
+        (NodePhase.STARTING, [DOWN, AGENT], ("starting", False, "waiting for manager (I/O error)")),
         (NodePhase.READY, [MANAGER, AGENT], ("ready", True, "")),
-        (NodePhase.READY, [DOWN, AGENT], ("degraded", False, "waits for manager (no luck)")),
+        (NodePhase.READY, [DOWN, AGENT], ("degraded", False, "waiting for manager (I/O error)")),
         (NodePhase.STOPPING, [MANAGER, AGENT], ("stopping", False, "")),
         (NodePhase.CLOSED, [], ("stopped", False, "")),
     ],
 )
-def test_the_report_says_whether_the_node_is_ready_now(phase, workers, told):
+def test_readiness_is_reported(phase, workers, expected):
     facts = describe(FACTS, phase, workers, None)
-    assert told == (facts["phase"], facts["ready"], facts["reason"])
+    assert expected == (facts["phase"], facts["ready"], facts["reason"])
 
 
 @pytest.mark.parametrize("phase", [NodePhase.STARTING, NodePhase.READY])
-def test_the_report_says_that_the_node_is_locked(phase):
+def test_locked_node_is_reported(phase):
     locked = replace(FACTS, locked="LOCKED: unlock it")
     facts = describe(locked, phase, [MANAGER, AGENT], None)
     assert ("locked", False) == (facts["phase"], facts["ready"])
     assert "LOCKED: unlock it" == facts["reason"]
 
 
-def test_the_report_says_why_the_node_ended():
-    facts = describe(FACTS, NodePhase.CLOSED, [], OSError("no luck"))
-    assert "no luck" == facts["reason"]
+def test_fatal_error_is_reported():
+    facts = describe(FACTS, NodePhase.CLOSED, [], OSError("I/O error"))
+    assert "I/O error" == facts["reason"]
 
 
-def test_the_report_has_a_row_for_each_process():
+def test_each_process_is_reported():
     facts = describe(FACTS, NodePhase.READY, [AGENT], None)
     assert [
         {
@@ -70,26 +72,26 @@ def test_the_report_has_a_row_for_each_process():
     ] == facts["processes"]
 
 
-async def test_the_file_is_true_as_the_block_is_left(tmp_path):
-    facts = {"turn": 0}
+async def test_final_state_is_written_on_exit(tmp_path):
+    facts = {"count": 0}
     async with keep_report(tmp_path / "node.json", lambda: facts, Random(0)) as report:
         for _ in range(100):
-            facts["turn"] += 1
+            facts["count"] += 1
             report.change()
-    assert {"turn": 100} == json.loads((tmp_path / "node.json").read_bytes())
+    assert {"count": 100} == json.loads((tmp_path / "node.json").read_bytes())
 
 
-async def test_a_report_that_cannot_be_written_is_logged_once(tmp_path, caplog):
+async def test_write_failure_is_logged_once(tmp_path, caplog):
     async with keep_report(tmp_path / "missing" / "node.json", dict, Random(0)) as report:
         report.change()
     assert ["cannot write the node report"] == [record.message for record in caplog.records]
 
 
-async def test_a_report_that_could_not_be_written_is_there_as_soon_as_it_can(tmp_path, caplog):
+async def test_failed_write_is_retried(tmp_path, caplog):
     path = tmp_path / "run" / "node.json"
     async with keep_report(path, dict, Random(0)), asyncio.timeout(60):
-        while not caplog.records:  # noqa: ASYNC110  no event tells of a thread's log line
+        while not caplog.records:  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(0.01)
         path.parent.mkdir()
-        while not path.exists():  # noqa: ASYNC110  … nor of a file
+        while not path.exists():  # noqa: ASYNC110 - there is no event to wait for
             await asyncio.sleep(0.01)

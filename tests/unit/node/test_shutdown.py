@@ -12,29 +12,29 @@ from swarmd.node.signals import Request, RequestQueue
 from tests.fakes.child import until
 
 
-async def stopping_agent(bench, number=1):
-    agent = await bench.child("agent", number)
-    agent.say(Status({"tasks": "1"}))
+async def stopping_agent(harness, number=1):
+    agent = await harness.child("agent", number)
+    agent.emit(Status({"tasks": "1"}))
     await until(lambda: StopTasks() in agent.sent)
     return agent
 
 
-async def test_manager_runs_until_the_tasks_have_stopped(bench):
-    await bench.make_ready()
-    bench.node.shut_down()
-    agent, manager = await stopping_agent(bench), await bench.child("manager")
+async def test_manager_runs_until_the_tasks_have_stopped(harness):
+    await harness.make_ready()
+    harness.node.shut_down()
+    agent, manager = await stopping_agent(harness), await harness.child("manager")
     assert [] == agent.signals == manager.signals
-    agent.say(TasksStopped())
-    assert await bench.node.err() is None
+    agent.emit(TasksStopped())
+    assert await harness.node.err() is None
     assert ["TERM"] == agent.signals == manager.signals
 
 
-async def test_restarted_agent_receives_the_request_again(bench):
-    await bench.make_ready()
-    bench.node.shut_down()
-    (await stopping_agent(bench)).exit(-9)
-    (await stopping_agent(bench, 2)).say(TasksStopped())
-    assert await bench.node.err() is None
+async def test_restarted_agent_receives_the_request_again(harness):
+    await harness.make_ready()
+    harness.node.shut_down()
+    (await stopping_agent(harness)).exit(-9)
+    (await stopping_agent(harness, 2)).emit(TasksStopped())
+    assert await harness.node.err() is None
 
 
 async def test_shutdown_does_not_wait_for_an_agent_that_is_still_joining(joining):
@@ -63,20 +63,20 @@ def fail(*_):
     raise RuntimeError("injected")
 
 
-async def test_failed_report_writer_stops_the_node(bench, monkeypatch):
-    await bench.make_ready()
+async def test_failed_report_writer_stops_the_node(harness, monkeypatch):
+    await harness.make_ready()
     monkeypatch.setattr(ReportWriter, "_write", fail)
-    agent = await bench.child("agent")
-    agent.say(Status({"tasks": "1"}))
-    assert "injected" in str(await bench.node.err())
+    agent = await harness.child("agent")
+    agent.emit(Status({"tasks": "1"}))
+    assert "injected" in str(await harness.node.err())
     assert agent.signals
 
 
-async def test_failed_signal_consumer_stops_the_node(bench, monkeypatch, caplog):
+async def test_failed_signal_consumer_stops_the_node(harness, monkeypatch, caplog):
     monkeypatch.setattr(RequestQueue, "next", fail)
     monkeypatch.setattr(run, "configure_process", lambda: None)
     monkeypatch.setattr(run.logs, "set_up", lambda *_: None)
     monkeypatch.setattr(run, "listen_for_signals", contextlib.nullcontext)
     async with asyncio.timeout(60):
-        assert 1 == await run.run_node(bench.node._config, means=bench.node._means)
+        assert 1 == await run.run_node(harness.node._config, means=harness.node._dependencies)
     assert "injected" in caplog.text

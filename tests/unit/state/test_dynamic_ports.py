@@ -1,4 +1,4 @@
-"""Where host processes are led to whose ports their node chose."""
+"""The record of dynamic ports assigned to host processes."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from workers.names.snapshots import Snapshot
 WEB = ("10.1.0.1", 80)
 
 
-def test_an_address_is_the_last_tasks_that_had_it_until_that_is_gone(tmp_path: Path) -> None:
+def test_latest_task_owns_an_address_until_removed(tmp_path: Path) -> None:
     ports = DynamicPorts(tmp_path / "ports")
     assert {} == ports.all
     ports.record("a", {WEB: 20001, ("10.1.0.1", 81): 20001})
@@ -21,12 +21,12 @@ def test_an_address_is_the_last_tasks_that_had_it_until_that_is_gone(tmp_path: P
     assert {} == ports.all
 
 
-def test_a_task_is_led_to_before_managers_tell_of_it_and_after() -> None:
-    noted = {WEB: 20001}
-    assert noted == Snapshot(FollowResponse(), "here").dynamic_ports(noted)
-    told = FoundTask(id="b", node_id="here", addresses={"front": "10.1.0.1"})
-    assert {} == Snapshot(FollowResponse(tasks=[told]), "here").dynamic_ports(noted), (
-        "it is another"
+def test_recorded_port_applies_unless_discovery_overrides_it() -> None:
+    recorded = {WEB: 20001}
+    assert recorded == Snapshot(FollowResponse(), "here").dynamic_ports(recorded)
+    task = FoundTask(id="b", node_id="here", addresses={"front": "10.1.0.1"})
+    assert {} == Snapshot(FollowResponse(tasks=[task]), "here").dynamic_ports(recorded), (
+        "the address now belongs to another task"
     )
-    told.chosen_ports[80] = 20003
-    assert {WEB: 20003} == Snapshot(FollowResponse(tasks=[told]), "here").dynamic_ports(noted)
+    task.chosen_ports[80] = 20003
+    assert {WEB: 20003} == Snapshot(FollowResponse(tasks=[task]), "here").dynamic_ports(recorded)

@@ -1,4 +1,4 @@
-"""Where the files of a node lie."""
+"""State directory paths, permissions and atomic writes."""
 
 import os
 from pathlib import Path
@@ -14,36 +14,36 @@ from swarmd.state.state_dir import (
 )
 
 
-def test_a_short_directory_holds_its_socket() -> None:
+def test_socket_is_inside_a_short_directory() -> None:
     assert Path("/var/lib/x/supervisord.sock") == supervisord_socket(Path("/var/lib/x"))
 
 
-def test_a_long_directory_has_a_short_socket_of_its_own() -> None:
-    one, other = (supervisord_socket(Path("/" + "x" * 100 + end)) for end in "ab")
-    assert one != other
-    assert len(str(one)) + len(".4194304") <= MAX_SOCKET_PATH_BYTES
+def test_long_directory_gets_a_unique_short_socket() -> None:
+    first, second = (supervisord_socket(Path("/" + "x" * 100 + end)) for end in "ab")
+    assert first != second
+    assert len(str(first)) + len(".4194304") <= MAX_SOCKET_PATH_BYTES
 
 
-def test_a_short_sockets_directory_must_be_private(tmp_path: Path) -> None:
-    long = tmp_path / ("x" * 120)
-    socket = make_socket_directory(long)
+def test_socket_directory_must_be_private(tmp_path: Path) -> None:
+    long_path = tmp_path / ("x" * 120)
+    socket = make_socket_directory(long_path)
     try:
         assert 0o700 == socket.parent.stat().st_mode & 0o777
         socket.parent.chmod(0o755)
         with pytest.raises(PermissionError, match="is not a private directory"):
-            make_socket_directory(long)
+            make_socket_directory(long_path)
     finally:
         socket.parent.rmdir()
 
 
-def test_a_name_that_somebody_has_taken_leaves_the_socket_another(tmp_path: Path) -> None:
-    long = tmp_path / ("x" * 120)
-    taken = supervisord_socket(long).parent
+def test_occupied_socket_directory_gets_a_suffix(tmp_path: Path) -> None:
+    long_path = tmp_path / ("x" * 120)
+    taken = supervisord_socket(long_path).parent
     taken.symlink_to(tmp_path)
     try:
-        socket = make_socket_directory(long)
+        socket = make_socket_directory(long_path)
         assert taken != socket.parent
-        assert socket == supervisord_socket(long) == make_socket_directory(long)
+        assert socket == supervisord_socket(long_path) == make_socket_directory(long_path)
         assert 0o700 == socket.parent.stat().st_mode & 0o777
         socket.parent.rmdir()
     finally:
@@ -51,13 +51,18 @@ def test_a_name_that_somebody_has_taken_leaves_the_socket_another(tmp_path: Path
 
 
 def test_every_directory_is_private(tmp_path: Path) -> None:
-    place = StateDir(tmp_path / "state")
-    place.make()
-    made = [place.tasks, place.supervisor, place.store.parent, place.node_key.parent]
-    assert {0o700} == {path.stat().st_mode & 0o777 for path in made}
+    state_dir = StateDir(tmp_path / "state")
+    state_dir.make()
+    directories = [
+        state_dir.tasks,
+        state_dir.supervisor,
+        state_dir.store.parent,
+        state_dir.node_key.parent,
+    ]
+    assert {0o700} == {path.stat().st_mode & 0o777 for path in directories}
 
 
-def test_a_file_is_replaced_whole_and_private(tmp_path: Path) -> None:
+def test_replace_file_writes_a_private_file(tmp_path: Path) -> None:
     path = tmp_path / "file"
     replace_file(path, b"one")
     replace_file(path, b"two")
@@ -66,7 +71,7 @@ def test_a_file_is_replaced_whole_and_private(tmp_path: Path) -> None:
     assert [path] == list(tmp_path.iterdir())
 
 
-def test_a_file_that_cannot_be_replaced_stays(tmp_path: Path) -> None:
+def test_failed_replace_leaves_no_temporary_file(tmp_path: Path) -> None:
     path = tmp_path / "directory"
     path.mkdir()
     with pytest.raises(OSError, match="directory"):
@@ -74,19 +79,19 @@ def test_a_file_that_cannot_be_replaced_stays(tmp_path: Path) -> None:
     assert [path] == list(tmp_path.iterdir())
 
 
-def test_no_umask_lets_others_write_in_the_state_directory(tmp_path: Path) -> None:
-    place = StateDir(tmp_path / "srv" / "nodes" / "one")
+def test_permissions_are_restricted_despite_the_umask(tmp_path: Path) -> None:
+    state_dir = StateDir(tmp_path / "srv" / "nodes" / "one")
     before = os.umask(0)
     try:
-        place.make()
+        state_dir.make()
     finally:
         os.umask(before)
-    assert 0o700 == place.root.stat().st_mode & 0o777
-    above = (place.root.parent, place.root.parent.parent)
-    assert {0o755} == {path.stat().st_mode & 0o777 for path in above}
+    assert 0o700 == state_dir.root.stat().st_mode & 0o777
+    parents = (state_dir.root.parent, state_dir.root.parent.parent)
+    assert {0o755} == {path.stat().st_mode & 0o777 for path in parents}
 
 
-def test_a_state_directory_that_others_could_write_in_is_closed_to_them(tmp_path: Path) -> None:
+def test_world_writable_state_directory_is_restricted(tmp_path: Path) -> None:
     tmp_path.chmod(0o777)
     StateDir(tmp_path).make()
     assert 0o755 == tmp_path.stat().st_mode & 0o777

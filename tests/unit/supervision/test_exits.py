@@ -1,3 +1,5 @@
+"""Descriptions of exit statuses and tracebacks."""
+
 import pytest
 
 from swarmd.supervision.exits import describe_exit, last_error
@@ -13,7 +15,7 @@ from swarmd.supervision.exits import describe_exit, last_error
         (-63, "killed by signal 63"),
     ],
 )
-def test_an_end_is_named_for_people(status, text):
+def test_describe_exit(status, text):
     assert text == describe_exit(status)
 
 
@@ -37,7 +39,7 @@ SyntaxError: invalid syntax
 
 
 @pytest.mark.parametrize(
-    ("said", "last"),
+    ("output", "expected"),
     [
         (TRACEBACK, "ModuleNotFoundError: No module named 'lost' (/opt/a/two.py, line 14)"),
         (SYNTAX, "SyntaxError: invalid syntax (/opt/a/three.py, line 5)"),
@@ -45,5 +47,5 @@ SyntaxError: invalid syntax
         ("", ""),
     ],
 )
-def test_the_last_error_names_its_file(said, last):
-    assert last == last_error(said)
+def test_last_error_includes_the_source_location(output, expected):
+    assert expected == last_error(output)

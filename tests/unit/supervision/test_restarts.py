@@ -1,3 +1,5 @@
+"""The restart policy for subprocesses."""
+
 import random
 
 import pytest
@@ -18,48 +20,48 @@ def restarts():
     return RestartTracker(LIMITS, random.Random(1))
 
 
-def test_the_first_death_is_mended_at_once(restarts):
+def test_first_exit_restarts_immediately(restarts):
     assert 0 == restarts.after_exit(0.1)
 
 
-def test_who_keeps_dying_waits_longer(restarts):
+def test_repeated_exits_back_off(restarts):
     delays = [restarts.after_exit(0.1) for _ in range(5)]
     assert 0 == delays[0]
-    for delay, whole in zip(delays[1:], [1, 2, 4, 8], strict=True):
-        assert whole / 2 <= delay <= whole
+    for delay, maximum in zip(delays[1:], [1, 2, 4, 8], strict=True):
+        assert maximum / 2 <= delay <= maximum
 
 
-def test_who_stayed_up_is_mended_at_once_again(restarts):
+def test_stable_run_resets_the_backoff(restarts):
     for _ in range(5):
         restarts.after_exit(0.1)
     assert 0 == restarts.after_exit(LIMITS.stable_seconds)
 
 
-def test_who_settles_between_deaths_is_never_given_up(restarts):
+def test_stable_runs_restart_indefinitely(restarts):
     assert [0] * 100 == [restarts.after_exit(60) for _ in range(100)]
 
 
-def test_failed_starts_in_a_row_are_given_up(restarts):
+def test_consecutive_failed_starts_give_up(restarts):
     delays = [restarts.after_failed_start() for _ in range(LIMITS.failed_starts)]
     assert [False] * 4 + [True] == [delay is None for delay in delays]
 
 
-def test_a_failed_start_is_never_tried_again_at_once(restarts):
+def test_failed_start_always_has_a_delay(restarts):
     assert restarts.after_failed_start() >= LIMITS.first_backoff_seconds / 2
 
 
-def test_one_that_was_ready_forgives_failed_starts(restarts):
+def test_successful_start_resets_the_failure_count(restarts):
     for _ in range(LIMITS.failed_starts - 1):
         restarts.after_failed_start()
     restarts.after_exit(60)
     assert restarts.after_failed_start() is not None
 
 
-def test_short_lives_in_a_row_are_given_up(restarts):
+def test_consecutive_early_exits_give_up(restarts):
     delays = [restarts.after_exit(0.1) for _ in range(LIMITS.early_exits)]
     assert [False] * 9 + [True] == [delay is None for delay in delays]
 
 
-def test_no_delay_is_beyond_the_longest():
+def test_backoff_is_capped():
     restarts = RestartTracker(Limits(early_exits=1000, max_backoff_seconds=3), random.Random(1))
     assert 3 >= max(restarts.after_exit(0.1) for _ in range(100))

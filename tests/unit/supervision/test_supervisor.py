@@ -1,3 +1,5 @@
+"""Supervision of one subprocess, with a fake clock and fake children."""
+
 import asyncio
 import random
 
@@ -25,24 +27,25 @@ from tests.fakes.clock import FakeClock
 
 GRACE = 10.0
 LIMITS = Limits(start_seconds=30, alive_seconds=5, failed_starts=3, early_exits=4)
-BRIEF = (Configure("{}"), LogLevel("info"))
+CONFIG = (Configure("{}"), LogLevel("info"))
 
 
-class Bench:
-    """One supervisor with a fake clock and fake children, and the phases it went through."""
+class Harness:
+    """Runs a supervisor and records its phases and messages."""
 
     def __init__(self, **spawn):
         self.clock = FakeClock()
         self.spawn = FakeSpawn(**spawn)
         self.phases: list[Phase] = []
-        self.said = []
-        self._moved = asyncio.Event()
+        self.messages = []
+        self._phase_changed = asyncio.Event()
         self.node_was_ready = True
         self.supervisor = Supervisor(
             "agent",
             self.spawn,
             Observers(
-                on_change=self._changed, on_message=lambda name, message: self.said.append(message)
+                on_change=self._on_change,
+                on_message=lambda name, message: self.messages.append(message),
             ),
             limits=LIMITS,
             grace_seconds=GRACE,
@@ -52,10 +55,10 @@ class Bench:
         )
         self.task = asyncio.create_task(self.supervisor.run())
 
-    def _changed(self, state):
+    def _on_change(self, state):
         if [state.phase] != self.phases[-1:]:
             self.phases.append(state.phase)
-            self._moved.set()
+            self._phase_changed.set()
 
     @property
     def state(self):
@@ -63,8 +66,8 @@ class Bench:
 
     async def wait_phase(self, phase):
         while self.state.phase is not phase:
-            self._moved.clear()
-            await self._moved.wait()
+            self._phase_changed.clear()
+            await self._phase_changed.wait()
 
     async def child(self, number=1, *, ready=True):
         child = await self.spawn.wait_child(number)
@@ -72,290 +75,290 @@ class Bench:
             child.emit(Ready())
         return child
 
-    async def pass_seconds(self, seconds):
-        """Let time pass without skipping over a sleeper's deadline, as real time does."""
+    async def advance(self, seconds):
+        """Advance the clock, stopping at each sleeper's deadline."""
         end = self.clock.monotonic() + seconds
-        while (rest := end - self.clock.monotonic()) > 1e-9:
+        while (remaining := end - self.clock.monotonic()) > 1e-9:
             await self.clock.wait_sleepers()
             self.clock.advance(
-                seconds=min(rest, max(0, self.clock.next_deadline - self.clock.monotonic()))
+                seconds=min(remaining, max(0, self.clock.next_deadline - self.clock.monotonic()))
             )
             for _ in range(5):
                 await asyncio.sleep(0)
 
-    async def pass_backoff(self):
+    async def skip_backoff(self):
         await self.wait_phase(Phase.BACKOFF)
         await self.clock.wait_sleepers()
         self.clock.advance(seconds=LIMITS.max_backoff_seconds)
 
 
 @pytest.fixture
-async def bench():
-    bench = Bench()
-    yield bench
-    bench.task.cancel()
-    await asyncio.wait([bench.task])
+async def harness():
+    harness = Harness()
+    yield harness
+    harness.task.cancel()
+    await asyncio.wait([harness.task])
 
 
-async def test_a_worker_runs_once_it_said_ready(bench):
-    child = await bench.child(ready=False)
-    assert Phase.STARTING is bench.state.phase
-    child.say(Ready())
-    assert Phase.RUNNING is bench.state.phase
-    assert child.pid == bench.state.pid
+async def test_child_is_running_after_ready(harness):
+    child = await harness.child(ready=False)
+    assert Phase.STARTING is harness.state.phase
+    child.emit(Ready())
+    assert Phase.RUNNING is harness.state.phase
+    assert child.pid == harness.state.pid
 
 
-async def test_a_worker_may_say_ready_again(bench):
-    child = await bench.child()
-    child.say(Ready())
-    assert Phase.RUNNING is bench.state.phase
+async def test_ready_can_be_repeated(harness):
+    child = await harness.child()
+    child.emit(Ready())
+    assert Phase.RUNNING is harness.state.phase
 
 
-async def test_a_killed_worker_that_was_ready_is_back_at_once(bench):
-    first = await bench.child()
+async def test_killed_child_restarts_immediately(harness):
+    first = await harness.child()
     first.exit(-9)
-    second = await bench.child(2)
-    assert second.pid == bench.state.pid
-    assert ("killed by SIGKILL", 1) == (bench.state.last_exit, bench.state.restarts)
-    assert 0 == bench.clock.monotonic()
+    second = await harness.child(2)
+    assert second.pid == harness.state.pid
+    assert ("killed by SIGKILL", 1) == (harness.state.last_exit, harness.state.restarts)
+    assert 0 == harness.clock.monotonic()
 
 
-async def test_a_worker_that_keeps_dying_waits_longer_each_time(bench):
+async def test_repeated_exits_back_off(harness):
     for number in (1, 2):
-        (await bench.child(number)).exit(1)
-    await bench.wait_phase(Phase.BACKOFF)
-    await bench.clock.wait_sleepers()
-    assert 2 == len(bench.spawn.children)
-    bench.clock.advance(seconds=LIMITS.first_backoff_seconds)
-    await bench.child(3)
-    assert Phase.RUNNING is bench.state.phase
+        (await harness.child(number)).exit(1)
+    await harness.wait_phase(Phase.BACKOFF)
+    await harness.clock.wait_sleepers()
+    assert 2 == len(harness.spawn.children)
+    harness.clock.advance(seconds=LIMITS.first_backoff_seconds)
+    await harness.child(3)
+    assert Phase.RUNNING is harness.state.phase
 
 
-async def test_a_worker_that_cannot_boot_is_not_started_again(bench):
-    child = await bench.child(ready=False)
-    child.say(Failed("bad flag", cannot_boot=True))
+async def test_permanent_error_is_not_retried(harness):
+    child = await harness.child(ready=False)
+    child.emit(Failed("bad flag", cannot_boot=True))
     child.exit(78)
     with pytest.raises(WorkerRefusedError, match="agent cannot boot: bad flag"):
-        await bench.task
-    assert (Phase.EXITED, "bad flag") == (bench.state.phase, bench.state.reason)
+        await harness.task
+    assert (Phase.EXITED, "bad flag") == (harness.state.phase, harness.state.reason)
 
 
-async def test_a_worker_of_a_node_that_was_ready_is_started_until_there_is_room_on_the_disk(bench):
+async def test_full_disk_is_retried_if_the_node_was_ready(harness):
     for number in range(1, LIMITS.failed_starts + 5):
-        child = await bench.child(number, ready=False)
-        child.say(Failed("the disk is full", cannot_boot=True, transient=True))
+        child = await harness.child(number, ready=False)
+        child.emit(Failed("the disk is full", cannot_boot=True, transient=True))
         child.exit(78)
-        await bench.pass_backoff()
-    await bench.child(LIMITS.failed_starts + 5)
-    assert Phase.RUNNING is bench.state.phase
+        await harness.skip_backoff()
+    await harness.child(LIMITS.failed_starts + 5)
+    assert Phase.RUNNING is harness.state.phase
 
 
-async def test_a_worker_of_a_node_that_was_never_ready_does_not_wait_for_room(bench):
-    bench.node_was_ready = False
-    (await bench.child()).exit(1)  # it had just room enough to become ready itself
-    child = await bench.child(2, ready=False)
-    child.say(Failed("the disk is full", cannot_boot=True, transient=True))
+async def test_full_disk_is_fatal_during_startup(harness):
+    harness.node_was_ready = False
+    (await harness.child()).exit(1)  # the child was ready, but the node was not
+    child = await harness.child(2, ready=False)
+    child.emit(Failed("the disk is full", cannot_boot=True, transient=True))
     child.exit(78)
     with pytest.raises(WorkerRefusedError, match="the disk is full"):
-        await bench.task
+        await harness.task
 
 
-async def test_the_exit_status_alone_says_that_it_cannot_boot(bench):
-    (await bench.child(ready=False)).exit(78)
+async def test_exit_status_78_is_a_permanent_error(harness):
+    (await harness.child(ready=False)).exit(78)
     with pytest.raises(WorkerRefusedError, match="exit status 78"):
-        await bench.task
+        await harness.task
 
 
-async def test_failed_starts_in_a_row_are_fatal(bench):
+async def test_consecutive_failed_starts_are_fatal(harness):
     for number in range(1, LIMITS.failed_starts + 1):
-        child = await bench.child(number, ready=False)
-        child.say(Failed("no luck"))
+        child = await harness.child(number, ready=False)
+        child.emit(Failed("I/O error"))
         child.exit(1)
         if number < LIMITS.failed_starts:
-            await bench.pass_backoff()
-    with pytest.raises(WorkerFatalError, match=r"agent cannot be kept running.*no luck"):
-        await bench.task
-    assert Phase.FATAL is bench.state.phase
+            await harness.skip_backoff()
+    with pytest.raises(WorkerFatalError, match=r"agent cannot be kept running.*I/O error"):
+        await harness.task
+    assert Phase.FATAL is harness.state.phase
 
 
-async def test_a_process_that_cannot_be_spawned_is_a_failed_start():
-    bench = Bench()
-    bench.spawn.error = OSError("no more processes")
-    await bench.wait_phase(Phase.BACKOFF)
-    assert "no more processes" == bench.state.reason
-    bench.spawn.error = None
-    await bench.pass_backoff()
-    await bench.child(1)
-    assert (Phase.RUNNING, "") == (bench.state.phase, bench.state.reason)
-    bench.supervisor.stop()
-    await bench.task
+async def test_spawn_error_is_a_failed_start():
+    harness = Harness()
+    harness.spawn.error = OSError("no more processes")
+    await harness.wait_phase(Phase.BACKOFF)
+    assert "no more processes" == harness.state.reason
+    harness.spawn.error = None
+    await harness.skip_backoff()
+    await harness.child(1)
+    assert (Phase.RUNNING, "") == (harness.state.phase, harness.state.reason)
+    harness.supervisor.stop()
+    await harness.task
 
 
-async def test_a_worker_that_falls_silent_is_killed_and_replaced(bench):
-    child = await bench.child()
-    await bench.pass_seconds(LIMITS.alive_seconds)
-    await bench.child(2)
+async def test_child_without_heartbeats_is_replaced(harness):
+    child = await harness.child()
+    await harness.advance(LIMITS.alive_seconds)
+    await harness.child(2)
     assert ["KILL"] == child.signals
 
 
-async def test_a_sign_of_life_calms_the_watchdog(bench):
-    child = await bench.child()
+async def test_heartbeat_resets_the_watchdog(harness):
+    child = await harness.child()
     for _ in range(10):
-        await bench.pass_seconds(LIMITS.alive_seconds * 0.9)
-        child.say(Alive())
+        await harness.advance(LIMITS.alive_seconds * 0.9)
+        child.emit(Alive())
     assert [] == child.signals
 
 
-async def test_a_worker_that_never_speaks_has_longer(bench):
-    child = await bench.child(ready=False)
-    await bench.pass_seconds(LIMITS.start_seconds - 0.5)
+async def test_first_heartbeat_has_a_longer_timeout(harness):
+    child = await harness.child(ready=False)
+    await harness.advance(LIMITS.start_seconds - 0.5)
     assert [] == child.signals
-    await bench.pass_seconds(0.5)
-    await bench.wait_phase(Phase.BACKOFF)
+    await harness.advance(0.5)
+    await harness.wait_phase(Phase.BACKOFF)
     assert ["KILL"] == child.signals
-    assert "sent no heartbeat for 30 s" == bench.state.reason
+    assert "sent no heartbeat for 30 s" == harness.state.reason
 
 
-async def test_a_parent_that_was_stopped_itself_does_not_blame_its_workers(bench):
-    child = await bench.child()
-    await bench.clock.wait_sleepers()
-    bench.clock.advance(seconds=3600)
-    await bench.clock.wait_sleepers()
+async def test_stalled_parent_does_not_kill_the_child(harness):
+    child = await harness.child()
+    await harness.clock.wait_sleepers()
+    harness.clock.advance(seconds=3600)
+    await harness.clock.wait_sleepers()
     assert [] == child.signals
-    await bench.pass_seconds(LIMITS.alive_seconds)
-    await bench.child(2)
+    await harness.advance(LIMITS.alive_seconds)
+    await harness.child(2)
     assert ["KILL"] == child.signals
 
 
-async def test_a_stop_asks_first_and_the_worker_goes(bench):
-    child = await bench.child()
-    bench.supervisor.stop()
-    assert Phase.STOPPING is bench.state.phase
-    await bench.task
+async def test_stop_sends_sigterm(harness):
+    child = await harness.child()
+    harness.supervisor.stop()
+    assert Phase.STOPPING is harness.state.phase
+    await harness.task
     assert ["TERM"] == child.signals
-    assert (Phase.STOPPED, None) == (bench.state.phase, bench.state.pid)
+    assert (Phase.STOPPED, None) == (harness.state.phase, harness.state.pid)
 
 
-async def test_a_worker_that_ignores_a_stop_is_killed_after_its_grace():
-    bench = Bench(ignores_stop=True)
-    child = await bench.child()
-    bench.supervisor.stop()
-    await bench.clock.wait_sleepers(2)
+async def test_child_is_killed_after_the_grace_period():
+    harness = Harness(ignores_stop=True)
+    child = await harness.child()
+    harness.supervisor.stop()
+    await harness.clock.wait_sleepers(2)
     for _ in range(4):
-        child.say(Alive())
-        await bench.pass_seconds(GRACE / 4)
-    await bench.task
+        child.emit(Alive())
+        await harness.advance(GRACE / 4)
+    await harness.task
     assert ["TERM", "KILL"] == child.signals
 
 
-async def test_ready_may_cross_a_stop(bench):
-    child = await bench.child(ready=False)
-    bench.supervisor.stop()
-    child.say(Ready())
-    await bench.task
-    assert [Phase.STARTING, Phase.STOPPING, Phase.STOPPED] == bench.phases
+async def test_ready_may_race_with_stop(harness):
+    child = await harness.child(ready=False)
+    harness.supervisor.stop()
+    child.emit(Ready())
+    await harness.task
+    assert [Phase.STARTING, Phase.STOPPING, Phase.STOPPED] == harness.phases
 
 
-async def test_a_refusal_may_cross_a_stop(bench):
-    child = await bench.child(ready=False)
-    bench.supervisor.stop()
-    child.say(Failed("bad flag", cannot_boot=True))
-    await bench.task
-    assert Phase.STOPPED is bench.state.phase
+async def test_permanent_error_may_race_with_stop(harness):
+    child = await harness.child(ready=False)
+    harness.supervisor.stop()
+    child.emit(Failed("bad flag", cannot_boot=True))
+    await harness.task
+    assert Phase.STOPPED is harness.state.phase
 
 
-async def test_a_stop_during_the_back_off_ends_it_at_once(bench):
-    (await bench.child(ready=False)).exit(1)
-    await bench.wait_phase(Phase.BACKOFF)
-    bench.supervisor.stop()
-    await bench.task
-    assert (Phase.STOPPED, 1) == (bench.state.phase, len(bench.spawn.children))
+async def test_stop_interrupts_the_backoff(harness):
+    (await harness.child(ready=False)).exit(1)
+    await harness.wait_phase(Phase.BACKOFF)
+    harness.supervisor.stop()
+    await harness.task
+    assert (Phase.STOPPED, 1) == (harness.state.phase, len(harness.spawn.children))
 
 
-async def test_a_stop_before_the_start_starts_nothing():
-    bench = Bench()
-    bench.supervisor.stop()
-    await bench.task
-    assert [] == bench.spawn.children
+async def test_stop_before_start_spawns_nothing():
+    harness = Harness()
+    harness.supervisor.stop()
+    await harness.task
+    assert [] == harness.spawn.children
 
 
-async def test_a_kill_does_not_wait():
-    bench = Bench(ignores_stop=True)
-    child = await bench.child()
-    bench.supervisor.kill()
-    await bench.task
+async def test_kill_skips_the_grace_period():
+    harness = Harness(ignores_stop=True)
+    child = await harness.child()
+    harness.supervisor.kill()
+    await harness.task
     assert "KILL" in child.signals
-    assert Phase.STOPPED is bench.state.phase
+    assert Phase.STOPPED is harness.state.phase
 
 
-async def test_a_child_does_not_outlive_a_cancelled_supervisor():
-    bench = Bench(ignores_stop=True)
-    child = await bench.child()
-    bench.task.cancel()
-    await asyncio.wait([bench.task])
+async def test_cancellation_kills_the_child():
+    harness = Harness(ignores_stop=True)
+    child = await harness.child()
+    harness.task.cancel()
+    await asyncio.wait([harness.task])
     assert ["KILL"] == child.signals
 
 
-async def test_a_child_is_told_its_brief_and_later_only_what_is_new(bench):
-    child = await bench.child()
-    bench.supervisor.configure(BRIEF)
-    bench.supervisor.configure((*BRIEF, Managers(("a:1",))))
-    bench.supervisor.configure((BRIEF[0], LogLevel("debug"), Managers(("a:1",))))
-    assert [*BRIEF, Managers(("a:1",)), LogLevel("debug")] == child.sent
+async def test_only_changed_configuration_is_sent(harness):
+    child = await harness.child()
+    harness.supervisor.configure(CONFIG)
+    harness.supervisor.configure((*CONFIG, Managers(("a:1",))))
+    harness.supervisor.configure((CONFIG[0], LogLevel("debug"), Managers(("a:1",))))
+    assert [*CONFIG, Managers(("a:1",)), LogLevel("debug")] == child.sent
 
 
-async def test_the_next_child_is_told_everything(bench):
-    bench.supervisor.configure(BRIEF)
-    (await bench.child()).exit(1)
-    assert [*BRIEF] == (await bench.child(2)).sent
+async def test_restarted_child_receives_the_full_configuration(harness):
+    harness.supervisor.configure(CONFIG)
+    (await harness.child()).exit(1)
+    assert [*CONFIG] == (await harness.child(2)).sent
 
 
-async def test_a_child_without_a_brief_hears_no_news(bench):
-    child = await bench.child(ready=False)
-    bench.supervisor.send(LogLevel("debug"))
+async def test_unconfigured_child_receives_no_messages(harness):
+    child = await harness.child(ready=False)
+    harness.supervisor.send(LogLevel("debug"))
     assert [] == child.sent
-    bench.supervisor.configure(BRIEF)
-    bench.supervisor.send(LogLevel("debug"))
-    assert [*BRIEF, LogLevel("debug")] == child.sent
+    harness.supervisor.configure(CONFIG)
+    harness.supervisor.send(LogLevel("debug"))
+    assert [*CONFIG, LogLevel("debug")] == child.sent
 
 
-async def test_facts_are_kept_until_the_worker_is_replaced(bench):
-    child = await bench.child()
-    child.say(Status({"a": "1", "b": "2"}))
-    child.say(Status({"b": "3"}))
-    assert {"a": "1", "b": "3"} == bench.state.facts
+async def test_status_values_are_reset_on_restart(harness):
+    child = await harness.child()
+    child.emit(Status({"a": "1", "b": "2"}))
+    child.emit(Status({"b": "3"}))
+    assert {"a": "1", "b": "3"} == harness.state.facts
     child.exit(1)
-    await bench.child(2)
-    assert {} == bench.state.facts
+    await harness.child(2)
+    assert {} == harness.state.facts
 
 
-async def test_what_a_worker_says_is_passed_on(bench):
-    child = await bench.child()
-    child.say(Alive())
-    assert [Ready(), Alive()] == bench.said
+async def test_messages_reach_the_observer(harness):
+    child = await harness.child()
+    child.emit(Alive())
+    assert [Ready(), Alive()] == harness.messages
 
 
-async def test_a_worker_that_ends_without_a_word_is_asked_why(bench):
+async def test_silent_exit_is_diagnosed(harness):
     for number in range(1, LIMITS.failed_starts + 1):
-        child = await bench.child(number, ready=False)
-        child.silence = "SyntaxError: invalid syntax (manager.py, line 5)"
+        child = await harness.child(number, ready=False)
+        child.silence_reason = "SyntaxError: invalid syntax (manager.py, line 5)"
         child.exit(1)
         if number < LIMITS.failed_starts:
-            await bench.pass_backoff()
+            await harness.skip_backoff()
     with pytest.raises(WorkerFatalError, match=r"exit status 1: SyntaxError.*manager.py, line 5"):
-        await bench.task
+        await harness.task
 
 
-async def test_the_version_of_a_worker_is_known(bench):
-    (await bench.child()).say(Alive("0.9"))
-    assert "0.9" == bench.state.version
+async def test_child_version_is_recorded(harness):
+    (await harness.child()).emit(Alive("0.9"))
+    assert "0.9" == harness.state.version
 
 
-async def test_a_refusal_under_a_parent_of_another_version_is_none_for_good(bench):
-    """As of 0.1.0, put back under a newer parent: the next start of the node has one that fits."""
-    child = await bench.child(ready=False)
-    child.say(Alive())
-    child.say(Failed("not this version's configuration", cannot_boot=True))
+async def test_version_mismatch_allows_a_node_restart(harness):
+    """After a downgrade to 0.1.0, restarting the node provides a matching parent."""
+    child = await harness.child(ready=False)
+    child.emit(Alive())
+    child.emit(Failed("not this version's configuration", cannot_boot=True))
     child.exit(78)
     with pytest.raises(WorkerFatalError, match="a restart may help"):
-        await bench.task
+        await harness.task

@@ -1,4 +1,4 @@
-"""Odd paths and values reach the programs that read them, letter by letter."""
+"""Special characters in gRPC targets and supervisord values."""
 
 import configparser
 from pathlib import Path
@@ -15,7 +15,7 @@ LINE = st.text(st.characters(min_codepoint=32, exclude_characters="\x7f\x85\u202
 
 
 @pytest.mark.parametrize("name", ["node#1", "a?b=c", "%41", "a b", "a,b", "häuschen", "[x];'\""])
-def test_grpc_finds_a_socket_below_any_directory(tmp_path: Path, name: str) -> None:
+def test_grpc_target_supports_special_characters(tmp_path: Path, name: str) -> None:
     (tmp_path / name).mkdir()
     socket = tmp_path / name / "s"
     server = grpc.server(None)
@@ -30,21 +30,21 @@ def test_grpc_finds_a_socket_below_any_directory(tmp_path: Path, name: str) -> N
 
 
 @given(LINE)
-@example("rack\u00a0#4")  # pasted: its space does not break
-def test_supervisord_reads_a_value_as_it_was(text: str) -> None:
+@example("rack\u00a0#4")  # a no-break space
+def test_supervisord_reads_the_original_value(text: str) -> None:
     conf = UnhosedConfigParser()
     conf.read_string(f"[supervisord]\nx=<{supervisor_value(text)}>")
     assert f"<{text}>" == conf.saneget("supervisord", "x", expansions={"here": "/here"})
 
 
 @given(LINE)
-def test_what_a_conf_says_is_known_again(text: str) -> None:
+def test_supervisor_value_round_trip(text: str) -> None:
     conf = configparser.RawConfigParser()
     conf.read_string(f"[a]\nx=<{supervisor_value(text)}>")
     assert f"<{text}>" == from_supervisor_value(conf["a"]["x"])
 
 
 @pytest.mark.parametrize("text", ["a\nb", "a\rb", "a\0b"])
-def test_a_value_of_several_lines_is_refused(text: str) -> None:
-    with pytest.raises(ValueError, match="line end"):
+def test_control_characters_are_rejected(text: str) -> None:
+    with pytest.raises(ValueError, match="line break"):
         supervisor_value(text)

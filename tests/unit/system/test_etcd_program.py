@@ -1,4 +1,4 @@
-"""Which etcd is found, and what is said of one that will not do."""
+"""Detection of the etcd executable and its version."""
 
 from pathlib import Path
 
@@ -9,7 +9,7 @@ from swarmd.system.etcd_program import EtcdProgram, etcd_unavailable_reason, fin
 
 
 def install(directory: Path, *lines: str) -> Path:
-    """An `etcd` that does this, alone on PATH."""
+    """Install a shell script named `etcd`."""
     path = directory / "etcd"
     path.write_text("\n".join(("#!/bin/sh", *lines, "")))
     path.chmod(0o755)
@@ -23,14 +23,14 @@ def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.parametrize("version", ["3.4.0", "3.4.23", "3.5.16", "3.6.0-rc.4", "4.0.1", "10.0.0"])
-def test_one_that_is_recent_enough_is_found(directory: Path, version: str):
+def test_supported_version_is_found(directory: Path, version: str):
     path = install(directory, f"echo 'etcd Version: {version}'; echo 'Git SHA: x'")
     assert EtcdProgram(str(path), version.partition("-")[0]) == find_etcd()
     assert "" == etcd_unavailable_reason("auto")
 
 
 @pytest.mark.parametrize(
-    ("lines", "said"),
+    ("lines", "message"),
     [
         (("echo 'etcd Version: 3.3.25'",), "is etcd 3.3.25: 3.4 or newer is needed"),
         (("echo hello",), "is etcd of an unknown version: 3.4 or newer is needed"),
@@ -38,14 +38,14 @@ def test_one_that_is_recent_enough_is_found(directory: Path, version: str):
         (("printf '\\377\\376'",), "is etcd of an unknown version"),
     ],
 )
-def test_another_is_named_with_what_is_needed(directory: Path, lines: tuple[str, ...], said: str):
+def test_old_or_unknown_version_is_rejected(directory: Path, lines: tuple[str, ...], message: str):
     path = install(directory, *lines)
-    with pytest.raises(CannotBootError) as refused:
+    with pytest.raises(CannotBootError) as raised:
         find_etcd()
-    assert f"{path} {said}" in str(refused.value)
+    assert f"{path} {message}" in str(raised.value)
 
 
-def test_what_cannot_be_run_is_named(directory: Path):
+def test_broken_executable_is_reported(directory: Path):
     path = directory / "etcd"
     path.write_bytes(b"\x7fELF no program")
     path.chmod(0o755)
@@ -53,22 +53,22 @@ def test_what_cannot_be_run_is_named(directory: Path):
         find_etcd()
 
 
-def test_where_there_is_none_it_says_what_to_install(directory: Path):
+def test_missing_etcd_suggests_installation(directory: Path):
     with pytest.raises(CannotBootError, match="not on PATH: install it"):
         find_etcd()
     install(directory, "echo 'etcd Version: 3.4.23'")
     assert "3.4.23" == find_etcd().version
 
 
-def test_it_is_asked_once_until_it_is_another(directory: Path):
-    path = install(directory, f"echo run >> {directory}/asked; echo 'etcd Version: 3.3.1'")
+def test_version_is_cached_until_the_file_changes(directory: Path):
+    path = install(directory, f"echo run >> {directory}/calls; echo 'etcd Version: 3.3.1'")
     for _ in range(3):
         assert "3.3.1" in etcd_unavailable_reason("auto")
-    assert "run\n" == (directory / "asked").read_text()
+    assert "run\n" == (directory / "calls").read_text()
     path.write_text(path.read_text().replace("3.3.1", "3.5.10"))
     assert "" == etcd_unavailable_reason("auto")
 
 
-def test_an_option_that_forbids_other_managers_is_named(directory: Path):
+def test_sqlite_store_disables_etcd(directory: Path):
     install(directory, "echo 'etcd Version: 3.4.23'")
     assert "--store sqlite" in etcd_unavailable_reason("sqlite")
