@@ -1,4 +1,4 @@
-"""python -m workers.etcd: open the ways to the other members, run etcd, say how it is."""
+"""Entry point of the etcd subprocess."""
 
 import asyncio
 import contextlib
@@ -30,126 +30,134 @@ from workers.etcd.tunnel import Tunnels
 from workers.program import run_worker
 
 log = get_logger(__name__)
-_LOOK_SECONDS: Final = 0.25
+_POLL_SECONDS: Final = 0.25
 _STATUS_SECONDS: Final = 2.0
 
 
 async def main(link: ParentLink) -> None:
-    """Be one member of the quorum until cancelled."""
-    clock, random = SystemClock(), SystemRandom()
+    """Run this manager's etcd member until cancelled."""
+    clock, rng = SystemClock(), SystemRandom()
     state_dir = StateDir(link.config.state_dir)
-    await _wait_quorum(state_dir, clock)
-    # By way of the descriptor, no directory is too long for a unix socket.
+    await _wait_for_quorum_file(state_dir, clock)
+    # Going through a descriptor keeps socket paths within the length limit of Unix sockets.
     directory = Path(f"/proc/self/fd/{os.open(state_dir.etcd, os.O_PATH | os.O_DIRECTORY)}")
     force = link.config.force_new_cluster
-    quorum, told = await asyncio.to_thread(prepare_quorum, state_dir, force=force)
+    quorum, startup_facts = await asyncio.to_thread(prepare_quorum, state_dir, force=force)
     etcd = await asyncio.to_thread(find_etcd)
 
     def command() -> list[str]:
-        now = QuorumFile.load(directory / state_dir.quorum.name) or quorum
-        return command_line(etcd.path, link.config, now)
+        current = QuorumFile.load(directory / state_dir.quorum.name) or quorum
+        return command_line(etcd.path, link.config, current)
 
     member = Member(quorum.node_id, directory, state_dir.etcd, command, LatencyMonitor(clock))
 
     def certificates() -> NodeCertificates:
         return NodeCertificates.load(state_dir)
 
-    def found(name: str, address: str) -> None:
-        with contextlib.suppress(SwarmError, OSError):  # it is noted the next time
+    def record_address(name: str, address: str) -> None:
+        with contextlib.suppress(SwarmError, OSError):  # recorded on a later connection
             change(state_dir.quorum, lambda file: file.with_reached(name, address))
 
     tunnels = Tunnels(
-        directory, quorum.node_id, certificates, on_connected=found, clock=clock, rng=random
+        directory, quorum.node_id, certificates, on_connected=record_address, clock=clock, rng=rng
     )
-    own = directory / f"{quorum.node_id}:0"
+    peer_socket = directory / f"{quorum.node_id}:0"
 
     def members() -> Mapping[str, str]:
-        now = QuorumFile.load(state_dir.quorum)
-        return now.members if now is not None else {}
+        current = QuorumFile.load(state_dir.quorum)
+        return current.members if current is not None else {}
 
-    door = PeerListener(directory, own, certificates, members, clock)
+    listener = PeerListener(directory, peer_socket, certificates, members, clock)
     await tunnels.update(quorum.candidate_addresses())
     guard = LeaseGuard(directory / GUARD_SOCKET, EtcdClient(directory / CLIENT_SOCKET))
 
-    def further() -> Mapping[str, str]:
-        return {**told, "away": tunnels.unreachable}
+    def extra_facts() -> Mapping[str, str]:
+        return {**startup_facts, "away": tunnels.unreachable}
 
-    beside = (
-        door.run(),
+    coroutines = (
+        listener.run(),
         guard.run(),
-        _report(link, member, directory / CLIENT_SOCKET, further, clock),
+        _report_status(link, member, directory / CLIENT_SOCKET, extra_facts, clock),
     )
     async with asyncio.TaskGroup() as group:
-        ways = [group.create_task(one) for one in beside]
-        following = group.create_task(_follow(tunnels, state_dir, directory, clock))
-        keeping = group.create_task(_keep(member, state_dir, clock, random))
+        background = [group.create_task(coroutine) for coroutine in coroutines]
+        syncing = group.create_task(_sync_tunnels(tunnels, state_dir, directory, clock))
+        supervising = group.create_task(_supervise(member, state_dir, clock, rng))
         link.report(Ready())
         try:
-            await asyncio.wait((keeping, following), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((supervising, syncing), return_when=asyncio.FIRST_COMPLETED)
         finally:
-            if not (keeping.done() or following.done()):
+            if not (supervising.done() or syncing.done()):
                 await (
                     guard.wait_released()
-                )  # a parent that is gone stops the manager at the same time
-            keeping.cancel()
-            await asyncio.wait([keeping])  # with its ways open, so that another leads the raft
-            for way in (*ways, following):
-                way.cancel()
-    await _wait_quorum(state_dir, clock)  # then the parent restarts this worker
+                )  # If the parent died, the manager is stopping too. Let it release its lease.
+            supervising.cancel()
+            # Keep the tunnels open until etcd exits, so that it can transfer Raft leadership.
+            await asyncio.wait([supervising])
+            for task in (*background, syncing):
+                task.cancel()
+    # The parent restarts this process once it returns.
+    await _wait_for_quorum_file(state_dir, clock)
 
 
-async def _wait_quorum(state_dir: StateDir, clock: Clock) -> None:
-    """Return once this manager is in a quorum; one that has just left it stops this process."""
+async def _wait_for_quorum_file(state_dir: StateDir, clock: Clock) -> None:
+    """Wait until this manager belongs to a quorum.
+
+    If the manager has just left its quorum, this process is stopped while it waits.
+    """
     while not state_dir.quorum.exists():
-        await clock.sleep(_LOOK_SECONDS)
+        await clock.sleep(_POLL_SECONDS)
 
 
-async def _keep(member: Member, state_dir: StateDir, clock: Clock, random: Random) -> None:
-    """As `Member.keep`; but while the store moves into it etcd may fail, and only the move does."""
+async def _supervise(member: Member, state_dir: StateDir, clock: Clock, rng: Random) -> None:
+    """Supervise etcd. A failure during the store migration only fails the migration."""
     try:
-        await member.supervise(clock, random)
+        await member.supervise(clock, rng)
     except SwarmError as error:
         quorum = QuorumFile.load(state_dir.quorum)
         if quorum is not None and quorum.start != MOVING:
             raise
-        log.warning("etcd failed before the store was moved into it", extra=fields(reason=error))
+        log.warning("etcd failed before the store migration finished", extra=fields(reason=error))
         await asyncio.Event().wait()
 
 
-async def _follow(tunnels: Tunnels, state_dir: StateDir, directory: Path, clock: Clock) -> None:
-    """Take the members and their addresses as the file has them, soon after it changed.
+async def _sync_tunnels(
+    tunnels: Tunnels, state_dir: StateDir, directory: Path, clock: Clock
+) -> None:
+    """Keep the tunnels in sync with the member addresses in quorum.json.
 
-    Returns when the directory is another one or none: this manager left the quorum of this one.
+    Returns if the etcd directory is removed or replaced, which means that this manager has left the
+    quorum.
     """
-    seen, quorum = None, QuorumFile.load(directory / state_dir.quorum.name)
-    while quorum is not None and _is_here(state_dir, directory):
-        if quorum != seen:
-            seen = quorum
+    applied, quorum = None, QuorumFile.load(directory / state_dir.quorum.name)
+    while quorum is not None and _is_current_directory(state_dir, directory):
+        if quorum != applied:
+            applied = quorum
             await tunnels.update(quorum.candidate_addresses())
-        await clock.sleep(_LOOK_SECONDS)
+        await clock.sleep(_POLL_SECONDS)
         quorum = QuorumFile.load(directory / state_dir.quorum.name)
 
 
-def _is_here(state_dir: StateDir, directory: Path) -> bool:
+def _is_current_directory(state_dir: StateDir, directory: Path) -> bool:
     try:
         return directory.samefile(state_dir.etcd)
     except FileNotFoundError:
         return False
 
 
-async def _report(
+async def _report_status(
     link: ParentLink,
     member: Member,
     socket: Path,
-    further: Callable[[], Mapping[str, str]],
+    extra_facts: Callable[[], Mapping[str, str]],
     clock: Clock,
 ) -> None:
     client = EtcdClient(socket)
-    room = QuotaUsage(quota=link.config.quota_backend_bytes)
+    usage = QuotaUsage(quota=link.config.quota_backend_bytes)
     try:
         while True:
-            facts, room = await describe(member, client, room)
-            link.report(Status({**facts, **further()}))
+            facts, usage = await describe(member, client, usage)
+            link.report(Status({**facts, **extra_facts()}))
             await clock.sleep(_STATUS_SECONDS)
     finally:
         await client.close()

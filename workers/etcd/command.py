@@ -1,4 +1,4 @@
-"""The command line of a member."""
+"""The etcd command line."""
 
 import os
 import sys
@@ -9,19 +9,22 @@ from swarmd.state.quorum_file import FORCED, MOVING, QuorumFile
 from swarmd.store.quota import backend_quota_bytes
 from workers.etcd import launcher
 
-_MOST_OPS: Final = 1_024  # a transaction of the store has 200 changes at most, and what they cause
-_MOST_BYTES: Final = 8 << 20
-_LONGEST_ELECTION: Final = 50_000  # etcd ends with any that is longer
-_ENTRIES: Final = 10_000  # of its log between two snapshots: less memory, and a shorter start
-# What a manager may miss before it reads everything again: 10,000 tasks that are deployed take 200
-# of them, and 12 MiB; where room gets scarce, fewer are kept (workers.manager.quorum.maintenance).
-_KEPT_REVISIONS: Final = 20_000
+_MAX_TXN_OPS: Final = 1_024  # a store transaction has up to 200 changes, plus derived writes
+_MAX_REQUEST_BYTES: Final = 8 << 20
+_MAX_ELECTION_MS: Final = 50_000  # etcd refuses to start with a longer timeout
+_SNAPSHOT_COUNT: Final = 10_000  # frequent snapshots save memory and startup time
+# A manager that falls further behind must reload the store. Deploying 10,000 tasks takes 200
+# revisions and 12 MiB. Fewer are retained near the quota (workers.manager.quorum.maintenance).
+_RETAINED_REVISIONS: Final = 20_000
 
 
 def command_line(etcd: str, config: NodeConfig, quorum: QuorumFile) -> list[str]:
-    """A member's, to be run in its own directory; it ends with the process that runs it."""
+    """Build the command that runs etcd and kills it when this process exits.
+
+    The command must be run in the member's directory.
+    """
     url = f"unix://{quorum.node_id}:0"
-    cluster = ",".join(f"{one}=unix://{one}:0" for one in quorum.members)
+    cluster = ",".join(f"{node_id}=unix://{node_id}:0" for node_id in quorum.members)
     heartbeat, election = raft_timeouts(config)
     options = {
         "name": quorum.node_id,
@@ -34,15 +37,15 @@ def command_line(etcd: str, config: NodeConfig, quorum: QuorumFile) -> list[str]
         "initial-cluster-state": "new" if quorum.start in {MOVING, FORCED} else "existing",
         "heartbeat-interval": str(heartbeat),
         "election-timeout": str(election),
-        "max-txn-ops": str(_MOST_OPS),
-        "max-request-bytes": str(_MOST_BYTES),
+        "max-txn-ops": str(_MAX_TXN_OPS),
+        "max-request-bytes": str(_MAX_REQUEST_BYTES),
         "quota-backend-bytes": str(backend_quota_bytes(config.quota_backend_bytes)),
-        # It would have every change of members wait for five quiet seconds; those that can do harm,
-        # a vote more and a vote less, are checked by the leader (workers.manager.quorum.members).
+        # etcd's check delays every membership change until the cluster has been stable for five
+        # seconds. The leader checks changes of voters itself (workers.manager.quorum.members).
         "strict-reconfig-check": "false",
         "auto-compaction-mode": "revision",
-        "auto-compaction-retention": str(_KEPT_REVISIONS),
-        "snapshot-count": str(_ENTRIES),
+        "auto-compaction-retention": str(_RETAINED_REVISIONS),
+        "snapshot-count": str(_SNAPSHOT_COUNT),
         "logger": "zap",
         "log-outputs": "stderr",
         "log-level": "warn",
@@ -55,7 +58,7 @@ def command_line(etcd: str, config: NodeConfig, quorum: QuorumFile) -> list[str]
 
 
 def raft_timeouts(config: NodeConfig) -> tuple[int, int]:
-    """etcd's heartbeat and election time-out in milliseconds, of the options' seconds."""
-    election = min(config.election_tick * 1000, _LONGEST_ELECTION)
-    heartbeat = max(10, round(min(config.heartbeat_tick * 1000, _LONGEST_ELECTION / 5)))
+    """Return the heartbeat interval and election timeout in milliseconds, within etcd's limits."""
+    election = min(config.election_tick * 1000, _MAX_ELECTION_MS)
+    heartbeat = max(10, round(min(config.heartbeat_tick * 1000, _MAX_ELECTION_MS / 5)))
     return heartbeat, max(5 * heartbeat, round(election))

@@ -1,4 +1,4 @@
-"""What quorum.json says at a start, and what --force-new-cluster makes of it and of the log."""
+"""Preparation of quorum.json and the Raft log at startup, including --force-new-cluster."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -12,34 +12,34 @@ from workers.etcd import wal_recovery
 from workers.etcd.member import DATA_DIR, format_corruption_error
 
 log = get_logger(__name__)
-_LOG: Final = DATA_DIR / "member" / "wal"
+_WAL_DIR: Final = DATA_DIR / "member" / "wal"
 
 
 def prepare_quorum(state_dir: StateDir, *, force: bool) -> tuple[QuorumFile, Mapping[str, str]]:
-    """The members as etcd is to have them, and what `swarmd status` tells of that.
+    """Return the membership to start etcd with, and the facts to show in `swarmd status`.
 
-    Blocks. Raises CannotBootError for a manager that has nothing to go on with, SwarmError for one
-    that is of no quorum.
+    This call blocks. Raises CannotBootError if there is no usable data to recover from, and
+    SwarmError if this manager does not belong to a quorum.
     """
-    found = QuorumFile.load(state_dir.quorum)
-    if found is None:
-        raise SwarmError(f"{state_dir.quorum} is missing: this manager belongs to no quorum")
-    forced = found.at_start(force=force).start == FORCED
-    ending = _read(state_dir) if forced else None  # before anything is changed
-    quorum = change(state_dir.quorum, lambda file: file.at_start(force=force)) or found
-    if ending is not None:
-        return quorum, {"forced": _go_on_alone(found, ending)}
+    previous = QuorumFile.load(state_dir.quorum)
+    if previous is None:
+        raise SwarmError(f"{state_dir.quorum} is missing: this manager is not a quorum member")
+    forced = previous.at_start(force=force).start == FORCED
+    raft_log = _read_wal(state_dir) if forced else None  # validate before changing anything
+    quorum = change(state_dir.quorum, lambda file: file.at_start(force=force)) or previous
+    if raft_log is not None:
+        return quorum, {"forced": _commit_wal(previous, raft_log)}
     if force:
-        log.info("ignoring --force-new-cluster: an earlier start already did it")
+        log.info("ignoring --force-new-cluster: already applied at an earlier start")
     return quorum, {}
 
 
-def _read(state_dir: StateDir) -> wal_recovery.RaftLog:
-    directory = state_dir.etcd / _LOG
+def _read_wal(state_dir: StateDir) -> wal_recovery.RaftLog:
+    directory = state_dir.etcd / _WAL_DIR
     if not any(directory.glob("*.wal")):
         raise CannotBootError(
-            f"{directory} is empty: this manager has nothing of the cluster that it could go on "
-            "with. Take another one that is left, or put back a backup (`swarmd restore`)"
+            f"{directory} is empty: this manager has no cluster data to recover from. Use another"
+            " surviving manager, or restore a backup with `swarmd restore`"
         )
     try:
         return wal_recovery.read(directory)
@@ -47,15 +47,19 @@ def _read(state_dir: StateDir) -> wal_recovery.RaftLog:
         raise CannotBootError(format_corruption_error(state_dir.etcd, str(error))) from error
 
 
-def _go_on_alone(found: QuorumFile, ending: wal_recovery.RaftLog) -> str:
-    """Make it so that nothing in the log is dropped; what was done, in a line."""
-    others = {name: at or "?" for name, at in found.members.items() if name != found.node_id}
-    lost = ", ".join(f"{name} at {at}" for name, at in others.items()) or "others"
-    count, last = len(ending.uncommitted), ending.last_index
-    wal_recovery.commit_all(ending)
+def _commit_wal(previous: QuorumFile, raft_log: wal_recovery.RaftLog) -> str:
+    """Commit the whole log so that etcd drops no entries, and return a one-line summary."""
+    others = {
+        name: address or "?"
+        for name, address in previous.members.items()
+        if name != previous.node_id
+    }
+    lost = ", ".join(f"{name} at {address}" for name, address in others.items()) or "others"
+    count, last = len(raft_log.uncommitted), raft_log.last_index
+    wal_recovery.commit_all(raft_log)
     kept = f"kept {count} log entries not known to be committed"
     log.warning(
         "forced a new cluster without the other managers",
         extra=fields(lost=lost, kept=count, up_to=last),
     )
-    return f"to go on without {lost}; {kept}, up to {last}"
+    return f"new cluster without {lost}; {kept}, up to {last}"

@@ -1,7 +1,7 @@
-"""Reports a slow disk or a busy host in one line, instead of etcd's many.
+"""A single warning that summarizes etcd's messages about a slow disk or a busy host.
 
-etcd waits for the disk before it acknowledges a write. When that takes long, it logs many lines a
-second: about the write to its log, about heartbeats that were late because of it, about requests.
+etcd syncs to disk before it acknowledges a write. If that is slow, it logs many lines per second
+about slow syncs, late heartbeats and slow requests.
 """
 
 import re
@@ -10,71 +10,71 @@ from typing import Final
 from swarmd.clock import Clock
 
 _FSYNC: Final = "slow fdatasync"
-_LATE: Final = "leader failed to send out heartbeat on time"
-_COMES_OF_IT: Final = (
+_LATE_HEARTBEAT: Final = "leader failed to send out heartbeat on time"
+_LATENCY_MESSAGES: Final = (
     _FSYNC,
-    _LATE,
+    _LATE_HEARTBEAT,
     "waiting for ReadIndex response took too long",
     "request stats",
 )
-# In seconds: heartbeats that are later than this may cause an election.
-_WORTH_TELLING: Final = ((_FSYNC, 0.0), (_LATE, 0.3))
-# Go's durations, as "1.204123s" or "812.5ms".
+# Minimum delays to report, in seconds. Heartbeats later than this may cause an election.
+_THRESHOLDS: Final = ((_FSYNC, 0.0), (_LATE_HEARTBEAT, 0.3))
+# Go durations, such as "1.204123s" or "812.5ms".
 _TOOK: Final = re.compile(r'"(?:took|exceeded-duration)":"([^"]+)"')
 _DURATION: Final = re.compile(r"([\d.]+)(µs|ms|s|m|h)")
 _UNITS: Final = {"µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
-_TELL_SECONDS: Final = 60.0
-_OVER_SECONDS: Final = 30.0
+_LOG_INTERVAL_SECONDS: Final = 60.0
+_EXPIRY_SECONDS: Final = 30.0
 
 
 def parse_duration(text: str) -> float:
-    """Seconds of a Go duration; 0 if it is not one."""
+    """Convert a Go duration to seconds. Returns 0 for invalid input."""
     return sum(float(number) * _UNITS[unit] for number, unit in _DURATION.findall(text))
 
 
 class LatencyMonitor:
-    """What etcd's own words say of the disk."""
+    """A tracker of the delays that etcd logs."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._heard: dict[str, tuple[float, float]] = {}  # of what, when last, and the worst
-        self._told = -_TELL_SECONDS
+        self._delays: dict[str, tuple[float, float]] = {}  # kind -> (last seen, maximum delay)
+        self._logged_at = -_LOG_INTERVAL_SECONDS
 
-    def observe(self, said: str, line: str) -> bool:
-        """Take in a line and what it says; whether slowness is the cause of such lines."""
-        if not said.startswith(_COMES_OF_IT):
+    def observe(self, message: str, line: str) -> bool:
+        """Record a log line and return whether it is a symptom of high latency."""
+        if not message.startswith(_LATENCY_MESSAGES):
             return False
-        found = _TOOK.search(line)
-        took = parse_duration(found[1]) if found else 0.0
-        for kind, least in _WORTH_TELLING:
-            if said.startswith(kind) and took >= least:
-                self._heard[kind] = self._clock.monotonic(), max(took, self._worst(kind))
+        match = _TOOK.search(line)
+        delay = parse_duration(match[1]) if match else 0.0
+        for kind, threshold in _THRESHOLDS:
+            if message.startswith(kind) and delay >= threshold:
+                self._delays[kind] = self._clock.monotonic(), max(delay, self._max_delay(kind))
         return True
 
-    def _worst(self, kind: str) -> float:
-        """The worst recent delay of that kind, in seconds; 0 if there was none."""
-        heard, worst = self._heard.get(kind, (-_OVER_SECONDS, 0.0))
-        return worst if self._clock.monotonic() - heard < _OVER_SECONDS else 0.0
+    def _max_delay(self, kind: str) -> float:
+        """Return the longest recent delay of this kind in seconds, or 0."""
+        seen_at, worst = self._delays.get(kind, (-_EXPIRY_SECONDS, 0.0))
+        return worst if self._clock.monotonic() - seen_at < _EXPIRY_SECONDS else 0.0
 
     @property
     def warning(self) -> str:
-        """A warning while etcd is slow, and for a while after; else empty."""
-        if worst := self._worst(_FSYNC):
+        """The warning text, or "" if etcd has not been slow recently."""
+        if worst := self._max_delay(_FSYNC):
             return (
-                f"the disk is slow: a write to etcd's log took up to {worst:.1f} s, and the "
-                "managers' writes wait for it: move the state directory to a faster disk"
+                f"the disk is slow: etcd log writes took up to {worst:.1f} s, which delays cluster"
+                " changes. Move the state directory to a faster disk"
             )
-        if worst := self._worst(_LATE):
+        if worst := self._max_delay(_LATE_HEARTBEAT):
             return (
-                f"etcd is held up: its heartbeats were up to {worst:.1f} s late, as happens "
-                "when the processors are busy or the disk is slow, and the managers' writes wait"
+                f"etcd is slow: heartbeats were up to {worst:.1f} s late, which delays cluster"
+                " changes. Check for high CPU load or a slow disk"
             )
         return ""
 
     def take_due_warning(self) -> str:
-        """The sentence, where it is time to log it (again)."""
+        """Return the warning if it is due to be logged, or "" otherwise."""
         now = self._clock.monotonic()
-        if not self.warning or now - self._told < _TELL_SECONDS:
+        if not self.warning or now - self._logged_at < _LOG_INTERVAL_SECONDS:
             return ""
-        self._told = now
+        self._logged_at = now
         return self.warning

@@ -1,6 +1,8 @@
-"""Run a program that ends with the process that started it; busybox's setpriv cannot do that.
+"""Launcher for a program that must be killed when its parent exits.
 
-python -IS bound.py PID PROGRAM ARGUMENT…
+BusyBox's setpriv cannot do this. The script runs in isolated mode and cannot import swarmd:
+
+    python -IS launcher.py PID PROGRAM [ARGUMENT...]
 """
 
 import ctypes
@@ -12,11 +14,11 @@ from typing import Final
 _PR_SET_PDEATHSIG: Final = 1
 
 
-def main(starter: int, program: str, *arguments: str) -> None:
-    """Become that program; `starter` is the process that it is bound to."""
+def main(parent_pid: int, program: str, *arguments: str) -> None:
+    """Set the parent-death signal and execute the program."""
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-    if os.getppid() == starter:  # else it ended before the kernel knew
-        os.execv(program, [program, *arguments])  # noqa: S606  it is to be replaced, by no shell
+    if os.getppid() == parent_pid:  # otherwise the parent exited before prctl() took effect
+        os.execv(program, [program, *arguments])  # noqa: S606 - no shell is needed
 
 
 if __name__ == "__main__":

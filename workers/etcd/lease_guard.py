@@ -1,8 +1,8 @@
-"""Releases the leader lease when this host's manager process ends.
+"""Revocation of the leader lease when the local manager process exits.
 
-While a manager leads, it keeps a connection open to this socket, on which it sent its lease ID.
-When the connection ends, the lease is revoked, so after a crash the other managers need not wait
-for it to expire. A manager that is only stopped (SIGSTOP) keeps its connection, and they do wait.
+The leader sends its lease ID to this socket and keeps the connection open. The lease is revoked
+when the connection closes, so the other managers need not wait for it to expire after a crash. A
+suspended manager (SIGSTOP) keeps its connection, and its lease expires normally.
 """
 
 import asyncio
@@ -23,14 +23,14 @@ _GRACE_SECONDS: Final = 2.0
 
 
 class LeaseGuard:
-    """Accepts managers' leases on its socket while `run` runs."""
+    """A server that revokes a lease when its holder disconnects."""
 
     def __init__(self, path: Path, client: EtcdClient) -> None:
         self._path = path
         self._client = client
-        self._open = 0
-        self._none = asyncio.Event()
-        self._none.set()
+        self._connections = 0
+        self._released = asyncio.Event()
+        self._released.set()
 
     async def run(self) -> None:
         self._path.unlink(missing_ok=True)
@@ -38,34 +38,38 @@ class LeaseGuard:
             # A umask would also apply to etcd, which another task starts at the same time.
             os.fchmod(listener.fileno(), PRIVATE_FILE)
             listener.bind(str(self._path))
-            async with await asyncio.start_unix_server(self._take, sock=listener) as server:
+            async with await asyncio.start_unix_server(
+                self._handle_connection, sock=listener
+            ) as server:
                 await server.serve_forever()
 
     async def wait_released(self) -> None:
-        """Return once no manager leads here, or after a grace: a leader that ends comes first."""
+        """Wait briefly for a stopping local leader to release its lease."""
         with contextlib.suppress(TimeoutError):
             async with time_limit(_GRACE_SECONDS):
-                await self._none.wait()
+                await self._released.wait()
 
-    async def _take(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._open += 1
-        self._none.clear()
+    async def _handle_connection(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        self._connections += 1
+        self._released.clear()
         try:
-            # Cancelled at the end of this worker: asyncio would log that as an error of its own.
+            # asyncio would log the cancellation at shutdown as an unhandled error.
             with contextlib.suppress(OSError, ValueError, asyncio.CancelledError):
                 lease = int(await reader.readline())
                 await reader.read()
                 await self._release(lease)
         finally:
             writer.close()
-            self._open -= 1
-            if not self._open:
-                self._none.set()
+            self._connections -= 1
+            if not self._connections:
+                self._released.set()
 
     async def _release(self, lease: int) -> None:
         try:
             await self._client.revoke(lease)
-        except SwarmError as error:  # usually it was released already
+        except SwarmError as error:  # usually because the manager has already released it
             log.debug("cannot release the leader lease", extra=fields(reason=error))
         else:
-            log.info("the leading manager on this host ended: released its leader lease")
+            log.info("released the leader lease after the local manager disconnected")

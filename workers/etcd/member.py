@@ -1,4 +1,4 @@
-"""One etcd process: started, watched, stopped; what it says of itself."""
+"""Supervision and status of the etcd process."""
 
 import asyncio
 import json
@@ -27,122 +27,123 @@ log = get_logger(__name__)
 CLIENT_SOCKET: Final = "client:0"
 DATA_DIR: Final = Path("data")
 _STOP_SECONDS: Final = 4.0
-_LONGEST_LINE: Final = 1 << 20  # of its log: it names all keys of a request that was slow
+_MAX_LINE_BYTES: Final = 1 << 20  # etcd logs every key of a slow request
 _FATAL: Final = frozenset({"fatal", "panic"})
-# With what etcd ends when it finds its own files damaged; then starting it again is no help. Other
-# lines have some of these words too: of a connection that broke, say.
-_DAMAGE: Final = re.compile(
+# Fatal messages that indicate corrupt files, which a restart cannot fix. Non-fatal messages, such
+# as those about broken connections, can contain the same words.
+_CORRUPTION: Final = re.compile(
     r"\b(crc|corrupt\w*|checksum|walpb|unexpected EOF|invalid database|freepages)\b|(^|: )snap: "
 )
 _TOO_MANY_LEARNERS: Final = "too many learner members"
 _PROMOTIONS_LOST: Final = (
-    "etcd 3.6 does not find in this manager's data that the others have a vote: an etcd 3.5 before"
-    " 3.5.26 did not write that down. Install etcd 3.5.26 or a later 3.5 on every manager, restart"
-    " each, and then take 3.6"
+    "etcd 3.6 treats the other managers as learners because etcd 3.5 before 3.5.26 did not record"
+    " their promotion. Install etcd 3.5.26 or a later 3.5 on every manager, restart each one, and"
+    " then upgrade to 3.6"
 )
 
 
 class RemovedError(SwarmError):
-    """etcd is not a member any more."""
+    """The local member was removed from the etcd cluster."""
 
 
 class Member:
-    """The etcd process of `directory`, which is its working directory; people know it as `place`.
+    """The local etcd process.
 
-    `command` gives its command line, each time it is started: with the members of then.
+    `directory` is its working directory, which messages refer to as `display_path`. `command` is
+    called at every start, so the command line lists the current members.
     """
 
     def __init__(
         self,
         name: str,
         directory: Path,
-        place: Path,
+        display_path: Path,
         command: Callable[[], Sequence[str]],
-        slowness: LatencyMonitor,
+        latency: LatencyMonitor,
     ) -> None:
-        self.latency = slowness
+        self.latency = latency
         self._name = name
         self._directory = directory
-        self._place = place
+        self._display_path = display_path
         self._command = command
         self._process: asyncio.subprocess.Process | None = None
-        self._last = ""
-        self._damage = ""
+        self._last_message = ""
+        self._corruption = ""
 
-    async def supervise(self, clock: Clock, random: Random) -> None:
-        """Run it; again, as long as it has no data yet: it cannot begin while the others are away.
+    async def supervise(self, clock: Clock, rng: Random) -> None:
+        """Run etcd and restart it after expected exits. Other errors from `run` propagate.
 
-        And again, but not soon, where the others have removed it: its manager hears that from them,
-        and has this stopped. Raises as `run` does.
+        A member without data is restarted because it cannot initialize while its peers are down. A
+        removed member is restarted slowly until its manager learns of the removal and stops it.
         """
-        backoff, removed = Backoff(0.2, 3.0, random), Backoff(3.0, 30.0, random)
+        backoff, removed_backoff = Backoff(0.2, 3.0, rng), Backoff(3.0, 30.0, rng)
         while True:
             try:
                 await self.run()
             except CannotBootError:
                 raise
             except SwarmError as error:
-                again = removed if isinstance(error, RemovedError) else backoff
-                if again is backoff and self._has_data():
+                retry = removed_backoff if isinstance(error, RemovedError) else backoff
+                if retry is backoff and self._has_data():
                     raise
-                delay = again.next()
+                delay = retry.next()
                 log.warning("etcd exited", extra=fields(reason=error, retry_seconds=delay))
                 await clock.sleep(delay)
 
     async def run(self) -> None:
-        """Run it until cancelled; raises SwarmError when it ends by itself.
+        """Run etcd until cancelled.
 
-        CannotBootError where its data cannot be used, with the way out.
+        Raises SwarmError if etcd exits, or CannotBootError if its data is unusable.
         """
-        for left in (CLIENT_SOCKET, f"{self._name}:0"):
-            (self._directory / left).unlink(missing_ok=True)  # etcd creates them again
+        for socket_name in (CLIENT_SOCKET, f"{self._name}:0"):
+            (self._directory / socket_name).unlink(missing_ok=True)  # etcd creates them again
         _repair_permissions(self._directory / DATA_DIR)
         self._process = await asyncio.create_subprocess_exec(
             *self._command(),
             cwd=self._directory,
-            # What the host sets for an etcd of its own is not for this one, which would refuse it.
+            # ETCD_* variables are meant for another etcd and would conflict with the flags.
             env={name: text for name, text in os.environ.items() if not name.startswith("ETCD_")},
             stdin=asyncio.subprocess.DEVNULL,
             stdout=asyncio.subprocess.DEVNULL,
             stderr=asyncio.subprocess.PIPE,
-            limit=_LONGEST_LINE,
+            limit=_MAX_LINE_BYTES,
         )
         try:
-            await self._listen(self._process)
+            await self._forward_logs(self._process)
             status = await self._process.wait()
         finally:
             await self._stop(self._process)
-        raise self._ended(status)
+        raise self._exit_error(status)
 
     def _has_data(self) -> bool:
-        """Whether etcd has a log here; it makes its directories before it knows its cluster."""
+        """Return whether a WAL exists. etcd creates its directories before it has any data."""
         return any((self._directory / DATA_DIR / "member" / "wal").glob("*.wal"))
 
     @property
     def pid(self) -> int:
         return self._process.pid if self._process is not None else 0
 
-    async def _listen(self, process: asyncio.subprocess.Process) -> None:
-        """Pass on what it says, in this node's own log."""
+    async def _forward_logs(self, process: asyncio.subprocess.Process) -> None:
+        """Forward etcd's warnings and errors to the node's log."""
         assert process.stderr is not None
-        self._last, self._damage = "it said nothing", ""
+        self._last_message, self._corruption = "no output", ""
         while True:
             try:
                 line = await process.stderr.readline()
-            except ValueError:  # it is longer than that, and thrown away
+            except ValueError:  # the line exceeded the limit and was discarded
                 continue
             if not line:
                 return
             text = line.decode(errors="replace").rstrip()
-            said, level = _said(text)
-            self._last = said or self._last
-            if level in _FATAL and _DAMAGE.search(said):
-                self._damage = said
-            if self.latency.observe(said, text):
-                if sentence := self.latency.take_due_warning():
-                    log.warning(sentence)
-            elif level in {"warn", "error", *_FATAL} and not _is_noise(said):
-                log.warning("etcd: %s", said)
+            message, level = _parse_log_line(text)
+            self._last_message = message or self._last_message
+            if level in _FATAL and _CORRUPTION.search(message):
+                self._corruption = message
+            if self.latency.observe(message, text):
+                if warning := self.latency.take_due_warning():
+                    log.warning(warning)
+            elif level in {"warn", "error", *_FATAL} and not _is_noise(message):
+                log.warning("etcd: %s", message)
 
     async def _stop(self, process: asyncio.subprocess.Process) -> None:
         if process.returncode is not None:
@@ -156,16 +157,16 @@ class Member:
             process.kill()
             await process.wait()
 
-    def _ended(self, status: int) -> SwarmError:
-        if self._damage:
-            return CannotBootError(format_corruption_error(self._place, self._damage))
-        if _TOO_MANY_LEARNERS in self._last:
+    def _exit_error(self, status: int) -> SwarmError:
+        if self._corruption:
+            return CannotBootError(format_corruption_error(self._display_path, self._corruption))
+        if _TOO_MANY_LEARNERS in self._last_message:
             return CannotBootError(_PROMOTIONS_LOST)
-        if status == 0:  # unasked, it ends so for one reason
-            return RemovedError("the other managers removed this one from the quorum")
-        if status < 0:  # what it said before is not of that
+        if status == 0:  # removal is the only cause of an unrequested clean exit
+            return RemovedError("this manager was removed from the quorum")
+        if status < 0:  # the last message is unrelated to the signal
             return SwarmError(f"etcd was killed by {signal.Signals(-status).name}")
-        return SwarmError(f"etcd ended with status {status}: {self._last}")
+        return SwarmError(f"etcd exited with status {status}: {self._last_message}")
 
 
 def _repair_permissions(directory: Path) -> None:
@@ -178,52 +179,52 @@ def _repair_permissions(directory: Path) -> None:
         _repair_permissions(child)
 
 
-def format_corruption_error(directory: Path, said: str) -> str:
-    """The sentence for data that are damaged, with the way out."""
+def format_corruption_error(directory: Path, message: str) -> str:
+    """Return the error message for corrupt etcd data, with recovery instructions."""
     return (
-        f"etcd cannot use {directory / DATA_DIR} ({said}); nothing in it was changed. "
-        "If other managers are there: have this one leave and join again "
-        "(`swarmd leave --force`, `swarmd join`); else put back a backup (`swarmd restore`)"
+        f"etcd cannot use {directory / DATA_DIR} ({message}); the data was not modified. If other"
+        " managers are running, rejoin with `swarmd leave --force` and `swarmd join`. Otherwise,"
+        " restore a backup with `swarmd restore`"
     )
 
 
 async def describe(
-    member: Member, client: EtcdClient, room: QuotaUsage
+    member: Member, client: EtcdClient, usage: QuotaUsage
 ) -> tuple[dict[str, str], QuotaUsage]:
-    """Facts for `swarmd status`, as far as etcd answers now, and the room that is left then."""
-    facts = {"etcd memory": _memory(member.pid)} if member.pid else {}
+    """Return the available facts for `swarmd status` and the updated quota usage."""
+    facts = {"etcd memory": _format_memory(member.pid)} if member.pid else {}
     try:
         status = await client.status(2)
     except SwarmError:
-        return {**facts, "quorum": "none: waits for the other managers"}, room
-    room = room.with_used(status.dbSizeInUse)
-    leads = status.leader == status.header.member_id
-    role = "learns" if status.isLearner else "leads" if leads else "follows"
+        return {**facts, "quorum": "none: waits for the other managers"}, usage
+    usage = usage.with_used(status.dbSizeInUse)
+    is_leader = status.leader == status.header.member_id
+    role = "learns" if status.isLearner else "leads" if is_leader else "follows"
     facts["quorum"] = role if status.leader else "none: waits for the other managers"
     facts["lag"] = str(status.raftIndex - status.raftAppliedIndex)
     facts["etcd disk"] = humanize.naturalsize(status.dbSize, binary=True)
-    # Reported even when empty: the parent keeps the last sentence until it gets a new one.
-    alarms = (*map(_in_words, status.errors), room.message, member.latency.warning)
+    # Report an empty value too, because the parent keeps the old one until it is replaced.
+    alarms = (*map(_format_alarm, status.errors), usage.message, member.latency.warning)
     facts["etcd alarms"] = "; ".join(filter(None, alarms))
-    return facts, room
+    return facts, usage
 
 
-def _in_words(error: str) -> str:
-    """What etcd says is wrong; nothing of what the facts say anyway."""
+def _format_alarm(error: str) -> str:
+    """Format an etcd status error. Returns "" if the other facts already cover it."""
     if "no leader" in error:
         return ""
-    return "its quota is used up, and nothing can be written" if "NOSPACE" in error else error
+    return "quota exceeded: writes are rejected" if "NOSPACE" in error else error
 
 
-def _memory(pid: int) -> str:
+def _format_memory(pid: int) -> str:
     try:
         return humanize.naturalsize(psutil.Process(pid).memory_info().rss, binary=True)
     except psutil.Error:
         return "?"
 
 
-def _said(line: str) -> tuple[str, str]:
-    """The message of one of its log lines, with its error, and its level."""
+def _parse_log_line(line: str) -> tuple[str, str]:
+    """Return the message, including any error, and the level of an etcd log line."""
     try:
         record = json.loads(line)
         message, error = record.get("msg", ""), record.get("error", "")
@@ -232,8 +233,8 @@ def _said(line: str) -> tuple[str, str]:
         return line, "panic" if line.startswith(("panic", "fatal error")) else ""
 
 
-def _is_noise(said: str) -> bool:
-    """What it calls a warning though nothing is wrong: its tokens, which are not used; streams."""
-    return said.startswith(
+def _is_noise(message: str) -> bool:
+    """Return whether an etcd warning is harmless, such as one about unused auth tokens."""
+    return message.startswith(
         ("simple token", "established TCP", "apply request took too long", "quota exceeds")
     )

@@ -1,11 +1,11 @@
-"""Accepts connections of other members' etcd, which the manager worker hands over before TLS.
+"""Listener for etcd peer connections, which the manager hands over before the TLS handshake.
 
-The manager passes the descriptor over a unix socket in this directory, which only our user can
-open. This side then checks that the peer is a manager of this cluster.
+The manager passes each descriptor over a Unix socket that only this user can open. The listener
+then verifies that the peer is a manager of this cluster.
 
-An expired certificate is accepted here, and on the way out (tunnel.py), if it is a member's.
-Renewing one needs the store, and so the quorum: managers that were all down for longer than their
-certificates last could never form one again.
+Expired certificates of members are accepted, both here and for outgoing connections. Renewal needs
+the store and therefore a quorum, so managers that were all down until their certificates expired
+could otherwise never form a quorum again.
 """
 
 import asyncio
@@ -34,144 +34,144 @@ from workers.etcd.tunnel import CHUNK_BYTES, Streams, relay
 log = get_logger(__name__)
 _HANDSHAKE_SECONDS: Final = 5.0
 MAX_PENDING_HANDSHAKES: Final = 64
-_TELL_SECONDS: Final = 60.0
-_MOST_REASONS: Final = 3
+_LOG_INTERVAL_SECONDS: Final = 60.0
+_MAX_REASONS: Final = 3
 
 
 class RejectionLog:
-    """Connections that came to nothing: the first is told at once, the others as their number."""
+    """A rate-limited log of rejected connections."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._reasons: Counter[str] = Counter()
-        self._news = asyncio.Event()
+        self._added = asyncio.Event()
 
     def add(self, reason: object) -> None:
-        self._reasons[str(reason) or "no answer in time"] += 1
-        self._news.set()
+        self._reasons[str(reason) or "timed out"] += 1
+        self._added.set()
 
     async def run(self) -> None:
-        """Say so, once a minute at most, until cancelled."""
+        """Log the first rejection immediately, then at most one summary per minute."""
         while True:
-            await self._news.wait()
-            self._news.clear()
-            worst = self._reasons.most_common(_MOST_REASONS)
-            why = "; ".join(f"{reason} ({count} times)" for reason, count in worst)
-            details = fields(count=self._reasons.total(), reason=why)
-            log.warning("refused connections to the quorum", extra=details)
+            await self._added.wait()
+            self._added.clear()
+            most_common = self._reasons.most_common(_MAX_REASONS)
+            summary = "; ".join(f"{reason} ({count} times)" for reason, count in most_common)
+            details = fields(count=self._reasons.total(), reason=summary)
+            log.warning("rejected etcd peer connections", extra=details)
             self._reasons.clear()
-            await self._clock.sleep(_TELL_SECONDS)
+            await self._clock.sleep(_LOG_INTERVAL_SECONDS)
 
 
 class PeerListener:
-    """Takes connections as long as `run` does."""
+    """A proxy from authenticated peers to the local etcd member."""
 
     def __init__(
         self,
         directory: Path,
-        own: Path,
+        etcd_socket: Path,
         certificates: Callable[[], NodeCertificates],
         members: Callable[[], Collection[str]],
         clock: Clock,
     ) -> None:
         self._directory = directory
-        self._own = own
+        self._etcd_socket = etcd_socket
         self._certificates = certificates
         self._members = members
-        self._refusals = RejectionLog(clock)
-        self._unproved: dict[asyncio.Task[None], None] = {}  # the oldest first
+        self._rejections = RejectionLog(clock)
+        self._handshakes: dict[asyncio.Task[None], None] = {}  # oldest first
 
     async def run(self) -> None:
-        """Take what is handed over until cancelled; a connection that fails ends alone."""
+        """Serve connections until cancelled. A failed connection does not affect the others."""
         loop = asyncio.get_running_loop()
-        with bind_handover_socket(self._directory) as door:
+        with bind_handover_socket(self._directory) as handoff_socket:
             readable = asyncio.Event()
-            loop.add_reader(door, readable.set)
+            loop.add_reader(handoff_socket, readable.set)
             try:
                 async with asyncio.TaskGroup() as group:
-                    group.create_task(self._refusals.run())
+                    group.create_task(self._rejections.run())
                     while True:
                         await readable.wait()
                         readable.clear()
-                        for taken in receive_connections(door):
-                            group.create_task(self._serve(taken))
+                        for connection in receive_connections(handoff_socket):
+                            group.create_task(self._serve(connection))
             finally:
-                loop.remove_reader(door)
+                loop.remove_reader(handoff_socket)
 
-    async def _serve(self, taken: socket.socket) -> None:
+    async def _serve(self, connection: socket.socket) -> None:
         try:
-            await self._admit(taken)
+            await self._admit(connection)
         except (OSError, SwarmError) as error:
-            self._refusals.add(error)
+            self._rejections.add(error)
 
-    async def _admit(self, taken: socket.socket) -> None:
-        reader, writer = await self._proved(taken)
+    async def _admit(self, connection: socket.socket) -> None:
+        reader, writer = await self._handshake(connection)
         try:
-            shown = get_peer_identity(writer.get_extra_info("ssl_object"))
-            if not self._may_enter(shown):
-                self._refusals.add(_objection(shown))
+            peer = get_peer_identity(writer.get_extra_info("ssl_object"))
+            if not self._is_authorized(peer):
+                self._rejections.add(_rejection_reason(peer))
                 return
-            own = await asyncio.open_unix_connection(self._own)
-            await relay((reader, writer), own)
+            etcd_streams = await asyncio.open_unix_connection(self._etcd_socket)
+            await relay((reader, writer), etcd_streams)
         finally:
             writer.close()
 
-    async def _proved(self, taken: socket.socket) -> Streams:
-        """TLS on it, ours the server's side; raises OSError, SwarmError.
+    async def _handshake(self, connection: socket.socket) -> Streams:
+        """Perform the server side of the TLS handshake. Raises OSError or SwarmError.
 
-        From here on the transport closes it. A second close would take the number from under the
-        loop, which may have it for the next connection by then.
+        The transport takes ownership of the socket. Closing it a second time could close a
+        descriptor that the event loop has already reused for another connection.
         """
         loop = asyncio.get_running_loop()
-        taken.setblocking(False)
+        connection.setblocking(False)
         try:
-            context = _context(self._certificates())
-            enable_keepalive(taken)
-            taken.send(ACCEPTED)
+            context = _tls_context(self._certificates())
+            enable_keepalive(connection)
+            connection.send(ACCEPTED)
         except (OSError, SwarmError):
-            taken.close()
+            connection.close()
             raise
         reader = asyncio.StreamReader(limit=CHUNK_BYTES)
         protocol = asyncio.StreamReaderProtocol(reader)
-        self._make_room()
+        self._evict_handshakes()
         task = asyncio.current_task()
         assert task is not None
-        self._unproved[task] = None
+        self._handshakes[task] = None
         try:
             transport, _ = await loop.connect_accepted_socket(
                 lambda: protocol,
-                taken,
+                connection,
                 ssl=context,
                 ssl_handshake_timeout=_HANDSHAKE_SECONDS,
             )
         finally:
-            self._unproved.pop(task, None)
+            self._handshakes.pop(task, None)
         return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
 
-    def _make_room(self) -> None:
-        """A manager proves itself at once: whoever has been silent for longest is none."""
-        while len(self._unproved) >= MAX_PENDING_HANDSHAKES:
-            oldest = next(iter(self._unproved))
-            del self._unproved[oldest]
+    def _evict_handshakes(self) -> None:
+        """Drop the oldest handshakes at the limit, since real managers authenticate promptly."""
+        while len(self._handshakes) >= MAX_PENDING_HANDSHAKES:
+            oldest = next(iter(self._handshakes))
+            del self._handshakes[oldest]
             oldest.cancel()
-            self._refusals.add("it did not authenticate in time")
+            self._rejections.add("peer did not authenticate in time")
 
-    def _may_enter(self, shown: Identity | None) -> bool:
-        ours = self._certificates().identity
+    def _is_authorized(self, peer: Identity | None) -> bool:
+        local = self._certificates().identity
         return (
-            shown is not None
-            and shown.role == MANAGER
-            and shown.cluster_id == ours.cluster_id
-            and shown.node_id in self._members()
+            peer is not None
+            and peer.role == MANAGER
+            and peer.cluster_id == local.cluster_id
+            and peer.node_id in self._members()
         )
 
 
 @lru_cache(maxsize=1)
-def _context(certificates: NodeCertificates) -> ssl.SSLContext:
+def _tls_context(certificates: NodeCertificates) -> ssl.SSLContext:
     return disable_time_checks(remote_context(certificates))
 
 
-def _objection(shown: Identity | None) -> str:
-    if shown is None:
-        return "it showed no certificate"
-    return f"{shown.role} {shown.node_id} of cluster {shown.cluster_id} is not a member"
+def _rejection_reason(peer: Identity | None) -> str:
+    if peer is None:
+        return "peer presented no certificate"
+    return f"{peer.role} {peer.node_id} of cluster {peer.cluster_id} is not a member"

@@ -1,7 +1,7 @@
-"""Connects to the other members: a socket for each, whose connections go to that member by TLS.
+"""Outgoing etcd peer connections, forwarded over TLS from one Unix socket per member.
 
-The peer has to show a certificate of this cluster's root with the member's node ID. So an address
-need not be trusted, and any one may be tried.
+The peer must present a certificate for the member's node ID, signed by the cluster's root CA.
+Addresses therefore need not be trusted, and it is safe to try any of them.
 """
 
 import asyncio
@@ -27,7 +27,7 @@ CHUNK_BYTES: Final = 256 * 1024
 
 
 class Tunnels:
-    """The sockets of this member's peers, as many as there are; `follow` when that changes."""
+    """The local sockets that etcd connects to in order to reach its peers."""
 
     def __init__(
         self,
@@ -39,89 +39,95 @@ class Tunnels:
         clock: Clock,
         rng: Random,
     ) -> None:
-        """`found` is told of a member that was reached, and where; it may block."""
+        """Create the tunnels. `on_connected` receives a node ID and address, and may block."""
         self._directory = directory
         self._node_id = node_id
         self._certificates = certificates
-        self._found = on_connected
+        self._on_connected = on_connected
         self._clock = clock
-        self._random = rng
+        self._rng = rng
         self._failures: dict[str, Backoff] = {}
         self._servers: dict[str, asyncio.Server] = {}
-        self._ways: Mapping[str, Sequence[str]] = {}
-        self._led: dict[str, str] = {}  # which of them led there last
+        self._addresses: Mapping[str, Sequence[str]] = {}
+        self._last_good: dict[str, str] = {}  # node ID -> last address that worked
 
-    async def update(self, ways: Mapping[str, Sequence[str]]) -> None:
-        """Keep a socket for every other member, which leads to its address from now on."""
-        self._led = {one: at for one, at in self._led.items() if ways.get(one) == self._ways[one]}
-        self._ways = ways
-        wanted = set(ways) - {self._node_id}
-        for gone in set(self._servers) - wanted:
-            self._servers.pop(gone).close()
-            (self._directory / f"{gone}:0").unlink(missing_ok=True)
-        for name in wanted - set(self._servers):
-            self._servers[name] = await self._open(name)
+    async def update(self, addresses: Mapping[str, Sequence[str]]) -> None:
+        """Set the members' addresses, opening and closing sockets as needed."""
+        self._last_good = {
+            peer: address
+            for peer, address in self._last_good.items()
+            if addresses.get(peer) == self._addresses[peer]
+        }
+        self._addresses = addresses
+        peers = set(addresses) - {self._node_id}
+        for removed in set(self._servers) - peers:
+            self._servers.pop(removed).close()
+            (self._directory / f"{removed}:0").unlink(missing_ok=True)
+        for name in peers - set(self._servers):
+            self._servers[name] = await self._listen(name)
 
     @property
     def unreachable(self) -> str:
-        """The managers that do not answer, with their addresses; empty if all do."""
-        away = sorted(name for name in self._servers if name in self._failures)
-        return ", ".join(f"{name} at {self._told(name) or '?'}" for name in away)
+        """The unreachable managers and their addresses, formatted for display."""
+        failing = sorted(name for name in self._servers if name in self._failures)
+        return ", ".join(f"{name} at {self._primary_address(name) or '?'}" for name in failing)
 
     async def close(self) -> None:
         await self.update({})
 
-    async def _open(self, name: str) -> asyncio.Server:
+    async def _listen(self, name: str) -> asyncio.Server:
         path = self._directory / f"{name}:0"
         path.unlink(missing_ok=True)
 
-        async def lead(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             try:
-                await self._lead(name, reader, writer)
-            except asyncio.CancelledError:  # with the loop; asyncio would print it for an error
+                await self._forward(name, reader, writer)
+            except asyncio.CancelledError:  # asyncio would log this as an error at shutdown
                 writer.close()
 
-        return await asyncio.start_unix_server(lead, path, limit=CHUNK_BYTES)
+        return await asyncio.start_unix_server(handle, path, limit=CHUNK_BYTES)
 
-    async def _lead(
+    async def _forward(
         self, name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         try:
-            address, far = await self._reach(name)
+            address, remote = await self._dial(name)
         except (OSError, EOFError, ValueError, OverflowError, SwarmError) as error:
-            await self._pause(name, error)
+            await self._back_off(name, error)
             writer.close()
             return
         if self._failures.pop(name, None):
-            log.info("connected to a manager again", extra=fields(node=name, at=address))
-        await relay((reader, writer), far)
+            log.info("reconnected to manager", extra=fields(node=name, at=address))
+        await relay((reader, writer), remote)
 
-    async def _reach(self, name: str) -> "tuple[str, Streams]":
-        """Where it is, and the way there; raises what the last of its addresses did."""
-        led = self._led.get(name, "")
-        failure: Exception = OSError("its address is not known")
-        for address in sorted(self._ways.get(name, ()), key=lambda one: one != led):
+    async def _dial(self, name: str) -> "tuple[str, Streams]":
+        """Try each address of a member. Raises the last error if none of them works."""
+        last_good = self._last_good.get(name, "")
+        failure: Exception = OSError("no known address")
+        for address in sorted(
+            self._addresses.get(name, ()), key=lambda candidate: candidate != last_good
+        ):
             try:
                 async with time_limit(_CONNECT_SECONDS):
-                    far = await connect(address, name, self._certificates)
+                    remote = await connect(address, name, self._certificates)
             except (OSError, EOFError, ValueError, OverflowError, SwarmError) as error:
                 failure = error
                 continue
-            if address != led:
-                self._led[name] = address
-                await asyncio.to_thread(self._found, name, address)
-            return address, far
+            if address != last_good:
+                self._last_good[name] = address
+                await asyncio.to_thread(self._on_connected, name, address)
+            return address, remote
         raise failure
 
-    def _told(self, name: str) -> str:
-        return next(iter(self._ways.get(name, ())), "")
+    def _primary_address(self, name: str) -> str:
+        return next(iter(self._addresses.get(name, ())), "")
 
-    async def _pause(self, name: str, error: Exception) -> None:
-        """etcd tries again at once, and some ten times a second: not faster than this lets it."""
+    async def _back_off(self, name: str, error: Exception) -> None:
+        """Delay after a failure, because etcd would otherwise retry about ten times a second."""
         if name not in self._failures:
-            self._failures[name] = Backoff(0.05, 0.5, self._random)
-            details = fields(node=name, at=self._told(name), reason=repr(error))
-            log.warning("cannot reach a manager: still trying", extra=details)
+            self._failures[name] = Backoff(0.05, 0.5, self._rng)
+            details = fields(node=name, at=self._primary_address(name), reason=repr(error))
+            log.warning("cannot reach manager; retrying", extra=details)
         await self._clock.sleep(self._failures[name].next())
 
 
@@ -131,9 +137,10 @@ Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 async def connect(
     address: str, node_id: str, certificates: Callable[[], NodeCertificates]
 ) -> Streams:
-    """Connect to that member's etcd by its manager's remote port; raises OSError, ssl.SSLError.
+    """Connect to a member through its manager's remote port. Raises OSError or ssl.SSLError.
 
-    The certificates are read once it answers: etcd has us try one that is away all the time.
+    Certificates are loaded only after the peer responds, because etcd retries unreachable peers
+    constantly.
     """
     host, _, port = address.rpartition(":")
     reader, writer = await asyncio.open_connection(
@@ -143,7 +150,7 @@ async def connect(
         enable_keepalive(writer.get_extra_info("socket"))
         writer.write(PREFACE)
         await reader.readexactly(len(ACCEPTED))
-        await writer.start_tls(_context(certificates()), server_hostname=node_id)
+        await writer.start_tls(_tls_context(certificates()), server_hostname=node_id)
     except BaseException:
         writer.close()
         raise
@@ -151,27 +158,27 @@ async def connect(
 
 
 @lru_cache(maxsize=1)
-def _context(certificates: NodeCertificates) -> ssl.SSLContext:
+def _tls_context(certificates: NodeCertificates) -> ssl.SSLContext:
     return disable_time_checks(manager_context(certificates.root_pem, certificates))
 
 
-async def relay(one: Streams, other: Streams) -> None:
-    """Pass bytes both ways until either side ends; then both are closed."""
+async def relay(first: Streams, second: Streams) -> None:
+    """Copy data in both directions until either side disconnects, then close both."""
     tasks = [
-        asyncio.create_task(_pass(one[0], other[1])),
-        asyncio.create_task(_pass(other[0], one[1])),
+        asyncio.create_task(_copy(first[0], second[1])),
+        asyncio.create_task(_copy(second[0], first[1])),
     ]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:
         for task in tasks:
             task.cancel()
-        for _, writer in (one, other):
+        for _, writer in (first, second):
             writer.close()
 
 
-async def _pass(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    with contextlib.suppress(OSError, ssl.SSLError):  # an end of it, as good as any
+async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    with contextlib.suppress(OSError, ssl.SSLError):  # treated like EOF
         while data := await reader.read(CHUNK_BYTES):
             writer.write(data)
             await writer.drain()
