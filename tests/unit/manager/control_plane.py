@@ -7,7 +7,7 @@ from swarmd import api
 from swarmd.api import kinds, shutdown, tasks, times
 from swarmd.store import by
 from tests.support import builders
-from tests.unit.manager.dispatcher.agents import Agent
+from tests.unit.manager.dispatcher.agents import Agent, wait_running
 from tests.unit.manager.orchestrators.cluster import Cluster, State
 from tests.unit.manager.scheduler.cluster import node
 from workers.manager.dispatcher.server import Dispatcher
@@ -61,7 +61,7 @@ class ControlPlane(Cluster):
                     group.create_task(component.run())
 
         self._leader = asyncio.create_task(run())
-        await self.dispatcher.wait_running()
+        await wait_running(self.dispatcher)
         await self.settle()
 
     async def connect(self, *names):

@@ -1,21 +1,9 @@
-"""The agents' API, and the life of a session.
+"""The dispatcher, which is the leader's API for agents.
 
-An agent opens Session, which makes its node READY and gives it a session ID. It then sends a
-Heartbeat each period; every other call of the session counts as one too. Assignments sends the
-agent what its node should run, first as a full set, then as differences. The agent reports the
-state of its tasks through UpdateTaskStatus. A node that misses its deadline is DOWN, and its
-streams end. A new leader knows no sessions: every node is UNKNOWN until its agent comes back or its
-deadline passes.
+An agent calls Session, which marks its node READY and returns a session ID. It then sends periodic
+heartbeats; any other call in the session also counts as one. Assignments streams the node's tasks,
+first as a complete set and then incrementally. The agent reports task states with UpdateTaskStatus.
 
-    server          answers the calls; one watcher of the store serves all sessions
-    sessions        registered nodes, and the changes that their streams have yet to send
-    copies          refuses a second host that registers as the same node
-    heartbeats      deadlines, counted in the time in which calls could be taken (attention)
-    assignments     what a node should know of
-    messages        what is sent to agents
-    status_updates  writes reports to the store in batches; report_sizes shortens long ones
-    orphans         gives up the tasks of nodes that were DOWN for a day
-    concurrency     lets only a few streams work in one pass of the event loop
-
-The leader's component list runs it. It imports the store and the messages.
+A node that misses its heartbeat deadline is marked DOWN and its streams are closed. Sessions do not
+survive a leader change: every node is UNKNOWN until it reconnects or its deadline passes.
 """

@@ -1,9 +1,9 @@
-"""What a node should know: its tasks, the secrets and configs that they need, and its volumes.
+"""Tracking of the tasks, secrets, configs and volumes assigned to a node.
 
-An agent gets the full set first, then differences. It knows its tasks' states better than we do,
-so a task whose status alone changed is not sent again. A secret or config is sent with the first
-task that needs it, and taken back when the last one that needed it has ended. A volume is sent
-once it is published to the node, its secrets with it, and taken back when that is to end.
+An agent receives the complete set and then incremental changes. The agent is the source of task
+statuses, so a status change alone is not sent back. A secret or config is sent with the first task
+that needs it and removed when the last such task finishes. A volume is sent with its secrets once
+it is published to the node, and removed when it is being unpublished.
 """
 
 from collections.abc import Iterable, Iterator
@@ -27,13 +27,13 @@ _SECRET: Final = api.ResourceType.SECRET
 _CONFIG: Final = api.ResourceType.CONFIG
 _VOLUME: Final = api.ResourceType.VOLUME
 _PUBLISHED: Final = api.VolumePublishStatus.State.PUBLISHED
-_LEAVING: Final = api.VolumePublishStatus.State.PENDING_NODE_UNPUBLISH
+_UNPUBLISHING: Final = api.VolumePublishStatus.State.PENDING_NODE_UNPUBLISH
 
 log = get_logger(__name__)
 
 
 class AssignmentSet:
-    """What one node was told; `update` says what it is to be told next."""
+    """The assignments that have been sent to one node."""
 
     def __init__(self, node_id: str) -> None:
         self._node_id = node_id
@@ -47,69 +47,66 @@ class AssignmentSet:
         return [*self._tasks, *self._volumes]
 
     def update(self, tx: ReadTx, ids: Iterable[str]) -> list[api.AssignmentChange]:
-        """What changed for the node about these, dependencies before those who need them.
-
-        They are the ids of tasks and volumes.
-        """
-        for each in ids:
-            task = tx.tasks.get(each)
-            if task is not None and self._concerns(task):
+        """Return the changes to send for these task and volume IDs, dependencies first."""
+        for object_id in ids:
+            task = tx.tasks.get(object_id)
+            if task is not None and self._is_assigned_here(task):
                 self._put(tx, task)
-            elif each in self._tasks:
-                self._remove(each)
+            elif object_id in self._tasks:
+                self._remove(object_id)
             elif task is None:
-                self._see_volume(tx, each)
+                self._update_volume(tx, object_id)
         changes, self._changes = self._changes, {}
-        return sorted(changes.values(), key=_order)
+        return sorted(changes.values(), key=_sort_key)
 
-    def _concerns(self, task: api.Task) -> bool:
+    def _is_assigned_here(self, task: api.Task) -> bool:
         return task.node_id == self._node_id and task.status.state >= _ASSIGNED
 
     def _put(self, tx: ReadTx, task: api.Task) -> None:
-        known = self._tasks.get(task.id)
+        previous = self._tasks.get(task.id)
         self._tasks[task.id] = task
         if task.status.state > _RUNNING:
             self._release(task)
-        elif known is None:
-            self._use(tx, task)
-        if known is None or not equal_ignoring_status(known, task):
+        elif previous is None:
+            self._acquire(tx, task)
+        if previous is None or not equal_ignoring_status(previous, task):
             is_restart = labels.RESTART_ATTEMPT in task.annotations.labels
             node = tx.nodes.get(self._node_id) if is_restart else None
             sent = prepare_task(task, restarts_locally=node is not None and not is_foreign(node))
             self._changes[_TASK, task.id] = _change(api.Assignment(task=sent), _UPDATE)
 
     def _remove(self, task_id: str) -> None:
-        known = self._tasks.pop(task_id, None)
-        if known is not None:
-            gone = api.Assignment(task=api.Task(id=task_id))
-            self._changes[_TASK, task_id] = _change(gone, _REMOVE)
-            self._release(known)
+        previous = self._tasks.pop(task_id, None)
+        if previous is not None:
+            removal = api.Assignment(task=api.Task(id=task_id))
+            self._changes[_TASK, task_id] = _change(removal, _REMOVE)
+            self._release(previous)
 
-    def _see_volume(self, tx: ReadTx, volume_id: str) -> None:
-        told = self._volumes.get(volume_id)
+    def _update_volume(self, tx: ReadTx, volume_id: str) -> None:
+        previous = self._volumes.get(volume_id)
         volume = tx.volumes.get(volume_id)
         change = None if volume is None else _volume_change(volume, self._node_id)
         if change is None:
-            if told is not None:
-                self._forget_volume(volume_id, told)
-        elif change != told:
+            if previous is not None:
+                self._remove_volume(volume_id, previous)
+        elif change != previous:
             self._volumes[volume_id] = self._changes[_VOLUME, volume_id] = change
-            self._use_all(tx, volume_id, _secrets(change))
+            self._acquire_all(tx, volume_id, _secrets(change))
 
-    def _forget_volume(self, volume_id: str, told: api.AssignmentChange) -> None:
-        """The node let go of it, or the volume was removed by force."""
+    def _remove_volume(self, volume_id: str, previous: api.AssignmentChange) -> None:
+        """Drop a volume that the node has released or that was forcibly removed."""
         del self._volumes[volume_id]
-        if told.action == _UPDATE:
-            self._changes[_VOLUME, volume_id] = _change(told.assignment, _REMOVE)
-        self._release_all(volume_id, _secrets(told))
+        if previous.action == _UPDATE:
+            self._changes[_VOLUME, volume_id] = _change(previous.assignment, _REMOVE)
+        self._release_all(volume_id, _secrets(previous))
 
-    def _use(self, tx: ReadTx, task: api.Task) -> None:
-        self._use_all(tx, task.id, dependencies(task))
+    def _acquire(self, tx: ReadTx, task: api.Task) -> None:
+        self._acquire_all(tx, task.id, dependencies(task))
 
-    def _use_all(self, tx: ReadTx, user_id: str, keys: Iterable[_Key]) -> None:
+    def _acquire_all(self, tx: ReadTx, user_id: str, keys: Iterable[_Key]) -> None:
         for key in keys:
             users = self._users.setdefault(key, set())
-            assignment = None if users else _dependency(tx, key)
+            assignment = None if users else _load_dependency(tx, key)
             if assignment is not None:
                 self._changes[key] = _change(assignment, _UPDATE)
             users.add(user_id)
@@ -122,25 +119,25 @@ class AssignmentSet:
             users = self._users.get(key, set())
             users.discard(user_id)
             if not users and self._users.pop(key, None) is not None:
-                self._changes[key] = _change(_bare(key), _REMOVE)
+                self._changes[key] = _change(_id_only(key), _REMOVE)
 
 
-def equal_ignoring_status(one: api.Task, other: api.Task) -> bool:
-    """Whether the tasks differ in nothing but status and version."""
-    if one.desired_state != other.desired_state:  # nearly always the difference, if there is one
+def equal_ignoring_status(task: api.Task, other: api.Task) -> bool:
+    """Return whether the tasks are equal apart from their status and version."""
+    if task.desired_state != other.desired_state:  # fast path for the most common change
         return False
-    return equality.is_same(one, other)
+    return equality.is_same(task, other)
 
 
 def affects_agent(before: api.Task, after: api.Task) -> bool:
-    """Whether an agent that knows the task as it was has to hear of this change."""
+    """Return whether a task update can change the node's assignments."""
     assigned = before.status.state < _ASSIGNED <= after.status.state
-    ended = before.status.state <= _RUNNING < after.status.state
-    return assigned or ended or not equal_ignoring_status(before, after)
+    finished = before.status.state <= _RUNNING < after.status.state
+    return assigned or finished or not equal_ignoring_status(before, after)
 
 
 def dependencies(task: api.Task) -> Iterator[_Key]:
-    """The secrets and configs that the task needs; some may come twice."""
+    """Yield the secrets and configs that the task needs, possibly with duplicates."""
     for reference in task.spec.resource_references:
         if reference.resource_type in (_SECRET, _CONFIG):
             yield reference.resource_type, reference.resource_id
@@ -150,7 +147,7 @@ def dependencies(task: api.Task) -> Iterator[_Key]:
         yield _CONFIG, config.config_id
 
 
-def _dependency(tx: ReadTx, key: _Key) -> api.Assignment | None:
+def _load_dependency(tx: ReadTx, key: _Key) -> api.Assignment | None:
     kind, object_id = key
     if kind == _CONFIG:
         config = tx.configs.get(object_id)
@@ -160,12 +157,12 @@ def _dependency(tx: ReadTx, key: _Key) -> api.Assignment | None:
         return None
     if secret.spec.HasField("driver"):
         details = fields(secret=object_id, driver=secret.spec.driver.name)
-        log.warning("secret not sent: this manager has no secret drivers", extra=details)
+        log.warning("secret not sent: secret drivers are not supported", extra=details)
         return None
     return api.Assignment(secret=secret)
 
 
-def _bare(key: _Key) -> api.Assignment:
+def _id_only(key: _Key) -> api.Assignment:
     kind, object_id = key
     if kind == _CONFIG:
         return api.Assignment(config=api.Config(id=object_id))
@@ -179,13 +176,13 @@ def _change(
 
 
 def publish_status(volume: api.Volume, node_id: str) -> api.VolumePublishStatus | None:
-    """How the volume is to be on that node; None where it has nothing to do with it."""
-    return next((one for one in volume.publish_status if one.node_id == node_id), None)
+    """Return the volume's publish status on the node, if it has one."""
+    return next((status for status in volume.publish_status if status.node_id == node_id), None)
 
 
 def affected_nodes(before: api.Volume, after: api.Volume) -> set[str]:
-    """The nodes that have to hear of this change."""
-    nodes = {one.node_id for one in (*before.publish_status, *after.publish_status)}
+    """Return the nodes whose publish status changed."""
+    nodes = {status.node_id for status in (*before.publish_status, *after.publish_status)}
     return {
         node_id
         for node_id in nodes
@@ -194,9 +191,9 @@ def affected_nodes(before: api.Volume, after: api.Volume) -> set[str]:
 
 
 def _volume_change(volume: api.Volume, node_id: str) -> api.AssignmentChange | None:
-    """What the node is told of it; nothing before it is published, and after it let go."""
+    """Return the volume's assignment, or None if it is not yet published or already released."""
     status = publish_status(volume, node_id)
-    if status is None or status.state not in (_PUBLISHED, _LEAVING):
+    if status is None or status.state not in (_PUBLISHED, _UNPUBLISHING):
         return None
     assignment = api.VolumeAssignment(
         id=volume.id,
@@ -207,22 +204,22 @@ def _volume_change(volume: api.Volume, node_id: str) -> api.AssignmentChange | N
         access_mode=volume.spec.access_mode,
         secrets=volume.spec.secrets,
     )
-    # All of it also to take it back: a node may have forgotten that it has it.
+    # A removal also includes every field, in case the node has lost its record of the volume.
     action = _UPDATE if status.state == _PUBLISHED else _REMOVE
     return _change(api.Assignment(volume=assignment), action)
 
 
 def _secrets(change: api.AssignmentChange) -> list[_Key]:
-    return [(_SECRET, one.secret) for one in change.assignment.volume.secrets]
+    return [(_SECRET, reference.secret) for reference in change.assignment.volume.secrets]
 
 
-def _order(change: api.AssignmentChange) -> tuple[int, bool]:
-    """New dependencies, then tasks, then what is no longer needed."""
+def _sort_key(change: api.AssignmentChange) -> tuple[int, bool]:
+    """Order new dependencies first, then tasks, then removed dependencies."""
     return change.action, change.assignment.HasField("task") == (change.action == _UPDATE)
 
 
 def assigned_ids(view: ReadTx, node_id: str) -> list[str]:
-    """The IDs of the node's tasks and volumes; volumes are few, and not indexed by node."""
+    """Return the IDs of the node's tasks and volumes. Volumes are few, so they are scanned."""
     tasks = [task.id for task in view.tasks.find(by.node(node_id))]
     volumes = view.volumes.find()
-    return tasks + [one.id for one in volumes if publish_status(one, node_id) is not None]
+    return tasks + [volume.id for volume in volumes if publish_status(volume, node_id) is not None]

@@ -1,10 +1,10 @@
-"""Detects one node on two hosts: a copied state directory, or a machine restored twice.
+"""Detection of cloned nodes, caused by a copied state directory or a VM restored twice.
 
-Both hosts would run every task of the node. So when a second host registers as the node, the
-session of the first is closed: a live agent comes back at once with the same session, and then the
-second host is refused. A first host that comes back late still shows an older session than the
-second one's, and gets the node back (`sessions`). The refused host gets a session without tasks
-first, so that any agent there stops what it started, and then the reason.
+Both hosts would run all of the node's tasks. When a second host registers, the first host's streams
+are therefore closed. A live agent resumes its session immediately, and the second host is rejected.
+If the first host reconnects late, its older session identifies it and it regains the node. A
+rejected host first gets a session without tasks, so that any agent stops the tasks it has started,
+and then an error.
 """
 
 import asyncio
@@ -20,32 +20,35 @@ from workers.manager.dispatcher.sessions import Sessions
 
 log = get_logger(__name__)
 _PREFIX: Final = "copy-"
-_PROOF_SECONDS: Final = 2.0  # agents are back in a fifth of a second
-_LAST_ORDERS_SECONDS: Final = 10.0  # for its tasks to end
+_RESUME_TIMEOUT_SECONDS: Final = 2.0  # agents normally reconnect within 0.2 s
+_STOP_TASKS_SECONDS: Final = 10.0
 
 
 class DuplicateNodeError(PermissionDeniedError):
-    """The node is another host's."""
+    """The node is already running on another host. Agents match on "is a copy" in the message."""
 
     def __init__(self, node_id: str, host: str) -> None:
         super().__init__(
-            f"node {node_id} runs at {host} already: this state directory is a copy;"
-            " `swarmd leave` here, then `swarmd join`"
+            f"node {node_id} is already running at {host}: this state directory is a copy; run"
+            " `swarmd leave` on this host, then `swarmd join`"
         )
 
 
 def warning(host: str) -> str:
-    """What the node's status says meanwhile."""
-    return f"{host} has a copy of this node's state directory, and is refused"
+    """Return the status message of a node that has a clone."""
+    return f"{host} has a copy of this node's state directory and was rejected"
 
 
 def is_clone_session(session_id: str) -> bool:
-    """Whether that session has no tasks, and nothing to report."""
+    """Return whether the ID belongs to the empty session of a clone."""
     return session_id.startswith(_PREFIX)
 
 
 class CloneDetector:
-    """Tells a copy from a node that moved, and what to do then; `wake` has its streams look up."""
+    """A detector that distinguishes a clone from a node whose address changed.
+
+    `wake` makes a node's streams revalidate their session.
+    """
 
     def __init__(
         self, sessions: Sessions, wake: Callable[[str], None], clock: Clock, rng: Random
@@ -53,35 +56,35 @@ class CloneDetector:
         self._sessions = sessions
         self._wake = wake
         self._clock = clock
-        self._random = rng
-        self._told: set[tuple[str, str]] = set()
+        self._rng = rng
+        self._notified: set[tuple[str, str]] = set()
 
     async def find_original(self, node_id: str, session_id: str, host: str) -> str:
-        """Where the node runs, if the caller at `host` with that session is a copy; else empty."""
-        if first := self._sessions.find_original(node_id, session_id, host):
-            return first
-        rival = self._sessions.find_conflict(node_id, session_id, host)
-        if rival is None:
+        """Return the original host if the caller at `host` is a clone, or "" otherwise."""
+        if original := self._sessions.find_original(node_id, session_id, host):
+            return original
+        conflict = self._sessions.find_conflict(node_id, session_id, host)
+        if conflict is None:
             return ""
-        proof = rival.resumed = asyncio.Event()
+        resumed = conflict.resumed = asyncio.Event()
         self._wake(node_id)
-        await wait_event(proof, self._clock, _PROOF_SECONDS)
-        rival.resumed = None
-        return self._sessions.refuse(rival, host) if proof.is_set() else ""
+        await wait_event(resumed, self._clock, _RESUME_TIMEOUT_SECONDS)
+        conflict.resumed = None
+        return self._sessions.refuse(conflict, host) if resumed.is_set() else ""
 
-    async def reject(self, node_id: str, host: str, first: str) -> AsyncIterator[str]:
-        """The id of a session without tasks, where that is due; raises RunsElsewhereError then."""
-        if (node_id, host) not in self._told:
-            self._told.add((node_id, host))
-            details = fields(node=node_id, at=first, copy=host)
+    async def reject(self, node_id: str, host: str, original: str) -> AsyncIterator[str]:
+        """Yield an empty session's ID on the first attempt, then raise DuplicateNodeError."""
+        if (node_id, host) not in self._notified:
+            self._notified.add((node_id, host))
+            details = fields(node=node_id, at=original, copy=host)
             log.warning(
                 "two hosts use copies of one state directory: refused the second", extra=details
             )
-            yield f"{_PREFIX}{ids.new_id(self._random)}"
-            await self._clock.sleep(_LAST_ORDERS_SECONDS)
-        raise DuplicateNodeError(node_id, first)
+            yield f"{_PREFIX}{ids.new_id(self._rng)}"
+            await self._clock.sleep(_STOP_TASKS_SECONDS)
+        raise DuplicateNodeError(node_id, original)
 
     async def no_assignments(self) -> AsyncIterator[api.AssignmentsMessage]:
-        """A full set of nothing, as long as the session lasts."""
+        """Yield an empty assignment set and keep the stream open while the tasks stop."""
         yield api.AssignmentsMessage(results_in="1")
-        await self._clock.sleep(_LAST_ORDERS_SECONDS)
+        await self._clock.sleep(_STOP_TASKS_SECONDS)

@@ -1,26 +1,26 @@
-"""A limit on how many streams work in one pass of the event loop.
+"""A limit on the number of streams that do work in one event loop iteration.
 
-All tasks that are ready run in one pass, and a heartbeat that arrives meanwhile waits for its end.
-So when a thousand nodes ask for work at once, most of them wait for a later pass.
+All ready tasks run in the same iteration, and incoming heartbeats wait until it ends. If a thousand
+nodes request assignments at once, most are therefore deferred to later iterations.
 """
 
 import asyncio
 from typing import Final
 
-MAX_PER_ITERATION: Final = 4  # pieces of work, each about a millisecond long
+MAX_PER_ITERATION: Final = 4  # each unit of work takes about a millisecond
 
 
 class ConcurrencyLimit:
-    """Put `async with limit:` around one piece of work that awaits nothing itself."""
+    """An async context manager that wraps one unit of synchronous work."""
 
-    def __init__(self, most: int = MAX_PER_ITERATION) -> None:
-        self._places = asyncio.Semaphore(most)
+    def __init__(self, limit: int = MAX_PER_ITERATION) -> None:
+        self._semaphore = asyncio.Semaphore(limit)
 
     async def __aenter__(self) -> None:
-        await self._places.acquire()
+        await self._semaphore.acquire()
 
     async def __aexit__(self, *_: object) -> None:
         try:
-            await asyncio.sleep(0)  # the place is free again in the next pass
+            await asyncio.sleep(0)  # hold the slot until the next iteration
         finally:
-            self._places.release()
+            self._semaphore.release()

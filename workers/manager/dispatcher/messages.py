@@ -1,8 +1,7 @@
-"""What agents are told: the session's message, tasks, and a difference of assignments (pure).
+"""Construction of the messages that are sent to agents.
 
-Docker Engines are agents too, and end at a message in which a part that they read is missing. So
-whatever the store has, such parts are set on the way out: in the networks of tasks and nodes, and
-in the payload of a task that is of another runtime than containers.
+Docker Engine agents crash if certain optional fields are unset. These fields are always filled in:
+those of task and node network attachments, and the payload of a generic runtime.
 """
 
 from typing import Final
@@ -14,78 +13,78 @@ from swarmd.security.identity import Caller
 from swarmd.store import ReadTx, by
 from workers.manager.addresses import is_loopback
 
-_WEIGHT: Final = 10  # of a manager: what agents start from; they learn the rest by themselves
+_WEIGHT: Final = 10  # initial weight of a manager, which agents then adjust
 
 
 def session_message(
-    view: ReadTx, agent: Caller, session_id: str, own_id: str, reached_port: int
+    view: ReadTx, agent: Caller, session_id: str, own_id: str, wildcard_port: int
 ) -> api.SessionMessage:
-    """The node itself, the managers, the network keys and the root CA.
+    """Build a session message with the node, the managers, the network keys and the root CA.
 
-    `own_id` is this manager's node. Where it listens on every address of its host, at the
-    `reached_port`, the agent is told the address by which it came. Loopback leads an agent to its
-    own host: only one that came by it is told such an address.
+    `own_id` is this manager's node ID. If it listens on all addresses at `wildcard_port`, it is
+    listed with the address that the agent connected to. Loopback addresses are only sent to agents
+    that connected over loopback.
     """
     cluster = next(iter(view.clusters.find()), api.Cluster())
     return api.SessionMessage(
         session_id=session_id,
-        node=_whole_node(view.nodes.get(agent.node_id)),
-        managers=_managers(view, agent, own_id, reached_port),
+        node=_prepare_node(view.nodes.get(agent.node_id)),
+        managers=_list_managers(view, agent, own_id, wildcard_port),
         network_bootstrap_keys=cluster.network_bootstrap_keys,
         RootCA=cluster.root_ca.ca_cert,
     )
 
 
 def tasks_message(view: ReadTx, node_id: str) -> api.TasksMessage:
-    """All that the node is to run."""
+    """Build a message with all tasks that are assigned to the node."""
     tasks = view.tasks.find(by.node(node_id))
     assigned = [prepare_task(task) for task in tasks if task.status.state >= api.TaskState.ASSIGNED]
     return api.TasksMessage(tasks=assigned)
 
 
 def prepare_task(task: api.Task, *, restarts_locally: bool = False) -> api.Task:
-    """The task, with every part that an engine reads, and without what managers noted on it.
+    """Fill in the fields that Docker Engine requires and remove internal labels.
 
     An agent that `restarts_locally` also receives the restart counters.
     """
     is_generic = task.spec.HasField("generic")
     if not (task.networks or is_generic or task.annotations.labels):
         return task
-    own = api.Task()
-    own.CopyFrom(task)
-    labels.strip_internal(own)
+    copy = api.Task()
+    copy.CopyFrom(task)
+    labels.strip_internal(copy)
     if restarts_locally:
         for name in (labels.RESTART_ATTEMPT, labels.RESTART_FAILURES, labels.RESTART_DELAY):
             if name in task.annotations.labels:
-                own.annotations.labels[name] = task.annotations.labels[name]
-    for attachment in own.networks:
+                copy.annotations.labels[name] = task.annotations.labels[name]
+    for attachment in copy.networks:
         networks.complete(attachment)
     if is_generic:
-        own.spec.generic.payload.SetInParent()
-    return own
+        copy.spec.generic.payload.SetInParent()
+    return copy
 
 
-def _whole_node(node: api.Node | None) -> api.Node | None:
+def _prepare_node(node: api.Node | None) -> api.Node | None:
     if node is None or not (node.attachments or node.HasField("attachment")):
         return node
-    own = api.Node()
-    own.CopyFrom(node)
-    for attachment in own.attachments:
+    copy = api.Node()
+    copy.CopyFrom(node)
+    for attachment in copy.attachments:
         networks.complete(attachment)
-    if own.HasField("attachment"):
-        networks.complete(own.attachment)
-    return own
+    if copy.HasField("attachment"):
+        networks.complete(copy.attachment)
+    return copy
 
 
 def session_fields(cluster: api.Cluster) -> tuple[bytes, list[api.EncryptionKey]]:
-    """The part of the cluster that sessions tell."""
+    """Return the cluster fields that session messages contain."""
     return cluster.root_ca.ca_cert, list(cluster.network_bootstrap_keys)
 
 
 def incremental_message(
     changes: list[api.AssignmentChange], sequence: int
 ) -> api.AssignmentsMessage:
-    """The next in the chain, after the message of that number."""
+    """Build the incremental message that follows message number `sequence`."""
     return api.AssignmentsMessage(
         type=api.AssignmentsMessage.Type.INCREMENTAL,
         applies_to=str(sequence),
@@ -94,17 +93,17 @@ def incremental_message(
     )
 
 
-def _managers(
-    view: ReadTx, agent: Caller, own_id: str, reached_port: int
+def _list_managers(
+    view: ReadTx, agent: Caller, own_id: str, wildcard_port: int
 ) -> list[api.WeightedPeer]:
-    found = view.nodes.find(by.role(api.NodeRole.MANAGER))
-    addresses = {node.id: node.manager_status.addr for node in found}
+    managers = view.nodes.find(by.role(api.NodeRole.MANAGER))
+    addresses = {node.id: node.manager_status.addr for node in managers}
     host, port = split_host_port(addresses.get(own_id, ""))
-    if agent.server_host and own_id in addresses and (reached_port or is_loopback(host)):
-        addresses[own_id] = join_host_port(agent.server_host, reached_port or int(port))
-    is_here = is_loopback(split_host_port(agent.remote_addr)[0])
+    if agent.server_host and own_id in addresses and (wildcard_port or is_loopback(host)):
+        addresses[own_id] = join_host_port(agent.server_host, wildcard_port or int(port))
+    is_local = is_loopback(split_host_port(agent.remote_addr)[0])
     return [
         api.WeightedPeer(peer=api.Peer(node_id=node_id, addr=addr), weight=_WEIGHT)
         for node_id, addr in addresses.items()
-        if addr and (is_here or not is_loopback(split_host_port(addr)[0]))
+        if addr and (is_local or not is_loopback(split_host_port(addr)[0]))
     ]

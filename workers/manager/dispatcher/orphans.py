@@ -1,4 +1,4 @@
-"""Tasks of nodes long gone: after a day nobody can say what became of them."""
+"""Orphaning of tasks whose node has been down for a day."""
 
 from collections.abc import Callable
 from typing import Final
@@ -15,7 +15,7 @@ log = get_logger(__name__)
 
 
 class Orphans:
-    """The nodes that are DOWN, and since when."""
+    """The orphan timers of the nodes that are down."""
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
@@ -25,18 +25,19 @@ class Orphans:
         self._deadlines.set(node_id, ORPHANED_AFTER_SECONDS)
 
     def cancel_timer(self, node_id: str) -> None:
-        """Forget the deadline of a node that is back, or was removed."""
+        """Cancel the timer of a node that has reconnected or was removed."""
         self._deadlines.drop(node_id)
 
     def clear(self) -> None:
         self._deadlines.clear()
 
     async def run(self) -> None:
-        """Orphan the tasks of each node whose day is over, until cancelled."""
+        """Orphan a node's tasks when its timer expires, until cancelled."""
         while True:
             for node_id in await self._deadlines.next_due():
                 log.warning(
-                    "node is down for too long, orphaning its tasks", extra=fields(node=node_id)
+                    "node has been down for too long: orphaning its tasks",
+                    extra=fields(node=node_id),
                 )
                 await self._orphan_tasks(node_id)
 
@@ -46,7 +47,7 @@ class Orphans:
 
 
 def _may_run(task: api.Task) -> bool:
-    """Only what could have made progress meanwhile: an ended task is known to have ended."""
+    """Return whether the task was assigned and is not known to have finished."""
     return api.TaskState.ASSIGNED <= task.status.state <= api.TaskState.RUNNING
 
 

@@ -1,40 +1,40 @@
-"""How much an agent may say (pure): the store keeps it, and every node's reports wait for that."""
+"""Size limits for agent reports, since a large write delays the reports of all nodes."""
 
 from typing import Final
 
 from swarmd import api
 from swarmd.errors import InvalidArgumentError
 
-_MOST_TEXT: Final = 4_096  # characters; the beginning of an error tells most, its end the reason
-_TAIL: Final = 1_024
-_MOST_STATUS: Final = 64 << 10
-_MOST_DESCRIPTION: Final = 512 << 10
+_MAX_TEXT_LENGTH: Final = 4_096  # the tail is kept too, because it often holds the cause
+_TAIL_LENGTH: Final = 1_024
+_MAX_STATUS_BYTES: Final = 64 << 10
+_MAX_DESCRIPTION_BYTES: Final = 512 << 10
 
 
 def truncate_status(status: api.TaskStatus) -> api.TaskStatus:
-    """The status, without what is too long in it; itself, where nothing is."""
-    if status.ByteSize() <= _MOST_TEXT:
+    """Return the status, or a truncated copy if it is too large."""
+    if status.ByteSize() <= _MAX_TEXT_LENGTH:
         return status
-    own = api.TaskStatus()
-    own.CopyFrom(status)
-    own.message, own.err = _cut(status.message), _cut(status.err)
-    if own.ByteSize() > _MOST_STATUS:
-        own.ClearField("container")
-        own.ClearField("port_status")
-    return own
+    copy = api.TaskStatus()
+    copy.CopyFrom(status)
+    copy.message, copy.err = _truncate(status.message), _truncate(status.err)
+    if copy.ByteSize() > _MAX_STATUS_BYTES:
+        copy.ClearField("container")
+        copy.ClearField("port_status")
+    return copy
 
 
 def check_description(description: api.NodeDescription) -> None:
-    """Raises InvalidArgumentError where it is more than a node can have to say of itself."""
+    """Raise InvalidArgumentError if a node description is too large."""
     size = description.ByteSize()
-    if size > _MOST_DESCRIPTION:
+    if size > _MAX_DESCRIPTION_BYTES:
         raise InvalidArgumentError(
-            f"a node's description of {size} bytes is too large: {_MOST_DESCRIPTION} is the most;"
-            " are there too many labels?"
+            f"node description of {size} bytes is too large: the maximum is"
+            f" {_MAX_DESCRIPTION_BYTES}; check the number of labels"
         )
 
 
-def _cut(text: str) -> str:
-    if len(text) <= _MOST_TEXT:
+def _truncate(text: str) -> str:
+    if len(text) <= _MAX_TEXT_LENGTH:
         return text
-    return f"{text[: _MOST_TEXT - _TAIL]} … {text[-_TAIL:]}"
+    return f"{text[: _MAX_TEXT_LENGTH - _TAIL_LENGTH]} … {text[-_TAIL_LENGTH:]}"

@@ -1,4 +1,4 @@
-"""Session, Heartbeat, Assignments, Tasks, UpdateTaskStatus and UpdateVolumeStatus."""
+"""The Dispatcher service."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -55,7 +55,7 @@ from workers.manager.dispatcher.status_updates import NodeReport, StatusUpdates
 _BATCH_CHANGES: Final = 100
 _BATCH_SECONDS: Final = 0.1
 _BURST_SECONDS: Final = 10 * _BATCH_SECONDS
-_EVENTS_A_TURN: Final = 500
+_EVENTS_PER_ITERATION: Final = 500
 _UNKNOWN_MESSAGE: Final = 'Node moved to "unknown" state due to leadership change in cluster'
 _State = api.NodeStatus.State
 _STATUS_BY_PHASE: Final = {
@@ -68,16 +68,16 @@ log = get_logger(__name__)
 
 
 class DispatcherStoppedError(SwarmError):
-    """This manager does not lead (any more): the agent has to find the one that does."""
+    """This manager is not the leader, so the agent must reconnect to another one."""
 
     status = Status.ABORTED
 
 
 class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
-    """Serves the agents for as long as `run` runs; `node_id` is this manager's own.
+    """The Dispatcher servicer, which accepts calls while `run` is running.
 
-    `reached_port` is the port of a manager that listens on every address of its host. Each agent is
-    then told the address by which it came, which no other could know better.
+    `node_id` identifies this manager. `wildcard_port` is set if the manager listens on all
+    addresses. Each agent is then sent the address that it connected to, which is known to work.
     """
 
     def __init__(
@@ -90,16 +90,16 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         wildcard_port: int = 0,
         drain_calls: DrainCalls = no_pending_calls,
     ) -> None:
-        self._reached_port = wildcard_port
+        self._wildcard_port = wildcard_port
         self._node_id = node_id
         self._store = store
         self._clock = clock
-        self._random = rng
+        self._rng = rng
         self._sessions = Sessions(clock, rng)
         self.vitals = self._sessions.vitals
-        self._copies = clones.CloneDetector(self._sessions, self._wake, clock, rng)
+        self._clones = clones.CloneDetector(self._sessions, self._wake, clock, rng)
         self.serving_clock = ServingClock(clock, drain_calls)
-        """Its `run` is not ours: a manager that serves real agents runs it beside."""
+        """The clock for heartbeat deadlines. The caller must run it to detect stalls."""
         self._heartbeats = Deadlines(clock, self.serving_clock)
         self._limit = ConcurrencyLimit()
         self._orphans = Orphans(store, clock)
@@ -108,12 +108,8 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self._task_feeds = Feeds()
         self._running = asyncio.Event()
 
-    async def wait_running(self) -> None:
-        """Return once agents are answered."""
-        await self._running.wait()
-
     async def run(self) -> None:
-        """Serve, until cancelled; then every stream ends, and every call is refused."""
+        """Serve agents until cancelled, then close all streams and reject further calls."""
         kinds = (api.Task, api.Node, api.Cluster, api.Volume)
         selects = [Select(kind) for kind in kinds]
         try:
@@ -131,67 +127,67 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
             self._orphans.clear()
             self._wake_all()
 
-    # --- the calls
+    # RPC handlers
 
     async def Session(
         self, request: api.SessionRequest, context: Any
     ) -> AsyncIterator[api.SessionMessage]:
-        """Register the node, then tell it of itself, the managers, the keys and the root CA."""
+        """Register the node and stream its object, the managers, the keys and the root CA."""
         node_id, host = (
             get_caller(context).node_id,
             split_host_port(get_caller(context).remote_addr)[0],
         )
-        if first := await self._copies.find_original(node_id, request.session_id, host):
+        if original := await self._clones.find_original(node_id, request.session_id, host):
             self._updates.report_node(node_id, NodeReport(_State.READY, clones.warning(host)))
-            async for session_id in self._copies.reject(node_id, host, first):
-                yield self._message(context, session_id)
+            async for session_id in self._clones.reject(node_id, host, original):
+                yield self._build_session_message(context, session_id)
         phase = shutdown.from_metadata(context.invocation_metadata())
         session_id = await self._register(node_id, request, host, phase)
         with self._session_feeds.open(node_id) as feed:
             while True:
                 async with self._limit:
-                    self._check(node_id, session_id)
+                    self._check_session(node_id, session_id)
                     feed.take(_BATCH_CHANGES)
-                    message = self._message(context, session_id)
+                    message = self._build_session_message(context, session_id)
                 yield message
                 await feed.wait()
 
     async def Heartbeat(self, request: api.HeartbeatRequest, context: Any) -> api.HeartbeatResponse:
-        """The node lives; it is to say so again within the period."""
+        """Record a heartbeat and return the period until the next one."""
         node_id = get_caller(context).node_id
         if clones.is_clone_session(request.session_id):
             return api.HeartbeatResponse(period=times.duration(DEFAULT_PERIOD_SECONDS))
-        within = self._period()
-        self._hear(node_id, request.session_id, within)
+        next_period = self._period()
+        self._record_heartbeat(node_id, request.session_id, next_period)
         self._sessions.record_vitals(node_id, vitals.from_metadata(context.invocation_metadata()))
         if phase := shutdown.from_metadata(context.invocation_metadata()):
             await self._shut_down(node_id, phase)
-        return api.HeartbeatResponse(period=times.duration(within))
+        return api.HeartbeatResponse(period=times.duration(next_period))
 
     async def Assignments(
         self, request: api.AssignmentsRequest, context: Any
     ) -> AsyncIterator[api.AssignmentsMessage]:
-        """What the node should know, as a full set and then as a chain of differences."""
+        """Stream the node's complete assignments, followed by incremental changes."""
         if clones.is_clone_session(request.session_id):
-            async for nothing in self._copies.no_assignments():
-                yield nothing
+            async for message in self._clones.no_assignments():
+                yield message
             return
         node_id = get_caller(context).node_id
-        self._hear(node_id, request.session_id)
-        known = AssignmentSet(node_id)
+        self._record_heartbeat(node_id, request.session_id)
+        assignments = AssignmentSet(node_id)
         sent_at = self._clock.monotonic()
         with self._task_feeds.open(node_id) as feed:
             async with self._limit:
                 view = self._store.view()
-                changes = known.update(view, assigned_ids(view, node_id))
+                changes = assignments.update(view, assigned_ids(view, node_id))
             yield api.AssignmentsMessage(results_in="1", changes=changes)
             sequence = 1
-            async for ids in self._changes(feed, node_id, request.session_id, sent_at):
+            async for ids in self._iter_changes(feed, node_id, request.session_id, sent_at):
                 async with self._limit:
                     view = self._store.view()
-                    everything = {*known.ids, *assigned_ids(view, node_id)} if feed.lost else ()
+                    all_ids = {*assignments.ids, *assigned_ids(view, node_id)} if feed.lost else ()
                     feed.lost = False
-                    changes = known.update(view, everything or ids)
+                    changes = assignments.update(view, all_ids or ids)
                 if changes:
                     yield incremental_message(changes, sequence)
                     sequence += 1
@@ -199,60 +195,60 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
     async def Tasks(
         self, request: api.TasksRequest, context: Any
     ) -> AsyncIterator[api.TasksMessage]:
-        """All tasks of the node, anew at each change; agents that know Assignments do not ask."""
+        """Stream the full task list on every change, for agents that predate Assignments."""
         node_id = get_caller(context).node_id
-        self._hear(node_id, request.session_id)
+        self._record_heartbeat(node_id, request.session_id)
         sent_at = self._clock.monotonic()
         with self._task_feeds.open(node_id) as feed:
             yield tasks_message(self._store.view(), node_id)
-            async for _ in self._changes(feed, node_id, request.session_id, sent_at):
+            async for _ in self._iter_changes(feed, node_id, request.session_id, sent_at):
                 feed.take(len(feed.changed))
                 yield tasks_message(self._store.view(), node_id)
 
     async def UpdateTaskStatus(
         self, request: api.UpdateTaskStatusRequest, context: Any
     ) -> api.UpdateTaskStatusResponse:
-        """What became of the node's tasks; one task that is not its own refuses all."""
+        """Accept task statuses. A task of another node fails the whole request."""
         if clones.is_clone_session(request.session_id):
             return api.UpdateTaskStatusResponse()
         node_id = get_caller(context).node_id
-        self._hear(node_id, request.session_id)
+        self._record_heartbeat(node_id, request.session_id)
         view = self._store.view()
-        known = []
+        updates = []
         for update in request.updates:
             task = view.tasks.get(update.task_id)
             if task is not None and task.node_id != node_id:
                 message = "cannot update a task not assigned this node"
                 raise PermissionDeniedError(message)
             if task is not None and update.HasField("status"):
-                known.append(update)
-        for update in known:
+                updates.append(update)
+        for update in updates:
             self._updates.report_task(update.task_id, truncate_status(update.status))
         return api.UpdateTaskStatusResponse()
 
     async def UpdateVolumeStatus(
         self, request: api.UpdateVolumeStatusRequest, context: Any
     ) -> api.UpdateVolumeStatusResponse:
-        """Which volumes the node no longer uses."""
+        """Record the volumes that the node has unpublished."""
         node_id = get_caller(context).node_id
-        self._hear(node_id, request.session_id)
+        self._record_heartbeat(node_id, request.session_id)
         for update in request.updates:
             if update.unpublished:
                 self._updates.report_unpublished(update.id, node_id)
         return api.UpdateVolumeStatusResponse()
 
-    # --- sessions
+    # Sessions
 
-    def _message(self, context: Any, session_id: str) -> api.SessionMessage:
+    def _build_session_message(self, context: Any, session_id: str) -> api.SessionMessage:
         view, agent = self._store.view(), get_caller(context)
-        return session_message(view, agent, session_id, self._node_id, self._reached_port)
+        return session_message(view, agent, session_id, self._node_id, self._wildcard_port)
 
     async def _register(
         self, node_id: str, request: api.SessionRequest, addr: str, phase: shutdown.Phase | None
     ) -> str:
         self._check_running()
-        known = self._sessions.is_valid(node_id, request.session_id)
-        if not known:
+        is_resuming = self._sessions.is_valid(node_id, request.session_id)
+        if not is_resuming:
             self._sessions.count_attempt(node_id)
         description = request.description if request.HasField("description") else None
         if description is not None:
@@ -260,31 +256,33 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         report = replace(_STATUS_BY_PHASE[phase], addr=addr, description=description)
         if self._store.view().nodes.get(node_id) is None:
             raise NodeNotFoundError
-        # So that it is not taken for lost while this is written.
+        # Extend the deadline first, so that it cannot expire during the write.
         self._heartbeats.set(node_id, GRACE_PERIODS * self._period())
         self._orphans.cancel_timer(node_id)
         await self._updates.report_node(node_id, report).wait()
         self._check_running()
-        if known:
+        if is_resuming:
             self._sessions.resume(node_id, addr)
             self._sessions.record_shutdown(node_id, phase)
             return request.session_id
         session_id = self._sessions.register(node_id, addr)
         self._sessions.record_shutdown(node_id, phase)
-        self._wake(node_id)  # streams of the session before end
+        self._wake(node_id)  # closes the streams of the previous session
         log.info("agent registered", extra=fields(node=node_id, addr=addr))
         if description is not None:
-            self._warn_of_namesakes(node_id, description.hostname)
+            self._warn_duplicate_hostname(node_id, description.hostname)
         return session_id
 
-    def _warn_of_namesakes(self, node_id: str, hostname: str) -> None:
-        """A node says itself what it is called, and constraints on node.hostname go by that."""
-        found = self._store.view().nodes.find(by.name(hostname)) if hostname else []
-        others = [one.id for one in found if one.id != node_id and one.status.state == _State.READY]
+    def _warn_duplicate_hostname(self, node_id: str, hostname: str) -> None:
+        """Warn about a duplicate hostname, which makes node.hostname constraints ambiguous."""
+        matches = self._store.view().nodes.find(by.name(hostname)) if hostname else []
+        others = [
+            node.id for node in matches if node.id != node_id and node.status.state == _State.READY
+        ]
         if others:
             details = fields(hostname=hostname, node=node_id, others=", ".join(others))
             log.warning(
-                "two nodes have the same host name: use node.id to tell them apart", extra=details
+                "two nodes have the same hostname: use node.id to distinguish them", extra=details
             )
 
     def _check_running(self) -> None:
@@ -292,47 +290,47 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
             message = "dispatcher is stopped"
             raise DispatcherStoppedError(message)
 
-    def _check(self, node_id: str, session_id: str) -> None:
+    def _check_session(self, node_id: str, session_id: str) -> None:
         self._check_running()
         self._sessions.check(node_id, session_id)
 
-    def _hear(self, node_id: str, session_id: str, within: float = 0.0) -> None:
-        """Any call of a session counts as a heartbeat; only to one is it told the next's period."""
-        self._check(node_id, session_id)
-        told_period = self._sessions.touch(node_id, within) or self._period()
+    def _record_heartbeat(self, node_id: str, session_id: str, next_period: float = 0.0) -> None:
+        """Extend the node's deadline after any call. Only Heartbeat passes `next_period`."""
+        self._check_session(node_id, session_id)
+        last_period = self._sessions.touch(node_id, next_period) or self._period()
         if self._sessions.expire_clones(node_id) and not self._sessions.shutdown_phase(node_id):
             self._updates.report_node(node_id, NodeReport(_State.READY))
-        self._heartbeats.set(node_id, GRACE_PERIODS * told_period)
+        self._heartbeats.set(node_id, GRACE_PERIODS * last_period)
 
     def _period(self) -> float:
-        return period(self._cluster(), self._random, self._clock.monotonic())
+        return period(self._cluster(), self._rng, self._clock.monotonic())
 
     def _cluster(self) -> api.Cluster:
         return next(iter(self._store.view().clusters.find()), api.Cluster())
 
-    async def _changes(
+    async def _iter_changes(
         self, feed: Feed, node_id: str, session_id: str, sent_at: float
     ) -> AsyncIterator[list[str]]:
-        """Ids of tasks and volumes that changed, for as long as the session is valid.
+        """Yield the IDs of changed tasks and volumes while the session is valid.
 
         The rate is limited to one batch per 100 changes or 100 ms. Idle time allows a short burst,
         so the few consecutive changes that restart a task are not delayed.
         """
         while True:
             await feed.wait()
-            self._check(node_id, session_id)
-            pause = sent_at + _BATCH_SECONDS - self._clock.monotonic()
-            if pause > 0 and len(feed.changed) < _BATCH_CHANGES:
-                await self._clock.sleep(pause)
-                self._check(node_id, session_id)
+            self._check_session(node_id, session_id)
+            delay = sent_at + _BATCH_SECONDS - self._clock.monotonic()
+            if delay > 0 and len(feed.changed) < _BATCH_CHANGES:
+                await self._clock.sleep(delay)
+                self._check_session(node_id, session_id)
             now = self._clock.monotonic()
             sent_at = min(now, max(sent_at + _BATCH_SECONDS, now - _BURST_SECONDS))
             yield feed.take(_BATCH_CHANGES)
 
-    # --- nodes that come and go
+    # Node lifecycle
 
     async def _expect_nodes(self) -> None:
-        """A new leader knows no session: nodes are UNKNOWN until their agents come back."""
+        """Mark nodes as UNKNOWN until their agents register with this leader."""
         report = NodeReport(_State.UNKNOWN, _UNKNOWN_MESSAGE)
         written = None
         for node in self._store.view().nodes.find():
@@ -348,7 +346,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
     async def _shut_down(self, node_id: str, phase: shutdown.Phase) -> None:
         """Store the phase, after the task statuses that the node has reported."""
         if self._sessions.shutdown_phase(node_id) is shutdown.Phase.STOPPED:
-            phase = shutdown.Phase.STOPPED  # heartbeats can overtake each other
+            phase = shutdown.Phase.STOPPED  # heartbeats can arrive out of order
         self._sessions.record_shutdown(node_id, phase)
         if phase is shutdown.Phase.STOPPED:
             await self._updates.flush()
@@ -368,9 +366,9 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
     async def _expire(self) -> None:
         while True:
             for node_id in await self._heartbeats.next_due():
-                self._lose(node_id)
+                self._mark_down(node_id)
 
-    def _lose(self, node_id: str) -> None:
+    def _mark_down(self, node_id: str) -> None:
         registration = self._sessions.remove(node_id)
         if registration is None:
             return
@@ -385,8 +383,8 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self._orphans.start_timer(node_id)
         self._wake(node_id)
 
-    def _forget(self, node_id: str) -> None:
-        """The node was removed from the cluster: its session ends."""
+    def _remove_node(self, node_id: str) -> None:
+        """Close the session of a node that was removed from the cluster."""
         self._sessions.remove(node_id)
         self._heartbeats.drop(node_id)
         self._orphans.cancel_timer(node_id)
@@ -400,14 +398,14 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
         self._session_feeds.wake_all(lost=lost)
         self._task_feeds.wake_all(lost=lost)
 
-    # --- the one watcher of the store, for all sessions
+    # The store watcher, shared by all sessions
 
     async def _watch(self, watcher: Watcher) -> None:
         while True:
             try:
                 events = await watcher.next()
-                for start in range(0, len(events), _EVENTS_A_TURN):
-                    for event in events[start : start + _EVENTS_A_TURN]:
+                for start in range(0, len(events), _EVENTS_PER_ITERATION):
+                    for event in events[start : start + _EVENTS_PER_ITERATION]:
                         self._observe(event)
                     await asyncio.sleep(0)
             except WatchOverflowError:
@@ -422,7 +420,7 @@ class Dispatcher(dispatcher_pb2_grpc.DispatcherServicer):
             case Created(api.Task() as task) | Deleted(api.Task() as task):
                 self._task_feeds.wake(task.node_id, task.id)
             case Deleted(api.Node() as node):
-                self._forget(node.id)
+                self._remove_node(node.id)
             case Updated(api.Node() as node, old):
                 self._session_feeds.wake(node.id)
                 if node.manager_status != old.manager_status:

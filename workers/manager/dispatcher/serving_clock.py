@@ -1,8 +1,7 @@
-"""Counts the time in which this manager was able to take its agents' calls.
+"""A clock that only advances while the manager can serve its agents.
 
-A node is down when it was silent, not when the manager did not listen. So deadlines are counted in
-this time: it stands still while the event loop is late, and no node is judged before all calls that
-have arrived are handled.
+Heartbeat deadlines use this clock, so a stalled manager does not mark healthy nodes as down. It
+pauses while the event loop is delayed, and pending calls are handled before any deadline expires.
 """
 
 import asyncio
@@ -13,57 +12,57 @@ from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 
 POLL_SECONDS: Final = 0.5
-MAX_DELAY_SECONDS: Final = 0.5  # less is what a busy host does to anybody
-_TURNS_TO_A_HANDLER: Final = 3  # to end this one, to read the sockets, to run the calls' tasks
+MAX_DELAY_SECONDS: Final = 0.5  # shorter delays are normal on a busy host
+_DRAIN_ITERATIONS: Final = 3  # finish this iteration, read the sockets, run the handlers
 
 log = get_logger(__name__)
 DrainCalls = Callable[[], Awaitable[None]]
 
 
 async def no_pending_calls() -> None:
-    """For a dispatcher whose calls come from the process itself."""
+    """Do nothing. This is for dispatchers that are called in-process."""
 
 
 async def drain_pending_calls() -> None:
-    """For a dispatcher behind a server, which reads every connection in each turn of the loop."""
-    for _ in range(_TURNS_TO_A_HANDLER):
+    """Yield to the event loop until the server has dispatched the calls that have arrived."""
+    for _ in range(_DRAIN_ITERATIONS):
         await asyncio.sleep(0)
 
 
 class ServingClock:
-    """A clock of its own; `hear` returns once each call that came before it was asked is taken."""
+    """A monotonic clock without stalls. `drain_calls` waits until pending calls are handled."""
 
     def __init__(self, clock: Clock, drain_calls: DrainCalls = no_pending_calls) -> None:
-        self._hear = drain_calls
+        self._drain_calls = drain_calls
         self._clock = clock
-        self._missed = 0.0
+        self._stalled = 0.0
 
     def now(self) -> float:
-        """Seconds, without those that were missed."""
-        return self._clock.monotonic() - self._missed
+        """Return the monotonic time minus the time spent stalled."""
+        return self._clock.monotonic() - self._stalled
 
     async def run(self) -> None:
-        """Notice when the event loop is late, until cancelled."""
+        """Measure event loop delays until cancelled."""
         while True:
-            begun = self._clock.monotonic()
+            start = self._clock.monotonic()
             await self._clock.sleep(POLL_SECONDS)
-            self._miss(self._clock.monotonic() - begun - POLL_SECONDS, "the event loop was late")
+            self._record_stall(self._clock.monotonic() - start - POLL_SECONDS, "event loop stalled")
 
     async def catch_up(self) -> bool:
-        """Take each call that waits; False where that took long, and nobody is to be judged."""
-        begun = self._clock.monotonic()
-        await self._hear()
-        took = self._clock.monotonic() - begun
-        # Twice: an agent whose call timed out meanwhile pauses before the next one.
-        return not self._miss(2 * took, "calls had to wait")
+        """Handle pending calls. Returns False if that was too slow to expire deadlines safely."""
+        start = self._clock.monotonic()
+        await self._drain_calls()
+        elapsed = self._clock.monotonic() - start
+        # Double the delay, because an agent backs off after its call times out.
+        return not self._record_stall(2 * elapsed, "calls were queued")
 
-    def _miss(self, seconds: float, reason: str) -> bool:
-        """Whether that is too long to be overlooked."""
+    def _record_stall(self, seconds: float, reason: str) -> bool:
+        """Exclude a delay from the clock if it is significant, and return whether it was."""
         if seconds <= MAX_DELAY_SECONDS:
             return False
-        self._missed += seconds
+        self._stalled += seconds
         log.warning(
-            "heartbeats were not served: extending node deadlines",
+            "heartbeat processing was delayed: extending node deadlines",
             extra=fields(seconds=round(seconds, 1), reason=reason),
         )
         return True

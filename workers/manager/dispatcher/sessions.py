@@ -1,4 +1,4 @@
-"""Registered nodes with their sessions, and the changes their streams have yet to send."""
+"""Agent sessions, and the changes that their streams have yet to send."""
 
 import asyncio
 from collections.abc import Iterator
@@ -13,10 +13,10 @@ from swarmd.api.vitals import Vitals
 from swarmd.clock import Clock
 from swarmd.errors import Status, SwarmError, UnavailableError
 
-_REGISTRATIONS: Final = 3
-_REGISTRATIONS_SECONDS: Final = 8.0
-_SETTLED_SECONDS: Final = 60.0  # on one host, after which the node is at home there
-_GONE_SECONDS: Final = 180.0  # a refused agent asks once a minute at least
+_MAX_ATTEMPTS: Final = 3
+_RATE_LIMIT_SECONDS: Final = 8.0
+_SETTLED_SECONDS: Final = 60.0  # time on one host after which it counts as the original
+_CLONE_EXPIRY_SECONDS: Final = 180.0  # a rejected agent retries at least once a minute
 _NEVER: Final = float("-inf")
 
 
@@ -39,7 +39,7 @@ class NodeNotRegisteredError(SwarmError):
 
 
 class SessionInvalidError(SwarmError):
-    """The node has another session by now: it must register again."""
+    """The session has been replaced, so the agent must register again."""
 
     status = Status.INVALID_ARGUMENT
 
@@ -49,20 +49,20 @@ class SessionInvalidError(SwarmError):
 
 @dataclass(slots=True)
 class Registration:
-    """A node that is, or is expected to be, in touch."""
+    """The session state of a connected or expected node."""
 
     session_id: str  # "" while a new leader waits for the node
     registered_at: float
     attempts: int = 0
     host: str = ""
-    original_host: str = ""  # the host that had the node before several took turns
+    original_host: str = ""  # the node's host before a second host claimed it
     moved_at: float = _NEVER
-    used: bool = False  # the agent knows of this session, as it used it
-    clones: frozenset[str] = frozenset()  # hosts that are refused
+    used: bool = False  # whether the agent has made a call with this session
+    clones: frozenset[str] = frozenset()  # rejected hosts
     refused_at: float = _NEVER
-    resumed: asyncio.Event | None = None  # set when the agent comes back with this very session
-    vitals: Vitals | None = None  # by its last heartbeat
-    period: float = 0.0  # within which it is to send the next, as it was told; 0 before the first
+    resumed: asyncio.Event | None = None  # set when the agent resumes this session
+    vitals: Vitals | None = None  # from the last heartbeat
+    period: float = 0.0  # the last heartbeat period sent to the agent, or 0
     shutdown: Phase | None = None
 
 
@@ -71,95 +71,97 @@ class Sessions:
 
     def __init__(self, clock: Clock, rng: Random) -> None:
         self._clock = clock
-        self._random = rng
+        self._rng = rng
         self._nodes: dict[str, Registration] = {}
 
     def __len__(self) -> int:
         return len(self._nodes)
 
     def expect(self, node_id: str, host: str = "") -> None:
-        """The node had a session with the leader before us, from that host."""
+        """Add a node that was connected to the previous leader from `host`."""
         self._nodes[node_id] = Registration(
             "", self._clock.monotonic(), host=host, original_host=host
         )
 
     def find_original(self, node_id: str, session_id: str, host: str) -> str:
-        """Where the node runs, if the caller from `host` with that session is another host.
+        """Return the original host if the caller at `host` is known to be a clone.
 
-        Empty where it may register: it is alone, or it was there first, and the other is the copy.
+        Returns "" if the caller may register, because there is no conflict or it is the original.
         """
-        found = self._nodes.get(node_id)
-        if found is None or host in {"", found.host} or session_id == found.session_id:
+        entry = self._nodes.get(node_id)
+        if entry is None or host in {"", entry.host} or session_id == entry.session_id:
             return ""
-        if host not in found.clones and not (session_id and found.used):
+        if host not in entry.clones and not (session_id and entry.used):
             return ""
-        if host == found.original_host:
-            found.clones = frozenset({*found.clones, found.host}) - {host}
+        if host == entry.original_host:
+            entry.clones = frozenset({*entry.clones, entry.host}) - {host}
             return ""
-        return self.refuse(found, host)
+        return self.refuse(entry, host)
 
-    def refuse(self, found: Registration, host: str) -> str:
-        """Refuse that host as a copy; returns the host that has the node."""
-        found.clones |= {host}
-        found.refused_at = self._clock.monotonic()
-        return found.host
+    def refuse(self, entry: Registration, host: str) -> str:
+        """Mark `host` as a clone and return the host that owns the node."""
+        entry.clones |= {host}
+        entry.refused_at = self._clock.monotonic()
+        return entry.host
 
     def find_conflict(self, node_id: str, session_id: str, host: str) -> Registration | None:
-        """The live session of another host that the caller from `host` would end."""
-        found = self._nodes.get(node_id)
-        if found is None or host in {"", found.host} or session_id == found.session_id:
+        """Return another host's active session that this registration would replace, if any."""
+        entry = self._nodes.get(node_id)
+        if entry is None or host in {"", entry.host} or session_id == entry.session_id:
             return None
-        return found if found.used and found.resumed is None else None
+        return entry if entry.used and entry.resumed is None else None
 
     def expire_clones(self, node_id: str) -> bool:
-        """Whether there were some, of which nothing was heard for long."""
-        found = self._nodes[node_id]
-        gone = self._clock.monotonic() - found.refused_at > _GONE_SECONDS
-        had, found.clones = found.clones, frozenset() if gone else found.clones
-        return gone and bool(had)
+        """Drop clones that have stopped connecting, and return whether there were any."""
+        entry = self._nodes[node_id]
+        expired = self._clock.monotonic() - entry.refused_at > _CLONE_EXPIRY_SECONDS
+        clones, entry.clones = entry.clones, frozenset() if expired else entry.clones
+        return expired and bool(clones)
 
     def count_attempt(self, node_id: str) -> None:
-        """Let the node try to register; raises UnavailableError where it tries too often."""
-        found = self._nodes.get(node_id)
-        if found is None:
+        """Count a registration attempt. Raises UnavailableError above the rate limit."""
+        entry = self._nodes.get(node_id)
+        if entry is None:
             return
         now = self._clock.monotonic()
-        if now - found.registered_at > _REGISTRATIONS_SECONDS:
-            found.attempts = 0
-        found.attempts += 1
-        if found.attempts > _REGISTRATIONS:
+        if now - entry.registered_at > _RATE_LIMIT_SECONDS:
+            entry.attempts = 0
+        entry.attempts += 1
+        if entry.attempts > _MAX_ATTEMPTS:
             message = f"node {node_id} exceeded rate limit count of registrations"
             raise UnavailableError(message)
-        found.registered_at = now
+        entry.registered_at = now
 
     def register(self, node_id: str, host: str = "") -> str:
-        """A new session for the node; the one before is invalid from here on."""
-        before, now = self._nodes.get(node_id), self._clock.monotonic()
-        fresh = Registration(ids.new_id(self._random), now, host=host, original_host=host)
-        if before is not None:
-            fresh.registered_at, fresh.attempts = before.registered_at, before.attempts
-            fresh.clones = before.clones
-            contested = now - before.moved_at < _SETTLED_SECONDS
-            fresh.original_host = before.original_host if contested else before.host or host
-            fresh.moved_at = before.moved_at if before.host == host else now
-        self._nodes[node_id] = fresh
-        return fresh.session_id
+        """Create a session for the node, invalidating the previous one."""
+        previous, now = self._nodes.get(node_id), self._clock.monotonic()
+        entry = Registration(ids.new_id(self._rng), now, host=host, original_host=host)
+        if previous is not None:
+            entry.registered_at, entry.attempts = previous.registered_at, previous.attempts
+            entry.clones = previous.clones
+            contested = now - previous.moved_at < _SETTLED_SECONDS
+            entry.original_host = previous.original_host if contested else previous.host or host
+            entry.moved_at = previous.moved_at if previous.host == host else now
+        self._nodes[node_id] = entry
+        return entry.session_id
 
     def resume(self, node_id: str, host: str) -> None:
-        """Continue a session; its host may have another address now."""
-        found = self._nodes[node_id]
-        found.host = host
-        if found.resumed is not None:
-            found.resumed.set()
+        """Resume a session, possibly from a new address."""
+        entry = self._nodes[node_id]
+        entry.host = host
+        if entry.resumed is not None:
+            entry.resumed.set()
 
     def touch(self, node_id: str, period: float = 0.0) -> float:
-        """The agent used its session. Returns the period that it was told last, which is the one
-        given, if any: whatever the cluster's is by now, its next heartbeat comes within that.
+        """Mark the session as used and return the last period that was sent to the agent.
+
+        A nonzero `period` is recorded first. The agent keeps to that period for its next heartbeat,
+        even if the cluster setting has changed.
         """
-        found = self._nodes[node_id]
-        found.used = True
-        found.period = period or found.period
-        return found.period
+        entry = self._nodes[node_id]
+        entry.used = True
+        entry.period = period or entry.period
+        return entry.period
 
     def record_vitals(self, node_id: str, vitals: Vitals | None) -> None:
         self._nodes[node_id].vitals = vitals
@@ -172,19 +174,23 @@ class Sessions:
         self._nodes[node_id].shutdown = phase
 
     def vitals(self) -> dict[str, Vitals]:
-        """How each node fares, of those that say so."""
-        return {name: one.vitals for name, one in self._nodes.items() if one.vitals is not None}
+        """Return the latest vitals of the nodes that report them."""
+        return {
+            node_id: entry.vitals
+            for node_id, entry in self._nodes.items()
+            if entry.vitals is not None
+        }
 
     def is_valid(self, node_id: str, session_id: str) -> bool:
-        found = self._nodes.get(node_id)
-        return found is not None and session_id != "" and session_id == found.session_id
+        entry = self._nodes.get(node_id)
+        return entry is not None and session_id != "" and session_id == entry.session_id
 
     def check(self, node_id: str, session_id: str) -> None:
-        """Raises NodeNotRegisteredError or SessionInvalidError, unless this is its session."""
+        """Validate a session. Raises NodeNotRegisteredError or SessionInvalidError."""
         if node_id not in self._nodes:
             raise NodeNotRegisteredError
-        proof = self._nodes[node_id].resumed
-        if not self.is_valid(node_id, session_id) or (proof is not None and not proof.is_set()):
+        resumed = self._nodes[node_id].resumed
+        if not self.is_valid(node_id, session_id) or (resumed is not None and not resumed.is_set()):
             raise SessionInvalidError
 
     def remove(self, node_id: str) -> Registration | None:
@@ -196,28 +202,28 @@ class Sessions:
 
 @dataclass(slots=True, eq=False)
 class Feed:
-    """What one stream has yet to look at; it waits here, and nothing polls."""
+    """The pending changes of one stream."""
 
-    changed: dict[str, None] = field(default_factory=dict)  # ids, in the order of their changes
-    lost: bool = False  # events were dropped: look at everything
-    _news: asyncio.Event = field(default_factory=asyncio.Event)
+    changed: dict[str, None] = field(default_factory=dict)  # ordered set of IDs
+    lost: bool = False  # events were dropped, so a full resync is needed
+    _wakeup: asyncio.Event = field(default_factory=asyncio.Event)
 
     def wake(self, *ids: str) -> None:
         self.changed |= dict.fromkeys(ids)
-        self._news.set()
+        self._wakeup.set()
 
     async def wait(self) -> None:
-        """Return once there is news since the last `take`."""
-        await self._news.wait()
+        """Wait until there are changes to take."""
+        await self._wakeup.wait()
 
-    def take(self, most: int) -> list[str]:
-        """The ids that changed first, up to that many; the others stay news."""
-        taken = list(self.changed)[:most]
-        for each in taken:
-            del self.changed[each]
+    def take(self, limit: int) -> list[str]:
+        """Remove and return up to `limit` of the oldest changed IDs."""
+        batch = list(self.changed)[:limit]
+        for object_id in batch:
+            del self.changed[object_id]
         if not self.changed:
-            self._news.clear()
-        return taken
+            self._wakeup.clear()
+        return batch
 
 
 class Feeds:
@@ -231,7 +237,7 @@ class Feeds:
 
     @contextmanager
     def open(self, node_id: str) -> Iterator[Feed]:
-        """A feed for one stream, for as long as the stream lives."""
+        """Register a feed for the lifetime of a stream."""
         feed = Feed()
         self._feeds.setdefault(node_id, set()).add(feed)
         try:

@@ -1,4 +1,4 @@
-"""What agents report reaches the store in batches: at once when idle, gathered under load."""
+"""Batched writes of agent reports. Reports are written immediately if the store is idle."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -15,28 +15,28 @@ from swarmd.logs import fields, get_logger
 from swarmd.store import Store, WriteTx
 from workers.manager.placement import affinity
 
-_LONGEST_PAUSE_SECONDS: Final = 0.1
-_FIRST_RETRY_SECONDS: Final = 0.1
-_LAST_RETRY_SECONDS: Final = 5.0
+_MAX_PAUSE_SECONDS: Final = 0.1
+_MIN_RETRY_SECONDS: Final = 0.1
+_MAX_RETRY_SECONDS: Final = 5.0
 _STATES: Final = frozenset(api.TaskState.values())
-_Volume = api.VolumePublishStatus.State
+_VolumeState = api.VolumePublishStatus.State
 
 log = get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class NodeReport:
-    """What is new about a node; None leaves that part as it is."""
+    """A node status update. A description of None keeps the stored one."""
 
     state: api.NodeStatus.State.ValueType
     message: str = ""
-    addr: str = ""  # "" leaves it too
+    addr: str = ""  # "" keeps the stored address
     description: api.NodeDescription | None = None
 
 
 @dataclass(slots=True)
 class _Batch:
-    """What goes to the store together."""
+    """Reports that are written together."""
 
     tasks: dict[str, api.TaskStatus] = field(default_factory=dict)
     nodes: dict[str, NodeReport] = field(default_factory=dict)
@@ -45,41 +45,41 @@ class _Batch:
 
 
 class StatusUpdates:
-    """The newest report on each task, node and volume, on its way to the store.
+    """A write queue that holds the latest report for each task, node and volume.
 
-    `manager_id` is the node that the statuses name as the one that applied them.
+    `manager_id` is recorded in the `applied_by` field of task statuses.
     """
 
     def __init__(self, store: Store, clock: Clock, rng: Random, manager_id: str) -> None:
         self._store = store
         self._clock = clock
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, rng)
+        self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
         self._manager_id = manager_id
         self._batch = _Batch()
         self._reported = asyncio.Event()
 
     def report_task(self, task_id: str, status: api.TaskStatus) -> None:
-        """The agent's newest word on the task; one that goes back in state is dropped."""
-        waiting = self._batch.tasks.get(task_id)
-        if status.state in _STATES and (waiting is None or waiting.state <= status.state):
+        """Queue a task status, unless a later state is already queued."""
+        pending = self._batch.tasks.get(task_id)
+        if status.state in _STATES and (pending is None or pending.state <= status.state):
             self._batch.tasks[task_id] = status
             self._reported.set()
 
     def report_node(self, node_id: str, report: NodeReport) -> asyncio.Event:
-        """The newest on the node; the event is set once it is in the store, or we stopped.
+        """Queue a node report and return an event that is set after the write attempt.
 
-        Where the store refuses it, the event is set too, and it is written later.
+        The event is also set if the writer stops, or if the write fails and will be retried.
         """
-        waiting = self._batch.nodes.get(node_id)
-        if report.description is None and waiting is not None:
-            # One that registered and was lost at once keeps what it said of itself.
-            report = NodeReport(report.state, report.message, report.addr, waiting.description)
+        pending = self._batch.nodes.get(node_id)
+        if report.description is None and pending is not None:
+            # Keep the description of a node that went down right after registering.
+            report = NodeReport(report.state, report.message, report.addr, pending.description)
         self._batch.nodes[node_id] = report
         self._reported.set()
         return self._batch.written
 
     def report_unpublished(self, volume_id: str, node_id: str) -> None:
-        """The node no longer uses the volume."""
+        """Queue a report that the node has unpublished the volume."""
         self._batch.unpublished[volume_id, node_id] = None
         self._reported.set()
 
@@ -89,19 +89,19 @@ class StatusUpdates:
         await self._batch.written.wait()
 
     async def run(self) -> None:
-        """Write what is reported, until cancelled.
+        """Write reports until cancelled.
 
-        It pauses as long as writing took: so little waits when little comes in. What the store
-        refuses is tried again: the agents were told that it is known, and will not say it again.
-        What is too large for it never gets better: that is dropped.
+        The pause after a write matches its duration, so batches only grow under load. Failed writes
+        are retried, because agents do not resend acknowledged reports. Reports that are too large
+        for the store are dropped.
         """
         try:
             while True:
                 await self._reported.wait()
-                begun = self._clock.monotonic()
+                start = self._clock.monotonic()
                 if await self._write():
                     self._backoff.reset()
-                    pause = min(self._clock.monotonic() - begun, _LONGEST_PAUSE_SECONDS)
+                    pause = min(self._clock.monotonic() - start, _MAX_PAUSE_SECONDS)
                 else:
                     pause = self._backoff.next()
                 await self._clock.sleep(pause)
@@ -110,37 +110,37 @@ class StatusUpdates:
             self._batch = _Batch()
 
     async def _write(self) -> bool:
-        """Whether all that was reported is in the store."""
+        """Write the current batch. Returns False if it must be retried."""
         self._reported.clear()
         batch, self._batch = self._batch, _Batch()
         try:
             results = await self._store.batch(list(self._changes(batch)))
         finally:
             batch.written.set()
-        refused = [result for result in results if isinstance(result, SwarmError)]
-        for error in refused:
+        errors = [result for result in results if isinstance(result, SwarmError)]
+        for error in errors:
             if isinstance(error, TooLargeError):
                 log.warning("dropped a task status report", extra=fields(reason=error))
-        refused = [error for error in refused if not isinstance(error, TooLargeError)]
-        if refused:
-            details = fields(reports=len(refused), reason=refused[0])
-            log.warning("cannot write task statuses yet", extra=details)
-            self._put_back(batch)
-        return not refused
+        errors = [error for error in errors if not isinstance(error, TooLargeError)]
+        if errors:
+            details = fields(reports=len(errors), reason=errors[0])
+            log.warning("failed to store task statuses; retrying", extra=details)
+            self._requeue(batch)
+        return not errors
 
-    def _put_back(self, batch: _Batch) -> None:
-        """Under what came since; what was written of it changes nothing the second time."""
-        since = self._batch
-        since.tasks = batch.tasks | {
+    def _requeue(self, batch: _Batch) -> None:
+        """Merge a failed batch into the queue. Newer reports win, and rewrites are harmless."""
+        pending = self._batch
+        pending.tasks = batch.tasks | {
             task_id: status
-            for task_id, status in since.tasks.items()
+            for task_id, status in pending.tasks.items()
             if task_id not in batch.tasks or batch.tasks[task_id].state <= status.state
         }
         for node_id, report in batch.nodes.items():
-            newer = since.nodes.get(node_id, report)
+            newer = pending.nodes.get(node_id, report)
             description = newer.description or report.description
-            since.nodes[node_id] = replace(newer, description=description)
-        since.unpublished |= batch.unpublished
+            pending.nodes[node_id] = replace(newer, description=description)
+        pending.unpublished |= batch.unpublished
         self._reported.set()
 
     def _changes(self, batch: _Batch) -> Iterator[Callable[[WriteTx], None]]:
@@ -155,14 +155,14 @@ class StatusUpdates:
 
 
 def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: float) -> bool:
-    """Give the task, which is ours to edit, that status; False where it has nothing new."""
+    """Apply a status to a mutable copy of a task, and return whether it changed."""
     before = task.status
     after = api.TaskStatus()
     after.CopyFrom(status)
     if tasks.reports_shutdown(after):  # reported as a failure for the sake of older managers
         after.state, after.err = api.TaskState.SHUTDOWN, ""
     if before.state > after.state:
-        return False  # states only go forward: this one was overtaken
+        return False  # the report is outdated, since states only advance
     after.applied_by = before.applied_by
     after.applied_at.CopyFrom(before.applied_at)
     if not before.HasField("applied_at"):
@@ -176,11 +176,11 @@ def apply_status(task: api.Task, status: api.TaskStatus, manager_id: str, now: f
 
 
 def is_applied(node: api.Node, report: NodeReport) -> bool:
-    """Whether the node says all of the report already."""
+    """Return whether the node already matches the report."""
     same_addr = report.addr in ("", node.status.addr)
     same_description = report.description is None or report.description == node.description
-    said = (node.status.state, node.status.message)
-    return said == (report.state, report.message) and same_addr and same_description
+    current = (node.status.state, node.status.message)
+    return current == (report.state, report.message) and same_addr and same_description
 
 
 def _task_change(
@@ -188,7 +188,7 @@ def _task_change(
 ) -> Callable[[WriteTx], None]:
     def change(tx: WriteTx) -> None:
         if tx.tasks.get(task_id) is None:
-            return  # deleted meanwhile
+            return  # the task was deleted
         task = tx.tasks.copy(task_id)
         if apply_status(task, status, manager_id, now):
             # Decided here so that every watcher of this change treats the rejection alike.
@@ -201,8 +201,8 @@ def _task_change(
 
 def _node_change(node_id: str, report: NodeReport) -> Callable[[WriteTx], None]:
     def change(tx: WriteTx) -> None:
-        found = tx.nodes.get(node_id)
-        if found is None or is_applied(found, report):
+        current = tx.nodes.get(node_id)
+        if current is None or is_applied(current, report):
             return
         node = tx.nodes.copy(node_id)
         node.status.state, node.status.message = report.state, report.message
@@ -220,9 +220,9 @@ def _volume_change(volume_id: str, node_id: str) -> Callable[[WriteTx], None]:
             return
         volume = tx.volumes.copy(volume_id)
         for status in volume.publish_status:
-            # Only then was the node asked to: a report that comes late says nothing of today.
-            if status.node_id == node_id and status.state == _Volume.PENDING_NODE_UNPUBLISH:
-                status.state, status.message = _Volume.PENDING_UNPUBLISH, ""
+            # In any other state, the report is left over from an earlier unpublish request.
+            if status.node_id == node_id and status.state == _VolumeState.PENDING_NODE_UNPUBLISH:
+                status.state, status.message = _VolumeState.PENDING_UNPUBLISH, ""
                 tx.volumes.update(volume)
                 return
 

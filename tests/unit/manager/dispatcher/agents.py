@@ -99,7 +99,7 @@ class Cluster:
 
     async def start(self) -> None:
         self.work = asyncio.create_task(self.dispatcher.run())
-        await with_timeout(self.dispatcher.wait_running())
+        await with_timeout(wait_running(self.dispatcher))
 
     async def stop(self) -> None:
         if self.work is not None:
@@ -185,3 +185,8 @@ async def drain_stream(stream: AsyncIterator[Any]) -> None:
     async with asyncio.timeout(60):
         async for _ in stream:
             pass
+
+
+async def wait_running(dispatcher: Dispatcher) -> None:
+    """Wait until the dispatcher accepts calls."""
+    await dispatcher._running.wait()
