@@ -1,1 +1,1 @@
-"""The apis package."""
+"""Small gRPC services that do not need a package of their own."""

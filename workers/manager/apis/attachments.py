@@ -1,7 +1,7 @@
-"""Network attachments' API: a node asks for a place on a network for a container of its own.
+"""The ResourceAllocator service, which attaches standalone containers to networks.
 
-The attachment is a task without a service, bound to that node from the first; the allocator gives
-it its address, and the node that asked takes it back.
+An attachment is a task that has no service and is bound to the requesting node. The allocator
+assigns its address, and the node deletes it when the container detaches.
 """
 
 from random import Random
@@ -18,30 +18,32 @@ from workers.manager.ipam import address_pool
 
 
 class Attachments(resource_pb2_grpc.ResourceAllocatorServicer):
-    """Serves ResourceAllocator; codes and sentences are SwarmKit's."""
+    """The ResourceAllocator servicer, with SwarmKit's status codes and error messages."""
 
     def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
         self._clock = clock
-        self._random = rng
+        self._rng = rng
 
     async def AttachNetwork(
         self, request: api.AttachNetworkRequest, context: Any
     ) -> api.AttachNetworkResponse:
-        """Raises NotFoundError, PermissionDeniedError for a network that services alone use, and
-        NoAddressError where the address that is wanted, or any, is not free.
+        """Create an attachment for the calling node.
+
+        Raises NotFoundError, PermissionDeniedError if the network is not attachable, or
+        NoAddressError if no suitable address is free.
         """
         if not request.config.target:
-            raise InvalidArgumentError("invalid argument: config.target names no network")
+            raise InvalidArgumentError("invalid argument: config.target must name a network")
         node_id, now = get_caller(context).node_id, self._clock.now()
 
         def attach(tx: WriteTx) -> api.Task:
-            network = _network(tx, request.config.target)
+            network = _get_attachable_network(tx, request.config.target)
             if networks.spans_nodes(network):
-                # The allocator gives it one. Whoever asked hears only from here that none is free.
+                # The allocator assigns the address later and cannot report errors to the caller.
                 address_pool.check_capacity(tx, network, node_id, *request.config.addresses[:1])
-            task = _attachment(request, network, node_id, now)
-            task.id = ids.new_id(self._random)
+            task = _build_attachment(request, network, node_id, now)
+            task.id = ids.new_id(self._rng)
             return tx.tasks.create(task)
 
         task = await self._store.update(attach)
@@ -50,7 +52,10 @@ class Attachments(resource_pb2_grpc.ResourceAllocatorServicer):
     async def DetachNetwork(
         self, request: api.DetachNetworkRequest, context: Any
     ) -> api.DetachNetworkResponse:
-        """Raises NotFoundError, and PermissionDeniedError for one of another node."""
+        """Delete an attachment.
+
+        Raises NotFoundError, or PermissionDeniedError if it belongs to another node.
+        """
         if not request.attachment_id:
             raise InvalidArgumentError("invalid argument")
         node_id = get_caller(context).node_id
@@ -67,22 +72,22 @@ class Attachments(resource_pb2_grpc.ResourceAllocatorServicer):
         return api.DetachNetworkResponse()
 
 
-def _network(tx: ReadTx, wanted: str) -> api.Network:
-    """The attachable network with that ID, else with that name."""
-    named = tx.networks.find(by.name(wanted))
-    network = tx.networks.get(wanted) or (named[0] if len(named) == 1 else None)
+def _get_attachable_network(tx: ReadTx, target: str) -> api.Network:
+    """Look up an attachable network by ID, then by name."""
+    named = tx.networks.find(by.name(target))
+    network = tx.networks.get(target) or (named[0] if len(named) == 1 else None)
     if network is None:
-        raise NotFoundError("network", wanted)
+        raise NotFoundError("network", target)
     if not network.spec.attachable:
-        raise PermissionDeniedError(f"network {wanted} not manually attachable")
-    if networks.driver(network) == networks.NODES:  # the engine that asks could not make it
+        raise PermissionDeniedError(f"network {target} not manually attachable")
+    if networks.driver(network) == networks.NODES:  # Docker Engine could not create it
         raise PermissionDeniedError(
-            f"network {wanted} is carried by swarmd's nodes, not by engines"
+            f"network {target} uses swarmd's overlay driver, which Docker Engine cannot attach to"
         )
     return network
 
 
-def _attachment(
+def _build_attachment(
     request: api.AttachNetworkRequest, network: api.Network, node_id: str, now: float
 ) -> api.Task:
     task = api.Task(node_id=node_id, desired_state=api.TaskState.RUNNING)

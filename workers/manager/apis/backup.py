@@ -1,4 +1,4 @@
-"""The Backup service: everything that the store shows at one moment, in parts."""
+"""The Backup service, which streams a consistent snapshot of the store."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -17,45 +17,47 @@ log = get_logger(__name__)
 
 
 class BackupApi(BackupServicer):
-    """The view is taken at once; it is written down in a thread, while the store goes on."""
+    """The Backup servicer. Snapshots are serialized in a thread, so writes are not blocked."""
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
         self._clock = clock
 
     async def Take(self, request: TakeBackupRequest, context: Any) -> AsyncIterator[BackupPart]:
-        """The parts; raises NotLeaderError where another manager may have written since."""
+        """Stream a backup. Raises NotLeaderError if this manager's data may be stale."""
         if not self._store.lease.held:
             raise NotLeaderError
-        taken = backup.take_snapshot(self._store, self._clock.now())
-        by = get_caller(context)
+        snapshot = backup.take_snapshot(self._store, self._clock.now())
+        client = get_caller(context)
         log.info(
             "taking a backup",
             extra=fields(
-                objects=sum(taken.info.counts.values()),
-                version=taken.info.version,
-                by="the control socket" if by.local else by.node_id,
+                objects=sum(snapshot.info.counts.values()),
+                version=snapshot.info.version,
+                by="the control socket" if client.local else client.node_id,
             ),
         )
-        parts = backup.iter_parts(taken)
+        parts = backup.iter_parts(snapshot)
         while (part := await asyncio.to_thread(next, parts, None)) is not None:
             yield part
-        await self._remember(LastBackup(taken_at=taken.info.taken_at, node_id=by.node_id))
+        await self._record_backup(
+            LastBackup(taken_at=snapshot.info.taken_at, node_id=client.node_id)
+        )
 
-    async def _remember(self, last: LastBackup) -> None:
-        """It is for those who look whether there is one: the backup is whole without."""
+    async def _record_backup(self, last: LastBackup) -> None:
+        """Store the time of the backup for monitoring. A failure does not affect the backup."""
 
         def change(tx: WriteTx) -> None:
             cluster = get_cluster(tx)
             if cluster is None:
                 return
             last.id = cluster.id
-            known = tx.backups.get(last.id)
-            if known is not None:
-                last.meta.CopyFrom(known.meta)
-            (tx.backups.create if known is None else tx.backups.update)(last)
+            previous = tx.backups.get(last.id)
+            if previous is not None:
+                last.meta.CopyFrom(previous.meta)
+            (tx.backups.create if previous is None else tx.backups.update)(last)
 
         try:
             await self._store.update(change)
         except SwarmError as error:
-            log.info("cannot store when this backup was taken", extra=fields(reason=error))
+            log.info("failed to record the backup time", extra=fields(reason=error))

@@ -1,4 +1,4 @@
-"""The Health service: whether this manager and its parts are serving."""
+"""The Health service."""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -8,8 +8,8 @@ from swarmd.api.protos import health_pb2_grpc
 from swarmd.errors import Status, SwarmError
 
 ServingStatus = api.HealthCheckResponse.ServingStatus
-VERSION: Final = "swarmd-version"  # in an answer's trailing metadata: how far the store is
-RAFT = "Raft"  # the part that peers ask for; here it stands for the store, whatever is below it
+VERSION: Final = "swarmd-version"  # trailing metadata key for the store version
+RAFT = "Raft"  # the service name that peers check; it refers to the store with any backend
 
 
 class UnknownServiceError(SwarmError):
@@ -20,20 +20,20 @@ class UnknownServiceError(SwarmError):
 
 
 class HealthServicer(health_pb2_grpc.HealthServicer):
-    """The manager as a whole serves as long as it answers; a part, until it says otherwise."""
+    """The Health servicer. The empty service name, the manager itself, is always serving."""
 
     def __init__(self, version: Callable[[], int] | None = None) -> None:
-        """`version` is that of the last transaction which this manager's copy of the store has."""
+        """Create the servicer. `version` returns the version of the local copy of the store."""
         self._version = version
-        self._parts = {RAFT: ServingStatus.SERVING}
+        self._statuses = {RAFT: ServingStatus.SERVING}
 
-    def set(self, part: str, *, serving: bool) -> None:
-        self._parts[part] = ServingStatus.SERVING if serving else ServingStatus.NOT_SERVING
+    def set(self, service: str, *, serving: bool) -> None:
+        self._statuses[service] = ServingStatus.SERVING if serving else ServingStatus.NOT_SERVING
 
     async def Check(self, request: api.HealthCheckRequest, context: Any) -> api.HealthCheckResponse:
         if not request.service:
             return api.HealthCheckResponse(status=ServingStatus.SERVING)
-        status = self._parts.get(request.service)
+        status = self._statuses.get(request.service)
         if status is None:
             raise UnknownServiceError
         if self._version is not None:

@@ -1,13 +1,12 @@
-"""Change feed service: clients see what happens in the store, transaction by transaction.
+"""The Watch service, which streams store changes to clients.
 
-A request has entries, each for one kind of object, some actions, and filters that must all hold.
-The stream opens with an empty message: from then on nothing is missed. Each message after it is
-one transaction, under the version to resume from. Clients of ours can have what was changed of late
-first, and then another empty message. What nobody may read with Get, a secret's data
-and the keys of a cluster, is not shown here either.
+Each request entry selects one kind of object, a set of actions, and filters that must all match.
+The stream starts with an empty message, after which no change is missed. Every later message holds
+one transaction and the version to resume from. swarmd's clients can request the retained history
+first, which ends with another empty message. Secret data and cluster keys are redacted.
 
-The filters are SwarmKit's, to the letter: those that a kind does not know are passed over, names
-count case, and `slot` finds tasks that no node has yet, whatever their service.
+Filters behave exactly as in SwarmKit: those that do not apply to a kind are ignored, names are
+case-sensitive, and `slot` matches unassigned tasks of any service.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
@@ -22,7 +21,7 @@ from swarmd.rpc.lists import REPLAY_HISTORY
 from swarmd.store import Committed, Created, Deleted, Event, Select, Store, Updated
 from swarmd.store.events import AnyChange
 
-Test = Callable[[Any], bool]
+Predicate = Callable[[Any], bool]
 _CREATE: Final = api.WatchActionKind.WATCH_ACTION_CREATE
 _UPDATE: Final = api.WatchActionKind.WATCH_ACTION_UPDATE
 _REMOVE: Final = api.WatchActionKind.WATCH_ACTION_REMOVE
@@ -46,7 +45,7 @@ _FIELDS: Final[Mapping[type, str]] = {
     **{message: name for name, message in _KINDS.items()},
     api.Resource: "resource",
 }
-_ALWAYS_TAKEN: Final = frozenset({"desired_state", "role", "membership", "hostname", "index"})
+_ALWAYS_EXCLUSIVE: Final = frozenset({"desired_state", "role", "membership", "hostname", "index"})
 
 
 class WatchServicer(watch_pb2_grpc.WatchServicer):
@@ -56,17 +55,17 @@ class WatchServicer(watch_pb2_grpc.WatchServicer):
     async def Watch(
         self, request: api.WatchRequest, context: Any
     ) -> AsyncIterator[api.WatchMessage]:
-        selects = [_select(entry) for entry in request.entries]
+        selects = [_build_select(entry) for entry in request.entries]
         resume_from = request.resume_from.index if request.HasField("resume_from") else None
-        all_kept = context is not None and REPLAY_HISTORY in map(
+        replay_history = context is not None and REPLAY_HISTORY in map(
             tuple, context.invocation_metadata() or ()
         )
-        if all_kept:
+        if replay_history:
             resume_from = self._store.oldest_resumable_version
-        messages = partial(_messages, with_old=request.include_old_object)
+        messages = partial(_build_messages, with_old=request.include_old_object)
         async with self._store.watch(*selects, resume_from=resume_from) as watcher:
             yield api.WatchMessage()
-            if all_kept:
+            if replay_history:
                 for message in messages(
                     await watcher.next() if watcher.has_pending else (), stamp=True
                 ):
@@ -77,7 +76,7 @@ class WatchServicer(watch_pb2_grpc.WatchServicer):
                     yield message
 
 
-def _messages(
+def _build_messages(
     events: Iterable[Event], *, with_old: bool, stamp: bool = False
 ) -> Iterator[api.WatchMessage]:
     """Yield one message per transaction. `stamp` puts the time of a removal in `updated_at`."""
@@ -92,133 +91,133 @@ def _messages(
             yield message
             message = api.WatchMessage()
         else:
-            message.events.append(_told(event, with_old=with_old))
+            message.events.append(_convert_event(event, with_old=with_old))
 
 
-def _select(entry: api.WatchRequest.WatchEntry) -> Select[Any]:
+def _build_select(entry: api.WatchRequest.WatchEntry) -> Select[Any]:
     if not entry.kind:
         raise InvalidArgumentError("no kind of object specified")
-    tests = _tests(entry)
+    predicates = _build_predicates(entry)
     actions = {event for event, action in _ACTIONS.items() if entry.action & action}
     if not actions:
         raise InvalidArgumentError("unrecognized action")
 
     def where(event: AnyChange) -> bool:
-        return all(test(event.object) for test in tests)
+        return all(predicate(event.object) for predicate in predicates)
 
     return Select(_KINDS.get(entry.kind, api.Resource), actions, where)
 
 
-def _tests(entry: api.WatchRequest.WatchEntry) -> list[Test]:
-    """What an object must be like; two filters that look at the same field contradict."""
-    kind, tests, taken = entry.kind, list[Test](), set[str]()
-    if kind not in _KINDS:  # a kind that an extension made
-        tests.append(lambda resource: resource.kind == kind)
+def _build_predicates(entry: api.WatchRequest.WatchEntry) -> list[Predicate]:
+    """Convert an entry's filters to predicates. Two filters on the same field conflict."""
+    kind, predicates, used_fields = entry.kind, list[Predicate](), set[str]()
+    if kind not in _KINDS:  # defined by an extension
+        predicates.append(lambda resource: resource.kind == kind)
     for selector in entry.filters:
         by = selector.WhichOneof("By")
-        field, make = _FILTERS.get(kind, {}).get(by or "") or _COMMON.get(by or "") or ("", None)
-        if make is None:
+        field, build = _FILTERS.get(kind, {}).get(by or "") or _COMMON.get(by or "") or ("", None)
+        if build is None:
             continue
         value = getattr(selector, by or "")
-        if taken & ({"slot", "service_id"} if field == "slot" else {field}):
+        if used_fields & ({"slot", "service_id"} if field == "slot" else {field}):
             raise InvalidArgumentError("conflicting filters specified")
-        taken |= _taken(field, value)
-        tests.append(make(value))
-    return tests
+        used_fields |= _exclusive_fields(field, value)
+        predicates.append(build(value))
+    return predicates
 
 
-def _taken(field: str, value: Any) -> set[str]:
-    """SwarmKit tells most fields in use by their values: an empty one can be given twice."""
+def _exclusive_fields(field: str, value: Any) -> set[str]:
+    """Return the fields that a filter occupies. As in SwarmKit, most empty values occupy none."""
     if field == "slot":
         return {name for name in ("slot", "service_id") if getattr(value, name)}
-    return {field} if value or field in _ALWAYS_TAKEN else set()
+    return {field} if value or field in _ALWAYS_EXCLUSIVE else set()
 
 
-def _name_of(one: Any) -> str:
-    """A task's is the one it was given, if any, not the one made of its service's and its slot."""
-    return str(_annotations(one).name)
+def _get_name(obj: Any) -> str:
+    """Return the annotated name. For a task, this is not the name derived from its slot."""
+    return str(_get_annotations(obj).name)
 
 
-def _annotations(one: Any) -> api.Annotations:
-    annotations: api.Annotations = one.spec.annotations if _has_spec(one) else one.annotations
+def _get_annotations(obj: Any) -> api.Annotations:
+    annotations: api.Annotations = obj.spec.annotations if _has_spec(obj) else obj.annotations
     return annotations
 
 
-def _has_spec(one: Any) -> bool:
-    return not isinstance(one, api.Task | api.Resource | api.Extension)
+def _has_spec(obj: Any) -> bool:
+    return not isinstance(obj, api.Task | api.Resource | api.Extension)
 
 
-def _custom(wanted: api.SelectByCustom) -> Test:
-    return lambda one: any(
-        entry.key == wanted.index and entry.val == wanted.value
-        for entry in _annotations(one).indices
+def _match_custom(selector: api.SelectByCustom) -> Predicate:
+    return lambda obj: any(
+        entry.key == selector.index and entry.val == selector.value
+        for entry in _get_annotations(obj).indices
     )
 
 
-def _custom_prefix(wanted: api.SelectByCustom) -> Test:
-    return lambda one: any(
-        entry.key == wanted.index and entry.val.startswith(wanted.value)
-        for entry in _annotations(one).indices
+def _match_custom_prefix(selector: api.SelectByCustom) -> Predicate:
+    return lambda obj: any(
+        entry.key == selector.index and entry.val.startswith(selector.value)
+        for entry in _get_annotations(obj).indices
     )
 
 
-def _slot(wanted: api.SelectBySlot) -> Test:
-    return lambda task: not task.node_id and task.slot == wanted.slot
+def _match_slot(selector: api.SelectBySlot) -> Predicate:
+    return lambda task: not task.node_id and task.slot == selector.slot
 
 
-def _hostname(node: api.Node, matches: Callable[[str], bool]) -> bool:
+def _match_hostname(node: api.Node, matches: Callable[[str], bool]) -> bool:
     return node.HasField("description") and matches(node.description.hostname)
 
 
-# What a selector looks at, and the test it makes of its value.
-_Filters = Mapping[str, tuple[str, Callable[[Any], Test]]]
+# Maps a selector to the field that it checks and a factory for its predicate.
+_Filters = Mapping[str, tuple[str, Callable[[Any], Predicate]]]
 _COMMON: Final[_Filters] = {
-    "id": ("id", lambda value: lambda one: one.id == value),
-    "id_prefix": ("id", lambda value: lambda one: one.id.startswith(value)),
-    "name": ("name", lambda value: lambda one: _name_of(one) == value),
-    "name_prefix": ("name", lambda value: lambda one: _name_of(one).startswith(value)),
-    "custom": ("index", _custom),
-    "custom_prefix": ("index", _custom_prefix),
+    "id": ("id", lambda value: lambda obj: obj.id == value),
+    "id_prefix": ("id", lambda value: lambda obj: obj.id.startswith(value)),
+    "name": ("name", lambda value: lambda obj: _get_name(obj) == value),
+    "name_prefix": ("name", lambda value: lambda obj: _get_name(obj).startswith(value)),
+    "custom": ("index", _match_custom),
+    "custom_prefix": ("index", _match_custom_prefix),
 }
 _FILTERS: Final[Mapping[str, _Filters]] = {
     "node": {
-        "name": ("hostname", lambda value: lambda one: _hostname(one, value.__eq__)),
+        "name": ("hostname", lambda value: lambda obj: _match_hostname(obj, value.__eq__)),
         "name_prefix": (
             "hostname",
-            lambda value: lambda one: _hostname(one, lambda name: name.startswith(value)),
+            lambda value: lambda obj: _match_hostname(obj, lambda name: name.startswith(value)),
         ),
-        "role": ("role", lambda value: lambda one: one.role == value),
-        "membership": ("membership", lambda value: lambda one: one.spec.membership == value),
+        "role": ("role", lambda value: lambda obj: obj.role == value),
+        "membership": ("membership", lambda value: lambda obj: obj.spec.membership == value),
     },
     "task": {
-        "service_id": ("service_id", lambda value: lambda one: one.service_id == value),
-        "node_id": ("node_id", lambda value: lambda one: one.node_id == value),
-        "slot": ("slot", _slot),
-        "desired_state": ("desired_state", lambda value: lambda one: one.desired_state == value),
+        "service_id": ("service_id", lambda value: lambda obj: obj.service_id == value),
+        "node_id": ("node_id", lambda value: lambda obj: obj.node_id == value),
+        "slot": ("slot", _match_slot),
+        "desired_state": ("desired_state", lambda value: lambda obj: obj.desired_state == value),
     },
 }
 
 
-def _told(event: Event, *, with_old: bool) -> api.WatchMessage.Event:
+def _convert_event(event: Event, *, with_old: bool) -> api.WatchMessage.Event:
     assert not isinstance(event, Committed)
-    told = api.WatchMessage.Event(action=_ACTIONS[type(event)], object=_shown(event.object))
+    message = api.WatchMessage.Event(action=_ACTIONS[type(event)], object=_redact(event.object))
     if with_old and isinstance(event, Updated):
-        told.old_object.CopyFrom(_shown(event.old))
-    return told
+        message.old_object.CopyFrom(_redact(event.old))
+    return message
 
 
-def _shown(one: Any) -> api.Object:
-    """A copy, without what Get keeps back too."""
-    shown = api.Object(**{_FIELDS[type(one)]: one})
-    if shown.WhichOneof("Object") == "secret":
-        shown.secret.spec.ClearField("data")
-    if shown.WhichOneof("Object") == "cluster":
-        _keep_keys_back(shown.cluster)
-    return shown
+def _redact(obj: Any) -> api.Object:
+    """Return a copy without the fields that the Get calls redact."""
+    redacted = api.Object(**{_FIELDS[type(obj)]: obj})
+    if redacted.WhichOneof("Object") == "secret":
+        redacted.secret.spec.ClearField("data")
+    if redacted.WhichOneof("Object") == "cluster":
+        _redact_cluster(redacted.cluster)
+    return redacted
 
 
-def _keep_keys_back(cluster: api.Cluster) -> None:
-    """The key of the CA signs any node into the cluster, the others open what managers wrote."""
+def _redact_cluster(cluster: api.Cluster) -> None:
+    """Remove the CA keys, which can sign any node, and the encryption keys."""
     cluster.ClearField("network_bootstrap_keys")
     cluster.ClearField("unlock_keys")
     cluster.root_ca.ClearField("ca_key")
