@@ -1,4 +1,4 @@
-"""The cluster's external CAs, as seen from this manager: which to ask, and which answer."""
+"""Selection and probing of the cluster's external CAs."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -16,49 +16,50 @@ Endpoint = tuple[str, bytes]
 
 
 def external_ca(cluster: api.Cluster, load_certificates: LoadCertificates) -> ExternalCA | None:
-    """The external CA that signs this cluster's certificates; None if the cluster signs itself.
+    """Return the external CA that signs node certificates, or None if there is none.
 
-    During a root rotation, that is the one that signs for the next root. Blocks.
+    During a root rotation, this is the CA for the new root. This call blocks.
     """
     root = cluster.root_ca
-    following = root.root_rotation
-    signs_for = following.ca_cert or root.ca_cert
+    rotation = root.root_rotation
+    signing_root = rotation.ca_cert or root.ca_cert
     urls = [
-        one.url
-        for one in cluster.spec.ca_config.external_cas
-        if (normalize_pem(one.ca_cert) if one.ca_cert.strip() else root.ca_cert) == signs_for
+        ca.url
+        for ca in cluster.spec.ca_config.external_cas
+        if (normalize_pem(ca.ca_cert) if ca.ca_cert.strip() else root.ca_cert) == signing_root
     ]
     if not urls:
         return None
-    roots = root.ca_cert + following.ca_cert
-    return ExternalCA(urls, roots, load_certificates(), following.cross_signed_ca_cert)
+    roots = root.ca_cert + rotation.ca_cert
+    return ExternalCA(urls, roots, load_certificates(), rotation.cross_signed_ca_cert)
 
 
 async def probe_endpoints(
     endpoints: Sequence[Endpoint], load_certificates: LoadCertificates
 ) -> list[Endpoint]:
-    """The endpoints that accept our certificate, and show one of the root they sign for."""
+    """Return the endpoints that complete a mutual TLS handshake under their signing root."""
 
-    def tries(endpoint: Endpoint) -> bool:
+    def probe(endpoint: Endpoint) -> bool:
         url, root = endpoint
         return ExternalCA([url], root, load_certificates()).is_reachable(url)
 
     async with asyncio.TaskGroup() as group:
-        tasks = [group.create_task(asyncio.to_thread(tries, one)) for one in endpoints]
+        tasks = [group.create_task(asyncio.to_thread(probe, endpoint)) for endpoint in endpoints]
     for (url, _), task in zip(endpoints, tasks, strict=True):
         if not task.result():
-            log.warning("an external CA does not answer", extra=fields(url=url))
-    return [one for one, task in zip(endpoints, tasks, strict=True) if task.result()]
+            log.warning("external CA is unreachable", extra=fields(url=url))
+    return [endpoint for endpoint, task in zip(endpoints, tasks, strict=True) if task.result()]
 
 
 async def cross_sign(
     urls: Sequence[str], root: api.RootCA, load_certificates: LoadCertificates
 ) -> bytes:
-    """The intermediate (PEM) from the present root to the following, by who signs for the present.
+    """Cross-sign the new root at the current root's external CA, and return the PEM.
 
-    Raises ExternalCAError where nobody answers, BadCertificateError for what is no intermediate.
+    Raises ExternalCAError if no CA responds, or BadCertificateError if the response is not a valid
+    intermediate certificate.
     """
-    following = RootCA(root.root_rotation.ca_cert, root.root_rotation.ca_key)
+    next_root = RootCA(root.root_rotation.ca_cert, root.root_rotation.ca_key)
     return await asyncio.to_thread(
-        lambda: ExternalCA(urls, root.ca_cert, load_certificates()).cross_sign(following)
+        lambda: ExternalCA(urls, root.ca_cert, load_certificates()).cross_sign(next_root)
     )

@@ -1,4 +1,4 @@
-"""Requests that an external CA is to sign: each goes by itself, so that none holds up another."""
+"""Concurrent signing by external CAs, so that one failing request does not block others."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -13,24 +13,25 @@ from swarmd.logs import fields, get_logger
 
 log = get_logger(__name__)
 
-_AT_ONCE: Final = 8
-_FIRST_RETRY_SECONDS: Final = 0.5
-_LAST_RETRY_SECONDS: Final = 10.0
+_MAX_CONCURRENT: Final = 8
+_MIN_RETRY_SECONDS: Final = 0.5
+_MAX_RETRY_SECONDS: Final = 10.0
 
 
 class ExternalSigningQueue:
-    """Works within its block. `ask` has one node's request signed, if it waits for that.
+    """A context manager that processes signing requests in the background.
 
-    It says whether nothing was left to do for the node; what it raises is tried again.
+    `sign` signs a node's pending request and returns True if there was none. It is retried with
+    backoff if it raises SwarmError.
     """
 
-    def __init__(self, ask: Callable[[str], Awaitable[bool]], clock: Clock, rng: Random) -> None:
-        self._ask = ask
+    def __init__(self, sign: Callable[[str], Awaitable[bool]], clock: Clock, rng: Random) -> None:
+        self._sign = sign
         self._clock = clock
-        self._random = rng
-        self._few = asyncio.Semaphore(_AT_ONCE)
-        self._under_way: set[str] = set()
-        self._complaint = ""
+        self._rng = rng
+        self._semaphore = asyncio.Semaphore(_MAX_CONCURRENT)
+        self._in_progress: set[str] = set()
+        self._last_error = ""
 
     async def __aenter__(self) -> Self:
         self._group = await asyncio.TaskGroup().__aenter__()
@@ -45,30 +46,30 @@ class ExternalSigningQueue:
         await self._group.__aexit__(kind, error, traceback)
 
     def submit(self, node_id: str) -> None:
-        """See to that node's request, and to all that follow while it is under way."""
-        if node_id not in self._under_way:
-            self._under_way.add(node_id)
-            self._group.create_task(self._carry_through(node_id))
+        """Process the node's request, and any that the node sends in the meantime."""
+        if node_id not in self._in_progress:
+            self._in_progress.add(node_id)
+            self._group.create_task(self._sign_with_retry(node_id))
 
-    async def _carry_through(self, node_id: str) -> None:
-        backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, self._random)
-        done = False
-        while not done:
+    async def _sign_with_retry(self, node_id: str) -> None:
+        backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, self._rng)
+        finished = False
+        while not finished:
             try:
-                async with self._few:
-                    done = await self._ask(node_id)
+                async with self._semaphore:
+                    finished = await self._sign(node_id)
             except SwarmError as error:
-                self._say(node_id, error)
+                self._log_error(node_id, error)
                 await self._clock.sleep(backoff.next())
             else:
-                self._complaint = ""
-        self._under_way.discard(node_id)  # first, so that a later request starts a new attempt
+                self._last_error = ""
+        self._in_progress.discard(node_id)  # a later request starts a new task
 
-    def _say(self, node_id: str, error: SwarmError) -> None:
-        """Log each reason once, since many nodes may wait for the same one."""
-        if str(error) != self._complaint:
-            self._complaint = str(error)
+    def _log_error(self, node_id: str, error: SwarmError) -> None:
+        """Log an error unless it repeats the last one, since it may affect many nodes."""
+        if str(error) != self._last_error:
+            self._last_error = str(error)
             log.warning(
-                "an external CA did not sign a certificate yet",
+                "external CA failed to sign a certificate; retrying",
                 extra=fields(node=node_id, reason=error),
             )

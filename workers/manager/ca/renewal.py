@@ -1,7 +1,7 @@
-"""This manager's own certificate: renewed in time, and when the cluster's root CA changes.
+"""Renewal of the manager's certificate before it expires and when the root CA changes.
 
-It asks the signer as any node does, by way of its node object. Sessions go on meanwhile: clients
-that come from then on see the new one. The agent of this node reads the same files.
+Like any node, the manager submits its request through its node object. Existing connections stay
+open, and new ones use the new certificate. The local agent reads the same files.
 """
 
 import asyncio
@@ -26,17 +26,17 @@ from workers.manager.ca.signer import Signer
 
 log = get_logger(__name__)
 
-_EARLIEST: Final = 0.5  # of a certificate's life
-_LATEST: Final = 0.8
-_FIRST_RETRY_SECONDS: Final = 5.0
-_LAST_RETRY_SECONDS: Final = 3600.0
-_ASK_SECONDS: Final = 30.0
-_LONGEST_SLEEP_SECONDS: Final = 3600.0  # a host that was suspended finds out soon enough
+_RENEWAL_START: Final = 0.5  # fraction of the validity period
+_RENEWAL_END: Final = 0.8
+_MIN_RETRY_SECONDS: Final = 5.0
+_MAX_RETRY_SECONDS: Final = 3600.0
+_CALL_TIMEOUT_SECONDS: Final = 30.0
+_MAX_SLEEP_SECONDS: Final = 3600.0  # limits the delay after the host resumes from suspend
 _State = api.IssuanceStatus.State
 
 
 class CertificateRenewer:
-    """`changed` is told each new set, once its files are in place."""
+    """The renewal loop. `on_change` receives the new certificates after they are saved."""
 
     def __init__(
         self,
@@ -55,32 +55,32 @@ class CertificateRenewer:
         self._certificates = certificates
         self._node_id = certificates.identity.node_id
         self._state_dir = state_dir
-        self._changed = on_change
+        self._on_change = on_change
         self._leader = leader
         self._clock = clock
-        self._random = rng
-        self._look = asyncio.Event()
+        self._rng = rng
+        self._wakeup = asyncio.Event()
         self._exposed = False
-        self._due = self._renewal_time()
+        self._renew_at = self._renewal_time()
 
     def mark_key_exposed(self) -> None:
-        """The key lay on the disk in the clear, and should not have: have another soon."""
+        """Schedule a renewal because the private key was stored unencrypted."""
         self._exposed = True
-        self._look.set()
+        self._wakeup.set()
 
     async def run(self) -> None:
-        """Keep it good until cancelled."""
-        own = Select(api.Node, where=lambda event: event.object.id == self._node_id)
+        """Keep the certificate valid until cancelled."""
+        own_node = Select(api.Node, where=lambda event: event.object.id == self._node_id)
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._store.follow(self._follow, own, Select(api.Cluster)))
-            group.create_task(self._keep())
+            group.create_task(self._store.follow(self._follow, own_node, Select(api.Cluster)))
+            group.create_task(self._renewal_loop())
 
-    async def _keep(self) -> None:
-        backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, self._random)
+    async def _renewal_loop(self) -> None:
+        backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, self._rng)
         while True:
-            self._look.clear()
+            self._wakeup.clear()
             try:
-                await self._act()
+                await self._reconcile()
                 backoff.reset()
             except (SwarmError, OSError) as error:
                 delay = backoff.next()
@@ -88,18 +88,18 @@ class CertificateRenewer:
                 log.warning("cannot renew this manager's certificate", extra=details)
                 await self._clock.sleep(delay)
                 continue
-            left = max(0.0, self._due - self._clock.now())
-            await wait_event(self._look, self._clock, min(left, _LONGEST_SLEEP_SECONDS))
+            remaining = max(0.0, self._renew_at - self._clock.now())
+            await wait_event(self._wakeup, self._clock, min(remaining, _MAX_SLEEP_SECONDS))
 
     async def _follow(self, watcher: Watcher) -> None:
-        self._look.set()
+        self._wakeup.set()
         async for _ in watcher:
-            self._look.set()
+            self._wakeup.set()
 
-    async def _act(self) -> None:
+    async def _reconcile(self) -> None:
         view = self._store.view()
         cluster = get_cluster(view)
-        assert cluster is not None  # bootstrap made or found it
+        assert cluster is not None  # guaranteed by bootstrap
         root = cluster.root_ca.ca_cert
         node = view.nodes.get(self._node_id)
         rotate = (
@@ -107,16 +107,16 @@ class CertificateRenewer:
             and node.certificate.status.state == _State.ROTATE
             and node.role == api.NodeRole.MANAGER  # a demoted manager restarts as a worker
         )
-        lost = node is not None and self._is_lost(node.certificate, cluster.root_ca)
-        if rotate or lost or self._exposed or self._clock.now() >= self._due:
+        lost = node is not None and self._is_key_lost(node.certificate, cluster.root_ca)
+        if rotate or lost or self._exposed or self._clock.now() >= self._renew_at:
             await self._renew(root)
         elif root != self._certificates.root_pem:
-            await self._adopt(root)
+            await self._adopt_root(root)
 
-    def _is_lost(self, issued: api.Certificate, root: api.RootCA) -> bool:
-        """Whether a manager before us was killed after it asked for this, and its key went too.
+    def _is_key_lost(self, issued: api.Certificate, root: api.RootCA) -> bool:
+        """Return whether an earlier process crashed before saving the issued certificate's key.
 
-        A change of root would wait a minute for the certificate to be in use.
+        Root rotation would otherwise wait a minute for that certificate to be used.
         """
         return (
             issued.status.state == _State.ISSUED
@@ -124,29 +124,31 @@ class CertificateRenewer:
             and issued.certificate != self._certificates.certificate_pem
         )
 
-    async def _adopt(self, root: bytes) -> None:
-        """Where the certificate is of the new root too, it stays."""
-        have = self._certificates
+    async def _adopt_root(self, root: bytes) -> None:
+        """Trust a new root, and renew the certificate unless it is valid under that root."""
+        current = self._certificates
         try:
-            await self._use(NodeCertificates.from_pem(root, have.certificate_pem, have.key_pem))
+            await self._install(
+                NodeCertificates.from_pem(root, current.certificate_pem, current.key_pem)
+            )
         except BadCertificateError:
             await self._renew(root)
         else:
-            log.info("trusts a new root CA")
+            log.info("switched to the new root CA")
 
     async def _renew(self, root: bytes) -> None:
         csr, key = new_request()
-        issued = await self._ask(csr)
+        issued = await self._request_certificate(csr)
         if issued.csr != csr or issued.status.state != _State.ISSUED:
             reason = issued.status.err or "another request replaced this one"
-            raise UnavailableError(f"it was not issued: {reason}")
-        await self._use(NodeCertificates.from_pem(root, issued.certificate, key))
+            raise UnavailableError(f"certificate was not issued: {reason}")
+        await self._install(NodeCertificates.from_pem(root, issued.certificate, key))
         self._exposed = False
         end = f"{self._certificates.not_after:%Y-%m-%d %H:%M} UTC"
         log.info("renewed this manager's certificate", extra=fields(until=end))
 
-    async def _ask(self, csr: bytes) -> api.Certificate:
-        """Request a certificate from the signer here, or from the leader."""
+    async def _request_certificate(self, csr: bytes) -> api.Certificate:
+        """Request a certificate from the local signer or the leader."""
         if self._leader is None or self._leader.is_local:
             await self._store.update(lambda tx: request_renewal(tx, self._node_id, csr))
             return (await self._signer.wait_final(self._node_id)).certificate
@@ -154,21 +156,23 @@ class CertificateRenewer:
         request = api.IssueNodeCertificateRequest(csr=csr)
         status = api.NodeCertificateStatusRequest(node_id=self._node_id)
         with translate_leader_errors():
-            await stub.IssueNodeCertificate(request, timeout=_ASK_SECONDS)
-            return (await stub.NodeCertificateStatus(status, timeout=_ASK_SECONDS)).certificate
+            await stub.IssueNodeCertificate(request, timeout=_CALL_TIMEOUT_SECONDS)
+            return (
+                await stub.NodeCertificateStatus(status, timeout=_CALL_TIMEOUT_SECONDS)
+            ).certificate
 
-    async def _use(self, certificates: NodeCertificates) -> None:
+    async def _install(self, certificates: NodeCertificates) -> None:
         await asyncio.to_thread(certificates.save, self._state_dir)
         self._certificates = certificates
-        self._due = self._renewal_time()
-        self._changed(certificates)
+        self._renew_at = self._renewal_time()
+        self._on_change(certificates)
 
     def _renewal_time(self) -> float:
-        """At random, so that not all managers come at once."""
+        """Choose a random renewal time, so that managers do not all renew at once."""
         begin, end = (
             moment.timestamp()
             for moment in (self._certificates.not_before, self._certificates.not_after)
         )
-        # It says that it began earlier than it was made, for clocks that are behind.
+        # Certificates are backdated to tolerate clock skew.
         begin = min(begin + BACKDATE_SECONDS, (begin + end) / 2)
-        return begin + (end - begin) * self._random.uniform(_EARLIEST, _LATEST)
+        return begin + (end - begin) * self._rng.uniform(_RENEWAL_START, _RENEWAL_END)

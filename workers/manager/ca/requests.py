@@ -1,13 +1,14 @@
-"""A node's request for another certificate, as the store keeps it."""
+"""Certificate renewal requests in the store."""
 
 from swarmd import api
 from swarmd.store import WriteTx
 
 
 def request_renewal(tx: WriteTx, node_id: str, csr: bytes) -> api.Node:
-    """Ask the signer for a certificate in the node's current role; raises NotFoundError.
+    """Request a certificate for the node's current role. Raises NotFoundError.
 
-    Until then its certificate stays where it is: it tells with which key the node may come back.
+    The old certificate stays in the node object until then, because it identifies the key with
+    which the node may rejoin.
     """
     node = tx.nodes.copy(node_id)
     certificate = api.Certificate(

@@ -1,4 +1,8 @@
-"""What a node is now counts, whatever its certificate says: on every manager, leading or not."""
+"""Revocation of access for removed and demoted nodes.
+
+A node's role in the store overrides the role in its certificate. Every manager enforces this,
+whether or not it is the leader.
+"""
 
 from typing import Protocol
 
@@ -9,7 +13,7 @@ from swarmd.store.events import Change
 
 
 def current_role(store: Store, node_id: str) -> NodeStatus:
-    """The node's standing in this manager's copy of the store; a removed node stays removed."""
+    """Return the node's role in the local copy of the store. Removal takes precedence."""
     view = store.view()
     cluster = get_cluster(view)
     if cluster is not None and node_id in cluster.blacklisted_certificates:
@@ -21,17 +25,17 @@ def current_role(store: Store, node_id: str) -> NodeStatus:
 
 
 class OpenCalls(Protocol):
-    """What nodes have open here."""
+    """The calls that nodes have in progress on this manager."""
 
     def check(self, node_id: str) -> None:
-        """End what that node may not have open any more."""
+        """Cancel the calls that the node is no longer authorized to make."""
 
     def check_all(self) -> None:
         """Check every node."""
 
 
 class Revocation:
-    """Removed and demoted nodes lose what they have open."""
+    """A component that cancels the calls of removed and demoted nodes."""
 
     def __init__(self, store: Store, open_calls: OpenCalls) -> None:
         self._store = store
@@ -39,7 +43,7 @@ class Revocation:
 
     async def run(self) -> None:
         """Watch until cancelled."""
-        await self._store.follow(self._follow, Select(api.Node, where=_loses))
+        await self._store.follow(self._follow, Select(api.Node, where=_may_lose_access))
 
     async def _follow(self, watcher: Watcher) -> None:
         self._open_calls.check_all()
@@ -49,8 +53,8 @@ class Revocation:
                     self._open_calls.check(event.object.id)
 
 
-def _loses(event: Change[api.Node]) -> bool:
-    """Whether the node lost rights: it was removed, or has another role."""
+def _may_lose_access(event: Change[api.Node]) -> bool:
+    """Return whether the node was removed or changed its role."""
     if isinstance(event, Updated):
         return bool(event.old.role != event.object.role)
     return isinstance(event, Deleted)

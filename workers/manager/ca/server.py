@@ -1,4 +1,4 @@
-"""The CA and NodeCA services: certificate requests, and what became of them."""
+"""The CA and NodeCA services, which accept certificate requests and report their status."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
@@ -35,14 +35,14 @@ from workers.manager.ca.signer import Signer
 
 log = get_logger(__name__)
 
-_LONGEST_CSR: Final = 64 * 1024
-_LONGEST_REASON: Final = 300
-_TRIES: Final = 3  # for an id that nobody has
+_MAX_CSR_BYTES: Final = 64 * 1024
+_MAX_REASON_LENGTH: Final = 300
+_MAX_ID_ATTEMPTS: Final = 3
 _State = api.IssuanceStatus.State
 
 
 def role_for_token(token: str, tokens: api.JoinTokens) -> api.NodeRole.ValueType:
-    """The role that a join token gives; raises InvalidArgumentError for any other text."""
+    """Return the role that a join token grants. Raises InvalidArgumentError if it is invalid."""
     if join_tokens.matches(token, tokens.manager):
         return api.NodeRole.MANAGER
     if join_tokens.matches(token, tokens.worker):
@@ -50,36 +50,36 @@ def role_for_token(token: str, tokens: api.JoinTokens) -> api.NodeRole.ValueType
     raise InvalidArgumentError("A valid join token is necessary to join this cluster")
 
 
-def _no_refusal() -> str:
+def _allow_managers() -> str:
     return ""
 
 
 class CAServer(CAServicer, NodeCAServicer):
-    """Both services; `signer` does the signing, wherever it runs in this manager."""
+    """The servicer for CA and NodeCA. Signing is delegated to `signer`."""
 
     def __init__(
         self,
         store: Store,
         signer: Signer,
         rng: Random,
-        why_single_manager: Callable[[], str] = _no_refusal,
+        why_single_manager: Callable[[], str] = _allow_managers,
     ) -> None:
-        """`refusal` says why there can be no other manager; empty where there can."""
-        self._refusal = why_single_manager
+        """Create the servicer. `why_single_manager` returns why no manager can join, if any."""
+        self._why_single_manager = why_single_manager
         self._store = store
         self._signer = signer
-        self._random = rng
+        self._rng = rng
 
     async def GetRootCACertificate(
         self, request: api.GetRootCACertificateRequest, context: Any
     ) -> api.GetRootCACertificateResponse:
-        """The root certificate: the caller compares its digest with the one in the join token."""
+        """Return the root certificate, which the caller verifies against its join token."""
         return api.GetRootCACertificateResponse(certificate=self._cluster().root_ca.ca_cert)
 
     async def GetUnlockKey(
         self, request: api.GetUnlockKeyRequest, context: Any
     ) -> api.GetUnlockKeyResponse:
-        """The key that seals every manager's files; empty where they are not locked."""
+        """Return the managers' unlock key, which is empty if autolock is disabled."""
         cluster = self._cluster()
         response = api.GetUnlockKeyResponse(version=cluster.meta.version)
         if cluster.spec.encryption_config.auto_lock_managers:
@@ -90,8 +90,8 @@ class CAServer(CAServicer, NodeCAServicer):
     async def IssueNodeCertificate(
         self, request: api.IssueNodeCertificateRequest, context: Any
     ) -> api.IssueNodeCertificateResponse:
-        """Take a request: to renew, if the caller has a certificate, else to join with a token."""
-        _check(request)
+        """Accept a renewal from an authenticated node, or a join request with a token."""
+        _check_request(request)
         if node_id := get_caller(context).node_id:
             node = await self._renew(node_id, request.csr)
         else:
@@ -103,7 +103,7 @@ class CAServer(CAServicer, NodeCAServicer):
     async def NodeCertificateStatus(
         self, request: api.NodeCertificateStatusRequest, context: Any
     ) -> api.NodeCertificateStatusResponse:
-        """The certificate, waiting until it is issued or refused."""
+        """Wait until the certificate is issued or rejected, and return the result."""
         if not request.node_id:
             raise InvalidArgumentError("node_id: must not be empty")
         node = await self._signer.wait_final(request.node_id)
@@ -127,74 +127,82 @@ class CAServer(CAServicer, NodeCAServicer):
             raise error from None
 
     async def _join(
-        self, request: api.IssueNodeCertificateRequest, sent: Mapping[str, Any]
+        self, request: api.IssueNodeCertificateRequest, metadata: Mapping[str, Any]
     ) -> api.Node:
         cluster = self._cluster()
         role = role_for_token(request.token, cluster.root_ca.join_tokens)
         if role == api.NodeRole.MANAGER:
-            await self._check_manager(sent)
-        known = self._known(request.csr, role, sent.get(PREVIOUS_CERTIFICATE_HEADER, b""))
-        if known is not None:
-            log.info("node rejoined under its former ID", extra=fields(node=known.id))
-            return await self._renew(known.id, request.csr)
-        made = (_new_node(new_id(self._random), role, request, cluster) for _ in range(_TRIES))
-        node = await self._store.update(lambda tx: _create_one(tx, made))
+            await self._check_manager(metadata)
+        existing = self._find_rejoining_node(
+            request.csr, role, metadata.get(PREVIOUS_CERTIFICATE_HEADER, b"")
+        )
+        if existing is not None:
+            log.info("node rejoined under its former ID", extra=fields(node=existing.id))
+            return await self._renew(existing.id, request.csr)
+        candidates = (
+            _new_node(new_id(self._rng), role, request, cluster) for _ in range(_MAX_ID_ATTEMPTS)
+        )
+        node = await self._store.update(lambda tx: _create_first_unused(tx, candidates))
         log.info("node joined", extra=fields(node=node.id, role=enum_name(api.NodeRole, role)))
         return node
 
-    async def _check_manager(self, sent: Mapping[str, Any]) -> None:
-        if reason := await asyncio.to_thread(self._refusal):
+    async def _check_manager(self, metadata: Mapping[str, Any]) -> None:
+        if reason := await asyncio.to_thread(self._why_single_manager):
             raise FailedPreconditionError(f"a manager cannot join: {reason}. Join as a worker")
-        said = sent.get(QUORUM_HEADER, "")
-        if not said:
+        quorum_support = metadata.get(QUORUM_HEADER, "")
+        if not quorum_support:
             raise FailedPreconditionError(
-                "a manager of another kind than swarmd's cannot join: they would form no quorum."
-                " Join with the worker token"
+                "only swarmd nodes can join as managers: other implementations cannot be part of"
+                " the quorum. Join with the worker token"
             )
-        if said != SUPPORTS_QUORUM:
+        if quorum_support != SUPPORTS_QUORUM:
             raise FailedPreconditionError(
-                f"this node cannot be a manager: {str(said)[:_LONGEST_REASON]}. Mend that, or join"
-                " with the worker token"
+                f"this node cannot be a manager: {str(quorum_support)[:_MAX_REASON_LENGTH]}."
+                " Fix this, or join with the worker token"
             )
         managers = self._store.view().nodes.find(by.role(api.NodeRole.MANAGER))
-        if reason := why_too_old(str(sent.get(ETCD_HEADER, "")), managers):
+        if reason := why_too_old(str(metadata.get(ETCD_HEADER, "")), managers):
             raise FailedPreconditionError(f"this node cannot be a manager: {reason}")
 
-    def _known(self, csr: bytes, role: api.NodeRole.ValueType, former: bytes) -> api.Node | None:
-        """The node that this request names; None where it names none that is of this cluster.
+    def _find_rejoining_node(
+        self, csr: bytes, role: api.NodeRole.ValueType, old_certificate: bytes
+    ) -> api.Node | None:
+        """Return the existing node that the CSR names, if any.
 
-        Raises FailedPreconditionError where it does not prove that it comes from there.
+        Raises FailedPreconditionError if the request does not prove that it comes from that node.
         """
-        named = get_requested_node_id(csr)
-        node = self._store.view().nodes.get(named) if named else None
+        node_id = get_requested_node_id(csr)
+        node = self._store.view().nodes.get(node_id) if node_id else None
         if node is None:
             return None
         if node.role != role:
-            word = enum_name(api.NodeRole, node.role).lower()
-            raise FailedPreconditionError(f"node {named} is a {word}: join with the {word} token")
+            role_name = enum_name(api.NodeRole, node.role).lower()
+            raise FailedPreconditionError(
+                f"node {node_id} is a {role_name}: join with the {role_name} token"
+            )
         root = self._cluster().root_ca
         roots = root.ca_cert + root.root_rotation.ca_cert
-        if not verify_rejoin_request(csr, node.certificate.certificate, former, roots):
+        if not verify_rejoin_request(csr, node.certificate.certificate, old_certificate, roots):
             raise FailedPreconditionError(
-                f"node {named} has had a newer certificate than this one. To join as another node,"
-                " `swarmd leave` first"
+                f"node {node_id} has been issued a newer certificate than this one. To join as a"
+                " new node, run `swarmd leave` first"
             )
         return node
 
 
-def _create_one(tx: WriteTx, nodes: Iterable[api.Node]) -> api.Node:
-    """The first of them whose id nobody has; raises AlreadyExistsError when each is taken."""
+def _create_first_unused(tx: WriteTx, nodes: Iterable[api.Node]) -> api.Node:
+    """Create the first node with an unused ID. Raises AlreadyExistsError if there is none."""
     for node in nodes:
         if tx.nodes.get(node.id) is None:
             return tx.nodes.create(node)
-    raise AlreadyExistsError("found no free node ID: try again")
+    raise AlreadyExistsError("failed to generate an unused node ID: try again")
 
 
-def _check(request: api.IssueNodeCertificateRequest) -> None:
+def _check_request(request: api.IssueNodeCertificateRequest) -> None:
     if not request.csr:
         raise InvalidArgumentError("csr: must not be empty")
-    if len(request.csr) > _LONGEST_CSR:
-        raise InvalidArgumentError(f"csr: must not be longer than {_LONGEST_CSR} bytes")
+    if len(request.csr) > _MAX_CSR_BYTES:
+        raise InvalidArgumentError(f"csr: must not be longer than {_MAX_CSR_BYTES} bytes")
     if request.availability not in api.NodeSpec.Availability.values():
         raise InvalidArgumentError(f"availability: {request.availability} is unknown")
 

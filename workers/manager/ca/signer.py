@@ -1,4 +1,4 @@
-"""Pending requests in the store become issued certificates, many in one commit."""
+"""The signer, which issues certificates for pending requests and commits them in batches."""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -46,7 +46,7 @@ _OU: Final = {api.NodeRole.MANAGER: MANAGER, api.NodeRole.WORKER: WORKER}
 
 @dataclass(frozen=True, slots=True)
 class SigningResult:
-    """The outcome of one request: a certificate, or why there is none."""
+    """The certificate or the error that resulted from a request."""
 
     node_id: str
     csr: bytes
@@ -54,7 +54,7 @@ class SigningResult:
     failure: str
 
     def apply(self, tx: WriteTx) -> None:
-        """Store it, unless the node asks for something else by now."""
+        """Store the result, unless the node has sent a different request since."""
         node = tx.nodes.copy(self.node_id)
         if node.certificate.csr != self.csr or node.certificate.status.state not in _TO_SIGN:
             return
@@ -65,7 +65,7 @@ class SigningResult:
         tx.nodes.update(node)
 
     def record_error(self, tx: WriteTx) -> None:
-        """Say why it waits, where that is to be seen: in the node's own status."""
+        """Record a temporary error in the certificate status, leaving the request pending."""
         node = tx.nodes.copy(self.node_id)
         if node.certificate.csr == self.csr and node.certificate.status.err != self.failure:
             node.certificate.status.err = self.failure
@@ -73,7 +73,7 @@ class SigningResult:
 
 
 def needs_signing(node: api.Node) -> bool:
-    """An accepted node's request waits; a renewal was accepted once already."""
+    """Return whether the node has a pending renewal or an accepted first request."""
     state = node.certificate.status.state
     accepted = node.spec.membership == api.NodeSpec.Membership.ACCEPTED
     return state == _State.RENEW or (state == _State.PENDING and accepted)
@@ -84,7 +84,7 @@ def is_final(node: api.Node) -> bool:
 
 
 class Signer:
-    """Signs while it runs, and wakes callers that wait for a node's certificate."""
+    """The leader component that signs requests and notifies callers waiting for them."""
 
     def __init__(
         self, store: Store, clock: Clock, rng: Random, external: FindExternalCA = lambda _: None
@@ -92,26 +92,27 @@ class Signer:
         self._store = store
         self._external = external
         self._clock = clock
-        self._random = rng
-        self._outside = ExternalSigningQueue(self._ask_outside, clock, rng)
+        self._rng = rng
+        self._external_queue = ExternalSigningQueue(self._process_external, clock, rng)
         self._root = api.RootCA()
         self._signer: RootSigner | None = None
         self._waiters: dict[str, set[asyncio.Future[api.Node]]] = {}
         self.running = False
 
     async def run(self) -> None:
-        """Sign what waits and what comes, until cancelled."""
+        """Sign pending and new requests until cancelled."""
         self.running = True
         try:
-            async with self._outside:
-                await self._keep_following()
+            async with self._external_queue:
+                await self._follow_with_retry()
         finally:
             self.running = False
-            self._give_up()
+            self._fail_waiters()
 
     async def wait_final(self, node_id: str) -> api.Node:
-        """The node, once its certificate is issued or refused; raises NotFoundError when it is
-        removed, UnavailableError when this manager signs no more.
+        """Return the node once its certificate is issued or rejected.
+
+        Raises NotFoundError if the node is removed, or UnavailableError if the signer stops.
         """
         node = self._store.view().nodes.get(node_id)
         if node is None:
@@ -130,8 +131,8 @@ class Signer:
             if not waiters and self._waiters.get(node_id) is waiters:
                 del self._waiters[node_id]
 
-    async def _keep_following(self) -> None:
-        backoff = Backoff(0.2, 10.0, self._random)
+    async def _follow_with_retry(self) -> None:
+        backoff = Backoff(0.2, 10.0, self._rng)
         while True:
             try:
                 await self._follow(backoff)
@@ -145,19 +146,19 @@ class Signer:
                 await self._clock.sleep(delay)
 
     async def _follow(self, backoff: Backoff) -> None:
-        async with self._store.watch(Select(api.Node, where=self._concerns)) as watcher:
+        async with self._store.watch(Select(api.Node, where=self._is_relevant)) as watcher:
             view = self._store.view()
             for node_id in list(self._waiters):
                 self._wake(node_id, view.nodes.get(node_id))
             await self._sign([node for node in view.nodes.find() if needs_signing(node)])
             while True:
-                await self._take(await watcher.next())
+                await self._handle_events(await watcher.next())
                 backoff.reset()
 
-    def _concerns(self, event: Change[api.Node]) -> bool:
+    def _is_relevant(self, event: Change[api.Node]) -> bool:
         return needs_signing(event.object) or event.object.id in self._waiters
 
-    async def _take(self, events: Iterable[Event]) -> None:
+    async def _handle_events(self, events: Iterable[Event]) -> None:
         changed: dict[str, api.Node | None] = {}
         for event in events:
             if isinstance(event, Committed):
@@ -174,12 +175,12 @@ class Signer:
             return
         view = self._store.view()
         cluster = get_cluster(view)
-        assert cluster is not None  # no node asks before there is one
+        assert cluster is not None  # nodes can only join an existing cluster
         if await asyncio.to_thread(self._external, cluster) is not None:
             for node in nodes:
-                self._outside.submit(node.id)
+                self._external_queue.submit(node.id)
             return
-        signer, now = self._signer_of(cluster), self._clock.now()
+        signer, now = self._get_signer(cluster), self._clock.now()
         expiry = expiry_seconds(cluster)
         await self._commit(
             await asyncio.to_thread(
@@ -187,48 +188,48 @@ class Signer:
             )
         )
 
-    async def _ask_outside(self, node_id: str) -> bool:
-        """Have an external CA sign the node's request; returns whether the request is settled.
+    async def _process_external(self, node_id: str) -> bool:
+        """Send the node's request to an external CA. Returns True if none was pending.
 
-        Raises ExternalCAError where none answers; the node's status says so then.
+        If no CA responds, records the error in the node's status and raises ExternalCAError.
         """
         view = self._store.view()
         node = view.nodes.get(node_id)
         if node is None or not needs_signing(node):
             return True
         cluster = get_cluster(view)
-        assert cluster is not None  # no node asks before there is one
+        assert cluster is not None  # nodes can only join an existing cluster
         external = await asyncio.to_thread(self._external, cluster)
         if external is None:  # the cluster signs its own certificates again
-            signer, expiry = self._signer_of(cluster), expiry_seconds(cluster)
+            signer, expiry = self._get_signer(cluster), expiry_seconds(cluster)
             await self._commit([sign(signer, node, cluster.id, expiry, self._clock.now())])
             return False
         try:
             signed = await asyncio.to_thread(sign_externally, external, node, cluster)
         except ExternalCAError as error:
-            waits = SigningResult(node.id, node.certificate.csr, b"", str(error))
-            await self._store.batch([waits.record_error])
+            failure = SigningResult(node.id, node.certificate.csr, b"", str(error))
+            await self._store.batch([failure.record_error])
             raise
         await self._commit([signed])
         return False  # the node may have sent another request meanwhile
 
-    async def _commit(self, signed: list[SigningResult]) -> None:
-        outcomes = await self._store.batch([one.apply for one in signed])
-        for one, outcome in zip(signed, outcomes, strict=True):
-            self._tell(one, outcome)
+    async def _commit(self, results: list[SigningResult]) -> None:
+        outcomes = await self._store.batch([result.apply for result in results])
+        for result, outcome in zip(results, outcomes, strict=True):
+            self._log_result(result, outcome)
 
-    def _tell(self, one: SigningResult, outcome: SwarmError | None) -> None:
+    def _log_result(self, result: SigningResult, outcome: SwarmError | None) -> None:
         if isinstance(outcome, NotFoundError):
-            return  # removed meanwhile
+            return  # the node was removed
         if isinstance(outcome, SwarmError):
             raise outcome
-        if one.failure:
-            details = fields(node=one.node_id, reason=one.failure)
+        if result.failure:
+            details = fields(node=result.node_id, reason=result.failure)
             log.warning("refused to sign a certificate", extra=details)
         else:
-            log.info("issued a certificate", extra=fields(node=one.node_id))
+            log.info("issued a certificate", extra=fields(node=result.node_id))
 
-    def _signer_of(self, cluster: api.Cluster) -> RootSigner:
+    def _get_signer(self, cluster: api.Cluster) -> RootSigner:
         if self._signer is None or self._root != cluster.root_ca:
             try:
                 self._signer, self._root = get_signer(cluster.root_ca), cluster.root_ca
@@ -246,23 +247,23 @@ class Signer:
             elif is_final(node):
                 waiter.set_result(node)
 
-    def _give_up(self) -> None:
+    def _fail_waiters(self) -> None:
         for waiter in (waiter for waiters in self._waiters.values() for waiter in waiters):
             if not waiter.done():
                 waiter.set_exception(UnavailableError("this manager no longer signs certificates"))
 
 
 def expiry_seconds(cluster: api.Cluster) -> float:
-    """How long a certificate lasts that is issued now."""
+    """Return the validity period of new certificates."""
     if not cluster.spec.ca_config.HasField("node_cert_expiry"):
         return DEFAULT_EXPIRY_SECONDS
     return times.seconds(cluster.spec.ca_config.node_cert_expiry)
 
 
 def sign_externally(external: ExternalCA, node: api.Node, cluster: api.Cluster) -> SigningResult:
-    """Like `sign`, by an external CA; its certificate is checked against the request.
+    """Sign a request at an external CA and verify the resulting certificate.
 
-    A malformed request is not sent: its refusal would look like a failure of the CA.
+    A malformed request is not sent, because its rejection would look like a CA failure.
     """
     request = node.certificate
     identity = _identity(node, cluster.id)
@@ -270,10 +271,10 @@ def sign_externally(external: ExternalCA, node: api.Node, cluster: api.Cluster) 
         parse_request_key(request.csr)
         chain = parse_chain(pem := external.sign(request.csr, identity))
         check_chain(chain, parse_chain(external.roots_pem))
-        shown = parse_identity(chain[0])
+        certified = parse_identity(chain[0])
     except BadCertificateError as error:
         return SigningResult(node.id, request.csr, b"", str(error))
-    failure = "" if shown == identity else "the external CA certified another node than this one"
+    failure = "" if certified == identity else "the external CA certified a different node"
     return SigningResult(node.id, request.csr, b"" if failure else pem, failure)
 
 
@@ -285,7 +286,7 @@ def _identity(node: api.Node, cluster_id: str) -> Identity:
 def sign(
     signer: RootSigner, node: api.Node, cluster_id: str, expiry: float, now: float
 ) -> SigningResult:
-    """The outcome of a node's request."""
+    """Sign a node's request with the cluster's root CA."""
     request = node.certificate
     identity = _identity(node, cluster_id)
     try:
