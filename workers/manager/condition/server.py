@@ -1,4 +1,4 @@
-"""The Condition service: puts together what the leader knows."""
+"""The Condition service, which reports the leader's view of cluster health."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
@@ -20,11 +20,11 @@ from swarmd.store import Store, get_cluster
 from workers.manager.condition.warnings import ClusterState, Validity, build_warnings
 from workers.manager.monitoring.lag import Lag
 
-_MOST_CERTIFICATES: Final = 20_000  # whose dates are kept: reading one takes as long as 50 nodes
+_CACHE_SIZE: Final = 20_000  # parsing a certificate costs as much as processing 50 nodes
 
 
 class ConditionApi(ConditionServicer):
-    """`vitals` are the nodes' by id, `lags` those of the managers that do not lead."""
+    """The Condition servicer. `vitals` and `lags` return measurements by node ID."""
 
     def __init__(
         self,
@@ -42,71 +42,78 @@ class ConditionApi(ConditionServicer):
         self, request: GetConditionRequest, context: Any
     ) -> GetConditionResponse:
         view, now = self._store.view(), self._clock.now()
-        cluster, found = get_cluster(view) or api.Cluster(), view.nodes.find()
-        last = view.backups.get(cluster.id)
+        cluster, all_nodes = get_cluster(view) or api.Cluster(), view.nodes.find()
+        backup = view.backups.get(cluster.id)
         vitals, lags = self._vitals(), self._lags()
         root = parse_validity(cluster.root_ca.ca_cert)
-        names = _names(found)
-        lives = {one.id: _life_of(one, vitals.get(one.id)) for one in found}
-        facts = ClusterState(
-            managers=sum(map(nodes.is_manager, found)),
+        names = _display_names(all_nodes)
+        validities = {node.id: _node_validity(node, vitals.get(node.id)) for node in all_nodes}
+        state = ClusterState(
+            managers=sum(map(nodes.is_manager, all_nodes)),
             created=times.seconds(cluster.meta.created_at),
-            last_backup=times.seconds(last.taken_at) if last is not None else None,
+            last_backup=times.seconds(backup.taken_at) if backup is not None else None,
             root=root,
-            lags={names[one]: lag.seconds for one, lag in lags.items() if one in names},
+            lags={names[node_id]: lag.seconds for node_id, lag in lags.items() if node_id in names},
             certificates={
-                names[one.id]: known
-                for one in found
-                if (known := lives[one.id])
-                and not (nodes.is_manager(one) and known.not_after < now)
-            },  # a manager that comes back after its end gets another by itself
+                names[node.id]: validity
+                for node in all_nodes
+                if (validity := validities[node.id])
+                and not (nodes.is_manager(node) and validity.not_after < now)
+            },  # a manager replaces its expired certificate automatically when it restarts
         )
-        asked = set(request.node_ids)
+        requested = set(request.node_ids)
         reply = GetConditionResponse(
             nodes=[
-                _condition(one, vitals.get(one), lags.get(one), lives[one])
-                for one in names
-                if not asked or one in asked
+                _build_condition(
+                    node_id, vitals.get(node_id), lags.get(node_id), validities[node_id]
+                )
+                for node_id in names
+                if not requested or node_id in requested
             ],
-            warnings=build_warnings(facts, now),
+            warnings=build_warnings(state, now),
         )
-        if last is not None:
-            reply.last_backup_at.CopyFrom(last.taken_at)
+        if backup is not None:
+            reply.last_backup_at.CopyFrom(backup.taken_at)
         if root is not None:
             reply.root_ca_ends_at.CopyFrom(times.timestamp(root.not_after))
         return reply
 
 
-def _names(found: Iterable[api.Node]) -> dict[str, str]:
-    """Host names by id; of hosts with the same name, the ids."""
-    hosts = {one.id: one.description.hostname for one in found}
+def _display_names(all_nodes: Iterable[api.Node]) -> dict[str, str]:
+    """Map node IDs to hostnames, or to the ID itself if the hostname is missing or ambiguous."""
+    hosts = {node.id: node.description.hostname for node in all_nodes}
     count = Counter(hosts.values())
-    return {name: host if host and count[host] == 1 else name for name, host in hosts.items()}
+    return {
+        node_id: host if host and count[host] == 1 else node_id for node_id, host in hosts.items()
+    }
 
 
-def _condition(
+def _build_condition(
     node_id: str, vitals: Vitals | None, lag: Lag | None, certificate: Validity | None
 ) -> NodeCondition:
-    told = NodeCondition(node_id=node_id)
+    condition = NodeCondition(node_id=node_id)
     if vitals is not None:
-        told.use.cpu_percent, told.use.memory_bytes = vitals.cpu_percent, vitals.memory_bytes
+        condition.use.cpu_percent, condition.use.memory_bytes = (
+            vitals.cpu_percent,
+            vitals.memory_bytes,
+        )
     if lag is not None:
-        told.lag_seconds = lag.seconds
+        condition.lag_seconds = lag.seconds
     if certificate is not None:
-        told.certificate_ends_at.CopyFrom(times.timestamp(certificate.not_after))
-    return told
+        condition.certificate_ends_at.CopyFrom(times.timestamp(certificate.not_after))
+    return condition
 
 
-def _life_of(node: api.Node, vitals: Vitals | None) -> Validity | None:
-    """Of its certificate, by the node itself; else by the one that was last issued to it."""
+def _node_validity(node: api.Node, vitals: Vitals | None) -> Validity | None:
+    """Return the validity that the node reported, or that of its last issued certificate."""
     if vitals is not None:
         return Validity(vitals.certified_from, vitals.certified_until)
     return parse_validity(node.certificate.certificate)
 
 
-@lru_cache(_MOST_CERTIFICATES)
+@lru_cache(_CACHE_SIZE)
 def parse_validity(pem: bytes) -> Validity | None:
-    """Of the first certificate there; None where there is none that can be read."""
+    """Return the validity of the first certificate in `pem`, or None if it cannot be parsed."""
     try:
         first = parse_chain(pem)[0] if pem else None
     except BadCertificateError:

@@ -1,27 +1,27 @@
-"""What an operator should see to before it does harm, in a sentence each (pure).
+"""Warnings about conditions that an operator should fix before they cause an outage.
 
-A service that fails is not among these: its own lists say so.
+Failing services are not included, because service listings already show them.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from swarmd.api.protos.condition_pb2 import Warning as Told
+from swarmd.api.protos.condition_pb2 import Warning as WarningMessage
 from swarmd.api.words import counted
 
 LAG_SECONDS: Final = 5.0
-"""From here on a manager counts as behind. It is some milliseconds as a rule."""
+"""The replication lag that triggers a warning. A few milliseconds is normal."""
 OVERDUE_FRACTION: Final = 0.9
-"""Nodes renew within 80 % of their certificate's life: after this part, something keeps them."""
+"""Nodes renew within 80% of the validity period, so renewal is failing by this point."""
 BACKUP_SECONDS: Final = 7 * 86400.0
 ROOT_SECONDS: Final = 180 * 86400.0
-_MOST_NAMED: Final = 3
+_MAX_LISTED: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Validity:
-    """From when to when a certificate is valid."""
+    """The validity period of a certificate."""
 
     not_before: float
     not_after: float
@@ -32,57 +32,65 @@ class Validity:
 
 @dataclass(frozen=True, slots=True)
 class ClusterState:
-    """What the warnings are drawn from; nodes are named by their hosts."""
+    """The input for the warnings. Nodes are identified by hostname."""
 
     managers: int
     created: float
-    """When the cluster began."""
+    """The creation time of the cluster."""
     last_backup: float | None
     root: Validity | None
     lags: Mapping[str, float] = field(default_factory=dict)
     certificates: Mapping[str, Validity] = field(default_factory=dict)
 
 
-def build_warnings(facts: ClusterState, now: float) -> Sequence[Told]:
-    """The most urgent first."""
-    return [Told(sentence=sentence, command=command) for sentence, command in _found(facts, now)]
+def build_warnings(state: ClusterState, now: float) -> Sequence[WarningMessage]:
+    """Return the current warnings, most urgent first."""
+    return [
+        WarningMessage(sentence=message, command=command)
+        for message, command in _iter_warnings(state, now)
+    ]
 
 
-def _found(facts: ClusterState, now: float) -> Iterator[tuple[str, str]]:
-    late = {name: one.not_after for name, one in facts.certificates.items() if one.is_overdue(now)}
-    for name in sorted(late, key=lambda name: late[name])[:_MOST_NAMED]:
-        yield _certificate(name, late[name] - now)
-    if len(late) > _MOST_NAMED:
-        more = counted(len(late) - _MOST_NAMED, "more certificate")
-        yield f"{more} of nodes were not renewed in time", "swarmctl node ls"
-    for name, seconds in facts.lags.items():
+def _iter_warnings(state: ClusterState, now: float) -> Iterator[tuple[str, str]]:
+    overdue = {
+        name: validity.not_after
+        for name, validity in state.certificates.items()
+        if validity.is_overdue(now)
+    }
+    for name in sorted(overdue, key=lambda name: overdue[name])[:_MAX_LISTED]:
+        yield _certificate_warning(name, overdue[name] - now)
+    if len(overdue) > _MAX_LISTED:
+        more = counted(len(overdue) - _MAX_LISTED, "more certificate")
+        yield f"{more} not renewed in time", "swarmctl node ls"
+    for name, seconds in state.lags.items():
         if seconds >= LAG_SECONDS:
-            sentence = (
-                f"manager {name} is {seconds:.0f} s behind the leader; to see why, on its host"
-            )
-            yield sentence, "swarmd status"
-    if facts.root is not None and facts.root.not_after - now < ROOT_SECONDS:
-        yield f"the root CA's certificate {_end(facts.root.not_after - now)}", "swarmctl ca rotate"
-    since = facts.created if facts.last_backup is None else facts.last_backup
-    if facts.managers > 1 and now - since > BACKUP_SECONDS:
+            message = f"manager {name} is {seconds:.0f} s behind the leader; check on that host"
+            yield message, "swarmd status"
+    if state.root is not None and state.root.not_after - now < ROOT_SECONDS:
+        yield (
+            f"the root CA certificate {_format_expiry(state.root.not_after - now)}",
+            "swarmctl ca rotate",
+        )
+    since = state.created if state.last_backup is None else state.last_backup
+    if state.managers > 1 and now - since > BACKUP_SECONDS:
         days = int((now - since) // 86400)
         never = "there is no backup of this cluster"
         last = f"the last backup is {days} days old"
-        yield never if facts.last_backup is None else last, "swarmctl backup cluster.backup"
+        yield never if state.last_backup is None else last, "swarmctl backup cluster.backup"
 
 
-def _certificate(name: str, left: float) -> tuple[str, str]:
-    if left <= 0:
+def _certificate_warning(name: str, remaining: float) -> tuple[str, str]:
+    if remaining <= 0:
         return (
-            f"the certificate of {name} {_end(left)}: it has to join again, there",
+            f"the certificate of {name} {_format_expiry(remaining)}: rejoin from that host",
             "swarmd start --join-addr MANAGER --join-token-file FILE",
         )
-    sentence = f"the certificate of {name} {_end(left)}, and was not renewed in time"
-    return sentence, f"swarmctl node inspect {name}"
+    message = f"the certificate of {name} {_format_expiry(remaining)} and was not renewed in time"
+    return message, f"swarmctl node inspect {name}"
 
 
-def _end(left: float) -> str:
-    if left <= 0:
-        return "has ended"
-    days, hours = int(left // 86400), int(left // 3600)
-    return f"ends in {counted(days, 'day') if days > 1 else counted(hours, 'hour')}"
+def _format_expiry(remaining: float) -> str:
+    if remaining <= 0:
+        return "has expired"
+    days, hours = int(remaining // 86400), int(remaining // 3600)
+    return f"expires in {counted(days, 'day') if days > 1 else counted(hours, 'hour')}"
