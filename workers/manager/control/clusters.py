@@ -1,4 +1,4 @@
-"""Cluster calls: one cluster, named default, whose keys stay inside."""
+"""Cluster handlers. There is exactly one cluster, named "default"."""
 
 from typing import Final
 
@@ -17,9 +17,9 @@ from workers.manager.control.root_rotation import (
     needs_external_cross_signing,
 )
 
-_SHORTEST_CERTIFICATE_NANOS: Final = 3600 * 1_000_000_000
-# A removed node's certificate is refused until no clock anywhere can take it for valid.
-_REFUSED_AFTER_EXPIRY_SECONDS: Final = 7 * 24 * 3600.0
+_MIN_CERT_EXPIRY_NANOS: Final = 3600 * 1_000_000_000
+# Certificates stay blacklisted for this long after they expire, to allow for clock skew.
+_BLACKLIST_GRACE_SECONDS: Final = 7 * 24 * 3600.0
 _ADDRESS_POOL: Final = "10.0.0.0/8"
 _SUBNET_SIZE: Final = 24
 _VXLAN_PORT: Final = 4789
@@ -39,14 +39,14 @@ class Clusters(Handlers):
     async def ListClusters(
         self, request: api.ListClustersRequest, context: Context
     ) -> api.ListClustersResponse:
-        wanted = request.filters
+        criteria = request.filters
         query = filters.query_first(
-            (by.name, wanted.names),
-            (by.name_prefix, wanted.name_prefixes),
-            (by.id_prefix, wanted.id_prefixes),
+            (by.name, criteria.names),
+            (by.name_prefix, criteria.name_prefixes),
+            (by.id_prefix, criteria.id_prefixes),
         )
-        found = self._store.view().clusters.find(query)
-        clusters = [redact(one) for one in found if _selected(one, wanted)]
+        candidates = self._store.view().clusters.find(query)
+        clusters = [redact(cluster) for cluster in candidates if _matches(cluster, criteria)]
         return api.ListClustersResponse(clusters=clusters)
 
     async def UpdateCluster(
@@ -58,14 +58,14 @@ class Clusters(Handlers):
             raise invalid_argument()
         _check_spec(request.spec)
 
-        present = self._store.view().clusters.get(request.cluster_id)
-        if present is None:
+        current = self._store.view().clusters.get(request.cluster_id)
+        if current is None:
             raise NotFoundError("cluster", request.cluster_id)
-        root = await self._root(present, request.spec.ca_config)
+        root = await self._resolve_root(current, request.spec.ca_config)
 
         def update(tx: WriteTx) -> api.Cluster:
             cluster = tx.clusters.copy(request.cluster_id)
-            if cluster.root_ca != present.root_ca:
+            if cluster.root_ca != current.root_ca:
                 raise OutOfSequenceError
             cluster.meta.version.CopyFrom(request.cluster_version)
             cluster.spec.CopyFrom(request.spec)
@@ -78,46 +78,47 @@ class Clusters(Handlers):
         cluster = await self._store.update(update)
         return api.UpdateClusterResponse(cluster=redact(cluster))
 
-    async def _root(self, present: api.Cluster, wanted: api.CAConfig) -> api.RootCA:
-        """The root after this change; whom the change needs outside is asked here."""
-        reachable = await self._probe(endpoints(wanted.external_cas, present.root_ca.ca_cert))
-        root = desired_root(present, wanted, reachable, self._clock.now())
+    async def _resolve_root(self, current: api.Cluster, ca_config: api.CAConfig) -> api.RootCA:
+        """Return the root CA that results from the update, contacting external CAs if needed."""
+        reachable = await self._probe(endpoints(ca_config.external_cas, current.root_ca.ca_cert))
+        root = desired_root(current, ca_config, reachable, self._clock.now())
         if needs_external_cross_signing(root):
-            urls = [url for url, signs_for in reachable if signs_for == root.ca_cert]
+            urls = [url for url, signing_root in reachable if signing_root == root.ca_cert]
             root.root_rotation.cross_signed_ca_cert = await self._cross_sign(urls, root)
         return root
 
     def _rotate_tokens(self, cluster: api.Cluster, rotation: api.KeyRotation) -> None:
-        """The old ones open nothing from here on; nodes that joined with them stay."""
+        """Replace the requested join tokens. Nodes that have already joined are not affected."""
         digest = root_ca.digest(cluster.root_ca.ca_cert)
         tokens = cluster.root_ca.join_tokens
         if rotation.worker_join_token:
-            tokens.worker = join_tokens.generate(digest, self._random)
+            tokens.worker = join_tokens.generate(digest, self._rng)
         if rotation.manager_join_token:
-            tokens.manager = join_tokens.generate(digest, self._random)
+            tokens.manager = join_tokens.generate(digest, self._rng)
 
     def _rotate_unlock_key(self, cluster: api.Cluster, rotation: api.KeyRotation) -> None:
-        """Managers have one while they lock; each seals its files under it when it sees it here.
+        """Create, rotate or remove the unlock key according to the autolock setting.
 
-        Asking for another where there is none changes nothing.
+        Each manager re-encrypts its key file when it sees the change. Rotation has no effect if
+        autolock is disabled.
         """
         keys = cluster.unlock_keys
         locked = cluster.spec.encryption_config.auto_lock_managers
-        kept = [key for key in keys if key.subsystem != MANAGER]
-        present = [key for key in keys if key.subsystem == MANAGER] if locked else []
-        if locked and (not present or rotation.manager_unlock_key):
-            present = [api.EncryptionKey(subsystem=MANAGER, key=unlock_key.generate(self._random))]
+        other_keys = [key for key in keys if key.subsystem != MANAGER]
+        current = [key for key in keys if key.subsystem == MANAGER] if locked else []
+        if locked and (not current or rotation.manager_unlock_key):
+            current = [api.EncryptionKey(subsystem=MANAGER, key=unlock_key.generate(self._rng))]
         del keys[:]
-        keys.extend([*kept, *present])
+        keys.extend([*other_keys, *current])
 
 
 def redact(cluster: api.Cluster) -> api.Cluster:
-    """What anyone may see: named field by field, so that a new one is hidden until thought of.
+    """Return a copy without keys. Fields are listed explicitly, so new ones stay hidden.
 
-    The signing certificate is no secret. But a spec that is read and sent back with it, and
-    without its key, would tell the cluster to forget the key.
+    The signing certificate is not secret, but a client that sent it back without its key would make
+    the cluster discard the key.
     """
-    shown = api.Cluster(
+    redacted = api.Cluster(
         id=cluster.id,
         meta=cluster.meta,
         spec=cluster.spec,
@@ -127,21 +128,21 @@ def redact(cluster: api.Cluster) -> api.Cluster:
         subnetSize=cluster.subnetSize if cluster.defaultAddressPool else _SUBNET_SIZE,
         VXLANUDPPort=cluster.VXLANUDPPort or _VXLAN_PORT,
     )
-    shown.spec.ca_config.ClearField("signing_ca_key")
-    shown.spec.ca_config.ClearField("signing_ca_cert")
-    shown.root_ca.ClearField("ca_key")
-    if shown.root_ca.HasField("root_rotation"):
-        shown.root_ca.root_rotation.ClearField("ca_key")
-    return shown
+    redacted.spec.ca_config.ClearField("signing_ca_key")
+    redacted.spec.ca_config.ClearField("signing_ca_cert")
+    redacted.root_ca.ClearField("ca_key")
+    if redacted.root_ca.HasField("root_rotation"):
+        redacted.root_ca.root_rotation.ClearField("ca_key")
+    return redacted
 
 
 def prune_blacklist(cluster: api.Cluster, now: float) -> None:
-    """Drop the removed nodes whose certificates are long over."""
-    refused = cluster.blacklisted_certificates
-    for node_id, entry in list(refused.items()):
-        over = times.seconds(entry.expiry) + _REFUSED_AFTER_EXPIRY_SECONDS
-        if entry.HasField("expiry") and over < now:
-            del refused[node_id]
+    """Remove blacklist entries whose certificates expired more than a week ago."""
+    blacklist = cluster.blacklisted_certificates
+    for node_id, entry in list(blacklist.items()):
+        prune_at = times.seconds(entry.expiry) + _BLACKLIST_GRACE_SECONDS
+        if entry.HasField("expiry") and prune_at < now:
+            del blacklist[node_id]
 
 
 def _check_spec(spec: api.ClusterSpec) -> None:
@@ -156,7 +157,7 @@ def _check_spec(spec: api.ClusterSpec) -> None:
 def _check_durations(spec: api.ClusterSpec) -> None:
     ca_config = spec.ca_config
     expiry = nanos(ca_config.node_cert_expiry)
-    if ca_config.HasField("node_cert_expiry") and expiry < _SHORTEST_CERTIFICATE_NANOS:
+    if ca_config.HasField("node_cert_expiry") and expiry < _MIN_CERT_EXPIRY_NANOS:
         raise InvalidArgumentError("minimum certificate expiry time is: 1h0m0s")
     for policy in spec.acceptance_policy.policies:
         if policy.HasField("secret") and policy.secret.alg.lower() != "bcrypt":
@@ -165,11 +166,11 @@ def _check_durations(spec: api.ClusterSpec) -> None:
         raise InvalidArgumentError("heartbeat time period cannot be a negative duration")
 
 
-def _selected(cluster: api.Cluster, wanted: api.ListClustersRequest.Filters) -> bool:
+def _matches(cluster: api.Cluster, criteria: api.ListClustersRequest.Filters) -> bool:
     annotations = cluster.spec.annotations
     return (
-        filters.is_one_of(annotations.name, wanted.names)
-        and filters.has_prefix(annotations.name, wanted.name_prefixes)
-        and filters.has_prefix(cluster.id, wanted.id_prefixes)
-        and filters.has_labels(annotations.labels, wanted.labels)
+        filters.is_one_of(annotations.name, criteria.names)
+        and filters.has_prefix(annotations.name, criteria.name_prefixes)
+        and filters.has_prefix(cluster.id, criteria.id_prefixes)
+        and filters.has_labels(annotations.labels, criteria.labels)
     )

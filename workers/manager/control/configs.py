@@ -1,4 +1,4 @@
-"""Config calls: as secrets, but everyone may see the data."""
+"""Config handlers. Unlike secret data, config data is included in responses."""
 
 from swarmd import api, ids
 from swarmd.errors import (
@@ -20,7 +20,7 @@ class Configs(Handlers):
         if not request.HasField("spec"):
             raise invalid_argument()
         _check_spec(request.spec)
-        config = api.Config(id=ids.new_id(self._random), spec=request.spec)
+        config = api.Config(id=ids.new_id(self._rng), spec=request.spec)
         try:
             config = await self._store.update(lambda tx: tx.configs.create(config))
         except NameConflictError as error:
@@ -41,16 +41,16 @@ class Configs(Handlers):
     async def ListConfigs(
         self, request: api.ListConfigsRequest, context: Context
     ) -> api.ListConfigsResponse:
-        wanted = request.filters
+        criteria = request.filters
         query = filters.query_any(
-            (by.name, wanted.names),
-            (by.name_prefix, wanted.name_prefixes),
-            (by.id_prefix, wanted.id_prefixes),
+            (by.name, criteria.names),
+            (by.name_prefix, criteria.name_prefixes),
+            (by.id_prefix, criteria.id_prefixes),
         )
         configs = [
             config
             for config in self._store.view().configs.find(query)
-            if filters.has_labels(config.spec.annotations.labels, wanted.labels)
+            if filters.has_labels(config.spec.annotations.labels, criteria.labels)
         ]
         return api.ListConfigsResponse(configs=configs)
 

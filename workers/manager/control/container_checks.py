@@ -1,7 +1,7 @@
-"""Is this container spec sound (pure): templates, image, mounts, health check.
+"""Validation of container specs: templates, image, mounts and health check.
 
-Templates are filled in by the agent; here they are tried with stand-in values, so that one that
-can never work is told to its author and not to every task.
+Agents expand templates. They are also expanded here with placeholder values, so that an invalid
+template fails the request instead of every task.
 """
 
 import json
@@ -15,9 +15,9 @@ from swarmd.api.templates import TemplateError, context, expand_container
 from swarmd.errors import InvalidArgumentError
 from workers.manager.control.durations import nanos
 
-_SHORTEST_NANOS: Final = 1_000_000  # a health check more often than that is a mistake
+_MIN_PERIOD_NANOS: Final = 1_000_000  # a shorter health check period is assumed to be a mistake
 
-# Labels of a service are not known here: a template that names one fails, as SwarmKit's.
+# The placeholder has no service labels, so a template that uses one fails, as in SwarmKit.
 _TASK: Final = api.Task(
     annotations=api.Annotations(name="taskname"),
     service_id="serviceid",
@@ -33,14 +33,14 @@ _NODE: Final = api.Node(
 )
 _PROCESS: Final = api.Task(spec=api.TaskSpec(container=api.ContainerSpec(image="host")))
 _PROCESS.MergeFrom(_TASK)
-_OF_CONTAINERS: Final = context(_TASK, _NODE)
-_OF_PROCESSES: Final = context(_PROCESS, _NODE, port=1)
+_CONTAINER_CONTEXT: Final = context(_TASK, _NODE)
+_PROCESS_CONTEXT: Final = context(_PROCESS, _NODE, port=1)
 
 
 def check_container(spec: api.TaskSpec) -> None:
-    """Raises a SwarmError that names the first fault."""
+    """Validate the container spec, raising a SwarmError for the first problem."""
     try:
-        values = _OF_PROCESSES if is_host(spec.container.image) else _OF_CONTAINERS
+        values = _PROCESS_CONTEXT if is_host(spec.container.image) else _CONTAINER_CONTEXT
         container = expand_container(spec.container, values)
     except TemplateError as error:
         raise InvalidArgumentError(str(error)) from error
@@ -53,8 +53,8 @@ def _check_image(image: str) -> None:
     if not image:
         raise InvalidArgumentError("ContainerSpec: image reference must be provided")
     if not is_image_name(image):
-        shown = json.dumps(image, ensure_ascii=False)
-        raise InvalidArgumentError(f"ContainerSpec: {shown} is not a valid repository/tag")
+        quoted = json.dumps(image, ensure_ascii=False)
+        raise InvalidArgumentError(f"ContainerSpec: {quoted} is not a valid repository/tag")
 
 
 def _check_mounts(container: api.ContainerSpec) -> None:
@@ -75,7 +75,7 @@ def _check_health(health: api.HealthConfig) -> None:
 
 
 def _check_period(name: str, period: Duration) -> None:
-    """Zero means the engine's default."""
+    """Validate a health check period. Zero selects the default."""
     length = nanos(period)
-    if length != 0 and length < _SHORTEST_NANOS:
+    if length != 0 and length < _MIN_PERIOD_NANOS:
         raise InvalidArgumentError(f"ContainerSpec: {name} in HealthConfig cannot be less than 1ms")

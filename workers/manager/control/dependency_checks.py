@@ -1,4 +1,4 @@
-"""May a service depend on those that its label names?"""
+"""Validation of service dependencies."""
 
 from swarmd import api
 from swarmd.api import dependencies, labels
@@ -7,30 +7,28 @@ from swarmd.store import ReadTx, by
 
 
 def check_dependencies(tx: ReadTx, spec: api.ServiceSpec, old: api.ServiceSpec | None) -> None:
-    """Raises a SwarmError for one that is not there, and for services that wait for each other.
+    """Reject unknown dependencies and cycles.
 
-    What was so already stays: a dependency may have been removed.
+    An unchanged label is always accepted, even if a dependency has been removed since.
     """
     label = spec.annotations.labels.get(labels.DEPENDS_ON)
     if not label or (old is not None and old.annotations.labels.get(labels.DEPENDS_ON) == label):
         return
-    name, wanted = spec.annotations.name, dependencies.read(spec)
-    for other in wanted:
+    name, required = spec.annotations.name, dependencies.read(spec)
+    for other in required:
         if other != name and not tx.services.find(by.name(other)):
-            raise InvalidArgumentError(f"{labels.DEPENDS_ON}: there is no service {other}")
+            raise InvalidArgumentError(f"{labels.DEPENDS_ON}: service {other} not found")
     graph = {
-        one.spec.annotations.name: _of(one.spec)
-        for one in tx.services.find()
-        if labels.DEPENDS_ON in one.spec.annotations.labels
+        service.spec.annotations.name: _read_dependencies(service.spec)
+        for service in tx.services.find()
+        if labels.DEPENDS_ON in service.spec.annotations.labels
     }
-    if path := dependencies.cycle(graph | {name: list(wanted)}):
-        raise InvalidArgumentError(
-            f"{labels.DEPENDS_ON}: services wait for each other: {' -> '.join(path)}"
-        )
+    if path := dependencies.cycle(graph | {name: list(required)}):
+        raise InvalidArgumentError(f"{labels.DEPENDS_ON}: dependency cycle: {' -> '.join(path)}")
 
 
-def _of(spec: api.ServiceSpec) -> list[str]:
+def _read_dependencies(spec: api.ServiceSpec) -> list[str]:
     try:
         return list(dependencies.read(spec))
-    except InvalidArgumentError:  # a manager of before let it pass
+    except InvalidArgumentError:  # accepted by an older release
         return []

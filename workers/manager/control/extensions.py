@@ -1,4 +1,4 @@
-"""Extension and resource calls: kinds of objects that users add, and objects of those kinds."""
+"""Handlers for extensions (user-defined object kinds) and resources (their instances)."""
 
 from typing import Final
 
@@ -16,7 +16,7 @@ from workers.manager.control import filters
 from workers.manager.control.handlers import Context, Handlers, MissingError
 from workers.manager.control.references import plural
 
-# An extension with such a name could not be told from the kind that is built in.
+# These names are reserved for the built-in kinds.
 _BUILT_IN: Final = frozenset(
     {
         "cluster",
@@ -31,7 +31,7 @@ _BUILT_IN: Final = frozenset(
         "volume",
     }
 )
-_MOST_NAMED: Final = 10  # there can be thousands of resources that keep an extension
+_MAX_LISTED: Final = 10  # an extension can have thousands of resources
 
 
 class Extensions(Handlers):
@@ -42,17 +42,17 @@ class Extensions(Handlers):
         if not name:
             raise InvalidArgumentError("extension name must be provided")
         extension = api.Extension(
-            id=ids.new_id(self._random),
+            id=ids.new_id(self._rng),
             annotations=request.annotations,
             description=request.description,
         )
-        taken = AlreadyExistsError(f"extension {name} already exists")
+        conflict = AlreadyExistsError(f"extension {name} already exists")
         if name in _BUILT_IN:
-            raise taken
+            raise conflict
         try:
             extension = await self._store.update(lambda tx: tx.extensions.create(extension))
         except NameConflictError as error:
-            raise taken from error
+            raise conflict from error
         return api.CreateExtensionResponse(extension=extension)
 
     async def GetExtension(
@@ -83,7 +83,7 @@ class Resources(Handlers):
         if not request.kind:
             raise InvalidArgumentError("Resource must belong to an Extension")
         resource = api.Resource(
-            id=ids.new_id(self._random), annotations=request.annotations, kind=request.kind
+            id=ids.new_id(self._rng), annotations=request.annotations, kind=request.kind
         )
         if request.HasField("payload"):
             resource.payload.CopyFrom(request.payload)
@@ -104,19 +104,19 @@ class Resources(Handlers):
     async def ListResources(
         self, request: api.ListResourcesRequest, context: Context
     ) -> api.ListResourcesResponse:
-        wanted = request.filters
+        criteria = request.filters
         query = filters.query_any(
-            (by.name, wanted.names),
-            (by.name_prefix, wanted.name_prefixes),
-            (by.id_prefix, wanted.id_prefixes),
+            (by.name, criteria.names),
+            (by.name_prefix, criteria.name_prefixes),
+            (by.id_prefix, criteria.id_prefixes),
         )
-        if query is None and wanted.kind:
-            query = by.kind(wanted.kind)
+        if query is None and criteria.kind:
+            query = by.kind(criteria.kind)
         resources = [
             resource
             for resource in self._store.view().resources.find(query)
-            if filters.has_labels(resource.annotations.labels, wanted.labels)
-            and wanted.kind in ("", resource.kind)
+            if filters.has_labels(resource.annotations.labels, criteria.labels)
+            and criteria.kind in ("", resource.kind)
         ]
         return api.ListResourcesResponse(resources=resources)
 
@@ -127,7 +127,7 @@ class Resources(Handlers):
             raise InvalidArgumentError("must include ID and version")
         try:
             resource = await self._store.update(lambda tx: _update_resource(tx, request))
-        except OutOfSequenceError as error:  # the one kind whose clients know it by this code
+        except OutOfSequenceError as error:  # SwarmKit uses this status only for resources
             raise InvalidArgumentError(str(error)) from error
         return api.UpdateResourceResponse(resource=resource)
 
@@ -145,13 +145,13 @@ def _remove_extension(tx: WriteTx, extension_id: str) -> None:
     if extension is None:
         raise MissingError(f"could not find extension {extension_id}")
     name = extension.annotations.name
-    users = [one.annotations.name for one in tx.resources.find(by.kind(name))]
+    users = [resource.annotations.name for resource in tx.resources.find(by.kind(name))]
     if users:
-        shown = ", ".join(users[:_MOST_NAMED])
-        # Clients know it by UNKNOWN; that it says which resources is ours.
+        examples = ", ".join(users[:_MAX_LISTED])
+        # SwarmKit's status (UNKNOWN) and message, followed by the resource names.
         raise SwarmError(
             "cannot delete extension because objects of this type exist in the data store: "
-            f"{plural('resource', users)} {shown}"
+            f"{plural('resource', users)} {examples}"
         )
     tx.extensions.delete(extension_id)
 
@@ -160,7 +160,7 @@ def _create_resource(tx: WriteTx, resource: api.Resource) -> api.Resource:
     name = resource.annotations.name
     if not _is_registered(tx, resource.kind):
         raise InvalidArgumentError(f"Kind {resource.kind} is not registered")
-    if tx.resources.find(by.name(name)):  # of any kind
+    if tx.resources.find(by.name(name)):  # names are unique across kinds
         raise AlreadyExistsError(f"A resource with name {name} already exists")
     return tx.resources.create(resource)
 

@@ -1,4 +1,4 @@
-"""What every handler has at hand."""
+"""The base class and errors shared by the control API handlers."""
 
 from collections.abc import Awaitable, Callable, Sequence
 from random import Random
@@ -13,13 +13,13 @@ Context = Any  # swarmd.rpc's CallContext
 
 
 class Members(Protocol):
-    """The managers as a group."""
+    """A source of information about the cluster's managers."""
 
     def status(self, node_id: str) -> api.ManagerStatus | None:
-        """How that node does as a manager; None for one that is not a member of the group."""
+        """Return the node's manager status, or None if it is not a manager."""
 
     def why_single_manager(self) -> str:
-        """Why there can be no other manager; empty where there can."""
+        """Return why no manager can be added, or "" if one can."""
 
 
 Endpoint = tuple[str, bytes]
@@ -30,20 +30,20 @@ CrossSign = Callable[[Sequence[str], api.RootCA], Awaitable[bytes]]
 
 
 async def no_cross_signer(urls: Sequence[str], root: api.RootCA) -> bytes:  # noqa: ARG001
-    """The cross-signing of a manager that knows no external CA."""
-    raise AssertionError("without an answer from one, none is asked")
+    """Fail, because cross-signing is never requested without a reachable external CA."""
+    raise AssertionError("no external CA is reachable")
 
 
 async def no_external_cas(endpoints: Sequence[Endpoint]) -> list[Endpoint]:  # noqa: ARG001
-    """The probe of a manager that knows no external CA."""
+    """Report that no external CA is reachable."""
     return []
 
 
 class Handlers:
-    """The base of each noun's class; server.py makes one object of them all.
+    """The base class of the handlers, which `ControlServicer` combines.
 
-    `probe` gives those of some external CAs that answer, each by its URL and the root it signs for.
-    `cross_sign` has one of those URLs make the intermediate from the present root to the following.
+    `probe` filters external CAs, given as (URL, signing root), down to the reachable ones.
+    `cross_sign` has one of them sign the new root with the current root.
     """
 
     def __init__(
@@ -58,24 +58,24 @@ class Handlers:
     ) -> None:
         self._store = store
         self._clock = clock
-        self._random = rng
+        self._rng = rng
         self._members = members
         self._probe = probe
         self._cross_sign = cross_sign
 
 
 class MissingError(SwarmError):
-    """NOT_FOUND with a sentence of its own, where clients know another than the usual one."""
+    """A NOT_FOUND error for calls whose SwarmKit message differs from the usual one."""
 
     status = Status.NOT_FOUND
 
 
 class InconsistentStateError(SwarmError):
-    """What every cluster has is not there: nothing that the caller could mend."""
+    """An object that every cluster must have is missing."""
 
     status = Status.INTERNAL
 
 
 def invalid_argument() -> InvalidArgumentError:
-    """SwarmKit's answer to a request without an id, a version or a spec."""
+    """Return SwarmKit's error for a request that lacks an ID, version or spec."""
     return InvalidArgumentError("invalid argument")

@@ -1,4 +1,4 @@
-"""What a name may be."""
+"""Validation of object names."""
 
 import re
 from typing import Final
@@ -6,31 +6,31 @@ from typing import Final
 from swarmd import api
 from swarmd.errors import InvalidArgumentError
 
-_LONGEST_DNS_LABEL: Final = 63
-_LONGEST_FILE_NAME: Final = 64
-# Written so that no text makes the matcher go back over it again and again.
+_MAX_DNS_LABEL_LENGTH: Final = 63
+_MAX_FILE_NAME_LENGTH: Final = 64
+# These patterns avoid catastrophic backtracking.
 _DNS_LABEL: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_-]*[A-Za-z0-9])?")
 _FILE_NAME: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9_.-]*[A-Za-z0-9])?")
 
 
 def check_dns_name(annotations: api.Annotations) -> None:
-    """Services and networks are found by name in DNS, so theirs must be one label of it."""
+    """Validate a service or network name, which must be a single DNS label."""
     name = annotations.name
     if not name:
         raise InvalidArgumentError("meta: name must be provided")
     if not _DNS_LABEL.fullmatch(name):
         raise InvalidArgumentError("name must be valid as a DNS name component")
-    if len(name) > _LONGEST_DNS_LABEL:
-        raise InvalidArgumentError(f"name must be {_LONGEST_DNS_LABEL} characters or fewer")
+    if len(name) > _MAX_DNS_LABEL_LENGTH:
+        raise InvalidArgumentError(f"name must be {_MAX_DNS_LABEL_LENGTH} characters or fewer")
 
 
 def check_file_name(annotations: api.Annotations) -> None:
-    """Secrets and configs become files."""
+    """Validate a secret or config name, which is used as a file name."""
     name = annotations.name
     if not name:
         raise InvalidArgumentError("name must be provided")
-    if len(name) > _LONGEST_FILE_NAME or not _FILE_NAME.fullmatch(name):
+    if len(name) > _MAX_FILE_NAME_LENGTH or not _FILE_NAME.fullmatch(name):
         raise InvalidArgumentError(
-            f"invalid name, only {_LONGEST_FILE_NAME} [a-zA-Z0-9-_.] characters allowed, "
+            f"invalid name, only {_MAX_FILE_NAME_LENGTH} [a-zA-Z0-9-_.] characters allowed, "
             "and the start and end character must be [a-zA-Z0-9]"
         )

@@ -1,9 +1,9 @@
-"""Network calls.
+"""Network handlers.
 
-A network gets its subnet as it is made, where somebody carries it (`workers.manager.ipam.drivers`).
-Networks of other drivers, such as macvlan, are the matter of each Docker Engine in the swarm.
-Elsewhere a network is kept, and that is all: a service attached to one waits for it. The ingress
-network stands for published ports.
+A network gets its subnet at creation if a node supports its driver (see
+`workers.manager.ipam.drivers`). Otherwise it is only stored, and its services wait for it. Networks
+with other drivers, such as macvlan, are managed by each Docker Engine. The ingress network is used
+for published ports.
 """
 
 import ipaddress
@@ -37,24 +37,28 @@ from swarmd.store import WriteTx, by
 from workers.manager.control import filters, names
 from workers.manager.control.handlers import Context, Handlers, invalid_argument
 from workers.manager.control.port_checks import needs_ingress
-from workers.manager.ipam import drivers as carriers
+from workers.manager.ipam import drivers as overlay_drivers
 from workers.manager.ipam import subnets
 
-_REST_SECONDS: Final = 60.0
+_QUARANTINE_SECONDS: Final = 60.0
 _IPAM_DRIVER: Final = "default"
-_NOTHING: Final = "null"
+_NULL_DRIVER: Final = "null"
 _CIDR: Final = re.compile(r"([^/%]+)/([0-9]{1,3})", re.ASCII)
 
 _Subnet = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
 class Networks(Handlers):
-    """What a removed network had rests for a while: engines let go of it a little later."""
+    """The network handlers.
 
-    def __init__(self, *given: Any, **more: Any) -> None:
-        super().__init__(*given, **more)
-        self._resting: list[tuple[float, api.Network]] = []
-        """Until when each does; a new leader starts without them."""
+    The subnet of a removed network is quarantined briefly, because Docker Engines release it with a
+    delay.
+    """
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._quarantined: list[tuple[float, api.Network]] = []
+        """Pairs of expiry time and removed network. They are lost when the leader changes."""
 
     async def CreateNetwork(
         self, request: api.CreateNetworkRequest, context: Context
@@ -62,23 +66,27 @@ class Networks(Handlers):
         if not request.HasField("spec"):
             raise invalid_argument()
         tx = self._store.view()
-        there = set[str]().union(
+        available = set[str]().union(
             *(drivers(node) for node in tx.nodes.find() if has_docker_overlay(node)),
-            {OVERLAY} if carriers.available_drivers(tx) else (),
+            {OVERLAY} if overlay_drivers.available_drivers(tx) else (),
         )
-        _check_spec(request.spec, there)
-        is_own = request.spec.driver_config.name not in ("", OVERLAY)
-        carried = bool(there) and (is_own or not carriers.unavailable_reason(tx, request.spec))
-        network = api.Network(id=ids.new_id(self._random), spec=request.spec)
+        _check_spec(request.spec, available)
+        is_engine_driver = request.spec.driver_config.name not in ("", OVERLAY)
+        is_supported = bool(available) and (
+            is_engine_driver or not overlay_drivers.unavailable_reason(tx, request.spec)
+        )
+        network = api.Network(id=ids.new_id(self._rng), spec=request.spec)
         network.driver_state.name = driver(network)
         now = self._clock.now()
-        self._resting = [(until, one) for until, one in self._resting if until > now]
+        self._quarantined = [
+            (until, removed) for until, removed in self._quarantined if until > now
+        ]
 
         def create(tx: WriteTx) -> api.Network:
-            if network.spec.ingress and (present := _same_ingress(tx, network.spec)):
-                raise AlreadyExistsError(f"ingress network ({present[0]}) is already present")
-            if carried:
-                subnets.allocate(tx, network, [one for _, one in self._resting])
+            if network.spec.ingress and (existing := _find_conflicting_ingress(tx, network.spec)):
+                raise AlreadyExistsError(f"ingress network ({existing[0]}) is already present")
+            if is_supported:
+                subnets.allocate(tx, network, [removed for _, removed in self._quarantined])
             return _create(tx, network)
 
         return api.CreateNetworkResponse(network=await self._store.update(create))
@@ -96,14 +104,16 @@ class Networks(Handlers):
     async def ListNetworks(
         self, request: api.ListNetworksRequest, context: Context
     ) -> api.ListNetworksResponse:
-        wanted = request.filters
+        criteria = request.filters
         query = filters.query_first(
-            (by.name, wanted.names),
-            (by.name_prefix, wanted.name_prefixes),
-            (by.id_prefix, wanted.id_prefixes),
+            (by.name, criteria.names),
+            (by.name_prefix, criteria.name_prefixes),
+            (by.id_prefix, criteria.id_prefixes),
         )
-        found = self._store.view().networks.find(query)
-        return api.ListNetworksResponse(networks=[one for one in found if _selected(one, wanted)])
+        networks = self._store.view().networks.find(query)
+        return api.ListNetworksResponse(
+            networks=[network for network in networks if _matches(network, criteria)]
+        )
 
     async def RemoveNetwork(
         self, request: api.RemoveNetworkRequest, context: Context
@@ -111,7 +121,7 @@ class Networks(Handlers):
         if not request.network_id:
             raise invalid_argument()
         removed = await self._store.update(lambda tx: _remove(tx, request.network_id))
-        self._resting.append((self._clock.now() + _REST_SECONDS, removed))
+        self._quarantined.append((self._clock.now() + _QUARANTINE_SECONDS, removed))
         return api.RemoveNetworkResponse()
 
 
@@ -119,15 +129,19 @@ def _create(tx: WriteTx, network: api.Network) -> api.Network:
     try:
         return tx.networks.create(network)
     except NameConflictError as error:
-        # Clients know this one by UNKNOWN.
+        # SwarmKit returns UNKNOWN here.
         raise SwarmError("name conflicts with an existing object") from error
 
 
-def _same_ingress(tx: WriteTx, spec: api.NetworkSpec) -> list[str]:
-    """Those in whose place it would stand: each carrier has one."""
-    found = [one for one in tx.networks.find() if is_ingress(one)]
-    wanted = carriers.choose(spec, carriers.available_drivers(tx))
-    return [one.id for one in found if not spans_nodes(one) or driver(one) == wanted]
+def _find_conflicting_ingress(tx: WriteTx, spec: api.NetworkSpec) -> list[str]:
+    """Return the IDs of conflicting ingress networks. Each overlay driver can have one."""
+    networks = [network for network in tx.networks.find() if is_ingress(network)]
+    chosen_driver = overlay_drivers.choose(spec, overlay_drivers.available_drivers(tx))
+    return [
+        network.id
+        for network in networks
+        if not spans_nodes(network) or driver(network) == chosen_driver
+    ]
 
 
 def _remove(tx: WriteTx, network_id: str) -> api.Network:
@@ -162,8 +176,8 @@ def _check_unused(tx: WriteTx, network_id: str) -> None:
             raise FailedPreconditionError(f"network {network_id} is in use by task {task.id}")
 
 
-def _check_spec(spec: api.NetworkSpec, there: Collection[str]) -> None:
-    """`there` are the drivers of Docker Engines in the swarm."""
+def _check_spec(spec: api.NetworkSpec, available: Collection[str]) -> None:
+    """Validate a network spec against the drivers that are available in the cluster."""
     if spec.attachable and spec.ingress:
         raise InvalidArgumentError("ingress network cannot be attachable")
     names.check_dns_name(spec.annotations)
@@ -172,33 +186,35 @@ def _check_spec(spec: api.NetworkSpec, there: Collection[str]) -> None:
             f"label {PREDEFINED} is for internally created predefined networks and cannot be "
             "applied by users"
         )
-    if there:
-        _check_drivers(spec, there)
+    if available:
+        _check_drivers(spec, available)
     else:
         _check_no_drivers(spec)
     for config in spec.ipam.configs:
         _check_ipam(config)
 
 
-def _check_drivers(spec: api.NetworkSpec, there: Collection[str]) -> None:
-    driver, known = spec.driver_config.name, sorted({*there} - {_NOTHING})
+def _check_drivers(spec: api.NetworkSpec, available: Collection[str]) -> None:
+    driver, known = spec.driver_config.name, sorted({*available} - {_NULL_DRIVER})
     if spec.HasField("driver_config") and driver != OVERLAY:
         if spec.ingress:
-            raise UnimplementedError("the ingress network has the driver overlay, and no other")
+            raise UnimplementedError("the ingress network must use the overlay driver")
         if not driver:
-            raise InvalidArgumentError(f"a network driver needs a name: {_listed(known)}")
+            raise InvalidArgumentError(
+                f"network driver name is required; available: {_join_names(known)}"
+            )
         if driver not in known:
             raise InvalidArgumentError(
-                f"no Docker Engine here has the network driver {driver}, but {_listed(known)}"
+                f"no Docker Engine has the network driver {driver}; available: {_join_names(known)}"
             )
     if spec.ipam.HasField("driver") and spec.ipam.driver.name != _IPAM_DRIVER:
         raise InvalidArgumentError(
-            f"there is no IPAM driver {spec.ipam.driver.name or 'without a name'}, only"
-            f" {_IPAM_DRIVER}"
+            f"unknown IPAM driver {spec.ipam.driver.name or '(empty name)'}: only {_IPAM_DRIVER}"
+            " is supported"
         )
 
 
-def _listed(names: Sequence[str]) -> str:
+def _join_names(names: Sequence[str]) -> str:
     return f"{', '.join(names[:-1])} and {names[-1]}" if names[1:] else "".join(names)
 
 
@@ -206,8 +222,8 @@ def _check_no_drivers(spec: api.NetworkSpec) -> None:
     if spec.HasField("driver_config"):
         if spec.driver_config.name and not spec.ingress:
             raise InvalidArgumentError(
-                f"no node here has the network driver {spec.driver_config.name}: services can be on"
-                " their nodes' own networks host, bridge and none"
+                f"no node has the network driver {spec.driver_config.name}: services can use the"
+                " node-local networks host, bridge and none"
             )
         raise InvalidArgumentError("ingress network drivers are unavailable")
     if spec.ipam.HasField("driver"):
@@ -215,45 +231,45 @@ def _check_no_drivers(spec: api.NetworkSpec) -> None:
 
 
 def _check_ipam(config: api.IPAMConfig) -> None:
-    subnet = _cidr(config.subnet)
+    subnet = _parse_cidr(config.subnet)
     if subnet is None:
         raise InvalidArgumentError(f"ipam configuration: invalid subnet {config.subnet}")
     if config.range:
-        first = _cidr(config.range)
-        _check_inside("range", config.range, first and first[0], config)
+        ip_range = _parse_cidr(config.range)
+        _check_inside("range", config.range, ip_range and ip_range[0], config)
     if config.gateway:
         _check_inside("gateway", config.gateway, addresses.parse(config.gateway), config)
 
 
 def _check_inside(
-    what: str, text: str, address: addresses.Address | None, config: api.IPAMConfig
+    field: str, text: str, address: addresses.Address | None, config: api.IPAMConfig
 ) -> None:
     if address is None:
-        raise InvalidArgumentError(f"ipam configuration: invalid {what} {text}")
-    subnet = _cidr(config.subnet)
+        raise InvalidArgumentError(f"ipam configuration: invalid {field} {text}")
+    subnet = _parse_cidr(config.subnet)
     if subnet is not None and address not in subnet[1]:
         raise InvalidArgumentError(
-            f"ipam configuration: subnet {config.subnet} does not contain {what} {text}"
+            f"ipam configuration: subnet {config.subnet} does not contain {field} {text}"
         )
 
 
-def _cidr(text: str) -> tuple[addresses.Address, _Subnet] | None:
-    """The address and the network that it names; a written-out netmask is not CIDR."""
-    found = _CIDR.fullmatch(text)
-    if found is None:
+def _parse_cidr(text: str) -> tuple[addresses.Address, _Subnet] | None:
+    """Parse CIDR notation into an address and its network. Dotted netmasks are invalid."""
+    match = _CIDR.fullmatch(text)
+    if match is None:
         return None
     try:
-        interface = ipaddress.ip_interface(f"{found[1]}/{int(found[2])}")
+        interface = ipaddress.ip_interface(f"{match[1]}/{int(match[2])}")
     except ValueError:
         return None
     return interface.ip, interface.network
 
 
-def _selected(network: api.Network, wanted: api.ListNetworksRequest.Filters) -> bool:
+def _matches(network: api.Network, criteria: api.ListNetworksRequest.Filters) -> bool:
     annotations = network.spec.annotations
     return (
-        filters.is_one_of(annotations.name, wanted.names)
-        and filters.has_prefix(annotations.name, wanted.name_prefixes)
-        and filters.has_prefix(network.id, wanted.id_prefixes)
-        and filters.has_labels(annotations.labels, wanted.labels)
+        filters.is_one_of(annotations.name, criteria.names)
+        and filters.has_prefix(annotations.name, criteria.name_prefixes)
+        and filters.has_prefix(network.id, criteria.id_prefixes)
+        and filters.has_labels(annotations.labels, criteria.labels)
     )

@@ -1,4 +1,4 @@
-"""Node calls."""
+"""Node handlers."""
 
 import asyncio
 from functools import partial
@@ -30,26 +30,28 @@ class Nodes(Handlers):
         node = self._store.view().nodes.get(request.node_id)
         if node is None:
             raise NotFoundError("node", request.node_id)
-        answer = api.GetNodeResponse(node=node)
-        self._show_manager(answer.node)
-        return answer
+        response = api.GetNodeResponse(node=node)
+        self._add_manager_status(response.node)
+        return response
 
     async def ListNodes(
         self, request: api.ListNodesRequest, context: Context
     ) -> api.ListNodesResponse:
-        wanted = request.filters
+        criteria = request.filters
         query = filters.query_first(
-            (by.name, wanted.names),
-            (by.name_prefix, wanted.name_prefixes),
-            (by.id_prefix, wanted.id_prefixes),
-            (by.role, wanted.roles),
-            (by.membership, wanted.memberships),
+            (by.name, criteria.names),
+            (by.name_prefix, criteria.name_prefixes),
+            (by.id_prefix, criteria.id_prefixes),
+            (by.role, criteria.roles),
+            (by.membership, criteria.memberships),
         )
-        found = self._store.view().nodes.find(query)
-        answer = api.ListNodesResponse(nodes=[one for one in found if _selected(one, wanted)])
-        for node in answer.nodes:
-            self._show_manager(node)
-        return answer
+        candidates = self._store.view().nodes.find(query)
+        response = api.ListNodesResponse(
+            nodes=[node for node in candidates if _matches(node, criteria)]
+        )
+        for node in response.nodes:
+            self._add_manager_status(node)
+        return response
 
     async def UpdateNode(
         self, request: api.UpdateNodeRequest, context: Context
@@ -57,17 +59,19 @@ class Nodes(Handlers):
         if not (request.node_id and request.HasField("node_version") and request.HasField("spec")):
             raise invalid_argument()
         role = request.spec.desired_role
-        wanted = role == api.NodeRole.MANAGER
-        alone = await asyncio.to_thread(self._members.why_single_manager) if wanted else ""
+        wants_manager = role == api.NodeRole.MANAGER
+        restriction = (
+            await asyncio.to_thread(self._members.why_single_manager) if wants_manager else ""
+        )
 
         def update(tx: WriteTx) -> api.Node:
             node = tx.nodes.copy(request.node_id)
-            stake = _check_role(tx, node, role, alone)
-            if stake and FORCE not in (context.invocation_metadata() or ()):
-                raise FailedPreconditionError(stake)
+            quorum_warning = _check_role(tx, node, role, restriction)
+            if quorum_warning and FORCE not in (context.invocation_metadata() or ()):
+                raise FailedPreconditionError(quorum_warning)
             node.meta.version.CopyFrom(request.node_version)
             node.spec.CopyFrom(request.spec)
-            if stake:  # now, while it can be written: it leaves the quorum next
+            if quorum_warning:  # write the role now, because the quorum is about to be lost
                 nodes.set_role(node, api.NodeRole.WORKER)
             return tx.nodes.update(node)
 
@@ -82,8 +86,8 @@ class Nodes(Handlers):
         def remove(tx: WriteTx) -> None:
             node = tx.nodes.copy(request.node_id)
             self._check_removable(node, force=request.force)
-            _refuse_certificate(tx, node, self._clock.now())
-            for task in _tasks_without_end(tx, node.id):
+            _revoke_certificate(tx, node, self._clock.now())
+            for task in _unfinished_tasks(tx, node.id):
                 orphan(tx, task.id)
             tx.nodes.delete(node.id)
 
@@ -92,17 +96,17 @@ class Nodes(Handlers):
             task.status.CopyFrom(orphaned)
             tx.tasks.update(task)
 
-        view, orphaned = self._store.view(), _orphaned(self._clock.now())
+        view, orphaned = self._store.view(), _orphaned_status(self._clock.now())
         node = view.nodes.get(request.node_id)
         if node is not None:
-            # Most of them first, a few at a time: all at once can be more than a transaction takes.
+            # Orphan the tasks in batches first, since they may not fit into one transaction.
             self._check_removable(node, force=request.force)
-            tasks = _tasks_without_end(view, node.id)
+            tasks = _unfinished_tasks(view, node.id)
             await self._store.batch([partial(orphan, task_id=task.id) for task in tasks])
         await self._store.update(remove)
         return api.RemoveNodeResponse()
 
-    def _show_manager(self, node: api.Node) -> None:
+    def _add_manager_status(self, node: api.Node) -> None:
         status = self._members.status(node.id)
         if status is not None:
             node.manager_status.CopyFrom(status)
@@ -118,75 +122,76 @@ class Nodes(Handlers):
             raise FailedPreconditionError(f"node {node.id} is not down and can't be removed")
 
 
-def _check_role(tx: WriteTx, node: api.Node, role: api.NodeRole.ValueType, alone: str) -> str:
-    """The last manager stays one, and no role is promised in vain; `alone` says why one has to be.
+def _check_role(tx: WriteTx, node: api.Node, role: api.NodeRole.ValueType, restriction: str) -> str:
+    """Reject an impossible promotion and the demotion of the last manager.
 
-    What is said of a demotion that would leave no quorum: the caller may force it.
+    `restriction` is the reason why no manager can be added, if any. Returns an error message if a
+    demotion would break the quorum, which the caller can override, and "" otherwise.
     """
     if role == node.spec.desired_role:
         return ""
     if role == api.NodeRole.MANAGER:
-        if reason := alone or _why_no_manager(tx, node):
+        if reason := restriction or _why_not_promotable(tx, node):
             raise FailedPreconditionError(f"node {node.id} cannot become a manager: {reason}")
         return ""
-    left = [
-        one
-        for one in tx.nodes.find(by.role(api.NodeRole.MANAGER))
-        if one.id != node.id and one.spec.desired_role == api.NodeRole.MANAGER
+    remaining = [
+        manager
+        for manager in tx.nodes.find(by.role(api.NodeRole.MANAGER))
+        if manager.id != node.id and manager.spec.desired_role == api.NodeRole.MANAGER
     ]
-    if not left:
+    if not remaining:
         raise FailedPreconditionError("attempting to demote the last manager of the swarm")
-    alive = sum(one.manager_status.reachability == _REACHABLE for one in left)
-    if alive > len(left) // 2:
+    reachable = sum(manager.manager_status.reachability == _REACHABLE for manager in remaining)
+    if reachable > len(remaining) // 2:
         return ""
     return (
-        f"cannot demote node {node.id}: of the {len(left)} managers that would be left only"
-        f" {alive} can be reached, which is no quorum. Bring another one back first; or, with"
-        " --force, have no call answered until it is back (tasks go on)"
+        f"cannot demote node {node.id}: only {reachable} of the {len(remaining)} remaining"
+        " managers can be reached, so there would be no quorum. Restore another manager first."
+        " With --force, the API is unavailable until then, but tasks keep running"
     )
 
 
-def _why_no_manager(tx: WriteTx, node: api.Node) -> str:
-    """Empty for one that can be a manager, and for one that has said nothing of itself yet."""
+def _why_not_promotable(tx: WriteTx, node: api.Node) -> str:
+    """Return why the node cannot be a manager, or "" if it can or has not registered yet."""
     if not nodes.is_described(node) or nodes.forms_quorum(node):
         managers = tx.nodes.find(by.role(api.NodeRole.MANAGER))
         return nodes.why_too_old(nodes.etcd_version(node), managers)
     if nodes.is_foreign(node):
         return (
-            "it is of another kind, as Docker Engine's are, and those form no quorum with swarmd's."
-            " Run swarmd on that host, and join it with the manager token"
+            "it does not run swarmd, and other implementations such as Docker Engine cannot be"
+            " part of the quorum. Run swarmd on that host and join with the manager token"
         )
     return (
-        "its host has no etcd of 3.4 or newer on PATH, or it was started with --store sqlite."
-        " Install etcd there (Debian: apt install etcd-server), and try again in half a minute"
+        "its host has no etcd 3.4 or newer on PATH, or it was started with --store sqlite."
+        " Install etcd on that host (Debian: apt install etcd-server) and try again in 30 seconds"
     )
 
 
-def _refuse_certificate(tx: WriteTx, node: api.Node, now: float) -> None:
-    """Revoke the certificate that a removed node still has."""
+def _revoke_certificate(tx: WriteTx, node: api.Node, now: float) -> None:
+    """Add a removed node to the certificate blacklist."""
     current = get_cluster(tx)
     if current is None:
         raise InconsistentStateError("could not fetch cluster object")
     cluster = tx.clusters.copy(current.id)
     entry = cluster.blacklisted_certificates[node.id]
     entry.Clear()
-    expiry = _expiry(node.certificate.certificate)
+    expiry = _parse_expiry(node.certificate.certificate)
     if expiry is not None:
         entry.expiry.CopyFrom(times.timestamp(expiry))
     prune_blacklist(cluster, now)
     tx.clusters.update(cluster)
 
 
-def _expiry(pem: bytes) -> float | None:
-    """When the certificate ends; a node that never got a readable one is refused for ever."""
+def _parse_expiry(pem: bytes) -> float | None:
+    """Return the expiry time, or None to blacklist an unparsable certificate permanently."""
     try:
         return x509.load_pem_x509_certificate(pem).not_valid_after_utc.timestamp()
     except ValueError:
         return None
 
 
-def _orphaned(now: float) -> api.TaskStatus:
-    """Nobody will tell any more how they fare."""
+def _orphaned_status(now: float) -> api.TaskStatus:
+    """Return the status for the tasks of a removed node."""
     return api.TaskStatus(
         timestamp=times.timestamp(now),
         state=api.TaskState.ORPHANED,
@@ -194,24 +199,24 @@ def _orphaned(now: float) -> api.TaskStatus:
     )
 
 
-def _tasks_without_end(tx: ReadTx, node_id: str) -> list[api.Task]:
-    found = tx.tasks.find(by.node(node_id))
-    return [task for task in found if task.status.state < api.TaskState.COMPLETE]
+def _unfinished_tasks(tx: ReadTx, node_id: str) -> list[api.Task]:
+    candidates = tx.tasks.find(by.node(node_id))
+    return [task for task in candidates if task.status.state < api.TaskState.COMPLETE]
 
 
-def _selected(node: api.Node, wanted: api.ListNodesRequest.Filters) -> bool:
+def _matches(node: api.Node, criteria: api.ListNodesRequest.Filters) -> bool:
     described = node.HasField("description")
     hostname, engine = node.description.hostname, node.description.engine
-    named = not (wanted.names or wanted.name_prefixes) or described
-    engined = not wanted.labels or node.description.HasField("engine")
+    can_match_name = not (criteria.names or criteria.name_prefixes) or described
+    can_match_labels = not criteria.labels or node.description.HasField("engine")
     return (
-        named
-        and engined
-        and filters.is_one_of(hostname, wanted.names)
-        and filters.has_prefix(hostname, wanted.name_prefixes)
-        and filters.has_prefix(node.id, wanted.id_prefixes)
-        and filters.has_labels(engine.labels, wanted.labels)
-        and filters.has_labels(node.spec.annotations.labels, wanted.node_labels)
-        and filters.is_one_of(node.role, wanted.roles)
-        and filters.is_one_of(node.spec.membership, wanted.memberships)
+        can_match_name
+        and can_match_labels
+        and filters.is_one_of(hostname, criteria.names)
+        and filters.has_prefix(hostname, criteria.name_prefixes)
+        and filters.has_prefix(node.id, criteria.id_prefixes)
+        and filters.has_labels(engine.labels, criteria.labels)
+        and filters.has_labels(node.spec.annotations.labels, criteria.node_labels)
+        and filters.is_one_of(node.role, criteria.roles)
+        and filters.is_one_of(node.spec.membership, criteria.memberships)
     )

@@ -1,4 +1,4 @@
-"""Lists in pages: Control's own answers, each cut into messages that any client takes."""
+"""Paginated list calls, which keep each message within the size limit of gRPC clients."""
 
 from collections.abc import AsyncIterator, Iterator
 from typing import Any, Final
@@ -11,7 +11,7 @@ from workers.manager.control.handlers import Context
 _PAGE_BYTES: Final = 1 << 20
 
 
-def _paged(name: str) -> Any:
+def _make_paged_handler(name: str) -> Any:
     async def call(self: Any, request: Any, context: Context) -> AsyncIterator[Any]:
         for page in paginate(await getattr(self.control, name)(request, context)):
             yield page
@@ -21,31 +21,31 @@ def _paged(name: str) -> Any:
 
 
 class PagesServicer(pages_pb2_grpc.PagesServicer):
-    """Serves swarmd.v1.Pages out of the ControlServicer's answers."""
+    """The swarmd.v1.Pages servicer, which splits the responses of `ControlServicer`."""
 
     def __init__(self, control: Any) -> None:
         self.control = control
 
-    ListClusters = _paged("ListClusters")
-    ListConfigs = _paged("ListConfigs")
-    ListNetworks = _paged("ListNetworks")
-    ListNodes = _paged("ListNodes")
-    ListResources = _paged("ListResources")
-    ListSecrets = _paged("ListSecrets")
-    ListServices = _paged("ListServices")
-    ListTasks = _paged("ListTasks")
-    ListVolumes = _paged("ListVolumes")
+    ListClusters = _make_paged_handler("ListClusters")
+    ListConfigs = _make_paged_handler("ListConfigs")
+    ListNetworks = _make_paged_handler("ListNetworks")
+    ListNodes = _make_paged_handler("ListNodes")
+    ListResources = _make_paged_handler("ListResources")
+    ListSecrets = _make_paged_handler("ListSecrets")
+    ListServices = _make_paged_handler("ListServices")
+    ListTasks = _make_paged_handler("ListTasks")
+    ListVolumes = _make_paged_handler("ListVolumes")
 
 
 def paginate(reply: Message, max_bytes: int = _PAGE_BYTES) -> Iterator[Message]:
-    """The reply's one list in messages of limited size; a single object may exceed it."""
+    """Split a list response into pages. A page with a single object may exceed `max_bytes`."""
     (field,) = reply.DESCRIPTOR.fields
     page, size = type(reply)(), 0
-    for one in getattr(reply, field.name):
-        more = one.ByteSize()
-        if size and size + more > max_bytes:
+    for item in getattr(reply, field.name):
+        item_size = item.ByteSize()
+        if size and size + item_size > max_bytes:
             yield page
             page, size = type(reply)(), 0
-        getattr(page, field.name).append(one)
-        size += more
+        getattr(page, field.name).append(item)
+        size += item_size
     yield page

@@ -1,4 +1,4 @@
-"""What secrets and configs have in common: a name, some data, and that both stay (pure)."""
+"""Validation and update rules shared by secrets and configs."""
 
 from swarmd import api
 from swarmd.api import payloads
@@ -8,16 +8,16 @@ Spec = api.SecretSpec | api.ConfigSpec
 
 
 def check_size(kind: str, data: bytes) -> None:
-    """There is some, and it fits into a task's assignment."""
-    if fault := payloads.size_fault(kind, len(data)):
-        raise InvalidArgumentError(fault)
+    """Reject data that is empty or too large for a task assignment."""
+    if problem := payloads.size_fault(kind, len(data)):
+        raise InvalidArgumentError(problem)
 
 
 def relabel(old: Spec, new: Spec) -> None:
-    """Take over the labels; raises InvalidArgumentError where more would change.
+    """Copy the new labels. Raises InvalidArgumentError if the name or data would change.
 
-    Tasks that run already have the data; under the same name it must stay the same. It may be left
-    out, since a secret's is never shown.
+    The data is immutable because running tasks already have it. An update may omit it, since
+    clients cannot read a secret's data.
     """
     renamed = old.annotations.name != new.annotations.name
     if renamed or (new.data and new.data != old.data):

@@ -1,4 +1,4 @@
-"""References from services to the secrets, configs and networks that they name."""
+"""Validation of references to secrets, configs and networks."""
 
 from collections.abc import Iterable, Sized
 
@@ -9,7 +9,7 @@ from swarmd.store import ReadTable, ReadTx
 
 
 def check_secrets_exist(tx: ReadTx, container: api.ContainerSpec) -> None:
-    """Each has that id and that name; all that do not are told at once."""
+    """Check the ID and name of each referenced secret, and report all missing ones together."""
     references = ((r.secret_id, r.secret_name) for r in container.secrets)
     _check_exist("secret", tx.secrets, references)
 
@@ -20,7 +20,7 @@ def check_configs_exist(tx: ReadTx, container: api.ContainerSpec) -> None:
 
 
 def check_no_ingress_attachment(tx: ReadTx, spec: api.TaskSpec) -> None:
-    """The ingress network is for published ports alone."""
+    """Reject explicit attachments to the ingress network, which only serves published ports."""
     for attachment in spec.networks:
         network = tx.networks.get(attachment.target)
         if network is not None and is_ingress(network):
@@ -41,8 +41,8 @@ def check_unused(
         )
 
 
-def plural(noun: str, things: Sized) -> str:
-    return noun if len(things) == 1 else f"{noun}s"
+def plural(noun: str, items: Sized) -> str:
+    return noun if len(items) == 1 else f"{noun}s"
 
 
 def _check_exist(
@@ -52,8 +52,8 @@ def _check_exist(
 ) -> None:
     missing = []
     for object_id, name in references:
-        found = table.get(object_id)
-        if found is None or found.spec.annotations.name != name:
+        stored = table.get(object_id)
+        if stored is None or stored.spec.annotations.name != name:
             missing.append(name)
     if missing:
         raise InvalidArgumentError(f"{plural(kind, missing)} not found: {', '.join(missing)}")

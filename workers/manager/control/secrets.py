@@ -1,4 +1,4 @@
-"""Secret calls. Data comes in by CreateSecret and is kept back from every answer."""
+"""Secret handlers. Secret data is redacted from every response."""
 
 from swarmd import api, ids
 from swarmd.errors import (
@@ -21,7 +21,7 @@ class Secrets(Handlers):
         if not request.HasField("spec"):
             raise invalid_argument()
         _check_spec(request.spec)
-        secret = api.Secret(id=ids.new_id(self._random), spec=request.spec)
+        secret = api.Secret(id=ids.new_id(self._rng), spec=request.spec)
         try:
             secret = await self._store.update(lambda tx: tx.secrets.create(secret))
         except NameConflictError as error:
@@ -42,17 +42,17 @@ class Secrets(Handlers):
     async def ListSecrets(
         self, request: api.ListSecretsRequest, context: Context
     ) -> api.ListSecretsResponse:
-        wanted = request.filters
+        criteria = request.filters
         query = filters.query_any(
-            (by.name, wanted.names),
-            (by.name_prefix, wanted.name_prefixes),
-            (by.id_prefix, wanted.id_prefixes),
+            (by.name, criteria.names),
+            (by.name_prefix, criteria.name_prefixes),
+            (by.id_prefix, criteria.id_prefixes),
         )
         secrets = [
             redact(secret)
             for secret in self._store.view().secrets.find(query)
             if not secret.internal
-            and filters.has_labels(secret.spec.annotations.labels, wanted.labels)
+            and filters.has_labels(secret.spec.annotations.labels, criteria.labels)
         ]
         return api.ListSecretsResponse(secrets=secrets)
 
@@ -84,7 +84,7 @@ class Secrets(Handlers):
                 raise MissingError(f"could not find secret {request.secret_id}")
             users = tx.services.find(by.referenced_secret(secret.id))
             check_unused("secret", secret.spec.annotations.name, users)
-            volumes = [one for one in tx.volumes.find() if _uses(one, secret.id)]
+            volumes = [volume for volume in tx.volumes.find() if _uses_secret(volume, secret.id)]
             check_unused("secret", secret.spec.annotations.name, volumes, "volume")
             tx.secrets.delete(secret.id)
 
@@ -93,16 +93,16 @@ class Secrets(Handlers):
 
 
 def redact(secret: api.Secret) -> api.Secret:
-    """A copy that can be shown."""
-    shown = api.Secret()
-    shown.CopyFrom(secret)
-    shown.spec.ClearField("data")
-    return shown
+    """Return a copy of the secret without its data."""
+    redacted = api.Secret()
+    redacted.CopyFrom(secret)
+    redacted.spec.ClearField("data")
+    return redacted
 
 
-def _uses(volume: api.Volume, secret_id: str) -> bool:
-    """A volume cannot be detached or deleted without its secrets."""
-    return any(one.secret == secret_id for one in volume.spec.secrets)
+def _uses_secret(volume: api.Volume, secret_id: str) -> bool:
+    """Return whether the volume needs the secret, even if only to be detached or deleted."""
+    return any(reference.secret == secret_id for reference in volume.spec.secrets)
 
 
 def _check_spec(spec: api.SecretSpec) -> None:
@@ -110,6 +110,6 @@ def _check_spec(spec: api.SecretSpec) -> None:
     if spec.HasField("driver"):
         if not spec.driver.name:
             raise InvalidArgumentError("secret driver must have a name")
-        # Clients know it by UNKNOWN: there is nothing here that drivers are plugged into.
+        # Secret drivers are not supported. This is SwarmKit's error, with status UNKNOWN.
         raise SwarmError("plugin getter is nil")
     payloads.check_size("secret", spec.data)

@@ -1,7 +1,6 @@
-"""Binds the handlers to the Control service.
+"""The Control service, assembled from the handler classes.
 
-The classes have no state of their own, so that their order does not matter: each call is one
-handler, found by the name that the protos give it.
+Each class implements a separate set of methods, so their order does not matter.
 """
 
 from swarmd.api.protos import control_pb2_grpc
@@ -29,4 +28,4 @@ class ControlServicer(
     Volumes,
     control_pb2_grpc.ControlServicer,
 ):
-    """Every call of the users' API; see handlers.Handlers for what it is made of."""
+    """The complete control API. See `Handlers` for the constructor arguments."""

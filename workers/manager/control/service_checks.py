@@ -1,7 +1,7 @@
-"""Is this service spec sound (pure).
+"""Validation of service specs.
 
-The first fault found is the one told, in SwarmKit's order: annotations, task, mode, update,
-endpoint. The rollback config is not looked at; SwarmKit does not either, and clients send any.
+The first problem is reported, in SwarmKit's order: annotations, task, mode, update, endpoint. As in
+SwarmKit, the rollback config is not validated, so clients may send arbitrary values.
 """
 
 from collections.abc import Callable, Mapping
@@ -14,10 +14,10 @@ from swarmd.store.transaction import MAX_BYTES
 from workers.manager.control import names, port_checks, task_checks
 from workers.manager.control.durations import InvalidDurationError, nanos
 
-_MOST_COUNT: Final = (1 << 63) - 1  # counts above are negative ones, sent by a careless client
+_MAX_COUNT: Final = (1 << 63) - 1  # larger counts are negative numbers that wrapped around
 
-# When a service is updated, or a task replaced, the new and the old are written in one change.
-_MOST_BYTES: Final = MAX_BYTES // 2 - 8_192
+# Updating a service or replacing a task writes the old and new specs in one transaction.
+_MAX_SPEC_BYTES: Final = MAX_BYTES // 2 - 8_192
 _COUNTS: Final[Mapping[str, Callable[[api.ServiceSpec], int]]] = {
     "replicas": lambda spec: spec.replicated.replicas,
     "completions": lambda spec: spec.replicated_job.total_completions,
@@ -25,13 +25,13 @@ _COUNTS: Final[Mapping[str, Callable[[api.ServiceSpec], int]]] = {
 
 
 class UnreadableSpecError(SwarmError):
-    """To SwarmKit an update delay is a number: anything else fails while the call is read."""
+    """An invalid update delay, which SwarmKit rejects while unmarshalling the request."""
 
     status = Status.INTERNAL
 
 
 def check_service_spec(spec: api.ServiceSpec) -> None:
-    """Raises a SwarmError that names the first fault."""
+    """Validate the service spec, raising a SwarmError for the first problem."""
     _check_readable(spec)
     names.check_dns_name(spec.annotations)
     task_checks.check_task_spec(spec.task)
@@ -44,51 +44,51 @@ def check_service_spec(spec: api.ServiceSpec) -> None:
 
 
 def check_size(spec: api.ServiceSpec, old: api.ServiceSpec | None = None) -> None:
-    """Raises a SwarmError for a service that is too large, or asks for too many tasks.
+    """Reject a spec that is too large or requests too many tasks.
 
-    One that was so already, since before there was a limit, may change otherwise or shrink.
+    A service that predates the limits can still be updated as long as it does not grow.
     """
     size = spec.ByteSize()
-    if size > max(_MOST_BYTES, old.ByteSize() if old is not None else 0):
+    if size > max(_MAX_SPEC_BYTES, old.ByteSize() if old is not None else 0):
         raise ResourceExhaustedError(
-            f"a service of {size} bytes is too large: {_MOST_BYTES} is the most; large values"
-            " belong into configs"
+            f"service spec of {size} bytes is too large: the maximum is {_MAX_SPEC_BYTES}; move"
+            " large values into configs"
         )
-    for what, count_of in _COUNTS.items():
+    for noun, count_of in _COUNTS.items():
         count = count_of(spec)
         if count > max(services.MAX_TASKS, count_of(old) if old is not None else 0):
             raise InvalidArgumentError(
-                f"{count} {what} are more than a cluster can hold: {services.MAX_TASKS} is the"
-                " most for one service"
+                f"{count} {noun} exceed the maximum of {services.MAX_TASKS} per service"
             )
 
 
 def check_host_process(
     spec: api.ServiceSpec, old: api.ServiceSpec | None = None, *, networked: bool
 ) -> None:
-    """Raises a SwarmError for host processes that no node can run.
+    """Reject a host process that no node can run, unless `old` had the same problem.
 
-    One that was so already may change otherwise, or shrink. `networked` says whether any node
-    carries networks.
+    `networked` indicates whether any node supports overlay networks.
     """
-    fault = _host_fault(spec, networked=networked)
-    if fault and (old is None or _host_fault(old, networked=networked) != fault):
-        raise InvalidArgumentError(fault)
+    problem = _find_host_problem(spec, networked=networked)
+    if problem and (old is None or _find_host_problem(old, networked=networked) != problem):
+        raise InvalidArgumentError(problem)
 
 
 def check_schedule(spec: api.ServiceSpec, now: float, old: api.ServiceSpec | None = None) -> None:
-    """Raises a SwarmError for a schedule that cannot be kept, unless it was that already."""
-    fault = _fault(lambda: schedules.check(spec, now))
-    if fault and (old is None or _fault(lambda: schedules.check(old, now)) != fault):
-        raise InvalidArgumentError(fault)
+    """Reject an invalid schedule, unless `old` had the same problem."""
+    problem = _capture_error(lambda: schedules.check(spec, now))
+    if problem and (old is None or _capture_error(lambda: schedules.check(old, now)) != problem):
+        raise InvalidArgumentError(problem)
 
 
-def _host_fault(spec: api.ServiceSpec, *, networked: bool) -> str:
+def _find_host_problem(spec: api.ServiceSpec, *, networked: bool) -> str:
     labels, ports = spec.annotations.labels, spec.endpoint.ports
-    return _fault(lambda: host_tasks.check_spec(spec.task, ports, labels, networked=networked))
+    return _capture_error(
+        lambda: host_tasks.check_spec(spec.task, ports, labels, networked=networked)
+    )
 
 
-def _fault(check: Callable[[], None]) -> str:
+def _capture_error(check: Callable[[], None]) -> str:
     try:
         check()
     except InvalidArgumentError as error:
@@ -107,16 +107,16 @@ def _check_readable(spec: api.ServiceSpec) -> None:
 def _check_mode(spec: api.ServiceSpec) -> None:
     if spec.WhichOneof("mode") is None:
         raise InvalidArgumentError("Unrecognized service mode")
-    if spec.replicated.replicas > _MOST_COUNT:
+    if spec.replicated.replicas > _MAX_COUNT:
         raise InvalidArgumentError("Number of replicas must be non-negative")
-    if spec.replicated_job.max_concurrent > _MOST_COUNT:
+    if spec.replicated_job.max_concurrent > _MAX_COUNT:
         raise InvalidArgumentError("Maximum concurrent jobs must not be negative")
-    if spec.replicated_job.total_completions > _MOST_COUNT:
+    if spec.replicated_job.total_completions > _MAX_COUNT:
         raise InvalidArgumentError("Total completed jobs must not be negative")
 
 
 def _check_job(spec: api.ServiceSpec) -> None:
-    """A job is not updated: a change makes a new iteration of it."""
+    """Reject an update config, because changing a job starts a new iteration instead."""
     if spec.HasField("update"):
         raise InvalidArgumentError("Jobs may not have an update config")
 

@@ -1,4 +1,4 @@
-"""Service calls."""
+"""Service handlers."""
 
 from collections import Counter
 from typing import Final
@@ -25,7 +25,7 @@ from workers.manager.control.service_checks import (
 )
 from workers.manager.ipam import drivers
 
-_BESIDE_SPECS: Final = 1_024  # what else changes in a service
+_SERVICE_OVERHEAD_BYTES: Final = 1_024  # reserved for fields other than the specs
 
 
 class Services(Handlers):
@@ -58,24 +58,26 @@ class Services(Handlers):
     ) -> api.GetServiceResponse:
         if not request.service_id:
             raise invalid_argument()
-        service = _existing(self._store.view(), request.service_id)
-        answer = api.GetServiceResponse(service=service)
+        service = _get_service(self._store.view(), request.service_id)
+        response = api.GetServiceResponse(service=service)
         if request.insert_defaults:
-            answer.service.spec.CopyFrom(defaults.interpolate(service.spec))
-        return answer
+            response.service.spec.CopyFrom(defaults.interpolate(service.spec))
+        return response
 
     async def ListServices(
         self, request: api.ListServicesRequest, context: Context
     ) -> api.ListServicesResponse:
-        wanted = request.filters
+        criteria = request.filters
         query = filters.query_first(
-            (by.name, wanted.names),
-            (by.name_prefix, wanted.name_prefixes),
-            (by.id_prefix, wanted.id_prefixes),
-            (by.runtime, wanted.runtimes),
+            (by.name, criteria.names),
+            (by.name_prefix, criteria.name_prefixes),
+            (by.id_prefix, criteria.id_prefixes),
+            (by.runtime, criteria.runtimes),
         )
-        found = self._store.view().services.find(query)
-        return api.ListServicesResponse(services=[one for one in found if _selected(one, wanted)])
+        candidates = self._store.view().services.find(query)
+        return api.ListServicesResponse(
+            services=[service for service in candidates if _matches(service, criteria)]
+        )
 
     async def UpdateService(
         self, request: api.UpdateServiceRequest, context: Context
@@ -88,10 +90,10 @@ class Services(Handlers):
 
         def update(tx: WriteTx) -> api.Service:
             references.check_no_ingress_attachment(tx, request.spec.task)
-            old = _existing(tx, request.service_id)
+            old = _get_service(tx, request.service_id)
             _check_change(tx, old, request.spec)
             check_schedule(request.spec, self._clock.now(), old.spec)
-            return tx.services.update(self._updated(tx, request))
+            return tx.services.update(self._apply_update(tx, request))
 
         return api.UpdateServiceResponse(service=await self._store.update(update))
 
@@ -114,23 +116,24 @@ class Services(Handlers):
             if tasks.is_running(task) and tasks.is_unreachable(task)
         )
         statuses = [
-            _status(view, service_id, unreachable[service_id]) for service_id in request.services
+            _build_status(view, service_id, unreachable[service_id])
+            for service_id in request.services
         ]
         return api.ListServiceStatusesResponse(statuses=statuses)
 
     def _new_service(self, spec: api.ServiceSpec) -> api.Service:
-        service = api.Service(id=ids.new_id(self._random), spec=spec, spec_version=api.Version())
+        service = api.Service(id=ids.new_id(self._rng), spec=spec, spec_version=api.Version())
         if services.is_job(service):
             service.job_status.last_execution.CopyFrom(times.timestamp(self._clock.now()))
         if runs.has_schedule(service):
             runs.wait_for_first(service)
         return service
 
-    def _updated(self, tx: WriteTx, request: api.UpdateServiceRequest) -> api.Service:
-        """The service as the request makes it, under the version that its caller knew."""
+    def _apply_update(self, tx: WriteTx, request: api.UpdateServiceRequest) -> api.Service:
+        """Return the updated service, with the version that the client supplied."""
         service = tx.services.copy(request.service_id)
         service.meta.version.CopyFrom(request.service_version)
-        old, now = _existing(tx, request.service_id), self._clock.now()
+        old, now = _get_service(tx, request.service_id), self._clock.now()
         if request.rollback == api.UpdateServiceRequest.Rollback.PREVIOUS:
             _roll_back(service)
             service.update_status.started_at.CopyFrom(times.timestamp(now))
@@ -147,7 +150,7 @@ class Services(Handlers):
         return service
 
 
-def _existing(tx: ReadTx, service_id: str) -> api.Service:
+def _get_service(tx: ReadTx, service_id: str) -> api.Service:
     service = tx.services.get(service_id)
     if service is None:
         raise NotFoundError("service", service_id)
@@ -159,20 +162,20 @@ def _create(tx: WriteTx, service: api.Service) -> api.Service:
         return tx.services.create(service)
     except NameConflictError as error:
         name = service.spec.annotations.name
-        # Clients look for the first half, people need the second.
+        # Clients match on SwarmKit's prefix. The rest is for users.
         message = f"name conflicts with an existing object: service {name} already exists"
         raise AlreadyExistsError(message) from error
 
 
 def _has_networks(tx: ReadTx, spec: api.ServiceSpec) -> bool:
-    """Whether its tasks could be on networks between nodes; asked of host processes alone."""
+    """Return whether overlay networks are available. This only matters for host processes."""
     return not images.is_host(
         spec.task.container.image
     ) or networks.NODES in drivers.available_drivers(tx)
 
 
 def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> None:
-    """Whether this service may become that one."""
+    """Validate the change from the service's current spec to `spec`."""
     old = service.spec
     check_size(spec, old)
     options.check_spec(spec, old)
@@ -180,9 +183,9 @@ def _check_change(tx: ReadTx, service: api.Service, spec: api.ServiceSpec) -> No
     check_dependencies(tx, spec, old)
     if spec.HasField("endpoint") and spec.endpoint != old.endpoint:
         port_checks.check_conflicts(tx, spec.endpoint, service.id)
-    moved = list(spec.networks) != list(old.networks)
-    if moved and list(spec.task.networks) == list(old.task.networks):
-        # The old field for networks: it may be emptied, but not filled again.
+    networks_changed = list(spec.networks) != list(old.networks)
+    if networks_changed and list(spec.task.networks) == list(old.task.networks):
+        # The deprecated ServiceSpec.networks field may only change during a migration.
         raise UnimplementedError("networks must be migrated to TaskSpec before being changed")
     references.check_secrets_exist(tx, spec.task.container)
     references.check_configs_exist(tx, spec.task.container)
@@ -232,47 +235,47 @@ def _replace_spec(service: api.Service, spec: api.ServiceSpec) -> None:
     service.previous_spec.CopyFrom(service.spec)
     service.previous_spec_version.CopyFrom(service.spec_version)
     service.spec.CopyFrom(spec)
-    if service.ByteSize() > MAX_BYTES - _BESIDE_SPECS:
-        service.ClearField("previous_spec")  # better no way back than no way on
+    if service.ByteSize() > MAX_BYTES - _SERVICE_OVERHEAD_BYTES:
+        service.ClearField("previous_spec")  # give up the rollback rather than fail the update
         service.ClearField("previous_spec_version")
-    # Tasks made from this spec bear this number; that the object's own version is then already
-    # higher does not matter, since the two are never compared.
+    # Tasks record this version of the spec. It is never compared with the service's own version,
+    # which increases with this update.
     service.spec_version.CopyFrom(service.meta.version)
     service.ClearField("update_status")
 
 
 def _roll_back(service: api.Service) -> None:
-    """Swap the spec with the one before it, so that a second time brings it back."""
+    """Swap the current and previous specs, so that a second rollback undoes the first."""
     if not service.HasField("previous_spec"):
         raise FailedPreconditionError(f"service {service.id} does not have a previous spec")
-    now = api.Service(spec=service.spec, spec_version=service.spec_version)
+    current = api.Service(spec=service.spec, spec_version=service.spec_version)
     service.spec.CopyFrom(service.previous_spec)
     service.spec_version.CopyFrom(service.previous_spec_version)
-    service.previous_spec.CopyFrom(now.spec)
-    service.previous_spec_version.CopyFrom(now.spec_version)
+    service.previous_spec.CopyFrom(current.spec)
+    service.previous_spec_version.CopyFrom(current.spec_version)
     service.update_status.Clear()
     service.update_status.state = api.UpdateStatus.UpdateState.ROLLBACK_STARTED
     service.update_status.message = "manually requested rollback"
 
 
-def _selected(service: api.Service, wanted: api.ListServicesRequest.Filters) -> bool:
+def _matches(service: api.Service, criteria: api.ListServicesRequest.Filters) -> bool:
     annotations = service.spec.annotations
     return (
-        filters.is_one_of(annotations.name, wanted.names)
-        and filters.has_prefix(annotations.name, wanted.name_prefixes)
-        and filters.has_prefix(service.id, wanted.id_prefixes)
-        and filters.has_labels(annotations.labels, wanted.labels)
-        and filters.is_one_of(filters.runtime(service.spec.task), wanted.runtimes)
+        filters.is_one_of(annotations.name, criteria.names)
+        and filters.has_prefix(annotations.name, criteria.name_prefixes)
+        and filters.has_prefix(service.id, criteria.id_prefixes)
+        and filters.has_labels(annotations.labels, criteria.labels)
+        and filters.is_one_of(filters.runtime(service.spec.task), criteria.runtimes)
     )
 
 
-def _status(
+def _build_status(
     view: ReadTx, service_id: str, unreachable: int
 ) -> api.ListServiceStatusesResponse.ServiceStatus:
-    """How many tasks it wants, has running and, if it is a job, has completed.
+    """Count the service's desired, running and, for jobs, completed tasks.
 
-    A service that is gone wants none; its last tasks are counted as long as they run.
-    `unreachable` is the number of its tasks that were last seen running on nodes that are down.
+    A removed service has no desired tasks, but its running tasks are still counted. `unreachable`
+    is the number of its tasks that were last seen running on nodes that are down.
     """
     status = api.ListServiceStatusesResponse.ServiceStatus(service_id=service_id)
     service = view.services.get(service_id)
@@ -281,28 +284,28 @@ def _status(
         status.running_tasks = view.tasks.count(by.service(service_id), is_running) - unreachable
         status.desired_tasks = service.spec.replicated.replicas if service is not None else 0
         return status
-    found = view.tasks.find(by.service(service_id))
+    service_tasks = view.tasks.find(by.service(service_id))
     if service.HasField("job_status"):
         iteration = services.job_iteration(service)
-        found = [task for task in found if _is_of_iteration(task, iteration)]
-        status.completed_tasks = sum(map(tasks.has_completed, found))
+        service_tasks = [task for task in service_tasks if _is_in_iteration(task, iteration)]
+        status.completed_tasks = sum(map(tasks.has_completed, service_tasks))
     status.running_tasks = sum(
-        tasks.is_running(task) and not tasks.is_unreachable(task) for task in found
+        tasks.is_running(task) and not tasks.is_unreachable(task) for task in service_tasks
     )
     if services.is_replicated_job(service):
         status.desired_tasks = service.spec.replicated_job.max_concurrent
     else:
-        status.desired_tasks = sum(_is_desired(task) for task in found)
+        status.desired_tasks = sum(_is_desired(task) for task in service_tasks)
     return status
 
 
-def _is_of_iteration(task: api.Task, iteration: int) -> bool:
-    is_of_run = task.HasField("job_iteration") and not runs.is_failure_hook(task)
-    return is_of_run and task.job_iteration.index == iteration
+def _is_in_iteration(task: api.Task, iteration: int) -> bool:
+    is_job_task = task.HasField("job_iteration") and not runs.is_failure_hook(task)
+    return is_job_task and task.job_iteration.index == iteration
 
 
 def _is_desired(task: api.Task) -> bool:
-    """Whether the task counts as desired, for a service with a task on every node."""
+    """Return whether a task of a global service or job counts as desired."""
     if task.desired_state == api.TaskState.COMPLETE:
         return not tasks.has_completed(task)
     return task.desired_state == api.TaskState.RUNNING

@@ -1,4 +1,4 @@
-"""Is this task spec sound (pure): resources, restart, placement, references, runtime."""
+"""Validation of task specs: resources, restart policy, placement, references and runtime."""
 
 import json
 from collections.abc import Iterable
@@ -10,16 +10,16 @@ from workers.manager.control import container_checks
 from workers.manager.control.durations import nanos
 from workers.manager.placement import constraints
 
-_LEAST_NANO_CPUS: Final = 1_000_000
-_LEAST_MEMORY: Final = 4 << 20
-_SHORTEST_KIND: Final = 3
+_MIN_NANO_CPUS: Final = 1_000_000
+_MIN_MEMORY_BYTES: Final = 4 << 20
+_MIN_KIND_LENGTH: Final = 3
 _RESERVED_KINDS: Final = frozenset({"container", "attachment"})
 
 _Reference = api.SecretReference | api.ConfigReference
 
 
 def check_task_spec(spec: api.TaskSpec) -> None:
-    """Raises a SwarmError that names the first fault."""
+    """Validate the task spec, raising a SwarmError for the first problem."""
     _check_resources(spec.resources.limits)
     _check_resources(spec.resources.reservations)
     _check_restart(spec.restart)
@@ -30,13 +30,15 @@ def check_task_spec(spec: api.TaskSpec) -> None:
 
 
 def _check_resources(resources: api.Resources) -> None:
-    """Zero is no limit; a negative amount is too little."""
+    """Enforce the minimum CPU and memory values. Zero means no limit."""
     cpus = resources.nano_cpus
-    if cpus != 0 and cpus < _LEAST_NANO_CPUS:
-        least = _LEAST_NANO_CPUS / 1e9
-        raise InvalidArgumentError(f"invalid cpu value {cpus / 1e9:g}: Must be at least {least:g}")
+    if cpus != 0 and cpus < _MIN_NANO_CPUS:
+        minimum = _MIN_NANO_CPUS / 1e9
+        raise InvalidArgumentError(
+            f"invalid cpu value {cpus / 1e9:g}: Must be at least {minimum:g}"
+        )
     memory = resources.memory_bytes
-    if memory != 0 and memory < _LEAST_MEMORY:
+    if memory != 0 and memory < _MIN_MEMORY_BYTES:
         raise InvalidArgumentError(f"invalid memory value {memory}: Must be at least 4MiB")
 
 
@@ -61,7 +63,7 @@ def _check_runtime(spec: api.TaskSpec) -> None:
 
 def _check_generic(spec: api.GenericRuntimeSpec) -> None:
     kind = json.dumps(spec.kind, ensure_ascii=False)
-    if len(spec.kind.encode()) < _SHORTEST_KIND:
+    if len(spec.kind.encode()) < _MIN_KIND_LENGTH:
         raise InvalidArgumentError(f"Generic runtime: Invalid name {kind}")
     if spec.kind.lower() in _RESERVED_KINDS:
         raise InvalidArgumentError(f"Generic runtime: {kind} is a reserved name")
@@ -83,8 +85,8 @@ def _check_configs(container: api.ContainerSpec) -> None:
 
 
 def _check_references(kind: str, references: Iterable[tuple[str, str, _Reference]]) -> None:
-    """Each is shown to the task somewhere, and no two in the same file."""
-    users: dict[str, str] = {}
+    """Check that every reference has a target and that file targets are unique."""
+    targets: dict[str, str] = {}
     for object_id, name, reference in references:
         if not object_id or not name:
             raise InvalidArgumentError(f"malformed {kind} reference")
@@ -92,27 +94,27 @@ def _check_references(kind: str, references: Iterable[tuple[str, str, _Reference
         if target is None:
             raise InvalidArgumentError(f"malformed {kind} reference, no target provided")
         if target == "file":
-            _check_file(kind, name, reference.file.name, users)
+            _check_file(kind, name, reference.file.name, targets)
 
 
-def _check_file(kind: str, name: str, path: str, users: dict[str, str]) -> None:
+def _check_file(kind: str, name: str, path: str, targets: dict[str, str]) -> None:
     if not path:
         raise InvalidArgumentError(
             f"malformed file {kind} reference, invalid target file name provided"
         )
-    if path in users:
+    if path in targets:
         raise InvalidArgumentError(
-            f"{kind} references '{users[path]}' and '{name}' have a conflicting target: '{path}'"
+            f"{kind} references '{targets[path]}' and '{name}' have a conflicting target: '{path}'"
         )
-    users[path] = name
+    targets[path] = name
 
 
 def _check_credential_spec(container: api.ContainerSpec) -> None:
-    """A credential spec kept in a config reaches the engine only by a reference to that."""
-    wanted = container.privileges.credential_spec.config
+    """Require a runtime reference to the credential spec's config, so the node receives it."""
+    config_id = container.privileges.credential_spec.config
     runtime = {r.config_id for r in container.configs if r.WhichOneof("target") == "runtime"}
-    if wanted and wanted not in runtime:
+    if config_id and config_id not in runtime:
         raise InvalidArgumentError(
-            f"CredentialSpec references config '{wanted}', but that config isn't in config "
+            f"CredentialSpec references config '{config_id}', but that config isn't in config "
             "references with RuntimeTarget"
         )

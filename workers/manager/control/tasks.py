@@ -1,4 +1,4 @@
-"""Task calls."""
+"""Task handlers."""
 
 from swarmd import api
 from swarmd.errors import NotFoundError
@@ -20,22 +20,22 @@ class Tasks(Handlers):
     async def ListTasks(
         self, request: api.ListTasksRequest, context: Context
     ) -> api.ListTasksResponse:
-        wanted, view = request.filters, self._store.view()
+        criteria, view = request.filters, self._store.view()
         query = filters.query_first(
-            (by.name, wanted.names),
-            (by.name_prefix, wanted.name_prefixes),
-            (by.id_prefix, wanted.id_prefixes),
-            (by.service, wanted.service_ids),
-            (by.runtime, wanted.runtimes),
-            (by.node, wanted.node_ids),
-            (by.desired_state, wanted.desired_states),
+            (by.name, criteria.names),
+            (by.name_prefix, criteria.name_prefixes),
+            (by.id_prefix, criteria.id_prefixes),
+            (by.service, criteria.service_ids),
+            (by.runtime, criteria.runtimes),
+            (by.node, criteria.node_ids),
+            (by.desired_state, criteria.desired_states),
         )
-        found = view.tasks.find(query)
+        tasks = view.tasks.find(query)
         if request.HasField("filters"):
-            found = [task for task in found if _selected(task, wanted)]
-        if wanted.up_to_date:
-            found = [task for task in found if self._is_up_to_date(task, view)]
-        return api.ListTasksResponse(tasks=found)
+            tasks = [task for task in tasks if _matches(task, criteria)]
+        if criteria.up_to_date:
+            tasks = [task for task in tasks if self._is_up_to_date(task, view)]
+        return api.ListTasksResponse(tasks=tasks)
 
     async def RemoveTask(
         self, request: api.RemoveTaskRequest, context: Context
@@ -46,26 +46,28 @@ class Tasks(Handlers):
         return api.RemoveTaskResponse()
 
     def _is_up_to_date(self, task: api.Task, view: ReadTx) -> bool:
-        """An update would leave it; one whose service is gone has nothing to be up to."""
+        """Return whether the task's service exists and an update would not replace the task."""
         service = view.services.get(task.service_id)
         node = view.nodes.get(task.node_id)
         return service is not None and not is_dirty(service, task, node)
 
 
-def _selected(task: api.Task, wanted: api.ListTasksRequest.Filters) -> bool:
+def _matches(task: api.Task, criteria: api.ListTasksRequest.Filters) -> bool:
     return (
-        filters.has_prefix(task.id, wanted.id_prefixes)
-        and filters.has_labels(task.service_annotations.labels, wanted.labels)
-        and filters.is_one_of(task.service_id, wanted.service_ids)
-        and filters.is_one_of(task.node_id, wanted.node_ids)
-        and filters.is_one_of(filters.runtime(task.spec), wanted.runtimes)
-        and filters.is_one_of(task.desired_state, wanted.desired_states)
-        and _named(task, wanted)
+        filters.has_prefix(task.id, criteria.id_prefixes)
+        and filters.has_labels(task.service_annotations.labels, criteria.labels)
+        and filters.is_one_of(task.service_id, criteria.service_ids)
+        and filters.is_one_of(task.node_id, criteria.node_ids)
+        and filters.is_one_of(filters.runtime(task.spec), criteria.runtimes)
+        and filters.is_one_of(task.desired_state, criteria.desired_states)
+        and _matches_name(task, criteria)
     )
 
 
-def _named(task: api.Task, wanted: api.ListTasksRequest.Filters) -> bool:
-    if not (wanted.names or wanted.name_prefixes):
-        return True  # most lists: spare them making names for thousands of tasks
+def _matches_name(task: api.Task, criteria: api.ListTasksRequest.Filters) -> bool:
+    if not (criteria.names or criteria.name_prefixes):
+        return True  # avoid building thousands of names in the common case
     name = task_name(task)
-    return filters.is_one_of(name, wanted.names) and filters.has_prefix(name, wanted.name_prefixes)
+    return filters.is_one_of(name, criteria.names) and filters.has_prefix(
+        name, criteria.name_prefixes
+    )

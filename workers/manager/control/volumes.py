@@ -1,4 +1,4 @@
-"""Volume calls. A volume is made, attached and deleted by what carries these wishes out."""
+"""Volume handlers. They only update the store; the volume manager calls the CSI plugins."""
 
 from typing import Final
 
@@ -9,7 +9,7 @@ from workers.manager.control import filters
 from workers.manager.control.handlers import Context, Handlers
 from workers.manager.control.references import plural
 
-_FIXED: Final = (  # what the storage was made with, by SwarmKit's names
+_IMMUTABLE_FIELDS: Final = (  # with their names in SwarmKit's errors
     ("group", "Group"),
     ("AccessibilityRequirements", "AccessibilityRequirements"),
     ("driver", "Driver"),
@@ -25,7 +25,7 @@ class Volumes(Handlers):
         self, request: api.CreateVolumeRequest, context: Context
     ) -> api.CreateVolumeResponse:
         _check_request(request)
-        volume = api.Volume(id=ids.new_id(self._random), spec=request.spec)
+        volume = api.Volume(id=ids.new_id(self._rng), spec=request.spec)
 
         def create(tx: WriteTx) -> api.Volume:
             _check_secrets(tx, request.spec)
@@ -36,23 +36,23 @@ class Volumes(Handlers):
     async def GetVolume(
         self, request: api.GetVolumeRequest, context: Context
     ) -> api.GetVolumeResponse:
-        return api.GetVolumeResponse(volume=_found(self._store.view(), request.volume_id))
+        return api.GetVolumeResponse(volume=_get_volume(self._store.view(), request.volume_id))
 
     async def ListVolumes(
         self, request: api.ListVolumesRequest, context: Context
     ) -> api.ListVolumesResponse:
-        wanted = request.filters
+        criteria = request.filters
         query = filters.query_first(
-            (by.name, wanted.names),
-            (by.id_prefix, wanted.id_prefixes),
-            (by.group, wanted.groups),
-            (by.driver, wanted.drivers),
-            (by.name_prefix, wanted.name_prefixes),
+            (by.name, criteria.names),
+            (by.id_prefix, criteria.id_prefixes),
+            (by.group, criteria.groups),
+            (by.driver, criteria.drivers),
+            (by.name_prefix, criteria.name_prefixes),
         )
         volumes = [
             volume
             for volume in self._store.view().volumes.find(query)
-            if _is_listed(volume, wanted)
+            if _matches(volume, criteria)
         ]
         return api.ListVolumesResponse(volumes=volumes)
 
@@ -67,7 +67,7 @@ class Volumes(Handlers):
             raise InvalidArgumentError("VolumeVersion must not be empty")
 
         def update(tx: WriteTx) -> api.Volume:
-            _check_change(_found(tx, request.volume_id).spec, request.spec)
+            _check_change(_get_volume(tx, request.volume_id).spec, request.spec)
             volume = tx.volumes.copy(request.volume_id)
             volume.spec.annotations.labels.clear()
             volume.spec.annotations.labels.update(request.spec.annotations.labels)
@@ -80,44 +80,44 @@ class Volumes(Handlers):
     async def RemoveVolume(
         self, request: api.RemoveVolumeRequest, context: Context
     ) -> api.RemoveVolumeResponse:
-        """Mark it for deletion, which cannot be undone; by force, forget it as it is."""
+        """Mark a volume for deletion irreversibly. With `force`, only delete its record."""
 
         def remove(tx: WriteTx) -> None:
-            volume = _found(tx, request.volume_id)
+            volume = _get_volume(tx, request.volume_id)
             if request.force:
                 tx.volumes.delete(volume.id)
                 return
-            if volume.publish_status or _is_given(tx, volume.id):
+            if volume.publish_status or _is_in_use(tx, volume.id):
                 raise FailedPreconditionError("volume is still in use")
-            own = tx.volumes.copy(volume.id)
-            own.pending_delete = True
-            tx.volumes.update(own)
+            updated = tx.volumes.copy(volume.id)
+            updated.pending_delete = True
+            tx.volumes.update(updated)
 
         await self._store.update(remove)
         return api.RemoveVolumeResponse()
 
 
-def _found(tx: ReadTx, volume_id: str) -> api.Volume:
+def _get_volume(tx: ReadTx, volume_id: str) -> api.Volume:
     volume = tx.volumes.get(volume_id)
     if volume is None:
         raise NotFoundError("volume", volume_id)
     return volume
 
 
-def _is_listed(volume: api.Volume, wanted: api.ListVolumesRequest.Filters) -> bool:
+def _matches(volume: api.Volume, criteria: api.ListVolumesRequest.Filters) -> bool:
     spec = volume.spec
     return (
-        filters.is_one_of(spec.annotations.name, wanted.names)
-        and filters.has_prefix(spec.annotations.name, wanted.name_prefixes)
-        and filters.has_prefix(volume.id, wanted.id_prefixes)
-        and filters.has_labels(spec.annotations.labels, wanted.labels)
-        and filters.is_one_of(spec.group, wanted.groups)
-        and filters.is_one_of(spec.driver.name, wanted.drivers)
+        filters.is_one_of(spec.annotations.name, criteria.names)
+        and filters.has_prefix(spec.annotations.name, criteria.name_prefixes)
+        and filters.has_prefix(volume.id, criteria.id_prefixes)
+        and filters.has_labels(spec.annotations.labels, criteria.labels)
+        and filters.is_one_of(spec.group, criteria.groups)
+        and filters.is_one_of(spec.driver.name, criteria.drivers)
     )
 
 
-def _is_given(tx: ReadTx, volume_id: str) -> bool:
-    """A task was given it, and has not ended; it may be on its way to the task's node yet."""
+def _is_in_use(tx: ReadTx, volume_id: str) -> bool:
+    """Return whether an unfinished task uses the volume, even if it is not published yet."""
     tasks = tx.tasks.find(by.attached_volume(volume_id))
     return any(task.status.state <= api.TaskState.RUNNING for task in tasks)
 
@@ -125,7 +125,7 @@ def _is_given(tx: ReadTx, volume_id: str) -> bool:
 def _check_change(before: api.VolumeSpec, after: api.VolumeSpec) -> None:
     if before.annotations.name != after.annotations.name:
         raise InvalidArgumentError("Name cannot be updated")
-    for field, name in _FIXED:
+    for field, name in _IMMUTABLE_FIELDS:
         if getattr(before, field) != getattr(after, field):
             raise InvalidArgumentError(f"{name} cannot be updated")
     _check_availability(after)
@@ -133,7 +133,7 @@ def _check_change(before: api.VolumeSpec, after: api.VolumeSpec) -> None:
 
 def _check_availability(spec: api.VolumeSpec) -> None:
     if spec.availability not in _AVAILABILITIES:
-        raise InvalidArgumentError(f"there is no volume availability {spec.availability}")
+        raise InvalidArgumentError(f"invalid volume availability {spec.availability}")
 
 
 def _check_request(request: api.CreateVolumeRequest) -> None:
@@ -153,16 +153,18 @@ def _check_request(request: api.CreateVolumeRequest) -> None:
     _check_sizes(request.spec.capacity_range)
 
 
-def _check_sizes(wanted: api.CapacityRange) -> None:
-    """SwarmKit lets the plugin refuse these, for ever."""
-    if wanted.required_bytes < 0 or wanted.limit_bytes < 0:
+def _check_sizes(capacity: api.CapacityRange) -> None:
+    """Reject invalid capacity ranges, which SwarmKit would retry at the plugin forever."""
+    if capacity.required_bytes < 0 or capacity.limit_bytes < 0:
         raise InvalidArgumentError("CapacityRange: a size cannot be negative")
-    if 0 < wanted.limit_bytes < wanted.required_bytes:
-        raise InvalidArgumentError("CapacityRange: the limit is below what is required")
+    if 0 < capacity.limit_bytes < capacity.required_bytes:
+        raise InvalidArgumentError("CapacityRange: the limit is less than the required size")
 
 
 def _check_secrets(tx: ReadTx, spec: api.VolumeSpec) -> None:
-    missing = [one.secret for one in spec.secrets if tx.secrets.get(one.secret) is None]
+    missing = [
+        reference.secret for reference in spec.secrets if tx.secrets.get(reference.secret) is None
+    ]
     if missing:
         noun = plural("secret", missing)
         raise InvalidArgumentError(f"{noun} not found: {', '.join(missing)}")
