@@ -1,4 +1,4 @@
-"""The calls to a volume's plugin; each can be repeated, and each raises a SwarmError."""
+"""Idempotent calls to CSI controller plugins. Failures raise SwarmError."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -10,8 +10,8 @@ from swarmd.csi.driver import Drivers
 from swarmd.errors import FailedPreconditionError, Status, SwarmError
 from swarmd.store import Store
 
-# After these nothing was made: what the request asks for cannot be had.
-_NOTHING_MADE: Final = frozenset(
+# These statuses guarantee that the plugin did not create the volume.
+_DEFINITE_FAILURES: Final = frozenset(
     {
         Status.INVALID_ARGUMENT,
         Status.NOT_FOUND,
@@ -24,7 +24,7 @@ _NOTHING_MADE: Final = frozenset(
 
 
 class Controller:
-    """The plugins of this host, asked about volumes and nodes of the store."""
+    """An adapter from store objects to the CSI plugins on this host."""
 
     def __init__(self, drivers: Drivers, store: Store) -> None:
         self._drivers = drivers
@@ -32,17 +32,20 @@ class Controller:
         self._node_ids: dict[tuple[str, str], str] = {}
 
     def record_node(self, node: api.Node) -> bool:
-        """Remember what the plugins call the node, also for when they no longer say it."""
-        told = {(one.plugin_name, node.id): one.node_id for one in node.description.csi_info}
-        is_news = not told.items() <= self._node_ids.items()
-        self._node_ids |= told
-        return is_news
+        """Cache the node's CSI node IDs and return whether any are new.
+
+        The IDs stay cached after the node stops reporting them.
+        """
+        reported = {(info.plugin_name, node.id): info.node_id for info in node.description.csi_info}
+        changed = not reported.items() <= self._node_ids.items()
+        self._node_ids |= reported
+        return changed
 
     async def create(self, volume: api.Volume) -> api.VolumeInfo:
-        """Make it; one that is there already is the same one."""
+        """Create the volume, or return the existing volume with the same name."""
         driver = self._drivers.get(volume.spec.driver.name)
-        abilities = await driver.get_capabilities()
-        if not abilities.can_create:
+        capabilities = await driver.get_capabilities()
+        if not capabilities.can_create:
             return api.VolumeInfo(volume_id=volume.spec.annotations.name)
         request = csi.CreateVolumeRequest(
             name=volume.spec.annotations.name,
@@ -51,27 +54,27 @@ class Controller:
             secrets=self._secrets(volume),
             capacity_range=convert.to_capacity_range(volume.spec.capacity_range),
         )
-        wanted = convert.to_topology_requirement(volume.spec.AccessibilityRequirements)
-        if wanted is not None and not abilities.has_topology:
+        topology = convert.to_topology_requirement(volume.spec.AccessibilityRequirements)
+        if topology is not None and not capabilities.has_topology:
             raise FailedPreconditionError(
                 f"CSI plugin {driver.name} does not support topology, which the volume requires"
             )
-        if wanted is not None:
-            request.accessibility_requirements.CopyFrom(wanted)
-        answer = await driver.call_controller("CreateVolume", request)
-        return convert.to_volume_info(answer.volume)
+        if topology is not None:
+            request.accessibility_requirements.CopyFrom(topology)
+        response = await driver.call_controller("CreateVolume", request)
+        return convert.to_volume_info(response.volume)
 
     async def publish(self, volume: api.Volume, node_id: str) -> Mapping[str, str]:
-        """Attach it to the node; gives what the node must know for it."""
+        """Attach the volume to a node and return its publish context."""
         driver = self._drivers.get(volume.spec.driver.name)
         if not (await driver.get_capabilities()).can_publish:
             return {}
-        name = self._node_ids.get((driver.name, node_id))
-        if not name:
+        csi_node_id = self._node_ids.get((driver.name, node_id))
+        if not csi_node_id:
             raise FailedPreconditionError(f"node {node_id} does not report plugin {driver.name}")
         request = csi.ControllerPublishVolumeRequest(
             volume_id=volume.volume_info.volume_id,
-            node_id=name,
+            node_id=csi_node_id,
             volume_capability=convert.to_capability(volume.spec.access_mode),
             secrets=self._secrets(volume),
             volume_context=volume.volume_info.volume_context,
@@ -82,19 +85,19 @@ class Controller:
         return context
 
     async def unpublish(self, volume: api.Volume, node_id: str) -> None:
-        """Detach it from the node, which may be long gone."""
+        """Detach the volume from a node, which may have been removed from the cluster."""
         driver = self._drivers.get(volume.spec.driver.name)
         if not (await driver.get_capabilities()).can_publish:
             return
         request = csi.ControllerUnpublishVolumeRequest(
             volume_id=volume.volume_info.volume_id,
-            node_id=self._name_to_detach(driver.name, volume, node_id),
+            node_id=self._node_id_to_detach(driver.name, volume, node_id),
             secrets=self._secrets(volume),
         )
         await driver.call_controller("ControllerUnpublishVolume", request)
 
     async def delete(self, volume: api.Volume) -> None:
-        """Delete it, data and all."""
+        """Delete the volume and its data."""
         driver = self._drivers.get(volume.spec.driver.name)
         if not (await driver.get_capabilities()).can_create:
             return
@@ -106,20 +109,20 @@ class Controller:
     async def close(self) -> None:
         await self._drivers.close()
 
-    def _name_to_detach(self, plugin: str, volume: api.Volume, node_id: str) -> str:
-        """What the plugin calls the node; nothing, for every node, where it is the only one."""
-        name = self._node_ids.get((plugin, node_id), "")
-        if not name and len(volume.publish_status) > 1:
+    def _node_id_to_detach(self, plugin: str, volume: api.Volume, node_id: str) -> str:
+        """Return the CSI node ID, or "" (all nodes) if it is unknown and no other is attached."""
+        csi_node_id = self._node_ids.get((plugin, node_id), "")
+        if not csi_node_id and len(volume.publish_status) > 1:
             raise FailedPreconditionError(
-                f"what plugin {plugin} calls node {node_id} is not known any more: it can be"
-                " detached once the volume is on no other node"
+                f"the ID of node {node_id} in plugin {plugin} is no longer known: the volume can"
+                " only be detached once no other node uses it"
             )
-        return name
+        return csi_node_id
 
     def _secrets(self, volume: api.Volume) -> dict[str, str]:
         return convert.resolve_secrets(volume.spec.secrets, self._store.view().secrets.get)
 
 
 def is_definite_failure(error: SwarmError) -> bool:
-    """Whether a create that ended so left nothing behind."""
-    return error.status in _NOTHING_MADE
+    """Return whether a failed CreateVolume call is known to have created nothing."""
+    return error.status in _DEFINITE_FAILURES

@@ -1,4 +1,4 @@
-"""What a call's end changes about its volume: each edits a copy that is ours (pure)."""
+"""Functions that record the result of a plugin call in a mutable copy of the volume."""
 
 from collections.abc import Mapping, Sequence
 from typing import Final
@@ -7,7 +7,7 @@ from swarmd import api
 from swarmd.api.volumes import FAILURE
 from workers.manager.csi.plan import Action, State, Step
 
-_DOING: Final = {
+_VERBS: Final = {
     Action.CREATE: "creating",
     Action.PUBLISH: "publishing",
     Action.UNPUBLISH: "unpublishing",
@@ -16,7 +16,7 @@ _DOING: Final = {
 
 
 def set_statuses(volume: api.Volume, statuses: Sequence[api.VolumePublishStatus]) -> None:
-    """Where it is to be."""
+    """Replace the volume's publish statuses."""
     _replace(volume, statuses)
 
 
@@ -34,23 +34,23 @@ def mark_published(volume: api.Volume, node_id: str, context: Mapping[str, str])
 
 
 def mark_unpublished(volume: api.Volume, node_id: str) -> None:
-    _replace(volume, [one for one in volume.publish_status if one.node_id != node_id])
+    _replace(volume, [status for status in volume.publish_status if status.node_id != node_id])
 
 
 def record_failure(volume: api.Volume, step: Step, error: str) -> None:
-    """Say so: for a node in its publish status, else in the volume's indices."""
-    sentence = f"error {_DOING[step.action]} volume: {error}"
+    """Record an error in the node's publish status, or else in the volume's indices."""
+    message = f"error {_VERBS[step.action]} volume: {error}"
     if step.node_id:
         for status in volume.publish_status:
             if status.node_id == step.node_id:
-                status.message = sentence
+                status.message = message
     else:
         _clear_failure(volume)
-        volume.spec.annotations.indices.add(key=FAILURE, val=sentence)
+        volume.spec.annotations.indices.add(key=FAILURE, val=message)
 
 
 def _clear_failure(volume: api.Volume) -> None:
-    kept = [one for one in volume.spec.annotations.indices if one.key != FAILURE]
+    kept = [index for index in volume.spec.annotations.indices if index.key != FAILURE]
     del volume.spec.annotations.indices[:]
     volume.spec.annotations.indices.extend(kept)
 

@@ -1,4 +1,4 @@
-"""VolumeManager.run: each volume is made, attached where tasks need it, detached and deleted."""
+"""The leader component that reconciles cluster volumes with their CSI plugins."""
 
 import asyncio
 from collections.abc import Callable
@@ -29,16 +29,16 @@ from workers.manager.csi import outcomes, plan
 from workers.manager.csi.controller import Controller, is_definite_failure
 from workers.manager.csi.plan import Action, Step
 
-_FIRST_RETRY_SECONDS: Final = 0.1
-_LAST_RETRY_SECONDS: Final = 600.0
-_ABSENT_SECONDS: Final = 10.0  # a plugin that is not there costs nothing to ask
-LINGER_SECONDS: Final = 2.0  # a task that is restarted on its node needs its volume again at once
+_MIN_RETRY_SECONDS: Final = 0.1
+_MAX_RETRY_SECONDS: Final = 600.0
+_UNAVAILABLE_RETRY_SECONDS: Final = 10.0  # retrying an unavailable plugin is cheap
+LINGER_SECONDS: Final = 2.0  # a task that restarts on the same node reuses the volume
 
 log = get_logger(__name__)
 
 
 class VolumeManager:
-    """Looks after all volumes, each in a task of its own, for as long as this manager leads."""
+    """A component that runs one reconciler per volume."""
 
     def __init__(
         self,
@@ -49,29 +49,29 @@ class VolumeManager:
         *,
         linger_seconds: float = LINGER_SECONDS,
     ) -> None:
-        """A node that needs a volume no more keeps it for as long as `linger_seconds`."""
+        """Create the manager. An idle volume stays published for `linger_seconds`."""
         self._linger_seconds = linger_seconds
         self._store = store
         self._controller = Controller(drivers, store)
         self._clock = clock
-        self._random = rng
-        self._keepers: dict[str, _Keeper] = {}
+        self._rng = rng
+        self._reconcilers: dict[str, _Reconciler] = {}
 
     async def run(self) -> None:
-        """Look after them until cancelled."""
+        """Reconcile volumes until cancelled."""
         selects = (
             Select(api.Volume),
             Select(api.Task, where=lambda event: bool(event.object.volumes)),
-            Select(api.Node, where=_concerns_volumes),
+            Select(api.Node, where=_affects_volumes),
         )
         try:
             async with asyncio.TaskGroup() as group:
                 while True:
                     async with self._store.watch(*selects) as watcher:
-                        self._look_at_all(group)
+                        self._resync(group)
                         await self._follow(watcher, group)
         finally:
-            self._keepers.clear()
+            self._reconcilers.clear()
             await self._controller.close()
 
     async def _follow(self, watcher: Watcher, group: asyncio.TaskGroup) -> None:
@@ -80,82 +80,82 @@ class VolumeManager:
                 for event in await watcher.next():
                     self._observe(event, group)
         except WatchOverflowError:
-            log.warning("too many changes at once: looking at all volumes again")
+            log.warning("volume manager fell behind: resyncing all volumes")
 
-    def _look_at_all(self, group: asyncio.TaskGroup) -> None:
+    def _resync(self, group: asyncio.TaskGroup) -> None:
         view = self._store.view()
         for node in view.nodes.find():
             self._controller.record_node(node)
         for volume in view.volumes.find():
-            self._look_at(volume.id, group)
-        for keeper in self._keepers.values():
-            keeper.changed.set()
+            self._notify(volume.id, group)
+        for reconciler in self._reconcilers.values():
+            reconciler.changed.set()
 
     def _observe(self, event: Event, group: asyncio.TaskGroup) -> None:
         match event:
             case Created(api.Volume() as volume):
-                self._look_at(volume.id, group)
+                self._notify(volume.id, group)
             case Updated(api.Volume() as volume, old):
-                self._look_at(volume.id, group, again=volume.spec != old.spec)
+                self._notify(volume.id, group, retry_now=volume.spec != old.spec)
             case Deleted(api.Volume() as volume):
-                self._look_at(volume.id, group)
+                self._notify(volume.id, group)
             case Deleted(api.Node()):
-                self._try_all_again()
+                self._retry_all()
             case Created(api.Node() as node) | Updated(api.Node() as node):
                 if self._controller.record_node(node):
-                    self._try_all_again()
+                    self._retry_all()
             case (
                 Created(api.Task() as task)
                 | Updated(api.Task() as task)
                 | Deleted(api.Task() as task)
             ):
                 for attachment in task.volumes:
-                    self._look_at(attachment.id, group)
+                    self._notify(attachment.id, group)
             case _:
                 pass
 
-    def _look_at(self, volume_id: str, group: asyncio.TaskGroup, *, again: bool = False) -> None:
-        keeper = self._keepers.get(volume_id)
-        if keeper is not None:
-            keeper.wake(again=again)
+    def _notify(self, volume_id: str, group: asyncio.TaskGroup, *, retry_now: bool = False) -> None:
+        reconciler = self._reconcilers.get(volume_id)
+        if reconciler is not None:
+            reconciler.wake(retry_now=retry_now)
         elif self._store.view().volumes.get(volume_id) is not None:
-            made = _Keeper(
+            reconciler = _Reconciler(
                 volume_id,
                 self._store,
                 self._controller,
                 self._clock,
-                self._random,
+                self._rng,
                 linger_seconds=self._linger_seconds,
             )
-            self._keepers[volume_id] = made
-            group.create_task(self._keep(made))
+            self._reconcilers[volume_id] = reconciler
+            group.create_task(self._run_reconciler(reconciler))
 
-    async def _keep(self, keeper: "_Keeper") -> None:
-        await keeper.run()
-        del self._keepers[keeper.volume_id]
+    async def _run_reconciler(self, reconciler: "_Reconciler") -> None:
+        await reconciler.run()
+        del self._reconcilers[reconciler.volume_id]
 
-    def _try_all_again(self) -> None:
-        for keeper in self._keepers.values():
-            keeper.wake(again=True)
+    def _retry_all(self) -> None:
+        for reconciler in self._reconcilers.values():
+            reconciler.wake(retry_now=True)
 
 
 class _Retry:
-    """When a step that failed is tried again."""
+    """The retry schedule of a failed step."""
 
-    def __init__(self, random: Random) -> None:
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS, random)
-        self.at = 0.0
+    def __init__(self, rng: Random) -> None:
+        self._backoff = Backoff(_MIN_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
+        self.due_at = 0.0
 
     def postpone(self, error: SwarmError, now: float) -> float:
         delay = self._backoff.next()
         if isinstance(error, UnavailableError):
-            delay = min(delay, _ABSENT_SECONDS)
-        self.at = now + delay
+            delay = min(delay, _UNAVAILABLE_RETRY_SECONDS)
+        self.due_at = now + delay
         return delay
 
 
-class _Keeper:
-    """One volume: at most one call for it is under way. `run` ends when the volume is gone."""
+class _Reconciler:
+    """The loop for one volume. It makes one call at a time until the volume is deleted."""
 
     def __init__(
         self,
@@ -163,7 +163,7 @@ class _Keeper:
         store: Store,
         controller: Controller,
         clock: Clock,
-        random: Random,
+        rng: Random,
         *,
         linger_seconds: float,
     ) -> None:
@@ -173,33 +173,33 @@ class _Keeper:
         self._store = store
         self._controller = controller
         self._clock = clock
-        self._random = random
+        self._rng = rng
         self._retries: dict[Step, _Retry] = {}
         self._idle_since: dict[str, float] = {}
 
-    def wake(self, *, again: bool = False) -> None:
-        """Something changed; `again`: what failed may work now."""
-        if again:
+    def wake(self, *, retry_now: bool = False) -> None:
+        """Signal a change. With `retry_now`, failed steps are retried immediately."""
+        if retry_now:
             self._retries.clear()
         self.changed.set()
 
     async def run(self) -> None:
-        unwritten = Backoff(_FIRST_RETRY_SECONDS, _ABSENT_SECONDS, self._random)
+        backoff = Backoff(_MIN_RETRY_SECONDS, _UNAVAILABLE_RETRY_SECONDS, self._rng)
         while self._store.view().volumes.get(self.volume_id) is not None:
             try:
                 await self._advance()
-            except SwarmError as error:  # the store's: what was done is done again
-                delay = unwritten.next()
+            except SwarmError as error:  # a store error; the plugin call will be repeated
+                delay = backoff.next()
                 details = fields(volume=self.volume_id, reason=error, retry_seconds=round(delay, 1))
-                log.warning("cannot write a volume's state yet", extra=details)
+                log.warning("failed to store volume state; retrying", extra=details)
                 await self._clock.sleep(delay)
             else:
-                unwritten.reset()
+                backoff.reset()
 
     async def _advance(self) -> None:
-        """Write what is to be, then take the step that is due, or wait for one."""
+        """Update the publish statuses, then execute the next due step or wait for one."""
         self.changed.clear()
-        lingers = await self._settle()
+        release_times = await self._update_statuses()
         volume = self._store.view().volumes.get(self.volume_id)
         if volume is None:
             return
@@ -208,19 +208,19 @@ class _Keeper:
         now = self._clock.monotonic()
         due = [step for step in steps if self._due_at(step) <= now]
         if due:
-            await self._take(due[0], volume)
+            await self._execute(due[0], volume)
         else:
-            ends = [*map(self._due_at, steps), *lingers]
-            pause = max(0.0, min(ends) - now) if ends else None
-            await wait_event(self.changed, self._clock, pause)
+            deadlines = [*map(self._due_at, steps), *release_times]
+            timeout = max(0.0, min(deadlines) - now) if deadlines else None
+            await wait_event(self.changed, self._clock, timeout)
 
     def _due_at(self, step: Step) -> float:
-        return self._retries[step].at if step in self._retries else 0.0
+        return self._retries[step].due_at if step in self._retries else 0.0
 
-    async def _settle(self) -> list[float]:
-        """Write where it is to be; gives the times at which nodes are to let go of it.
+    async def _update_statuses(self) -> list[float]:
+        """Store the next publish statuses and return when idle nodes should release the volume.
 
-        A node that no longer needs it keeps it for a moment, unless another one waits for it.
+        An idle node keeps the volume briefly, unless another node is waiting for it.
         """
         view, now = self._store.view(), self._clock.monotonic()
         volume = view.volumes.get(self.volume_id)
@@ -229,19 +229,19 @@ class _Keeper:
         needed = plan.nodes_in_use(view.tasks.find(by.attached_volume(volume.id)))
         idle = () if plan.is_urgent(volume, needed) else plan.idle_nodes(volume, needed)
         self._idle_since = {node_id: self._idle_since.get(node_id, now) for node_id in idle}
-        ends = {
+        deadlines = {
             node_id: since + self._linger_seconds for node_id, since in self._idle_since.items()
         }
-        lingering = {node_id for node_id, end in ends.items() if end > now}
-        wanted = plan.publish_statuses(
+        lingering = {node_id for node_id, end in deadlines.items() if end > now}
+        statuses = plan.publish_statuses(
             volume, needed | lingering, lambda node_id: view.nodes.get(node_id) is not None
         )
-        if wanted != list(volume.publish_status):
-            await self._write(partial(outcomes.set_statuses, statuses=wanted), since=volume)
-        return [ends[node_id] for node_id in lingering]
+        if statuses != list(volume.publish_status):
+            await self._write(partial(outcomes.set_statuses, statuses=statuses), expected=volume)
+        return [deadlines[node_id] for node_id in lingering]
 
-    async def _take(self, step: Step, volume: api.Volume) -> None:
-        about = {
+    async def _execute(self, step: Step, volume: api.Volume) -> None:
+        log_fields = {
             "name": volume.spec.annotations.name,
             "act": step.action.value,
             "node": step.node_id,
@@ -249,9 +249,9 @@ class _Keeper:
         try:
             edit = await self._call(step, volume)
         except SwarmError as error:
-            retry = self._retries.setdefault(step, _Retry(self._random))
+            retry = self._retries.setdefault(step, _Retry(self._rng))
             delay = retry.postpone(error, self._clock.monotonic())
-            details = fields(**about, reason=error, retry_seconds=round(delay, 1))
+            details = fields(**log_fields, reason=error, retry_seconds=round(delay, 1))
             log.warning("volume plugin call failed", extra=details)
             if (
                 step.action is Action.CREATE
@@ -263,11 +263,11 @@ class _Keeper:
                 edit = partial(outcomes.record_failure, step=step, error=str(error))
         else:
             self._retries.pop(step, None)
-            log.info("volume plugin call succeeded", extra=fields(**about))
+            log.info("volume plugin call succeeded", extra=fields(**log_fields))
         await self._write(edit)
 
     async def _call(self, step: Step, volume: api.Volume) -> "Edit | None":
-        """Make the call; gives what it changes about the volume, or None where it is gone."""
+        """Call the plugin and return the resulting edit, or None if the volume was deleted."""
         match step.action:
             case Action.CREATE:
                 return partial(outcomes.mark_created, info=await self._controller.create(volume))
@@ -281,20 +281,23 @@ class _Keeper:
                 await self._controller.delete(volume)
                 return None
 
-    async def _write(self, edit: "Edit | None", since: api.Volume | None = None) -> None:
-        """Edit the volume as it is now, or delete it; not if it changed `since` meanwhile."""
+    async def _write(self, edit: "Edit | None", expected: api.Volume | None = None) -> None:
+        """Edit the stored volume, or delete it if `edit` is None.
+
+        Does nothing if the stored version differs from that of `expected`.
+        """
 
         def change(tx: WriteTx) -> None:
             current = tx.volumes.get(self.volume_id)
-            if current is None or (since is not None and current.meta != since.meta):
+            if current is None or (expected is not None and current.meta != expected.meta):
                 return
             if edit is None:
                 tx.volumes.delete(self.volume_id)
                 return
-            own = tx.volumes.copy(self.volume_id)
-            edit(own)
-            if own != current:
-                tx.volumes.update(own)
+            updated = tx.volumes.copy(self.volume_id)
+            edit(updated)
+            if updated != current:
+                tx.volumes.update(updated)
 
         await self._store.update(change)
 
@@ -302,8 +305,8 @@ class _Keeper:
 Edit = Callable[[api.Volume], None]
 
 
-def _concerns_volumes(event: AnyChange) -> bool:
-    """A node that is new, or gone, or reports other plugins."""
+def _affects_volumes(event: AnyChange) -> bool:
+    """Return whether a node was added, was removed or changed its CSI plugins."""
     if not isinstance(event, Updated):
         return True
     new, old = event.object.description, event.old.description
