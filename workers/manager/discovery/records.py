@@ -1,4 +1,7 @@
-"""What nodes are told of an object; None where it has nothing to do with our networks (pure)."""
+"""Conversion of store objects to discovery records.
+
+Objects that are unrelated to swarmd's overlay networks have no record and convert to None.
+"""
 
 from collections.abc import Iterator
 from typing import Any
@@ -14,96 +17,98 @@ from workers.manager.ipam import drivers
 Record = FoundNetwork | FoundNode | FoundService | FoundTask
 
 
-def from_network(one: api.Network) -> FoundNetwork | None:
-    if not _is_ours(one):
+def from_network(network: api.Network) -> FoundNetwork | None:
+    if not _uses_swarmd_driver(network):
         return None
-    ingress = networks.is_ingress(one)
-    return FoundNetwork(id=one.id, name=one.spec.annotations.name, ingress=ingress)
+    ingress = networks.is_ingress(network)
+    return FoundNetwork(id=network.id, name=network.spec.annotations.name, ingress=ingress)
 
 
-def from_node(one: api.Node) -> FoundNode | None:
-    own = endpoints.addresses(one.attachments)
-    if not own:
+def from_node(node: api.Node) -> FoundNode | None:
+    overlay_addresses = endpoints.addresses(node.attachments)
+    if not overlay_addresses:
         return None
-    key = networks.wireguard_key(one)
-    return FoundNode(id=one.id, host=_host(one), addresses=own, wireguard_key=key)
-
-
-def from_service(tx: ReadTx, one: api.Service) -> FoundService | None:
-    on = list(_networks_of(tx, one))
-    if not on:
-        return None
-    annotations = one.spec.annotations
-    return FoundService(
-        id=one.id,
-        name=annotations.name,
-        stack=annotations.labels.get(labels.STACK, ""),
-        networks=on,
-        ports=one.endpoint.ports,
-        listen=listening.effective_label(one),
+    key = networks.wireguard_key(node)
+    return FoundNode(
+        id=node.id, host=_node_host(node), addresses=overlay_addresses, wireguard_key=key
     )
 
 
-def from_task(one: api.Task) -> FoundTask | None:
-    """None also for one that takes no connections: it does not run yet, or is to end."""
-    if not (one.networks and tasks.is_running(one) and tasks.is_wanted_job(one)):
+def from_service(tx: ReadTx, service: api.Service) -> FoundService | None:
+    attached = list(_service_networks(tx, service))
+    if not attached:
         return None
-    return None if tasks.is_unreachable(one) else endpoints.of_task(one)
+    annotations = service.spec.annotations
+    return FoundService(
+        id=service.id,
+        name=annotations.name,
+        stack=annotations.labels.get(labels.STACK, ""),
+        networks=attached,
+        ports=service.endpoint.ports,
+        listen=listening.effective_label(service),
+    )
 
 
-def from_object(tx: ReadTx, one: Any) -> Record | None:
-    """What is told of an object of any kind."""
-    match one:
+def from_task(task: api.Task) -> FoundTask | None:
+    """Return the task's record, or None if the task should not receive connections."""
+    if not (task.networks and tasks.is_running(task) and tasks.is_wanted_job(task)):
+        return None
+    return None if tasks.is_unreachable(task) else endpoints.of_task(task)
+
+
+def from_object(tx: ReadTx, obj: Any) -> Record | None:
+    """Return the record for an object of any kind."""
+    match obj:
         case api.Task():
-            return from_task(one)
+            return from_task(obj)
         case api.Service():
-            return from_service(tx, one)
+            return from_service(tx, obj)
         case api.Node():
-            return from_node(one)
+            return from_node(obj)
         case api.Network():
-            return from_network(one)
+            return from_network(obj)
         case _:
             return None
 
 
 def task_changed(change: Change[api.Task]) -> bool:
-    """Asked at each change of each task, and most are on no network."""
+    """Return whether the task's record changed, with a fast path for tasks without networks."""
     if not change.object.networks:
         return False
-    return _differs(change, from_task)
+    return _record_changed(change, from_task)
 
 
 def node_changed(change: Change[api.Node]) -> bool:
-    return _differs(change, from_node)
+    return _record_changed(change, from_node)
 
 
-def _differs(change: Change[Any], told: Any) -> bool:
+def _record_changed(change: Change[Any], convert: Any) -> bool:
     match change:
         case Updated():
-            return bool(told(change.object) != told(change.old))
+            return bool(convert(change.object) != convert(change.old))
         case Created() | Deleted():
-            return told(change.object) is not None
+            return convert(change.object) is not None
 
 
-def _is_ours(one: api.Network) -> bool:
-    return one.driver_state.name == networks.NODES
+def _uses_swarmd_driver(network: api.Network) -> bool:
+    return network.driver_state.name == networks.NODES
 
 
-def _networks_of(tx: ReadTx, service: api.Service) -> Iterator[FoundService.Network]:
+def _service_networks(tx: ReadTx, service: api.Service) -> Iterator[FoundService.Network]:
     spec = service.spec
     if networks.has_ingress_port(spec):
         ingress = drivers.choose_ingress(tx, service)
-        if ingress is not None and _is_ours(ingress):
+        if ingress is not None and _uses_swarmd_driver(ingress):
             yield FoundService.Network(id=ingress.id)
-    for asked in spec.task.networks or spec.networks:
-        found = tx.networks.get(asked.target)
-        if found is not None and _is_ours(found):
-            yield FoundService.Network(id=found.id, aliases=asked.aliases)
+    for attachment in spec.task.networks or spec.networks:
+        network = tx.networks.get(attachment.target)
+        if network is not None and _uses_swarmd_driver(network):
+            yield FoundService.Network(id=network.id, aliases=attachment.aliases)
 
 
-def _host(one: api.Node) -> str:
-    """A manager's own node calls it on the same host, so others find that one as they find it."""
-    seen = addresses.parse(one.status.addr)
-    if seen is None or seen.is_loopback:
-        return split_host_port(one.manager_status.addr)[0] or one.status.addr
-    return one.status.addr
+def _node_host(node: api.Node) -> str:
+    """Return the node's address. A manager that registers over loopback uses its advertised one."""
+    observed = addresses.parse(node.status.addr)
+    if observed is None or observed.is_loopback:
+        return split_host_port(node.manager_status.addr)[0] or node.status.addr
+    return node.status.addr

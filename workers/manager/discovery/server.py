@@ -1,4 +1,4 @@
-"""Discovery.Follow: everything that is known, then what changes, in batches."""
+"""The Discovery service, which streams a snapshot followed by batches of changes."""
 
 import asyncio
 from collections import deque
@@ -20,39 +20,39 @@ from workers.manager.discovery import records
 from workers.manager.discovery.records import Record
 
 _BATCH_SECONDS: Final = 0.1
-_KEPT_BATCHES: Final = 100  # whoever is further behind is told everything anew
-_MOST_IN_A_MESSAGE: Final = 5_000  # half a megabyte
+_MAX_BATCHES: Final = 100  # a subscriber that falls further behind gets a new snapshot
+_MAX_RECORDS_PER_MESSAGE: Final = 5_000  # about 500 kB
 
 
 class DiscoveryApi(DiscoveryServicer):
-    """Knows what `run` has seen; calls wait for it to have begun."""
+    """The Discovery servicer. Calls wait until `run` has loaded the store."""
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
         self._clock = clock
-        self._known: dict[str, Record] = {}
-        self._batches: deque[Sequence[FollowResponse]] = deque(maxlen=_KEPT_BATCHES)
-        self._count = 0  # of all batches so far; the newest are kept
-        self._news = asyncio.Event()
-        self._begun = asyncio.Event()
+        self._records: dict[str, Record] = {}
+        self._batches: deque[Sequence[FollowResponse]] = deque(maxlen=_MAX_BATCHES)
+        self._count = 0  # total number of batches, including discarded ones
+        self._changed = asyncio.Event()
+        self._started = asyncio.Event()
 
     async def Follow(self, request: FollowRequest, context: Any) -> AsyncIterator[FollowResponse]:
-        await self._begun.wait()
+        await self._started.wait()
         while True:
-            reached = self._count
-            for message in _messages(list(self._known.values()), complete=True):
+            position = self._count
+            for message in _build_messages(list(self._records.values()), complete=True):
                 yield message
-            while self._count - reached <= len(self._batches):
-                if reached == self._count:
-                    await self._news.wait()
+            while self._count - position <= len(self._batches):
+                if position == self._count:
+                    await self._changed.wait()
                     continue
-                batch = self._batches[reached - self._count]
-                reached += 1
+                batch = self._batches[position - self._count]
+                position += 1
                 for message in batch:
                     yield message
 
     async def run(self) -> None:
-        """Learn of what is there and of what changes, until cancelled."""
+        """Keep the records in sync with the store until cancelled."""
         await self._store.follow(
             self._follow,
             Select(api.Network),
@@ -63,71 +63,75 @@ class DiscoveryApi(DiscoveryServicer):
 
     async def _follow(self, watcher: Watcher) -> None:
         tx = self._store.view()
-        everything: list[Any] = [*tx.networks.find(), *tx.nodes.find()]
-        everything += [*tx.services.find(), *tx.tasks.find()]
-        told = ((one.id, records.from_object(tx, one)) for one in everything)
-        self._known = {key: one for key, one in told if one is not None}
-        self._forget_batches()
-        self._begun.set()
+        objects: list[Any] = [*tx.networks.find(), *tx.nodes.find()]
+        objects += [*tx.services.find(), *tx.tasks.find()]
+        updates = ((obj.id, records.from_object(tx, obj)) for obj in objects)
+        self._records = {key: record for key, record in updates if record is not None}
+        self._force_resync()
+        self._started.set()
         async for events in watcher:
-            self._take(events)
+            self._handle_events(events)
             await self._clock.sleep(_BATCH_SECONDS)
 
-    def _take(self, events: Iterable[Event]) -> None:
+    def _handle_events(self, events: Iterable[Event]) -> None:
         tx = self._store.view()
         changes = [event for event in events if not isinstance(event, Committed)]
-        now: dict[str, Record | None] = {
+        current: dict[str, Record | None] = {
             event.object.id: None
             if isinstance(event, Deleted)
             else records.from_object(tx, event.object)
             for event in changes
         }
         if any(isinstance(event.object, api.Network) for event in changes):
-            # Services that asked for it before it was there are on it now.
-            now |= {one.id: records.from_service(tx, one) for one in tx.services.find()}
-        news = {key: one for key, one in now.items() if one != self._known.get(key)}
-        if not news:
+            # Services that were waiting for the network are now attached to it.
+            current |= {
+                service.id: records.from_service(tx, service) for service in tx.services.find()
+            }
+        changed = {
+            key: record for key, record in current.items() if record != self._records.get(key)
+        }
+        if not changed:
             return
-        for key, one in news.items():
-            if one is None:
-                del self._known[key]
+        for key, record in changed.items():
+            if record is None:
+                del self._records[key]
             else:
-                self._known[key] = one
-        told = [one for one in news.values() if one is not None]
-        removed = [key for key, one in news.items() if one is None]
-        self._batches.append(list(_messages(told, removed)))
+                self._records[key] = record
+        updates = [record for record in changed.values() if record is not None]
+        removed = [key for key, record in changed.items() if record is None]
+        self._batches.append(list(_build_messages(updates, removed)))
         self._count += 1
         self._wake()
 
-    def _forget_batches(self) -> None:
-        """All who follow are told everything."""
+    def _force_resync(self) -> None:
+        """Discard the batches, so that every subscriber receives a new snapshot."""
         self._count += len(self._batches) + 1
         self._batches.clear()
         self._wake()
 
     def _wake(self) -> None:
-        self._news.set()
-        self._news = asyncio.Event()
+        self._changed.set()
+        self._changed = asyncio.Event()
 
 
-def _messages(
-    told: Sequence[Record], removed: Sequence[str] = (), *, complete: bool = False
+def _build_messages(
+    updates: Sequence[Record], removed: Sequence[str] = (), *, complete: bool = False
 ) -> Iterator[FollowResponse]:
-    """One, or several that belong together: clients take no message of any size."""
-    size = _MOST_IN_A_MESSAGE
-    parts = [told[start : start + size] for start in range(0, len(told), size)] or [()]
+    """Split an update into messages that fit the clients' size limit."""
+    size = _MAX_RECORDS_PER_MESSAGE
+    parts = [updates[start : start + size] for start in range(0, len(updates), size)] or [()]
     for number, part in enumerate(parts, 1):
         message = FollowResponse(more=number < len(parts))
         if number == 1:
             message.complete = complete
             message.removed.extend(removed)
-        for one in part:
-            _list(message, one).append(one)
+        for record in part:
+            _field_for(message, record).append(record)
         yield message
 
 
-def _list(message: FollowResponse, one: Record) -> Any:
-    match one:
+def _field_for(message: FollowResponse, record: Record) -> Any:
+    match record:
         case FoundNetwork():
             return message.networks
         case FoundNode():
