@@ -1,1 +1,1 @@
-"""The enforcers package."""
+"""Leader components that reject tasks whose node or volume is no longer suitable."""

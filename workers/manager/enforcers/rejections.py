@@ -1,7 +1,7 @@
-"""Rejects tasks that may not stay where they are; the enforcers share this.
+"""Task rejection, shared by the enforcers.
 
-REJECTED is an observed state, and the desired state stays as it is: the orchestrators restart the
-task elsewhere, by its restart policy.
+Only the observed state is set to REJECTED. The desired state is unchanged, so the orchestrators
+replace the task according to its restart policy.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -20,7 +20,7 @@ log = get_logger(__name__)
 
 
 class Rejections:
-    """Rejects tasks for one reason, which their status then gives."""
+    """A helper that rejects tasks with a fixed status message and reason."""
 
     def __init__(
         self, store: Store, clock: Clock, rng: Random, *, message: str, reason: str
@@ -32,15 +32,15 @@ class Rejections:
         self._reason = reason
 
     async def reject(self, find: Callable[[], Awaitable[Sequence[str]]]) -> None:
-        """Reject the tasks whose IDs `find` returns; ask it again while the store refuses any."""
-        while refused := await self._try(await find()):
+        """Reject the tasks whose IDs `find` returns, calling it again after a failed write."""
+        while errors := await self._reject_batch(await find()):
             seconds = self._backoff.next()
-            details = fields(tasks=len(refused), reason=refused[0], retry_seconds=seconds)
-            log.warning("cannot reject tasks yet", extra=details)
+            details = fields(tasks=len(errors), reason=errors[0], retry_seconds=seconds)
+            log.warning("failed to reject tasks; retrying", extra=details)
             await self._clock.sleep(seconds)
         self._backoff.reset()
 
-    async def _try(self, task_ids: Sequence[str]) -> list[SwarmError]:
+    async def _reject_batch(self, task_ids: Sequence[str]) -> list[SwarmError]:
         now = self._clock.now()
         changes = [partial(self._reject, task_id=task_id, now=now) for task_id in task_ids]
         results = await self._store.batch(changes) if changes else []
@@ -50,16 +50,16 @@ class Rejections:
         task = tx.tasks.get(task_id)
         if task is None or not should_run(task):
             return
-        own = tx.tasks.copy(task_id)
-        own.status.state = api.TaskState.REJECTED
-        own.status.message = self._message
-        own.status.err = self._reason
-        own.status.timestamp.CopyFrom(times.timestamp(now))
-        own.status.ClearField("applied_at")  # it belongs to the state before
-        tx.tasks.update(own)
+        updated = tx.tasks.copy(task_id)
+        updated.status.state = api.TaskState.REJECTED
+        updated.status.message = self._message
+        updated.status.err = self._reason
+        updated.status.timestamp.CopyFrom(times.timestamp(now))
+        updated.status.ClearField("applied_at")  # it refers to the previous state
+        tx.tasks.update(updated)
 
 
 def should_run(task: api.Task) -> bool:
-    """Whether the task has neither ended nor been told to end."""
-    wanted = api.TaskState.ASSIGNED <= task.desired_state <= api.TaskState.COMPLETE
-    return wanted and task.status.state < api.TaskState.COMPLETE
+    """Return whether the task is neither finished nor being shut down."""
+    is_desired = api.TaskState.ASSIGNED <= task.desired_state <= api.TaskState.COMPLETE
+    return is_desired and task.status.state < api.TaskState.COMPLETE

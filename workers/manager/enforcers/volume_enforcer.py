@@ -1,4 +1,4 @@
-"""Moves tasks off volumes that are drained; a paused volume's tasks stay."""
+"""Rejection of tasks that use a drained volume. Paused volumes keep their tasks."""
 
 from random import Random
 from typing import Any, Final
@@ -15,15 +15,15 @@ REASON: Final = "attached to volume which is being drained"
 
 
 class VolumeEnforcer:
-    """Rejects the tasks of each volume that is drained."""
+    """The leader component that drains volumes."""
 
     def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
         self._rejections = Rejections(store, clock, rng, message=MESSAGE, reason=REASON)
 
     async def run(self) -> None:
-        """Keep drained volumes free of tasks, until cancelled."""
-        # A task may be given its volume at the moment when that is drained.
+        """Reject the tasks of drained volumes until cancelled."""
+        # A task can be assigned a volume just as the volume is being drained.
         tasks = Select(api.Task, {Updated}, _was_attached)
         await self._store.follow(self._follow, Select(api.Volume, {Updated}), tasks)
 
@@ -33,17 +33,17 @@ class VolumeEnforcer:
             await self._rejections.reject(self._find)
 
     async def _find(self) -> list[str]:
-        found = tasks_on_drained_volumes(self._store.view())
-        if found:
-            log.info("rejecting tasks of drained volumes", extra=fields(tasks=len(found)))
-        return found
+        task_ids = tasks_on_drained_volumes(self._store.view())
+        if task_ids:
+            log.info("rejecting tasks of drained volumes", extra=fields(tasks=len(task_ids)))
+        return task_ids
 
 
 def tasks_on_drained_volumes(tx: ReadTx) -> list[str]:
-    """The IDs of tasks that use a drained volume and are still to run."""
+    """Return the IDs of the active tasks that use a drained volume."""
     drain = api.VolumeSpec.VolumeAvailability.DRAIN
-    drained = [one for one in tx.volumes.find() if one.spec.availability == drain]
-    tasks = [task for one in drained for task in tx.tasks.find(by.attached_volume(one.id))]
+    drained = [volume for volume in tx.volumes.find() if volume.spec.availability == drain]
+    tasks = [task for volume in drained for task in tx.tasks.find(by.attached_volume(volume.id))]
     return list(dict.fromkeys(task.id for task in tasks if should_run(task)))
 
 
