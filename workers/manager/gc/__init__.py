@@ -1,1 +1,1 @@
-"""The gc package."""
+"""Garbage collection of old tasks, unused secret and config versions, and freed memory."""

@@ -1,68 +1,58 @@
-"""Returns memory to the host after a burst, because the C library keeps what was freed.
+"""Release of freed memory to the operating system, which the C library otherwise retains.
 
-A thousand large requests can leave a gigabyte with a manager that needs sixty megabytes. Returning
-it blocks for a moment per gigabyte, so this waits for a quiet time.
+A thousand large requests can leave a 60 MB manager holding a gigabyte. Trimming blocks briefly for
+each gigabyte, so it only runs while the manager is idle.
 """
 
 import asyncio
-import ctypes
 import os
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
+from swarmd.system.libc import LIBC
 
 log = get_logger(__name__)
 
-_LOOK_SECONDS: Final = 5.0
-_WORTH_IT: Final = 64 << 20
-_LITTLE: Final = 8 << 20
-_CALM: Final = 0.2  # of one processor
+_POLL_SECONDS: Final = 5.0
+_MIN_GROWTH_BYTES: Final = 64 << 20
+_MIN_RELEASED_BYTES: Final = 8 << 20
+_MAX_CPU_LOAD: Final = 0.2  # fraction of one CPU
 _MEBIBYTE: Final = 1 << 20
 
 
-def should_trim(resident: int, least: int, busy: float) -> bool:
-    """Much more is in use than was before, and little goes on (pure)."""
-    return resident - least > _WORTH_IT and busy < _CALM
+def should_trim(resident: int, baseline: int, cpu_load: float) -> bool:
+    """Return whether memory use has grown substantially and the process is idle."""
+    return resident - baseline > _MIN_GROWTH_BYTES and cpu_load < _MAX_CPU_LOAD
 
 
 class MemoryTrimmer:
-    """Looks after this process; with a C library that has no such call, it does nothing."""
+    """A component that calls malloc_trim, if the C library provides it."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
 
     async def run(self) -> None:
-        trim = _trim()
-        least, worked = _resident(), time.process_time()
+        trim = getattr(LIBC, "malloc_trim", None)  # musl lacks it, but also retains less memory
+        baseline, cpu_time = _resident_bytes(), time.process_time()
         while trim is not None:
-            await self._clock.sleep(_LOOK_SECONDS)
-            resident, before, worked = _resident(), worked, time.process_time()
-            least = min(least, resident)
-            if should_trim(resident, least, (worked - before) / _LOOK_SECONDS):
-                await asyncio.to_thread(trim)
-                given = resident - _resident()
+            await self._clock.sleep(_POLL_SECONDS)
+            resident, before, cpu_time = _resident_bytes(), cpu_time, time.process_time()
+            baseline = min(baseline, resident)
+            if should_trim(resident, baseline, (cpu_time - before) / _POLL_SECONDS):
+                await asyncio.to_thread(trim, 0)
+                released = resident - _resident_bytes()
                 log.debug(
                     "returned unused memory to the system",
-                    extra=fields(mebibytes=given // _MEBIBYTE),
+                    extra=fields(mebibytes=released // _MEBIBYTE),
                 )
-                if given < _LITTLE:  # what is left is in use
-                    least = resident
+                if released < _MIN_RELEASED_BYTES:  # the rest is really in use
+                    baseline = resident
 
 
-def _trim() -> Callable[[], object] | None:
-    """glibc's malloc_trim; musl has none, and keeps less."""
-    try:
-        call = ctypes.CDLL(None).malloc_trim
-    except (OSError, AttributeError):
-        return None
-    return lambda: call(0)
-
-
-def _resident() -> int:
-    """Bytes of memory that this process takes of the host."""
+def _resident_bytes() -> int:
+    """Return the resident set size of this process."""
     pages = int(Path("/proc/self/statm").read_text().split()[1])
     return pages * os.sysconf("SC_PAGE_SIZE")

@@ -1,7 +1,7 @@
-"""Removes versions of secrets and configs that nobody reads any more.
+"""Removal of unused secret and config versions.
 
-Never the first, whose name users know, nor the newest. What a service read before its last update
-stays as long as it could go back to it.
+The first version, whose name users refer to, and the latest version are always kept. So is any
+version that a service could roll back to.
 """
 
 from collections.abc import Iterator
@@ -25,17 +25,17 @@ _KINDS: Final = ("secret", "config")
 
 
 class VersionCollector:
-    """Looks now and then: there is no hurry."""
+    """The leader component that periodically deletes unused versions."""
 
     def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
         self._clock = clock
-        self._random = rng
+        self._rng = rng
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Collect unused versions until cancelled."""
         while True:
-            await self._clock.sleep(POLL_SECONDS * self._random.uniform(0.9, 1.1))
+            await self._clock.sleep(POLL_SECONDS * self._rng.uniform(0.9, 1.1))
             for kind in _KINDS:
                 await self._collect(kind)
 
@@ -45,7 +45,9 @@ class VersionCollector:
         for start in range(0, len(ids), _BATCH_SIZE):
             batch = set(ids[start : start + _BATCH_SIZE])
             try:
-                names = await self._store.update(partial(_drop, kind=kind, ids=batch, now=now))
+                names = await self._store.update(
+                    partial(_delete_unused, kind=kind, ids=batch, now=now)
+                )
             except SwarmError as error:
                 log.warning(
                     "failed to remove unused versions", extra=fields(kind=kind, reason=error)
@@ -56,17 +58,17 @@ class VersionCollector:
 
 
 def find_unused(tx: ReadTx, kind: str, now: float) -> list[Any]:
-    """The versions of that kind that are to go (pure)."""
+    """Return the secret or config versions that can be deleted."""
     table: Any = getattr(tx, f"{kind}s")
     newest: dict[str, int] = {}
-    for one in table.find():
-        newest[family(one)] = max(newest.get(family(one), 0), number(one))
+    for version in table.find():
+        newest[family(version)] = max(newest.get(family(version), 0), number(version))
     old = [
-        one
-        for one in table.find()
-        if VERSION_OF in one.spec.annotations.labels
-        and number(one) < newest[family(one)]
-        and now - times.seconds(one.meta.created_at) > MIN_AGE_SECONDS
+        version
+        for version in table.find()
+        if VERSION_OF in version.spec.annotations.labels
+        and number(version) < newest[family(version)]
+        and now - times.seconds(version.meta.created_at) > MIN_AGE_SECONDS
     ]
     referenced = set(_service_references(tx, kind)) if old else set()
     users = by.referenced_secret if kind == "secret" else by.referenced_config
@@ -86,7 +88,7 @@ def _service_references(tx: ReadTx, kind: str) -> Iterator[str]:
                 yield getattr(reference, f"{kind}_id")
 
 
-def _drop(tx: WriteTx, kind: str, ids: set[str], now: float) -> list[str]:
+def _delete_unused(tx: WriteTx, kind: str, ids: set[str], now: float) -> list[str]:
     """Delete those versions that are still unused, and return their names."""
     unused = [version for version in find_unused(tx, kind, now) if version.id in ids]
     for version in unused:
