@@ -1,20 +1,13 @@
-"""Docker Engines find each other, as the leader introduces them.
+"""Bootstrapping of the gossip network between Docker Engines.
 
-Names, VXLAN peers and the back ends of published ports travel by gossip between the engines of a
-cluster, on port 7946. An engine enters it by calling that port at the managers' addresses, where
-SwarmKit's have an engine of their own, and ours have none. So it goes the other way round:
+Docker Engines exchange DNS names, VXLAN peers and load balancer backends by gossip on port 7946.
+They normally join by connecting to the engines on the managers, but swarmd managers have no engine.
+The leader therefore relays member lists between the engines:
 
-    leader ──▶ engine A   who is there?      ◀── A's list of members, and their networks
-    leader ──▶ engine B   A's list           ◀── B's list: now B knows A
-    leader ──▶ engine A   B's list                         now A knows B
+    leader ──▶ engine A   empty list   ◀── A's members and their networks
+    leader ──▶ engine B   A's list     ◀── B's list; B now knows A
+    leader ──▶ engine A   B's list         A now knows B
 
-That is what A and B would have said, had one of them called the other, and it is passed on as it
-is. Nothing is remembered and nothing is listened on: a new leader goes on from the store, whatever
-addresses the managers have, and the port stays free for an engine on a manager's host.
-
-    introducer    which engines are to meet, and when
-    meeting       who is asked, and who is told what
-    exchange      one question and its answer, over TCP
-    messages      what is said: encrypted with the cluster's gossip keys, maybe compressed (pure)
-    msgpack, lzw  the formats in it, as far as they are used (pure)
+The lists are relayed unchanged, as if the engines had connected to each other. The leader keeps no
+state and opens no port, so any manager can take over and the port stays free for a local engine.
 """

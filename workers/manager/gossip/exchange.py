@@ -1,4 +1,4 @@
-"""One question to an engine's gossip, and its answer."""
+"""A push/pull exchange with the gossip port of a Docker Engine."""
 
 import asyncio
 import contextlib
@@ -11,25 +11,25 @@ from workers.manager.gossip import messages
 from workers.manager.gossip.messages import HEADER, NONCE_BYTES, Members
 
 PORT: Final = 7946
-_SECONDS: Final = 3.0
+_TIMEOUT_SECONDS: Final = 3.0
 
 
 async def exchange(host: str, message: bytes, keys: Sequence[bytes]) -> Members:
-    """Tell the engine those members, and hear whom it knew before.
+    """Send a member list to an engine and return the list that it had before.
 
-    Raises OSError where nothing answers in time, ValueError for an answer that makes no sense.
+    Raises OSError on a connection failure or timeout, and ValueError for an invalid response.
     """
-    async with time_limit(_SECONDS):
+    async with time_limit(_TIMEOUT_SECONDS):
         reader, writer = await asyncio.open_connection(host, PORT)
         with contextlib.closing(writer):
             writer.write(messages.encrypt(message, keys[0], secrets.token_bytes(NONCE_BYTES)))
             await writer.drain()
             try:
-                head = await reader.readexactly(HEADER.size)
-                sealed = await reader.readexactly(messages.body_length(head))
+                header = await reader.readexactly(HEADER.size)
+                body = await reader.readexactly(messages.body_length(header))
             except asyncio.IncompleteReadError as error:
-                raise ConnectionError("it closed the connection without an answer") from error
-    # A thousand members take some milliseconds, in which the loop has other things to do.
+                raise ConnectionError("connection closed without a response") from error
+    # Parsing a thousand members would block the event loop for several milliseconds.
     return await asyncio.to_thread(
-        lambda: messages.parse_members(messages.decrypt(head, sealed, keys))
+        lambda: messages.parse_members(messages.decrypt(header, body, keys))
     )

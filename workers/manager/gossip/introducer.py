@@ -1,4 +1,4 @@
-"""Introduces engines to each other: at once when one comes, and again and again in case."""
+"""Scheduling of gossip syncs, both when a Docker Engine joins and periodically."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
@@ -18,87 +18,90 @@ from workers.manager.gossip.messages import Members, keyring
 from workers.manager.gossip.sync import sync_members
 
 log = get_logger(__name__)
-_AGAIN_SECONDS: Final = 15.0
-_FIRST_RETRY_SECONDS: Final = 0.5  # an engine that has just joined opens its port a moment later
-_PATIENCE: Final = 6  # tries, in half a minute
-_FAILING_ASKED: Final = 4  # in one meeting: each may take seconds, while others wait to be met
+_SYNC_INTERVAL_SECONDS: Final = 15.0
+_MIN_RETRY_SECONDS: Final = 0.5  # an engine that has just joined opens its port a moment later
+_FAILURES_BEFORE_WARNING: Final = 6  # about 30 seconds
+_MAX_FAILING_PER_ROUND: Final = 4  # each can delay the round by seconds
 
 Exchange = Callable[[str, bytes, Sequence[bytes]], Awaitable[Members]]
 
 
 def engine_address(node: api.Node) -> str:
-    """The address of an engine that is there and has overlay networks; empty for other nodes.
+    """Return the address of a ready Docker Engine that supports overlay networks, or "".
 
-    One on loopback has no address at which another could find it.
+    Loopback addresses are excluded because other engines cannot reach them.
     """
     if not (nodes.is_ready(node) and networks.has_docker_overlay(node)):
         return ""
-    found = addresses.parse(node.status.addr)
-    return "" if found is None or found.is_loopback else str(found)
+    address = addresses.parse(node.status.addr)
+    return "" if address is None or address.is_loopback else str(address)
 
 
 class Introducer:
-    """Keeps the engines of the cluster in one gossip."""
+    """The leader component that keeps all Docker Engines in one gossip network."""
 
     def __init__(
         self, store: Store, clock: Clock, rng: Random, exchange: Exchange = exchange
     ) -> None:
         self._store = store
         self._clock = clock
-        self._random = rng
+        self._rng = rng
         self._exchange = exchange
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _AGAIN_SECONDS, rng)
-        self._news = asyncio.Event()
-        self._failures: dict[str, int] = {}  # by address, in a row
+        self._backoff = Backoff(_MIN_RETRY_SECONDS, _SYNC_INTERVAL_SECONDS, rng)
+        self._changed = asyncio.Event()
+        self._failures: dict[str, int] = {}  # consecutive failures by address
 
     async def run(self) -> None:
-        """Introduce them, until cancelled."""
+        """Sync the engines until cancelled."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._meet_for_ever())
-            await self._store.follow(self._hear, Select(api.Node, CHANGES, _concerns_engines))
+            group.create_task(self._sync_loop())
+            await self._store.follow(self._follow, Select(api.Node, CHANGES, _engine_changed))
 
-    async def _hear(self, watcher: Watcher) -> None:
-        self._news.set()
+    async def _follow(self, watcher: Watcher) -> None:
+        self._changed.set()
         async for _ in watcher:
-            self._news.set()
+            self._changed.set()
 
-    async def _meet_for_ever(self) -> None:
+    async def _sync_loop(self) -> None:
         while True:
-            await wait_event(self._news, self._clock, await self._meet())
-            if self._news.is_set():
+            await wait_event(self._changed, self._clock, await self._sync())
+            if self._changed.is_set():
                 self._backoff.reset()
-                self._news.clear()
+                self._changed.clear()
 
-    async def _meet(self) -> float | None:
-        """Seconds until they are to be looked at again; None where nobody is alone."""
+    async def _sync(self) -> float | None:
+        """Run one round and return the delay until the next, or None if none is needed."""
         view = self._store.view()
         hosts, keys = _engines(view), _keys(view)
         if len(hosts) <= 1 or not keys:
             return None
-        self._random.shuffle(hosts)
-        self._failures = {one: self._failures[one] for one in hosts if one in self._failures}
-        well = [one for one in hosts if one not in self._failures]
-        failing = [one for one in hosts if one in self._failures]
-        if await sync_members([*well, *failing[:_FAILING_ASKED]], partial(self._tell, keys)):
+        self._rng.shuffle(hosts)
+        self._failures = {host: self._failures[host] for host in hosts if host in self._failures}
+        healthy = [host for host in hosts if host not in self._failures]
+        failing = [host for host in hosts if host in self._failures]
+        if await sync_members(
+            [*healthy, *failing[:_MAX_FAILING_PER_ROUND]], partial(self._push_pull, keys)
+        ):
             return self._backoff.next()
         self._backoff.reset()
-        return _AGAIN_SECONDS
+        return _SYNC_INTERVAL_SECONDS
 
-    async def _tell(self, keys: Sequence[bytes], host: str, message: bytes) -> Members | None:
+    async def _push_pull(self, keys: Sequence[bytes], host: str, message: bytes) -> Members | None:
         try:
-            answer = await self._exchange(host, message, keys)
+            members = await self._exchange(host, message, keys)
         except (OSError, ValueError) as error:
             self._failures[host] = self._failures.get(host, 0) + 1
-            if self._failures[host] == _PATIENCE:
-                about = fields(engine=f"{host}:{PORT}", reason=str(error) or type(error).__name__)
+            if self._failures[host] == _FAILURES_BEFORE_WARNING:
+                details = fields(engine=f"{host}:{PORT}", reason=str(error) or type(error).__name__)
                 log.warning(
-                    "an engine's gossip does not answer: its containers on overlay networks find"
-                    " none on other hosts. Is port 7946, TCP and UDP, open between all nodes?",
-                    extra=about,
+                    "Docker Engine gossip port is unreachable: its containers cannot reach other"
+                    " hosts on overlay networks. Check that port 7946 (TCP and UDP) is open"
+                    " between all nodes",
+                    extra=details,
                 )
             return None
         self._failures.pop(host, None)
-        return answer
+        return members
 
 
 def _engines(view: ReadTx) -> list[str]:
@@ -111,6 +114,6 @@ def _keys(view: ReadTx) -> list[bytes]:
     ]
 
 
-def _concerns_engines(change: Change[api.Node]) -> bool:
-    now = engine_address(change.object)
-    return now != (engine_address(change.old) if isinstance(change, Updated) else "")
+def _engine_changed(change: Change[api.Node]) -> bool:
+    address = engine_address(change.object)
+    return address != (engine_address(change.old) if isinstance(change, Updated) else "")

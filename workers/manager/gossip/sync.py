@@ -1,4 +1,4 @@
-"""Who is asked for the members it knows, and who is told of others."""
+"""The algorithm that merges the member lists of Docker Engines."""
 
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Final
@@ -6,31 +6,31 @@ from typing import Final
 from workers.manager.gossip.messages import EMPTY_MEMBER_LIST, Members
 
 PushPull = Callable[[str, bytes], Awaitable[Members | None]]
-_ASKED: Final = 3  # at least: an engine that started again is listed as it was, for a while
+_MIN_CONTACTS: Final = 3  # a restarted engine stays listed under its old name for a while
 
 
-async def sync_members(hosts: Iterable[str], tell: PushPull) -> set[str]:
-    """Have the engines at these hosts know each other; those that did not answer.
+async def sync_members(hosts: Iterable[str], push_pull: PushPull) -> set[str]:
+    """Introduce the engines to each other and return the hosts that did not respond.
 
-    `tell` gives an engine a list of members, and returns the one that it had, or None. The first
-    that answers hears of all that it does not know, and passes it on by itself: so where all know
-    each other, a few questions are enough, however many they are.
+    `push_pull` sends a member list to an engine and returns its previous list, or None on failure.
+    The first engine to respond is sent all members that it lacks and spreads them by gossip. A
+    connected cluster of any size therefore needs only a few exchanges.
     """
-    first, asked = "", 0
-    told, names, known = EMPTY_MEMBER_LIST, set[bytes](), set[str]()
-    silent = set()
+    first, contacted = "", 0
+    message, names, known = EMPTY_MEMBER_LIST, set[bytes](), set[str]()
+    unreachable = set()
     for host in hosts:
-        if asked >= _ASKED and host in known:
+        if contacted >= _MIN_CONTACTS and host in known:
             continue
-        answer = await tell(host, told)
-        if answer is None:
-            silent.add(host)
+        members = await push_pull(host, message)
+        if members is None:
+            unreachable.add(host)
             continue
         if not first:
-            first, told = host, answer.message
-        elif not answer.names <= names:
-            await tell(first, answer.message)
-        asked += 1
-        names |= answer.names
-        known |= answer.hosts
-    return silent
+            first, message = host, members.message
+        elif not members.names <= names:
+            await push_pull(first, members.message)
+        contacted += 1
+        names |= members.names
+        known |= members.hosts
+    return unreachable
