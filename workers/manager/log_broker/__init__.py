@@ -1,15 +1,12 @@
-"""Task output for subscribers: how it gets to them.
+"""The log broker, which relays task output from agents to subscribers.
 
-    swarmctl ── SubscribeLogs ──▶ server ◀── ListenSubscriptions ── agents: what is asked of them
+    swarmctl ── SubscribeLogs ──▶ server ◀── ListenSubscriptions ── agents
        ▲                            │  ▲
-       └───────── outbox ◀──────────┘  └──── PublishLogs ── agents: what their tasks printed
+       └───────── outbox ◀──────────┘  └──── PublishLogs ────────── agents
 
-A subscription (`subscriptions`) knows which nodes have something to say, which of them are still to
-finish, and which could not be asked: these are named in one error at its end, after everything that
-the others said. It is best effort: no node is waited for that cannot answer.
+Delivery is best effort. The broker does not wait for unavailable nodes, but lists them in an error
+after the output of the other nodes.
 
-Nobody here stores output. A subscriber that reads slowly fills its `outbox`, and the agents that
-publish to it wait: theirs is a stream for each subscription, so nothing else of them does.
-
-`server` answers the calls. It imports the store, the messages, and who calls.
+Logs are not stored. A slow subscriber fills its outbox, which blocks its publishers. Agents use one
+stream per subscription, so other subscriptions are not affected.
 """

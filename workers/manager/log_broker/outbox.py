@@ -1,4 +1,4 @@
-"""What a subscriber is yet to be sent. It is small: publishers wait for the subscriber to read."""
+"""A small per-subscriber queue that applies backpressure to log publishers."""
 
 import asyncio
 from collections import deque
@@ -10,7 +10,7 @@ from swarmd.errors import NotFoundError
 
 MAX_BYTES: Final = 1 << 20
 # gRPC clients accept 4 MiB in a message by default, and publishers send no more than that.
-_MOST_AT_ONCE: Final = 256 << 10
+_MAX_BATCH_BYTES: Final = 256 << 10
 
 
 class Outbox:
@@ -18,13 +18,13 @@ class Outbox:
 
     def __init__(self, subscription_id: str) -> None:
         self._id = subscription_id
-        self._waiting: deque[tuple[Sequence[api.LogMessage], int]] = deque()
+        self._queue: deque[tuple[Sequence[api.LogMessage], int]] = deque()
         self._bytes = 0
         self._is_closed = False
         self._changed = asyncio.Condition()
 
     async def put(self, messages: Sequence[api.LogMessage]) -> None:
-        """Add these once there is room; raises NotFoundError when nobody reads any more."""
+        """Wait for capacity and add the messages. Raises NotFoundError if the outbox is closed."""
         if not messages:
             return
         async with self._changed:
@@ -32,26 +32,28 @@ class Outbox:
             if self._is_closed:
                 raise NotFoundError("subscription", self._id)
             size = sum(message.ByteSize() for message in messages)
-            self._waiting.append((messages, size))
+            self._queue.append((messages, size))
             self._bytes += size
             self._changed.notify_all()
 
     async def close(self) -> None:
-        """No more is taken; what is there can still be read."""
+        """Stop accepting messages. Queued messages can still be read."""
         async with self._changed:
             self._is_closed = True
             self._changed.notify_all()
 
     async def next(self) -> list[api.LogMessage]:
-        """What waits, as much as fits one message to a client; nothing once it is at its end."""
+        """Wait for the next batch of messages. Returns an empty list once closed and drained."""
         async with self._changed:
-            await self._changed.wait_for(lambda: self._waiting or self._is_closed)
-            found: list[api.LogMessage] = []
-            taken = 0
-            while self._waiting and (not found or taken + self._waiting[0][1] <= _MOST_AT_ONCE):
-                messages, size = self._waiting.popleft()
-                found += messages
-                taken += size
-            self._bytes -= taken
+            await self._changed.wait_for(lambda: self._queue or self._is_closed)
+            batch: list[api.LogMessage] = []
+            batch_bytes = 0
+            while self._queue and (
+                not batch or batch_bytes + self._queue[0][1] <= _MAX_BATCH_BYTES
+            ):
+                messages, size = self._queue.popleft()
+                batch += messages
+                batch_bytes += size
+            self._bytes -= batch_bytes
             self._changed.notify_all()
-            return found
+            return batch

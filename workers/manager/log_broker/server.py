@@ -1,4 +1,4 @@
-"""Logs and LogBroker: subscribers on one side, the agents that have the output on the other."""
+"""The Logs service for subscribers and the LogBroker service for agents."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
@@ -16,18 +16,18 @@ from swarmd.store.events import AnyChange
 from workers.manager.log_broker.subscriptions import Subscription
 
 RESPONSE_TIMEOUT_SECONDS: Final = 30.0
-"""How long a node that was asked may say nothing at all."""
+"""The time that a node has to send its first message for a subscription."""
 
 _DOWN: Final = api.NodeStatus.State.DOWN
 
 
 class LogBroker(LogsServicer, LogBrokerServicer):
-    """Brings the output of tasks from their nodes to subscribers."""
+    """The servicer for Logs and LogBroker."""
 
     def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
         self._clock = clock
-        self._random = rng
+        self._rng = rng
         self._subscriptions: dict[str, Subscription] = {}
         self._listeners: dict[str, _Listener] = {}
 
@@ -36,26 +36,26 @@ class LogBroker(LogsServicer, LogBrokerServicer):
     async def SubscribeLogs(
         self, request: api.SubscribeLogsRequest, context: Any
     ) -> AsyncIterator[api.SubscribeLogsMessage]:
-        """The output as it comes; at the end IncompleteError where some could not be had."""
-        _check(request)
-        subscription = Subscription(ids.new_id(self._random), request.selector, request.options)
+        """Stream log messages. Raises IncompleteError at the end if some are missing."""
+        _check_request(request)
+        subscription = Subscription(ids.new_id(self._rng), request.selector, request.options)
         self._subscriptions[subscription.id] = subscription
-        work = asyncio.create_task(self._look_after(subscription))
+        runner = asyncio.create_task(self._run_subscription(subscription))
         try:
             while messages := await subscription.outbox.next():
                 yield api.SubscribeLogsMessage(messages=messages)
-            await work
+            await runner
             subscription.check()
         finally:
-            work.cancel()
+            runner.cancel()
             self._unsubscribe(subscription)
 
-    async def _look_after(self, subscription: Subscription) -> None:
-        """Ask the nodes; close the outbox when all of them have finished."""
+    async def _run_subscription(self, subscription: Subscription) -> None:
+        """Request logs from the nodes, and close the outbox when all of them have finished."""
         try:
             async with asyncio.TaskGroup() as group:
                 watching = group.create_task(self._watch(subscription))
-                waiting = group.create_task(self._give_up_on_silent(subscription))
+                waiting = group.create_task(self._expire_unresponsive(subscription))
                 await subscription.finished.wait()
                 watching.cancel()
                 waiting.cancel()
@@ -63,31 +63,33 @@ class LogBroker(LogsServicer, LogBrokerServicer):
             await subscription.outbox.close()
 
     async def _watch(self, subscription: Subscription) -> None:
-        """Ask the nodes that the subscription is about, those that come to be about it too."""
+        """Send the subscription to the matching nodes, including those that match later."""
         await self._store.follow(partial(self._follow, subscription), *_selects(subscription))
 
     async def _follow(self, subscription: Subscription, watcher: Watcher) -> None:
-        self._ask(subscription, subscription.match(self._store.view()))
+        self._notify_nodes(subscription, subscription.match(self._store.view()))
         async for events in watcher:
             for event in events:
-                found = getattr(event, "object", None)
-                if isinstance(found, api.Task):
-                    self._ask(subscription, subscription.add_task(found))
-                elif isinstance(found, api.Node):
-                    subscription.finish_node(found.id, f"{self._name(found.id)} is down")
+                obj = getattr(event, "object", None)
+                if isinstance(obj, api.Task):
+                    self._notify_nodes(subscription, subscription.add_task(obj))
+                elif isinstance(obj, api.Node):
+                    subscription.finish_node(obj.id, f"{self._describe_node(obj.id)} is down")
 
-    async def _give_up_on_silent(self, subscription: Subscription) -> None:
+    async def _expire_unresponsive(self, subscription: Subscription) -> None:
         await self._clock.sleep(RESPONSE_TIMEOUT_SECONDS)
         if not subscription.follow:
             for node_id in subscription.unresponsive:
-                subscription.finish_node(node_id, f"{self._name(node_id)} does not answer")
+                subscription.finish_node(node_id, f"{self._describe_node(node_id)} did not respond")
 
-    def _ask(self, subscription: Subscription, node_ids: Iterable[str]) -> None:
+    def _notify_nodes(self, subscription: Subscription, node_ids: Iterable[str]) -> None:
         for node_id in node_ids:
             listener = self._listeners.get(node_id)
             node = self._store.view().nodes.get(node_id)
             if listener is None or (node is not None and node.status.state == _DOWN):
-                subscription.finish_node(node_id, f"{self._name(node_id)} is not available")
+                subscription.finish_node(
+                    node_id, f"{self._describe_node(node_id)} is not available"
+                )
             if listener is not None:
                 listener.wake()
 
@@ -97,7 +99,7 @@ class LogBroker(LogsServicer, LogBrokerServicer):
             if node_id in self._listeners:
                 self._listeners[node_id].wake()
 
-    def _name(self, node_id: str) -> str:
+    def _describe_node(self, node_id: str) -> str:
         node = self._store.view().nodes.get(node_id)
         hostname = node.description.hostname if node is not None else ""
         return f"node {hostname} ({node_id})" if hostname else f"node {node_id}"
@@ -107,31 +109,31 @@ class LogBroker(LogsServicer, LogBrokerServicer):
     async def ListenSubscriptions(
         self, request: api.ListenSubscriptionsRequest, context: Any
     ) -> AsyncIterator[api.SubscriptionMessage]:
-        """What is asked of the node that calls, and what no longer is; ends with its next call."""
+        """Stream the calling node's subscriptions. A new call replaces the previous stream."""
         node_id = get_caller(context).node_id
-        listener = _Listener(node_id, lambda: self._asked_of(node_id))
-        earlier = self._listeners.get(node_id)
+        listener = _Listener(node_id, lambda: self._subscriptions_for(node_id))
+        previous = self._listeners.get(node_id)
         self._listeners[node_id] = listener
-        if earlier is not None:
-            earlier.end()
+        if previous is not None:
+            previous.end()
         try:
             async for message in listener.messages():
                 yield message
         finally:
             if self._listeners.get(node_id) is listener:
                 del self._listeners[node_id]
-                self._lost(node_id)
+                self._handle_disconnect(node_id)
 
     async def PublishLogs(
         self, request_iterator: AsyncIterator[api.PublishLogsMessage], context: Any
     ) -> api.PublishLogsResponse:
-        """Take one node's output for one subscription, as fast as its subscriber reads it."""
+        """Relay a node's logs for one subscription, at the pace of the subscriber."""
         node_id = get_caller(context).node_id
         subscription: Subscription | None = None
-        failure = f"{self._name(node_id)} stopped sending logs"
+        failure = f"{self._describe_node(node_id)} stopped sending logs"
         try:
             async for message in request_iterator:
-                subscription = self._subscription_of(message, subscription)
+                subscription = self._get_subscription(message, subscription)
                 if message.close:
                     break
                 _check_sender(message, node_id)
@@ -143,53 +145,55 @@ class LogBroker(LogsServicer, LogBrokerServicer):
                 subscription.finish_node(node_id, failure)
         return api.PublishLogsResponse()
 
-    def _subscription_of(
-        self, message: api.PublishLogsMessage, earlier: Subscription | None
+    def _get_subscription(
+        self, message: api.PublishLogsMessage, previous: Subscription | None
     ) -> Subscription:
         if not message.subscription_id:
             raise InvalidArgumentError("missing subscription ID")
-        if earlier is not None and earlier.id != message.subscription_id:
+        if previous is not None and previous.id != message.subscription_id:
             raise InvalidArgumentError("different subscription IDs in the same session")
-        found = self._subscriptions.get(message.subscription_id)
-        if found is None:
+        subscription = self._subscriptions.get(message.subscription_id)
+        if subscription is None:
             raise NotFoundError("subscription", message.subscription_id)
-        return found
+        return subscription
 
-    def _asked_of(self, node_id: str) -> dict[str, Subscription]:
-        return {key: one for key, one in self._subscriptions.items() if node_id in one.nodes}
+    def _subscriptions_for(self, node_id: str) -> dict[str, Subscription]:
+        return {key: sub for key, sub in self._subscriptions.items() if node_id in sub.nodes}
 
-    def _lost(self, node_id: str) -> None:
-        for subscription in self._asked_of(node_id).values():
-            subscription.finish_node(node_id, f"{self._name(node_id)} disconnected")
+    def _handle_disconnect(self, node_id: str) -> None:
+        for subscription in self._subscriptions_for(node_id).values():
+            subscription.finish_node(node_id, f"{self._describe_node(node_id)} disconnected")
 
 
 class _Listener:
-    """One agent's ListenSubscriptions; sends the difference to what it was last told."""
+    """An agent's ListenSubscriptions stream, which sends new and closed subscriptions."""
 
-    def __init__(self, node_id: str, asked: Callable[[], dict[str, Subscription]]) -> None:
+    def __init__(
+        self, node_id: str, get_subscriptions: Callable[[], dict[str, Subscription]]
+    ) -> None:
         self._node_id = node_id
-        self._asked = asked
-        self._told: dict[str, Subscription] = {}
+        self._get_subscriptions = get_subscriptions
+        self._sent: dict[str, Subscription] = {}
         self._wake = asyncio.Event()
-        self._is_over = False
+        self._is_closed = False
 
     def wake(self) -> None:
-        """There may be something to tell."""
+        """Signal that the node's subscriptions may have changed."""
         self._wake.set()
 
     def end(self) -> None:
-        """End this stream: the same agent has opened a new one."""
-        self._is_over = True
+        """Close this stream because the agent has opened a new one."""
+        self._is_closed = True
         self._wake.set()
 
     async def messages(self) -> AsyncIterator[api.SubscriptionMessage]:
-        while not self._is_over:
-            asked = self._asked()
-            over = [one for key, one in self._told.items() if key not in asked]
-            new = [one for key, one in asked.items() if key not in self._told]
-            self._told = asked
+        while not self._is_closed:
+            current = self._get_subscriptions()
+            closed = [sub for key, sub in self._sent.items() if key not in current]
+            new = [sub for key, sub in current.items() if key not in self._sent]
+            self._sent = current
             self._wake.clear()
-            for subscription in over:
+            for subscription in closed:
                 yield subscription.message(self._node_id, close=True)
             for subscription in new:
                 yield subscription.message(self._node_id)
@@ -197,21 +201,21 @@ class _Listener:
 
 
 def _selects(subscription: Subscription) -> list[Select[Any]]:
-    """A task's status matters only until it has a node; a node matters once it is down."""
+    """Select nodes that go down and, when following, changes in task placement."""
 
-    def is_news(event: AnyChange) -> bool:
-        is_placed = isinstance(event, Updated) and event.old.node_id == event.object.node_id
-        return not is_placed and subscription.selects(event.object)
+    def is_new_placement(event: AnyChange) -> bool:
+        same_node = isinstance(event, Updated) and event.old.node_id == event.object.node_id
+        return not same_node and subscription.selects(event.object)
 
     def went_down(event: AnyChange) -> bool:
         is_gone = isinstance(event, Deleted) or event.object.status.state == _DOWN
         return is_gone and event.object.id in subscription.nodes
 
     down = Select(api.Node, {Updated, Deleted}, went_down)
-    return [down, Select(api.Task, where=is_news)] if subscription.follow else [down]
+    return [down, Select(api.Task, where=is_new_placement)] if subscription.follow else [down]
 
 
-def _check(request: api.SubscribeLogsRequest) -> None:
+def _check_request(request: api.SubscribeLogsRequest) -> None:
     if not request.HasField("selector"):
         raise InvalidArgumentError("log selector must be provided")
     selector = request.selector
@@ -220,9 +224,9 @@ def _check(request: api.SubscribeLogsRequest) -> None:
 
 
 def _check_sender(message: api.PublishLogsMessage, node_id: str) -> None:
-    """No node speaks for another."""
-    for one in message.messages:
-        if one.context.node_id != node_id:
+    """Reject log messages that claim to come from another node."""
+    for entry in message.messages:
+        if entry.context.node_id != node_id:
             raise PermissionDeniedError(
-                f"invalid NodeID: expected={node_id};received={one.context.node_id}"
+                f"invalid NodeID: expected={node_id};received={entry.context.node_id}"
             )

@@ -1,4 +1,4 @@
-"""One subscription: which nodes are asked, what is still to come, and which cannot answer."""
+"""The state of a log subscription."""
 
 import asyncio
 from collections.abc import Iterable, Iterator, Sequence
@@ -13,23 +13,22 @@ from swarmd.store import ReadTx, by
 from workers.manager.log_broker.outbox import Outbox
 
 _RUNNING: Final = api.TaskState.RUNNING
-_MOST_NAMED: Final = 20
+_MAX_LISTED: Final = 20
 
 
 class IncompleteError(SwarmError):
-    """The stream ended, and something is missing: says of whom, and why."""
+    """Some logs could not be retrieved. The message lists the affected nodes and tasks."""
 
     def __init__(self, reasons: list[str]) -> None:
-        named = reasons[:_MOST_NAMED]
-        more = [f"and {len(reasons) - _MOST_NAMED} more"] if len(reasons) > _MOST_NAMED else []
-        super().__init__(f"the log is incomplete: {', '.join([*named, *more])}")
+        listed = reasons[:_MAX_LISTED]
+        more = [f"and {len(reasons) - _MAX_LISTED} more"] if len(reasons) > _MAX_LISTED else []
+        super().__init__(f"the log is incomplete: {', '.join([*listed, *more])}")
 
 
 class Subscription:
-    """What one caller of SubscribeLogs asked for, and how far its nodes are.
+    """A SubscribeLogs request and the progress of its nodes.
 
-    One that follows never ends by itself. Another ends when each node that was asked has finished,
-    or cannot.
+    Unless it follows the logs, a subscription ends when every node has finished or failed.
     """
 
     def __init__(
@@ -41,64 +40,66 @@ class Subscription:
         self.selector = selector
         self.outbox = Outbox(subscription_id)
         self.finished = asyncio.Event()
-        self._heard: dict[str, Timestamp] = {}  # node, and the time of the last of its messages
+        self._last_timestamps: dict[str, Timestamp] = {}  # by node ID
         self._task_ids = frozenset(selector.task_ids)
         self._service_ids = frozenset(selector.service_ids)
-        self._asked: set[str] = set()
+        self._all_nodes: set[str] = set()
         self._unfinished: set[str] = set()
         self._pending: dict[str, str] = {}
         self._failures: dict[str, str] = {}
 
     @property
     def nodes(self) -> frozenset[str]:
-        """The nodes that are still to say something, as far as that is known."""
-        return frozenset(self._asked if self.follow else self._unfinished)
+        """The nodes that are expected to send more logs."""
+        return frozenset(self._all_nodes if self.follow else self._unfinished)
 
     @property
     def unresponsive(self) -> frozenset[str]:
-        """The nodes that have not answered at all."""
-        return frozenset(self.nodes - self._heard.keys())
+        """The nodes that have not responded at all."""
+        return frozenset(self.nodes - self._last_timestamps.keys())
 
     def message(self, node_id: str, *, close: bool = False) -> api.SubscriptionMessage:
-        """The subscription as that node is told of it.
+        """Build the subscription message for a node.
 
-        One that comes back, after it was heard, is asked for what came later.
+        A node that reconnects resumes from the timestamp of its last message.
         """
         message = api.SubscriptionMessage(
             id=self.id, selector=self.selector, options=self.options, close=close
         )
-        if node_id in self._heard:
+        if node_id in self._last_timestamps:
             message.options.tail = 0
-            message.options.since.CopyFrom(self._heard[node_id])
+            message.options.since.CopyFrom(self._last_timestamps[node_id])
         return message
 
     def record_progress(self, node_id: str, messages: Sequence[api.LogMessage]) -> None:
-        """Take note of how far the node is."""
-        last = self._heard.setdefault(node_id, self.options.since)
-        self._heard[node_id] = max([last, *(one.timestamp for one in messages)], key=times.seconds)
+        """Record the latest timestamp that the node has sent."""
+        last = self._last_timestamps.setdefault(node_id, self.options.since)
+        self._last_timestamps[node_id] = max(
+            [last, *(entry.timestamp for entry in messages)], key=times.seconds
+        )
 
     def selects(self, task: api.Task) -> bool:
-        """Whether the task's output was asked for, be it by its node or by itself."""
+        """Return whether the selector includes the task or its service."""
         return task.id in self._task_ids or task.service_id in self._service_ids
 
     def match(self, tx: ReadTx) -> list[str]:
-        """Find the nodes to ask, and give those that are new."""
-        new = self._ask(self.selector.node_ids)
+        """Resolve the selector and return the newly matched nodes."""
+        new = self._add_nodes(self.selector.node_ids)
         for task in self._tasks(tx):
             new += self.add_task(task)
         self._check_finished()
         return new
 
     def add_task(self, task: api.Task) -> list[str]:
-        """Take note of a task that it concerns, and give its node, if that is a new one."""
+        """Add a selected task and return its node if that node is new."""
         if task.node_id:
             self._pending.pop(task.id, None)
-            return self._ask([task.node_id])
+            return self._add_nodes([task.node_id])
         self._pending[task.id] = f"task {tasks.name(task)} has not been scheduled"
         return []
 
     def finish_node(self, node_id: str, failure: str = "") -> None:
-        """The node has said all, or cannot: then the failure is told at the end."""
+        """Mark a node as finished. A failure is reported when the stream ends."""
         if node_id not in self.nodes:
             return
         if failure:
@@ -107,13 +108,13 @@ class Subscription:
         self._check_finished()
 
     def check(self) -> None:
-        """Raises IncompleteError where something is missing."""
+        """Raise IncompleteError if any logs are missing."""
         reasons = [*self._failures.values(), *self._pending.values()]
         if reasons:
             raise IncompleteError(reasons)
 
     def _tasks(self, tx: ReadTx) -> Iterator[api.Task]:
-        """Tasks that never ran have no output yet; a subscriber that follows waits for it."""
+        """Yield the selected tasks. Unstarted tasks of a service only count when following."""
         for task_id in self._task_ids:
             task = tx.tasks.get(task_id)
             if task is not None:
@@ -123,9 +124,9 @@ class Subscription:
                 if self.follow or task.status.state >= _RUNNING:
                     yield task
 
-    def _ask(self, node_ids: Iterable[str]) -> list[str]:
-        new = [each for each in dict.fromkeys(node_ids) if each not in self._asked]
-        self._asked.update(new)
+    def _add_nodes(self, node_ids: Iterable[str]) -> list[str]:
+        new = [node_id for node_id in dict.fromkeys(node_ids) if node_id not in self._all_nodes]
+        self._all_nodes.update(new)
         self._unfinished.update(new)
         return new
 
