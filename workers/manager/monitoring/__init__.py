@@ -1,1 +1,1 @@
-"""The monitoring package."""
+"""Manager monitoring: metrics, debug endpoints, peer health checks and clock jumps."""

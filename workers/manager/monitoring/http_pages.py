@@ -1,7 +1,7 @@
-"""What a manager shows of itself over HTTP: /metrics for Prometheus, /debug/ for its developers.
+"""The manager's HTTP endpoints: /metrics for Prometheus and /debug/ for developers.
 
-Served from threads, on the addresses of --listen-metrics and --listen-debug; neither is
-listened on unless asked for, and neither shows a secret.
+They are served from threads, and only if --listen-metrics or --listen-debug is set. Neither exposes
+secrets.
 """
 
 import asyncio
@@ -45,16 +45,16 @@ class HttpPages:
         self._store = store
 
     async def run(self) -> None:
-        """Serve until cancelled; raises CannotBootError for an address that cannot be had."""
+        """Serve until cancelled. Raises CannotBootError if an address cannot be bound."""
         loop = asyncio.get_running_loop()
         async with AsyncExitStack() as stack:
             if self._config.listen_debug:
                 await _serve(stack, "--listen-debug", self._config.listen_debug, _debug_app(loop))
             if self._config.listen_metrics:
-                # Here, and not above: most managers never need it, and all of them start faster.
-                from workers.manager.monitoring.metrics import (
+                # Imported lazily to save startup time if metrics are disabled.
+                from workers.manager.monitoring.metrics import (  # noqa: PLC0415
                     ServiceCounters,
-                    metrics_app,  # noqa: PLC0415
+                    metrics_app,
                 )
 
                 counters = ServiceCounters(self._store)
@@ -66,21 +66,21 @@ class HttpPages:
 
 def _debug_app(loop: asyncio.AbstractEventLoop) -> _App:
     pages: dict[str, Callable[[], str]] = {
-        "/debug/stacks": _stacks,
-        "/debug/tasks": lambda: _tasks(loop),
-        "/debug/objects": _objects,
+        "/debug/stacks": _dump_stacks,
+        "/debug/tasks": lambda: _dump_tasks(loop),
+        "/debug/objects": _count_objects,
     }
 
     def app(environ: dict[str, Any], start: Callable[..., Any]) -> Iterable[bytes]:
         page = pages.get(environ["PATH_INFO"])
         known = page or environ["PATH_INFO"] in {"/", "/debug", "/debug/"}
-        start("200 OK" if known else "404 Not Found", [*_PLAIN])  # wsgiref adds to its list
+        start("200 OK" if known else "404 Not Found", [*_PLAIN])  # wsgiref mutates the list
         return [(page() if page else "\n".join(pages) + "\n").encode()]
 
     return app
 
 
-def _stacks() -> str:
+def _dump_stacks() -> str:
     names = {thread.ident: thread.name for thread in threading.enumerate()}
     return "\n".join(
         f"{names.get(ident, ident)}\n{''.join(traceback.format_stack(frame))}"
@@ -88,18 +88,18 @@ def _stacks() -> str:
     )
 
 
-def _tasks(loop: asyncio.AbstractEventLoop) -> str:
+def _dump_tasks(loop: asyncio.AbstractEventLoop) -> str:
     lines = (f"{task.get_name()}: {task.get_coro()}" for task in asyncio.all_tasks(loop))
     return "\n".join(sorted(lines)) + "\n"
 
 
-def _objects() -> str:
+def _count_objects() -> str:
     counts: dict[str, int] = {}
-    for one in gc.get_objects():
-        name = type(one).__name__
+    for obj in gc.get_objects():
+        name = type(obj).__name__
         counts[name] = counts.get(name, 0) + 1
-    most = sorted(counts.items(), key=lambda pair: -pair[1])[:50]
-    return "\n".join(f"{count:8} {name}" for name, count in most) + "\n"
+    top = sorted(counts.items(), key=lambda pair: -pair[1])[:50]
+    return "\n".join(f"{count:8} {name}" for name, count in top) + "\n"
 
 
 class _Handler(WSGIRequestHandler):
@@ -145,12 +145,12 @@ class _Handler(WSGIRequestHandler):
 
 
 class _Server(ThreadingMixIn, WSGIServer):
-    """A thread for each client, so that a slow one keeps nobody waiting.
+    """A WSGI server with one thread per client, so that slow clients do not block others.
 
     At the connection limit, a connection that has not sent its request yet is evicted.
     """
 
-    daemon_threads = True  # so that shutting down waits for no client
+    daemon_threads = True  # do not wait for clients at shutdown
     request_queue_size = 64
 
     def __init__(self, host: str, port: int) -> None:
@@ -158,17 +158,17 @@ class _Server(ThreadingMixIn, WSGIServer):
         self._clients: dict[socket.socket, Slot] = {}
         self._connections = ConnectionTable(_CONNECTIONS)
         self._requests = Budget(_REQUESTS)
-        self._changing = threading.Lock()
+        self._lock = threading.Lock()
         super().__init__((host, port), _Handler)
 
     def server_bind(self) -> None:
-        """Like HTTPServer's, but without looking up the host's name, which can take long."""
+        """Bind the socket without HTTPServer's hostname lookup, which can be slow."""
         TCPServer.server_bind(self)
         self.server_name, self.server_port = str(self.server_address[0]), self.server_address[1]
         self.setup_environ()
 
     def process_request(self, request: Any, client_address: Any) -> None:
-        with self._changing:
+        with self._lock:
             evict = partial(_disconnect, request)
             self._clients[request] = self._connections.add(client_address[0], evict)
         super().process_request(request, client_address)
@@ -176,19 +176,19 @@ class _Server(ThreadingMixIn, WSGIServer):
     @contextlib.contextmanager
     def serving(self, connection: socket.socket) -> Iterator[None]:
         """Account for a request and protect it from eviction. Raises OverBudgetError."""
-        with self._changing:
+        with self._lock:
             slot = self._clients[connection]
             self._requests.acquire(slot.client)
             slot.busy = True
         try:
             yield
         finally:
-            with self._changing:
+            with self._lock:
                 self._requests.release(slot.client)
                 slot.busy = False
 
     def shutdown_request(self, request: Any) -> None:
-        with self._changing:
+        with self._lock:
             if slot := self._clients.pop(request, None):
                 self._connections.discard(slot)
         super().shutdown_request(request)
@@ -218,15 +218,15 @@ async def _serve(stack: AsyncExitStack, flag: str, address: str, app: _App) -> N
 
 
 def with_head(app: _App) -> _App:
-    """The application, which answers HEAD as it would GET, without the body."""
+    """Wrap a WSGI application to handle HEAD like GET, without the body."""
 
-    def answer(environ: dict[str, Any], start: Callable[..., Any]) -> Iterable[bytes]:
+    def wrapper(environ: dict[str, Any], start: Callable[..., Any]) -> Iterable[bytes]:
         if environ["REQUEST_METHOD"] != "HEAD":
             return app(environ, start)
-        told: list[Any] = []
-        body = app({**environ, "REQUEST_METHOD": "GET"}, lambda *words: told.extend(words))
-        status, headers = told[:2]
+        response: list[Any] = []
+        body = app({**environ, "REQUEST_METHOD": "GET"}, lambda *args: response.extend(args))
+        status, headers = response[:2]
         start(status, [*headers, ("Content-Length", str(sum(map(len, body))))])
         return []
 
-    return answer
+    return wrapper

@@ -1,7 +1,7 @@
-"""How old a manager's copy of the store is (pure).
+"""Estimation of a manager's replication lag.
 
-The leader asks the others each second for the version that they have. It remembers one version of
-its own and since when it had it; until a manager has that one too, the manager is that much behind.
+The leader polls each manager's store version every second. It remembers one of its own versions and
+when it saw it. The lag is the time that the manager takes to reach that version.
 """
 
 from dataclasses import dataclass
@@ -9,20 +9,20 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class Lag:
-    """Of one manager; `seconds` is by the last question."""
+    """The replication lag of one manager, as of the last poll."""
 
     seconds: float = 0.0
-    _awaited: int = 0
+    _target_version: int = 0
     _since: float = 0.0
-    _late: float = 0.0
+    _waited: float = 0.0
 
     def update(self, version: int, newest: int, now: float) -> None:
-        """It has `version`, and the leader had `newest` when it asked."""
+        """Record that the manager had `version` when the leader had `newest`."""
         if version >= newest:
-            self.seconds, self._awaited, self._late = 0.0, 0, 0.0
-        elif not self._awaited or version >= self._awaited:  # it gets on: look how late it is anew
-            self.seconds, self._late = self._late, 0.0
-            self._awaited, self._since = newest, now
+            self.seconds, self._target_version, self._waited = 0.0, 0, 0.0
+        elif not self._target_version or version >= self._target_version:  # start a new measurement
+            self.seconds, self._waited = self._waited, 0.0
+            self._target_version, self._since = newest, now
         else:
-            self._late = now - self._since
-            self.seconds = max(self.seconds, self._late)
+            self._waited = now - self._since
+            self.seconds = max(self.seconds, self._waited)

@@ -1,7 +1,7 @@
-"""What a manager tells Prometheus: the cluster, each service, and this process.
+"""Prometheus metrics for the cluster, its services and the manager process.
 
-The names of swarm_manager_… are SwarmKit's. Gauges are read from the store when they are asked for;
-what is counted, is counted from the start of this manager on, as Prometheus expects of a process.
+The swarm_manager_* names match SwarmKit's. Gauges are read from the store on each scrape. Counters
+start at zero when the manager starts, as Prometheus expects.
 """
 
 import asyncio
@@ -22,37 +22,37 @@ from workers.manager.ipam import address_pool
 
 _KINDS: Final = ("services", "networks", "secrets", "configs")
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
-_TASKS_A_TURN: Final = 2_000
-_PATHS: Final = frozenset({"/metrics", "/metrics/", "/", ""})  # the bare address is in scripts
+_TASKS_PER_ITERATION: Final = 2_000
+_PATHS: Final = frozenset({"/metrics", "/metrics/", "/", ""})  # existing scripts scrape the root
 
 
 def metrics_app(store: Store, loop: asyncio.AbstractEventLoop, counters: "ServiceCounters") -> Any:
-    """A WSGI application with the metrics of process and store, at /metrics and at /."""
+    """Return a WSGI application that serves the metrics at /metrics and /."""
     registry = CollectorRegistry()
-    for make in (ProcessCollector, PlatformCollector, GCCollector):
-        make(registry=registry)
+    for collector in (ProcessCollector, PlatformCollector, GCCollector):
+        collector(registry=registry)
     registry.register(StoreCollector(store, loop, counters))
     metrics = make_wsgi_app(registry)
 
     def app(environ: dict[str, Any], start: Callable[..., Any]) -> Iterable[bytes]:
         if environ["PATH_INFO"] in _PATHS:
-            answer: Iterable[bytes] = metrics(environ, start)
-            return answer
+            body: Iterable[bytes] = metrics(environ, start)
+            return body
         start("404 Not Found", [("Content-Type", "text/plain; charset=utf-8")])
-        return [b"nothing is here: the metrics are at /metrics\n"]
+        return [b"not found: the metrics are at /metrics\n"]
 
     return app
 
 
 class ServiceCounters:
-    """Counts what happens to each service's tasks while it runs; forgets services that go."""
+    """Task failure and restart counters for the existing services."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self.failures: Counter[tuple[str, str]] = Counter()
-        """By service and exit code; no code is told of a task that never ran."""
+        """Counts by service ID and exit code. The code is empty if the task never ran."""
         self.restarts: Counter[str] = Counter()
-        """By service."""
+        """Counts by service ID."""
 
     async def run(self) -> None:
         """Count until cancelled."""
@@ -64,28 +64,28 @@ class ServiceCounters:
         )
 
     async def _follow(self, watcher: Watcher) -> None:
-        """What happens while the watcher is overrun is not counted."""
+        """Count events. Those lost in a watch overflow are not counted."""
         async for events in watcher:
             for event in events:
                 self._count(event)
 
     def _count(self, event: Any) -> None:
         if isinstance(event, Deleted):
-            self._forget(event.object.id)
+            self._remove_service(event.object.id)
         elif isinstance(event, Created):
             self.restarts[event.object.service_id] += 1
         elif isinstance(event, Updated):
             code = event.object.status.container.exit_code
             self.failures[event.object.service_id, str(code or "")] += 1
 
-    def _forget(self, service_id: str) -> None:
+    def _remove_service(self, service_id: str) -> None:
         self.restarts.pop(service_id, None)
         for key in [key for key in self.failures if key[0] == service_id]:
             del self.failures[key]
 
 
 class StoreCollector(Collector):
-    """What the cluster holds, and how each service does."""
+    """A Prometheus collector for cluster and service metrics."""
 
     def __init__(
         self, store: Store, loop: asyncio.AbstractEventLoop, counters: ServiceCounters
@@ -95,117 +95,127 @@ class StoreCollector(Collector):
         self._counters = counters
 
     def describe(self) -> Iterable[Metric]:
-        """No metrics in advance: the registry need not ask the store at registration."""
+        """Return nothing, so that registration does not trigger a collection."""
         return ()
 
     def collect(self) -> Iterator[Metric]:
-        """Asked in a thread; the store is read in its own loop."""
-        future = asyncio.run_coroutine_threadsafe(self._look(), self._loop)
+        """Collect the metrics on the store's event loop. This is called from an HTTP thread."""
+        future = asyncio.run_coroutine_threadsafe(self._collect(), self._loop)
         yield from future.result(timeout=10)
 
-    async def _look(self) -> list[Metric]:
+    async def _collect(self) -> list[Metric]:
         tx = self._store.view()
-        states, running, wanted = Counter[int](), Counter[str](), Counter[str]()
-        async for task in iter_cooperatively(tx.tasks.find(), _TASKS_A_TURN):
+        states, running, desired_counts = Counter[int](), Counter[str](), Counter[str]()
+        async for task in iter_cooperatively(tx.tasks.find(), _TASKS_PER_ITERATION):
             states[task.status.state] += 1
             running[task.service_id] += tasks.is_running(task)
-            wanted[task.service_id] += tasks.is_wanted_job(task) and not tasks.is_terminal(task)
-        found = [*self._cluster(tx, states), *self._room(), *_networks(tx)]
-        return [*found, *self._services(tx, running, wanted)]
+            desired_counts[task.service_id] += tasks.is_wanted_job(task) and not tasks.is_terminal(
+                task
+            )
+        metrics = [
+            *self._cluster_metrics(tx, states),
+            *self._quota_metrics(),
+            *_network_metrics(tx),
+        ]
+        return [*metrics, *self._service_metrics(tx, running, desired_counts)]
 
-    def _cluster(self, tx: ReadTx, states: Counter[int]) -> Iterator[Metric]:
+    def _cluster_metrics(self, tx: ReadTx, states: Counter[int]) -> Iterator[Metric]:
         for kind in _KINDS:
-            told = f"How many {kind} the cluster has."
-            yield GaugeMetricFamily(f"swarm_manager_{kind}_total", told, len(getattr(tx, kind)))
-        yield _by_state(
+            help_text = f"Number of {kind} in the cluster."
+            yield GaugeMetricFamily(
+                f"swarm_manager_{kind}_total", help_text, len(getattr(tx, kind))
+            )
+        yield _state_gauge(
             "swarm_manager_tasks_total",
-            "How many tasks are in that state, past ones included as long as they are kept.",
+            "Number of tasks by state, including the retained task history.",
             api.TaskState,
             states,
         )
-        yield _by_state(
+        yield _state_gauge(
             "swarm_manager_nodes",
-            "How many nodes are in that state.",
+            "Number of nodes by state.",
             api.NodeStatus.State,
-            Counter(one.status.state for one in tx.nodes.find()),
+            Counter(node.status.state for node in tx.nodes.find()),
         )
-        told = "The version of the last transaction: it grows with every change."
-        yield GaugeMetricFamily("swarm_store_version", told, self._store.version)
-        told = "1 if this manager is the leader, else 0."
-        leads = self._store.lease.held
-        yield GaugeMetricFamily("swarm_manager_leader", told, leads)
+        help_text = "Version of the last store transaction. Increases with every change."
+        yield GaugeMetricFamily("swarm_store_version", help_text, self._store.version)
+        help_text = "1 if this manager is the leader, 0 otherwise."
+        is_leader = self._store.lease.held
+        yield GaugeMetricFamily("swarm_manager_leader", help_text, is_leader)
 
-    def _room(self) -> Iterator[Metric]:
-        """Where it has an end."""
-        room = self._store.quota_usage
-        if room.quota:
-            told = "How large the managers' store may get."
-            yield GaugeMetricFamily("swarm_store_quota_bytes", told, room.quota)
-            told = "How much of the quota is in use."
-            yield GaugeMetricFamily("swarm_store_used_bytes", told, room.used)
-            told = "0: ample; 1: what users keep must not grow; 2: no new tasks either."
-            yield GaugeMetricFamily("swarm_store_full", told, room.level)
+    def _quota_metrics(self) -> Iterator[Metric]:
+        """Yield the quota metrics if the store has a quota."""
+        usage = self._store.quota_usage
+        if usage.quota:
+            help_text = "Maximum size of the store in bytes."
+            yield GaugeMetricFamily("swarm_store_quota_bytes", help_text, usage.quota)
+            help_text = "Bytes of the store quota in use."
+            yield GaugeMetricFamily("swarm_store_used_bytes", help_text, usage.used)
+            help_text = "0: normal; 1: user data cannot grow; 2: new tasks are rejected too."
+            yield GaugeMetricFamily("swarm_store_full", help_text, usage.level)
 
-    def _services(
-        self, tx: ReadTx, running: Counter[str], wanted: Counter[str]
+    def _service_metrics(
+        self, tx: ReadTx, running: Counter[str], desired_counts: Counter[str]
     ) -> Iterator[Metric]:
-        named = ["service"]
+        label_names = ["service"]
         desired = GaugeMetricFamily(
             "swarm_service_replicas_desired",
-            "How many tasks of the service are to run now; none of a job that is done.",
-            labels=named,
+            "Desired number of running tasks. 0 for a completed job.",
+            labels=label_names,
         )
-        runs = GaugeMetricFamily(
-            "swarm_service_replicas_running", "How many tasks of the service run.", labels=named
+        running_gauge = GaugeMetricFamily(
+            "swarm_service_replicas_running", "Number of running tasks.", labels=label_names
         )
-        held = GaugeMetricFamily(
+        suspended = GaugeMetricFamily(
             "swarm_service_held",
-            "1 while the service is held, as its tasks die everywhere alike (docs/operations/troubleshooting.md).",
-            labels=named,
+            "1 if the circuit breaker has suspended the service, 0 otherwise.",
+            labels=label_names,
         )
         restarts = CounterMetricFamily(
             "swarm_service_restarts",
-            "Tasks that replaced an ended one, since this manager started.",
-            labels=named,
+            "Number of task restarts since this manager started.",
+            labels=label_names,
         )
         failures = CounterMetricFamily(
             "swarm_service_task_failures",
-            "Tasks that failed, by exit code, since this manager started; no code: it never ran.",
-            labels=[*named, "exit_code"],
+            "Task failures since this manager started. exit_code is empty if the task never ran.",
+            labels=[*label_names, "exit_code"],
         )
-        names = {one.id: one.spec.annotations.name for one in tx.services.find()}
+        names = {service.id: service.spec.annotations.name for service in tx.services.find()}
         for service in tx.services.find():
             name = [names[service.id]]
             replicated = services.is_replicated(service)
-            replicas = service.spec.replicated.replicas if replicated else wanted[service.id]
+            replicas = (
+                service.spec.replicated.replicas if replicated else desired_counts[service.id]
+            )
             desired.add_metric(name, replicas)
-            runs.add_metric(name, running[service.id])
-            held.add_metric(name, breakers.suspends(tx.breakers.get(service.id), service))
+            running_gauge.add_metric(name, running[service.id])
+            suspended.add_metric(name, breakers.suspends(tx.breakers.get(service.id), service))
             restarts.add_metric(name, self._counters.restarts[service.id])
         for (service_id, code), count in self._counters.failures.items():
             if service_id in names:
                 failures.add_metric([names[service_id], code], count)
-        yield from (desired, runs, held, restarts, failures)
+        yield from (desired, running_gauge, suspended, restarts, failures)
 
 
-def _networks(tx: ReadTx) -> Iterator[Metric]:
-    """How full each is whose addresses the managers give."""
+def _network_metrics(tx: ReadTx) -> Iterator[Metric]:
+    """Yield the address usage of the networks whose addresses the managers allocate."""
     used = GaugeMetricFamily(
-        "swarm_network_addresses_used", "Addresses of the network in use.", labels=["network"]
+        "swarm_network_addresses_used", "Number of allocated IP addresses.", labels=["network"]
     )
     size = GaugeMetricFamily(
-        "swarm_network_addresses", "Addresses that the network has.", labels=["network"]
+        "swarm_network_addresses", "Number of allocatable IP addresses.", labels=["network"]
     )
-    for one in filter(networks.spans_nodes, tx.networks.find()):
-        name = [one.spec.annotations.name]
-        used.add_metric(name, address_pool.count_used(tx, one.id))
-        size.add_metric(name, network_addresses.size(one))
+    for network in filter(networks.spans_nodes, tx.networks.find()):
+        name = [network.spec.annotations.name]
+        used.add_metric(name, address_pool.count_used(tx, network.id))
+        size.add_metric(name, network_addresses.size(network))
     yield from (used, size)
 
 
-def _by_state(name: str, told: str, states: Any, counts: Counter[int]) -> GaugeMetricFamily:
-    """A line for every state there is, also where nothing is in it."""
-    family = GaugeMetricFamily(name, told, labels=["state"])
+def _state_gauge(name: str, help_text: str, states: Any, counts: Counter[int]) -> GaugeMetricFamily:
+    """Return a gauge with a sample for every state, including those with a count of zero."""
+    family = GaugeMetricFamily(name, help_text, labels=["state"])
     for value in dict.fromkeys([*states.values(), *counts]):
         known = value in states.values()
         family.add_metric([states.Name(value).lower() if known else str(value)], counts[value])

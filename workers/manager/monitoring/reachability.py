@@ -1,6 +1,6 @@
-"""Which managers are reachable: each is asked for the health of its part of the quorum.
+"""Health checks of the other managers.
 
-An open port proves little: the kernel accepts connections for a process that hangs.
+An open port is not enough, because the kernel accepts connections for a hung process.
 """
 
 import asyncio
@@ -16,21 +16,21 @@ from swarmd.rpc.channel import FAST_KEEPALIVE, dial_manager
 from swarmd.security.certificates import NodeCertificates
 from workers.manager.apis.health import RAFT, VERSION, ServingStatus
 
-_ANSWER_SECONDS: Final = 3.0  # for a handshake too, on a network that is slow and loses some
-# A manager that comes back is seen soon: a connection from before a partition is dropped by then.
-_SOON: Final = {
+_TIMEOUT_SECONDS: Final = 3.0  # allows for a TLS handshake on a slow, lossy network
+# Drop dead connections and reconnect quickly, so that a recovered manager is detected soon.
+_CHANNEL_OPTIONS: Final = {
     **FAST_KEEPALIVE,
-    "grpc.min_reconnect_backoff_ms": 4_000,  # the time for a connection, in fact
+    "grpc.min_reconnect_backoff_ms": 4_000,  # gRPC uses this as the connect timeout
     "grpc.max_reconnect_backoff_ms": 1_000,
 }
 
 
 class HealthProber:
-    """A connection to each manager that was asked, kept from one question to the next."""
+    """A health check client that keeps one channel open per manager."""
 
-    def __init__(self, own: Callable[[], NodeCertificates]) -> None:
-        self._own = own
-        self._shown: NodeCertificates | None = None
+    def __init__(self, load_certificates: Callable[[], NodeCertificates]) -> None:
+        self._load_certificates = load_certificates
+        self._certificates: NodeCertificates | None = None
         self._channels: dict[str, aio.Channel] = {}
 
     async def __aenter__(self) -> Self:
@@ -42,37 +42,35 @@ class HealthProber:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        await self._keep(())
+        await self._close_except(())
 
     async def probe(self, addresses: Collection[str]) -> Mapping[str, int | None]:
-        """The addresses where a manager answers in time that its part of the quorum serves.
+        """Map the address of each healthy manager to its store version, if it reports one.
 
-        With each, the version that its copy of the store has; None of a manager that does not say.
-
-        Raises CorruptStateError where our own certificate cannot be read.
+        Raises CorruptStateError if the local certificate cannot be read.
         """
-        certificates = await asyncio.to_thread(self._own)
-        await self._keep(addresses if certificates == self._shown else ())
-        self._shown = certificates
+        certificates = await asyncio.to_thread(self._load_certificates)
+        await self._close_except(addresses if certificates == self._certificates else ())
+        self._certificates = certificates
         for address in set(addresses) - self._channels.keys():
-            self._channels[address] = dial_manager(address, certificates, _SOON)
-        asked = [*self._channels.items()]
-        answers = await asyncio.gather(*(_serves(channel) for _, channel in asked))
-        found = zip(asked, answers, strict=True)
-        return {one: version for (one, _), (serves, version) in found if serves}
+            self._channels[address] = dial_manager(address, certificates, _CHANNEL_OPTIONS)
+        targets = [*self._channels.items()]
+        responses = await asyncio.gather(*(_check_health(channel) for _, channel in targets))
+        results = zip(targets, responses, strict=True)
+        return {address: version for (address, _), (is_serving, version) in results if is_serving}
 
-    async def _keep(self, addresses: Collection[str]) -> None:
-        """Close all others."""
+    async def _close_except(self, addresses: Collection[str]) -> None:
+        """Close the channels to all other addresses."""
         for address in self._channels.keys() - set(addresses):
             await self._channels.pop(address).close(None)
 
 
-async def _serves(channel: aio.Channel) -> tuple[bool, int | None]:
+async def _check_health(channel: aio.Channel) -> tuple[bool, int | None]:
     request = api.HealthCheckRequest(service=RAFT)
     try:
-        call: Any = HealthStub(channel).Check(request, timeout=_ANSWER_SECONDS)
-        answer, told = await call, dict(await call.trailing_metadata() or ())
+        call: Any = HealthStub(channel).Check(request, timeout=_TIMEOUT_SECONDS)
+        response, metadata = await call, dict(await call.trailing_metadata() or ())
     except aio.AioRpcError:
         return False, None
-    version = int(told[VERSION]) if VERSION in told else None
-    return answer.status == ServingStatus.SERVING, version
+    version = int(metadata[VERSION]) if VERSION in metadata else None
+    return response.status == ServingStatus.SERVING, version

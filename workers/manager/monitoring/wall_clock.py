@@ -1,4 +1,4 @@
-"""Logs when this host's clock jumps: timers do not depend on it, but certificates do."""
+"""Detection of system clock jumps, which affect certificates but not timers."""
 
 from typing import Final
 
@@ -6,29 +6,29 @@ from swarmd.clock import Clock
 from swarmd.logs import fields, get_logger
 
 log = get_logger(__name__)
-_LOOK_SECONDS: Final = 2.0
+_POLL_SECONDS: Final = 2.0
 _JUMP_SECONDS: Final = 1.0
 
 
 class ClockJumpMonitor:
-    """Held against the time that only goes forward."""
+    """A component that compares the wall clock with the monotonic clock."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
 
     async def run(self) -> None:
-        """Look until cancelled."""
-        was = self._ahead()
+        """Log clock jumps until cancelled."""
+        previous = self._clock_offset()
         while True:
-            await self._clock.sleep(_LOOK_SECONDS)
-            now = self._ahead()
-            if abs(now - was) >= _JUMP_SECONDS:
+            await self._clock.sleep(_POLL_SECONDS)
+            offset = self._clock_offset()
+            if abs(offset - previous) >= _JUMP_SECONDS:
                 message = (
-                    "this host's clock jumped: somebody set it, or the host slept. Leadership and "
-                    "tasks are not affected, but certificates are: check the time"
+                    "system clock jumped: it was set, or the host was suspended. Check the time,"
+                    " because it affects certificates (but not leadership or tasks)"
                 )
-                log.warning(message, extra=fields(seconds=round(now - was)))
-            was = now
+                log.warning(message, extra=fields(seconds=round(offset - previous)))
+            previous = offset
 
-    def _ahead(self) -> float:
+    def _clock_offset(self) -> float:
         return self._clock.now() - self._clock.monotonic()
