@@ -1,8 +1,8 @@
-"""Where each manager is found: in the store, and in quorum.json, which needs no quorum to be read.
+"""Manager addresses, which are copied to quorum.json to be available without a quorum.
 
-A manager's own word on its address counts, and it says it to all others when it starts, and when
-its address changes. So it is found again without a quorum, and all of them as long as one of the
-old addresses, or of --join-addr, still leads to a manager.
+Each manager is the authority on its own address and announces it to the others at startup and after
+a change. Managers can therefore find each other without a quorum, as long as one of the old
+addresses or --join-addr still reaches a manager.
 """
 
 import asyncio
@@ -29,70 +29,70 @@ from workers.manager.addresses import AdvertiseAddress, is_peer_address
 from workers.manager.quorum.members import Membership
 
 log = get_logger(__name__)
-_MEET_SECONDS: Final = 2.0
-_LOOK_SECONDS: Final = 0.5
+_CALL_TIMEOUT_SECONDS: Final = 2.0
+_POLL_SECONDS: Final = 0.5
 
 
 class AddressBook:
-    """quorum.json, as this process has it; None on a manager that keeps the store alone."""
+    """The cached contents of quorum.json. `file` is None on a standalone manager."""
 
     def __init__(self, state_dir: StateDir) -> None:
         self._path = state_dir.quorum
         self.file = QuorumFile.load(self._path)
-        self._writing = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     @property
     def members(self) -> Mapping[str, str]:
-        """Addresses by node id."""
+        """The members' addresses by node ID."""
         return self.file.members if self.file is not None else {}
 
     async def reload(self) -> None:
-        """Read the file again: somebody else wrote it."""
+        """Reload the file after it was changed elsewhere."""
         self.file = await asyncio.to_thread(QuorumFile.load, self._path)
 
-    async def update_addresses(self, found: Mapping[str, str]) -> None:
+    async def update_addresses(self, addresses: Mapping[str, str]) -> None:
         """Update the addresses of known members; ignore nodes that are not members."""
 
-        def learnt(file: QuorumFile) -> QuorumFile:
-            told = {name: addr for name, addr in found.items() if name in file.members}
-            return replace(file, members=merge_addresses({**file.members, **told}, file))
+        def apply(file: QuorumFile) -> QuorumFile:
+            reported = {name: addr for name, addr in addresses.items() if name in file.members}
+            return replace(file, members=merge_addresses({**file.members, **reported}, file))
 
-        await self._change(learnt)
+        await self._change(apply)
 
     async def set_members(self, members: Mapping[str, str]) -> None:
-        """Exactly these are the members; an address that is empty stays what it was."""
+        """Replace the member list. An empty address keeps the previous one."""
 
-        def following(file: QuorumFile) -> QuorumFile:
-            reached = {name: at for name, at in file.reached.items() if name in members}
+        def apply(file: QuorumFile) -> QuorumFile:
+            reached = {name: addr for name, addr in file.reached.items() if name in members}
             return replace(file, members=merge_addresses(members, file), reached=reached)
 
-        await self._change(following)
+        await self._change(apply)
 
     async def mark_started(self) -> None:
-        """The store is whole: from here on it is started as any other."""
+        """Record that the store is complete, so that later starts are normal starts."""
         await self._change(QuorumFile.as_started)
 
-    async def _change(self, how: Callable[[QuorumFile], QuorumFile]) -> None:
-        async with self._writing:
-            self.file = await asyncio.to_thread(change, self._path, how)
+    async def _change(self, apply: Callable[[QuorumFile], QuorumFile]) -> None:
+        async with self._lock:
+            self.file = await asyncio.to_thread(change, self._path, apply)
 
 
-def merge_addresses(told: Mapping[str, str], file: QuorumFile) -> Mapping[str, str]:
-    """The members' addresses once these were told (pure): an empty one stays what it was.
+def merge_addresses(reported: Mapping[str, str], file: QuorumFile) -> Mapping[str, str]:
+    """Return the addresses to store for the reported members.
 
-    So does one that would lead this manager to itself.
+    The previous address is kept if the new one is empty or points to this manager itself.
     """
-    own = told.get(file.node_id) or file.members.get(file.node_id, "")
+    own_address = reported.get(file.node_id) or file.members.get(file.node_id, "")
 
-    def best(name: str) -> str:
-        known = (told[name], file.members.get(name, ""))
-        return next((at for at in known if at and is_peer_address(at, own)), "")
+    def choose(name: str) -> str:
+        known = (reported[name], file.members.get(name, ""))
+        return next((addr for addr in known if addr and is_peer_address(addr, own_address)), "")
 
-    return {name: own if name == file.node_id else best(name) for name in told}
+    return {name: own_address if name == file.node_id else choose(name) for name in reported}
 
 
 class AddressSync:
-    """On every manager of a quorum: what the store and etcd say of members comes into the file."""
+    """A component on every manager that copies the members and addresses to quorum.json."""
 
     def __init__(
         self, store: Store, book: AddressBook, membership: Membership, clock: Clock
@@ -104,32 +104,32 @@ class AddressSync:
         self._seen: dict[str, str] = {}
 
     async def run(self) -> None:
-        """etcd tells nobody that its members changed, so this looks again and again."""
+        """Poll until cancelled, because etcd has no watch for membership changes."""
         while True:
-            await self._look()
-            await self._clock.sleep(_LOOK_SECONDS)
+            await self._sync()
+            await self._clock.sleep(_POLL_SECONDS)
 
-    async def _look(self) -> None:
-        found = self._store.view().nodes.find(by.role(api.NodeRole.MANAGER))
-        addresses = {node.id: node.manager_status.addr for node in found}
+    async def _sync(self) -> None:
+        managers = self._store.view().nodes.find(by.role(api.NodeRole.MANAGER))
+        addresses = {node.id: node.manager_status.addr for node in managers}
         try:
             members = await self._membership.last_members()
         except SwarmError as error:
             log.info("cannot list the quorum members", extra=fields(reason=error))
             return
-        # What is not new there may have been corrected since, by a manager that has no quorum.
-        news = {name: at for name, at in addresses.items() if at != self._seen.get(name)}
+        # Only apply changes, because a direct announcement may be newer than the store.
+        changed = {name: addr for name, addr in addresses.items() if addr != self._seen.get(name)}
         self._seen = addresses
-        await self._book.set_members({name: news.get(name, "") for name in members})
+        await self._book.set_members({name: changed.get(name, "") for name in members})
 
 
 class AddressExchange:
-    """Says to every other manager where this one is, until each one has heard it."""
+    """A component that announces this manager's address until all managers have received it."""
 
     def __init__(
         self,
         book: AddressBook,
-        own: AdvertiseAddress,
+        own_address: AdvertiseAddress,
         certificates: Callable[[], NodeCertificates],
         *,
         seeds: tuple[str, ...] = (),
@@ -137,69 +137,82 @@ class AddressExchange:
         clock: Clock,
         rng: Random,
     ) -> None:
-        """`pause` is how many seconds there are between two rounds: at random, from to."""
+        """Create the exchange. `interval` is the range of the random delay between rounds."""
         self._book = book
-        self._own = own
+        self._own_address = own_address
         self._certificates = certificates
-        self._further = seeds
-        self._pause = interval
+        self._seeds = seeds
+        self._interval = interval
         self._clock = clock
-        self._random = rng
-        self._heard: dict[str, str] = {}  # by address, the last of ours that was heard there
+        self._rng = rng
+        self._announced: dict[str, str] = {}  # peer address -> last address announced to it
 
     async def run(self) -> None:
         while True:
-            await self._round()
-            await self._clock.sleep(self._random.uniform(*self._pause))
+            await self._run_round()
+            await self._clock.sleep(self._rng.uniform(*self._interval))
 
-    async def _round(self) -> None:
+    async def _run_round(self) -> None:
         certificates = self._certificates()
-        own_id, own = certificates.identity.node_id, await self._own.refresh(*self._further)
-        expected = dict.fromkeys(self._further, "")
-        if self._book.file is not None:
-            ways = self._book.file.candidate_addresses()
-            expected |= {at: name for name in ways if name != own_id for at in ways[name]}
-        self._heard = {at: heard for at, heard in self._heard.items() if heard == own}
-        before = self._book.members
-        # Two managers that moved at once find each other only through a third, which may not know
-        # better yet. So everybody is asked again for as long as one is missing.
-        missing = any(at not in self._heard for name, at in before.items() if name != own_id)
-        wanted = sorted(at for at in expected if missing or at not in self._heard)
-        if not own or not wanted:
-            return
-        for at in wanted:  # its manager may have left it
-            self._heard.pop(at, None)
-        answers = await asyncio.gather(
-            *(exchange_addresses(at, own, certificates) for at in wanted)
+        own_id, own_address = (
+            certificates.identity.node_id,
+            await self._own_address.refresh(*self._seeds),
         )
-        there: dict[str, str] = {}
-        hearsay: dict[str, str] = {}
-        for at, answer in zip(wanted, answers, strict=True):
-            if answer is not None:
-                self._heard[at] = own
-                there[answer.node_id or expected[at]] = at
-                hearsay |= answer.members
-        # Other managers' word counts only for those that do not answer at their last address.
-        known = {name for name, at in before.items() if at in self._heard}
-        fresh = {name: at for name, at in hearsay.items() if name not in known}
-        # A round waits seconds for a dead address: what a manager said meanwhile is newer.
-        now = self._book.members
-        news = {
-            name: at for name, at in (fresh | there).items() if now.get(name) == before.get(name)
+        expected = dict.fromkeys(self._seeds, "")
+        if self._book.file is not None:
+            candidates = self._book.file.candidate_addresses()
+            expected |= {
+                addr: name for name in candidates if name != own_id for addr in candidates[name]
+            }
+        self._announced = {
+            addr: announced
+            for addr, announced in self._announced.items()
+            if announced == own_address
         }
-        await self._book.update_addresses({**news, own_id: own})
+        before = self._book.members
+        # Two managers that moved at the same time can only find each other through a third, which
+        # may not be up to date yet. Keep querying all managers while any is missing.
+        missing = any(
+            addr not in self._announced for name, addr in before.items() if name != own_id
+        )
+        targets = sorted(addr for addr in expected if missing or addr not in self._announced)
+        if not own_address or not targets:
+            return
+        for addr in targets:  # the manager may have moved
+            self._announced.pop(addr, None)
+        responses = await asyncio.gather(
+            *(exchange_addresses(addr, own_address, certificates) for addr in targets)
+        )
+        confirmed: dict[str, str] = {}
+        secondhand: dict[str, str] = {}
+        for addr, response in zip(targets, responses, strict=True):
+            if response is not None:
+                self._announced[addr] = own_address
+                confirmed[response.node_id or expected[addr]] = addr
+                secondhand |= response.members
+        # Use secondhand addresses only for managers that did not respond at their last address.
+        known = {name for name, addr in before.items() if addr in self._announced}
+        fresh = {name: addr for name, addr in secondhand.items() if name not in known}
+        # A round can take seconds, so announcements received in the meantime take precedence.
+        current = self._book.members
+        changed = {
+            name: addr
+            for name, addr in (fresh | confirmed).items()
+            if current.get(name) == before.get(name)
+        }
+        await self._book.update_addresses({**changed, own_id: own_address})
 
 
 async def exchange_addresses(
     address: str, own_address: str, certificates: NodeCertificates
 ) -> MeetResponse | None:
-    """What the manager there knows of all, once told where we are; None where nobody answers."""
+    """Announce `own_address` and return the peer's address list, or None on failure."""
     channel = dial_manager(address, certificates)
     try:
         request = MeetRequest(addr=own_address)
-        return await QuorumStub(channel).Meet(request, timeout=_MEET_SECONDS)
+        return await QuorumStub(channel).Meet(request, timeout=_CALL_TIMEOUT_SECONDS)
     except (aio.AioRpcError, grpc.RpcError) as error:
-        log.debug("a manager did not answer", extra=fields(at=address, reason=error))
+        log.debug("manager did not respond", extra=fields(at=address, reason=error))
         return None
     finally:
         await channel.close(None)

@@ -1,9 +1,9 @@
-"""Distributes the managers' data key, and rotates it.
+"""Distribution and rotation of the managers' shared data key.
 
-The key encrypts every value in etcd, and each manager's key file holds it. Until the cluster is
-locked those files are in the clear, and so is the key. So once it is locked, the leader makes a new
-key and sends it to each member, the way a joining manager gets it. It is used when all members have
-it on disk (swarmd.store.etcd.key_record); the rotation waits for a member that is away.
+The data key encrypts every value in etcd and is stored in each manager's key file. Those files are
+unencrypted until autolock is enabled, so the leader then generates a new key. Members fetch it with
+the same call that a joining manager uses. The key becomes active once all members have saved it
+(see swarmd.store.etcd.key_record), so an unreachable member delays the rotation.
 """
 
 import asyncio
@@ -27,15 +27,15 @@ from workers.manager.quorum.members import Membership
 from workers.manager.startup.autolock import manager_key
 
 log = get_logger(__name__)
-_LOOK_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 _PAUSE_SECONDS: Final = 0.02  # between batches of re-encryption, so that other writes get through
 Fetch = Callable[[], Awaitable[Sequence[bytes]]]
 
 
 class DataKeySync:
-    """On every manager: its key file has the keys of the record, and etcd knows that it has.
+    """A component on every manager that saves the current data keys and confirms this in etcd.
 
-    `fetch` asks the leader for its own.
+    `fetch` requests the keys from the leader.
     """
 
     def __init__(
@@ -54,53 +54,59 @@ class DataKeySync:
         self._path = path
         self._fetch = fetch
         self._clock = clock
-        self._said: tuple[str, ...] = ()
+        self._published_ids: tuple[str, ...] = ()
 
     async def run(self) -> None:
         while True:
             try:
-                await self._look()
+                await self._reconcile()
             except (SwarmError, OSError) as error:
                 log.warning(
-                    "cannot update this manager's data keys yet", extra=fields(reason=error)
+                    "failed to update this manager's data keys; retrying",
+                    extra=fields(reason=error),
                 )
-            await self._clock.sleep(_LOOK_SECONDS)
+            await self._clock.sleep(_POLL_SECONDS)
 
-    async def _look(self) -> None:
+    async def _reconcile(self) -> None:
         record = self._keys.record
-        if record is None or self._said == record.ids:
+        if record is None or self._published_ids == record.ids:
             return
-        have = index_by_id((await asyncio.to_thread(data_key.ensure_data_keys, self._path)).all)
-        if tuple(have) != record.ids:
-            if not set(record.ids) <= set(have) and await self._may_have(record):
-                have |= index_by_id(await self._fetch())
-            dropped = set(have) - set(record.ids)
-            if not set(record.ids) <= set(have) or (dropped and not self._may_drop()):
+        local_keys = index_by_id(
+            (await asyncio.to_thread(data_key.ensure_data_keys, self._path)).all
+        )
+        if tuple(local_keys) != record.ids:
+            if not set(record.ids) <= set(local_keys) and await self._may_fetch(record):
+                local_keys |= index_by_id(await self._fetch())
+            dropped = set(local_keys) - set(record.ids)
+            if not set(record.ids) <= set(local_keys) or (dropped and not self._may_drop()):
                 return
-            await self._keep([have[one] for one in record.ids])
-        await self._say(record)
+            await self._save([local_keys[identifier] for identifier in record.ids])
+        await self._publish(record)
 
-    async def _may_have(self, record: KeyRecord) -> bool:
-        """What is to be secret comes into no file that is not locked; the leader asks nobody."""
-        sealed = await asyncio.to_thread(key_file.get_unlock_key, self._path)
-        return not self._store.is_writable and bool(sealed or not record.is_distributing)
+    async def _may_fetch(self, record: KeyRecord) -> bool:
+        """Return whether to fetch keys.
+
+        Only followers fetch, and a new key is never written to an unencrypted key file.
+        """
+        unlock_key = await asyncio.to_thread(key_file.get_unlock_key, self._path)
+        return not self._store.is_writable and bool(unlock_key or not record.is_distributing)
 
     def _may_drop(self) -> bool:
-        """What this manager has still to read may be under any key that it has."""
+        """Return whether old keys can be dropped. Unread changes may still need them."""
         return self._store.is_writable or self._keys.is_caught_up
 
-    async def _keep(self, keys: Sequence[bytes]) -> None:
+    async def _save(self, keys: Sequence[bytes]) -> None:
         adopted = await asyncio.to_thread(data_key.replace_keys, self._path, keys)
         self._keys.set_cipher(adopted.make_cipher(self._path))
 
-    async def _say(self, record: KeyRecord) -> None:
+    async def _publish(self, record: KeyRecord) -> None:
         status = await self._client.status()
         await self._keys.publish_member_keys(status.header.member_id, record.ids)
-        self._said = record.ids
+        self._published_ids = record.ids
 
 
 class DataKeyRotation:
-    """The leader's component: takes each step that is due."""
+    """The leader component that rotates the data key step by step."""
 
     def __init__(
         self, store: Store, keys: SharedKeys, membership: Membership, path: Path, clock: Clock
@@ -110,108 +116,116 @@ class DataKeyRotation:
         self._membership = membership
         self._path = path
         self._clock = clock
-        self._awaited: set[str] = set()
-        self._sure = False  # what etcd has as the record, which nobody else writes
+        self._missing: set[str] = set()
+        self._record_loaded = False  # only the leader writes the record, so it can be cached
 
     async def run(self) -> None:
         while True:
             try:
-                await self._look()
+                await self._reconcile()
             except (SwarmError, OSError) as error:
-                self._sure = False
-                log.warning("cannot rotate the data key yet", extra=fields(reason=error))
-            await self._clock.sleep(_LOOK_SECONDS)
+                self._record_loaded = False
+                log.warning("failed to rotate the data key; retrying", extra=fields(reason=error))
+            await self._clock.sleep(_POLL_SECONDS)
 
-    async def _look(self) -> None:
-        if not self._sure:
+    async def _reconcile(self) -> None:
+        if not self._record_loaded:
             await self._keys.read()
-            self._sure = True
-        if self._is_quiet():
+            self._record_loaded = True
+        if self._is_up_to_date():
             return
-        own = index_by_id((await asyncio.to_thread(data_key.ensure_data_keys, self._path)).all)
+        local_keys = index_by_id(
+            (await asyncio.to_thread(data_key.ensure_data_keys, self._path)).all
+        )
         locked = self._is_locked() and bool(
             await asyncio.to_thread(key_file.get_unlock_key, self._path)
         )
         record = self._keys.record
-        if record is None:  # all is under one key; with two, a move was cut short by the end
-            ids = tuple(own)
+        # All data uses the last key. There are two only after an interrupted key change.
+        if record is None:
+            ids = tuple(local_keys)
             await self._keys.write(KeyRecord(ids, ids[-1], exposed=not locked))
             return
-        await self._align()
-        held = await self._held() if record.is_distributing else {}
-        step = next_step(record, own, held, locked=locked)
+        await self._select_active_key()
+        member_keys = await self._get_member_keys() if record.is_distributing else {}
+        step = next_step(record, local_keys, member_keys, locked=locked)
         if step is Step.MARK_EXPOSED:
             await self._keys.write(record.mark_exposed())
         elif step is Step.DISTRIBUTE:
-            await self._hand_out(record, own)
+            await self._start_rotation(record, local_keys)
         elif step is Step.ABORT:
             await self._keys.write(record.abort_rotation())
         elif step is Step.ACTIVATE:
             await self._keys.write(record.activate_newest())
-            await self._align()
+            await self._select_active_key()
             log.info("every manager has the new data key: encrypting the store with it")
         elif step is Step.REENCRYPT:
-            await self._reseal(record)
+            await self._reencrypt(record)
 
-    def _is_quiet(self) -> bool:
-        """There is one key, and it is as secret as the cluster asks for."""
+    def _is_up_to_date(self) -> bool:
+        """Return whether there is a single key whose exposure matches the autolock setting."""
         record = self._keys.record
-        one = record is not None and len(record.ids) == 1 and self._keys.uses_active_key
-        return one and record is not None and record.exposed != self._is_locked()
+        has_single_key = record is not None and len(record.ids) == 1 and self._keys.uses_active_key
+        return has_single_key and record is not None and record.exposed != self._is_locked()
 
     def _is_locked(self) -> bool:
-        return any(manager_key(one) for one in self._store.view().clusters.find())
+        return any(manager_key(cluster) for cluster in self._store.view().clusters.find())
 
-    async def _align(self) -> None:
-        """Switch to the record's key while no write is under way."""
+    async def _select_active_key(self) -> None:
+        """Switch to the active key while writes are paused."""
         if not self._keys.uses_active_key:
             async with self._store.pause_writes():
                 self._keys.select_active_key()
 
-    async def _held(self) -> Mapping[int, frozenset[str]]:
-        """The keys that each member holds; logs once which members still lack the new one."""
+    async def _get_member_keys(self) -> Mapping[int, frozenset[str]]:
+        """Return each member's key IDs, and log which members still lack the new key."""
         known = await self._keys.get_member_keys()
         members = await self._membership.members()
-        held = {one.member_id: known.get(one.member_id, frozenset()) for one in members.values()}
+        member_keys = {
+            member.member_id: known.get(member.member_id, frozenset())
+            for member in members.values()
+        }
         record = self._keys.record
         assert record is not None
-        awaited = {
-            name for name, one in members.items() if record.newest not in held[one.member_id]
+        missing = {
+            name
+            for name, member in members.items()
+            if record.newest not in member_keys[member.member_id]
         }
-        if awaited and awaited != self._awaited:
+        if missing and missing != self._missing:
             log.info(
-                "distributing a new data key to the managers", extra=fields(lack=sorted(awaited))
+                "distributing a new data key to the managers", extra=fields(lack=sorted(missing))
             )
-        self._awaited = awaited
-        return held
+        self._missing = missing
+        return member_keys
 
-    async def _hand_out(self, record: KeyRecord, own: Mapping[str, bytes]) -> None:
-        """The record first: a key in the file that no record names is dropped."""
-        made = os.urandom(KEY_BYTES)
-        if record.seals not in own or key_id(made) in own:
+    async def _start_rotation(self, record: KeyRecord, local_keys: Mapping[str, bytes]) -> None:
+        """Generate a new key. The record is written first, because unlisted keys are dropped."""
+        new_key = os.urandom(KEY_BYTES)
+        if record.seals not in local_keys or key_id(new_key) in local_keys:
             return
-        await self._keys.write(record.start_rotation(key_id(made)))
-        keys = [own[record.seals], made]
+        await self._keys.write(record.start_rotation(key_id(new_key)))
+        keys = [local_keys[record.seals], new_key]
         adopted = await asyncio.to_thread(data_key.replace_keys, self._path, keys)
         self._keys.set_cipher(adopted.make_cipher(self._path))
 
-    async def _reseal(self, record: KeyRecord) -> None:
-        """One look at every object; when all of them are under the new key the old one goes."""
-        found, start = 0, layout.OBJECTS
+    async def _reencrypt(self, record: KeyRecord) -> None:
+        """Re-encrypt all objects, and retire the old key once a pass finds none that use it."""
+        total, start = 0, layout.OBJECTS
         while start:
-            # Re-encrypted values need extra room until etcd is compacted.
+            # Re-encrypted values need extra space until etcd is compacted.
             if self._store.quota_usage.level is not QuotaLevel.OK:
                 return
             start, count = await self._keys.reencrypt_page(start)
-            found += count
+            total += count
             await self._clock.sleep(_PAUSE_SECONDS)
-        if found:
-            log.info("encrypted the store again", extra=fields(objects=found))
+        if total:
+            log.info("re-encrypted the store", extra=fields(objects=total))
         else:
             await self._keys.write(record.finish_rotation())
             log.info("data key rotation finished: removing the old key")
 
 
 def index_by_id(keys: Sequence[bytes]) -> dict[str, bytes]:
-    """In their order."""
-    return {key_id(one): one for one in keys}
+    """Map key IDs to keys, preserving their order."""
+    return {key_id(key): key for key in keys}

@@ -1,4 +1,4 @@
-"""Checks that the disk has room for etcd, which would otherwise end without a reason."""
+"""A disk space check for etcd, which exits without a clear error on a full disk."""
 
 import shutil
 from pathlib import Path
@@ -8,15 +8,18 @@ import humanize
 
 from swarmd.errors import ResourceExhaustedError
 
-_FIRST_BYTES: Final = 160 << 20  # two segments of its log beforehand, and its file
-_COPIES: Final = 3  # of what is to be kept: in the log, in the file, in a snapshot
+_BASE_BYTES: Final = 160 << 20  # two preallocated WAL segments and the database file
+_COPIES: Final = 3  # the data is stored in the WAL, the database and a snapshot
 
 
-def check_disk_space(directory: Path, stored: int = 0) -> None:
-    """Raises ResourceExhaustedError where the disk is too small for etcd with that store."""
-    free, wanted = shutil.disk_usage(directory).free, _FIRST_BYTES + _COPIES * stored
-    if free < wanted:
-        has, takes = (humanize.naturalsize(one, binary=True) for one in (free, wanted))
+def check_disk_space(directory: Path, store_bytes: int = 0) -> None:
+    """Raise ResourceExhaustedError if etcd cannot fit a store of this size on the disk."""
+    free, required = shutil.disk_usage(directory).free, _BASE_BYTES + _COPIES * store_bytes
+    if free < required:
+        free_text, required_text = (
+            humanize.naturalsize(size, binary=True) for size in (free, required)
+        )
         raise ResourceExhaustedError(
-            f"the disk of {directory} has {has} left, and etcd takes {takes}: make room there"
+            f"not enough disk space in {directory}: etcd needs {required_text}, but only"
+            f" {free_text} is free"
         )

@@ -1,4 +1,4 @@
-"""After --force-new-cluster: demotes the other managers, which this one goes on without."""
+"""Demotion of the other managers after --force-new-cluster."""
 
 from typing import Final
 
@@ -14,10 +14,10 @@ _MANAGER: Final = api.NodeRole.MANAGER
 
 
 class ForcedClusterCleanup:
-    """The leader's component; ends at once where nothing was forced.
+    """A leader component that exits immediately unless a new cluster was forced.
 
-    The other managers' nodes are workers from now on. One of them that comes back hears of it when
-    it asks how it stands, becomes a worker, and can be promoted again.
+    A demoted manager that returns learns of this from its membership check and becomes a worker. It
+    can then be promoted again.
     """
 
     def __init__(self, store: Store, book: AddressBook, own_id: str) -> None:
@@ -31,24 +31,24 @@ class ForcedClusterCleanup:
             return
         names = await self._store.update(self._demote_others)
         log.warning(
-            "this manager is the only one of its cluster now: the others' nodes are workers, to be "
-            "promoted again once they are back, or to be removed",
+            "this is now the only manager: the others were demoted to workers. Promote them when"
+            " they return, or remove them",
             extra=fields(others=", ".join(names)),
         )
         await self._book.mark_started()
 
     def _demote_others(self, tx: WriteTx) -> list[str]:
-        """Demote them and return their names; a demotion of this manager itself is cancelled."""
-        own = tx.nodes.copy(self._own_id)
-        if own.role != _MANAGER or own.spec.desired_role != _MANAGER:
-            own.role = own.spec.desired_role = _MANAGER
-            tx.nodes.update(own)
-        others = [one.id for one in tx.nodes.find(by.role(_MANAGER)) if one.id != self._own_id]
-        named = []
+        """Demote the other managers and return their names. Cancel any demotion of this one."""
+        own_node = tx.nodes.copy(self._own_id)
+        if own_node.role != _MANAGER or own_node.spec.desired_role != _MANAGER:
+            own_node.role = own_node.spec.desired_role = _MANAGER
+            tx.nodes.update(own_node)
+        others = [node.id for node in tx.nodes.find(by.role(_MANAGER)) if node.id != self._own_id]
+        names = []
         for node_id in others:
             node = tx.nodes.copy(node_id)
             node.spec.desired_role = api.NodeRole.WORKER
             nodes.set_role(node, api.NodeRole.WORKER)
             tx.nodes.update(node)
-            named.append(node.description.hostname or node_id)
-        return named
+            names.append(node.description.hostname or node_id)
+        return names

@@ -1,4 +1,4 @@
-"""A new manager's side of joining: asks a member of the quorum, and stores the answer."""
+"""The client side of joining the quorum and checking membership."""
 
 import asyncio
 import json
@@ -32,15 +32,15 @@ from swarmd.system.etcd_program import find_etcd
 from workers.manager.addresses import AdvertiseAddress
 
 log = get_logger(__name__)
-_CALL_SECONDS: Final = 20.0  # the store may move first
-_STANDING_SECONDS: Final = 5.0
+_JOIN_TIMEOUT_SECONDS: Final = 20.0  # the store may have to be migrated first
+_CHECK_TIMEOUT_SECONDS: Final = 5.0
 
 
 class MembershipLostError(SwarmError):
-    """The other managers do not count this one among them; `address` is of one that said so."""
+    """The manager at `address` reported that this manager is no longer a member."""
 
     def __init__(self, address: str) -> None:
-        super().__init__(f"the manager at {address} says that this one is not a member")
+        super().__init__(f"the manager at {address} reports that this manager is not a member")
         self.address = address
 
 
@@ -49,83 +49,84 @@ class DemotedError(MembershipLostError):
 
 
 class NotMemberError(MembershipLostError):
-    """This manager is not a member any more; it may join again, without its old data."""
+    """This manager was removed from etcd. It can rejoin after discarding its data."""
 
 
 def other_managers(state_dir: StateDir, own_id: str) -> list[str]:
-    """The addresses of managers that this node knows from its agent's file, but its own."""
+    """Return the addresses of the other managers that the local agent has saved."""
     try:
-        known = json.loads(state_dir.remotes.read_bytes()) or []
+        remotes = json.loads(state_dir.remotes.read_bytes()) or []
     except FileNotFoundError:
         return []
     except ValueError as error:
-        raise CannotBootError(f"{state_dir.remotes} is damaged: move it away ({error})") from error
-    return [one["addr"] for one in known if one.get("node_id", "") != own_id]
+        raise CannotBootError(
+            f"{state_dir.remotes} is corrupt ({error}): move it elsewhere"
+        ) from error
+    return [remote["addr"] for remote in remotes if remote.get("node_id", "") != own_id]
 
 
 async def join_quorum(
     addresses: Callable[[], Sequence[str]],
-    own: AdvertiseAddress,
+    own_address: AdvertiseAddress,
     state_dir: StateDir,
     clock: Clock,
     rng: Random,
 ) -> QuorumFile:
-    """Become a learner of the quorum that one of these managers is in; asks until it is one.
+    """Join the quorum as a learner through any of these managers, retrying until accepted.
 
-    Raises DemotedError, or CannotBootError where they do not want it.
+    Raises DemotedError, or CannotBootError if the request is rejected permanently.
     """
     backoff = Backoff(0.1, 3.0, rng)
     while True:
         for address in await asyncio.to_thread(addresses):
             etcd = (await asyncio.to_thread(find_etcd)).version
-            request = JoinQuorumRequest(addr=await own.refresh(address), etcd=etcd)
+            request = JoinQuorumRequest(addr=await own_address.refresh(address), etcd=etcd)
             if not request.addr:
                 log.info("cannot join the managers yet: no route", extra=fields(at=address))
                 continue
             try:
-                answer = await _ask(address, request, state_dir, _CALL_SECONDS)
+                response = await _call_join(address, request, state_dir, _JOIN_TIMEOUT_SECONDS)
             except UnavailableError as error:
                 log.info("cannot join the managers yet", extra=fields(at=address, reason=error))
             except FailedPreconditionError as error:
-                raise CannotBootError(f"the managers refuse this one: {error}") from error
+                raise CannotBootError(f"the cluster rejected this manager: {error}") from error
             else:
-                if answer.demoted:
+                if response.demoted:
                     raise DemotedError(address)
-                return await asyncio.to_thread(_keep, state_dir, answer)
+                return await asyncio.to_thread(_save_membership, state_dir, response)
         await clock.sleep(backoff.next())
 
 
 async def check_membership(
     addresses: Sequence[str], own_address: str, state_dir: StateDir
 ) -> Mapping[str, str]:
-    """Ask these managers whether this one is still a member: then all members, by node id.
+    """Verify that this manager is still a member and return all addresses by node ID.
 
-    None of them where nobody can tell.
-
-    Raises DemotedError, NoMemberError, or CannotBootError where its node was removed.
+    Returns an empty mapping if no manager can confirm it. Raises DemotedError, NotMemberError, or
+    CannotBootError if the node was removed from the cluster.
     """
     own_id = (await asyncio.to_thread(NodeCertificates.load, state_dir)).identity.node_id
     for address in addresses:
         request = JoinQuorumRequest(addr=own_address, member=True)
         try:
-            answer = await _ask(address, request, state_dir, _STANDING_SECONDS)
+            response = await _call_join(address, request, state_dir, _CHECK_TIMEOUT_SECONDS)
         except SwarmError as error:
             if isinstance(error, CannotBootError):
                 raise
             log.debug(
-                "a manager did not say whether this one is a member",
+                "membership check failed",
                 extra=fields(at=address, reason=error),
             )
             continue
-        if answer.demoted:
+        if response.demoted:
             raise DemotedError(address)
-        if own_id not in answer.members:
+        if own_id not in response.members:
             raise NotMemberError(address)
-        return dict(answer.members)
+        return dict(response.members)
     return {}
 
 
-async def _ask(
+async def _call_join(
     address: str, request: JoinQuorumRequest, state_dir: StateDir, seconds: float
 ) -> JoinQuorumResponse:
     certificates = await asyncio.to_thread(NodeCertificates.load, state_dir)
@@ -133,38 +134,35 @@ async def _ask(
     try:
         return await QuorumStub(channel).Join(request, timeout=seconds)
     except aio.AioRpcError as error:
-        raise _in_words(from_rpc_error(error), certificates) from error
+        raise _translate_error(from_rpc_error(error), certificates) from error
     finally:
         await channel.close(None)
 
 
-def _in_words(error: SwarmError, certificates: NodeCertificates) -> SwarmError:
+def _translate_error(error: SwarmError, certificates: NodeCertificates) -> SwarmError:
     if not isinstance(error, PermissionDeniedError | NotFoundError):
         return error
-    shown = certificates.identity
+    identity = certificates.identity
     return CannotBootError(
-        f"node {shown.node_id} is no longer a node of cluster {shown.cluster_id} ({error}): "
-        "`swarmd leave --force` here, then `swarmd join` with a token"
+        f"node {identity.node_id} is no longer part of cluster {identity.cluster_id} ({error}):"
+        " run `swarmd leave --force` on this host, then `swarmd join` with a token"
     )
 
 
 async def announce(channel: aio.Channel, own_address: str) -> Sequence[bytes]:
-    """Tell the leader, at the end of this channel, where this member is; raises SwarmError.
-
-    Returns the data keys that the leader has.
-    """
+    """Send this member's address to the leader and return its data keys. Raises SwarmError."""
     request = JoinQuorumRequest(addr=own_address, member=True)
     with translate_leader_errors():
-        answer = await QuorumStub(channel).Join(request, timeout=_CALL_SECONDS)
-    return list(answer.data_keys)
+        response = await QuorumStub(channel).Join(request, timeout=_JOIN_TIMEOUT_SECONDS)
+    return list(response.data_keys)
 
 
-def _keep(state_dir: StateDir, answer: JoinQuorumResponse) -> QuorumFile:
-    """The data key first: with the other file there, this manager is one of the quorum."""
-    data_key.replace_keys(state_dir.node_key, answer.data_keys)
+def _save_membership(state_dir: StateDir, response: JoinQuorumResponse) -> QuorumFile:
+    """Save the data keys and then quorum.json, whose presence marks the join as complete."""
+    data_key.replace_keys(state_dir.node_key, response.data_keys)
     own_id = NodeCertificates.load(state_dir).identity.node_id
-    quorum = QuorumFile(node_id=own_id, members=dict(answer.members), start=EXISTING)
-    discard(state_dir.etcd)  # of an earlier time in a quorum
+    quorum = QuorumFile(node_id=own_id, members=dict(response.members), start=EXISTING)
+    discard(state_dir.etcd)  # left over from an earlier membership
     state_dir.etcd.mkdir(mode=PRIVATE_DIR)
     quorum.save(state_dir.quorum)
     return quorum

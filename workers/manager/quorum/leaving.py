@@ -1,4 +1,4 @@
-"""Cleans up a manager that was demoted, or that has to join again."""
+"""Cleanup for a manager that was demoted or must rejoin the quorum."""
 
 import asyncio
 from collections.abc import Callable
@@ -20,48 +20,47 @@ from swarmd.state.quorum_file import discard
 from swarmd.state.state_dir import StateDir
 
 log = get_logger(__name__)
-_CALL_SECONDS: Final = 10.0
+_CALL_TIMEOUT_SECONDS: Final = 10.0
 
 
 async def discard_membership(state_dir: StateDir, report: Callable[[Up], None]) -> None:
-    """Be of no quorum; raises OSError."""
+    """Delete the local etcd state and notify the parent. Raises OSError."""
     await asyncio.to_thread(discard, state_dir.etcd)
     report(Quorum(shared=False))
 
 
 async def become_worker(address: str, state_dir: StateDir, report: Callable[[Up], None]) -> None:
-    """Get the certificate of a worker from that manager, and have the agent go on with it.
+    """Obtain a worker certificate from the manager at `address` and pass it to the agent.
 
-    The parent ends this process then. Raises UnavailableError, and is to be tried again.
+    The parent then stops this process. Raises UnavailableError if the call should be retried.
     """
-    have = await asyncio.to_thread(NodeCertificates.load, state_dir)
+    current = await asyncio.to_thread(NodeCertificates.load, state_dir)
     csr, key = new_request()
-    chain = await _issued(address, have, csr)
-    made = NodeCertificates.from_pem(have.root_pem, chain, key)
-    if made.identity.role == MANAGER:
-        raise UnavailableError("the certificate still says that this node is a manager")
-    await asyncio.to_thread(made.save, state_dir)
+    chain = await _request_certificate(address, current, csr)
+    renewed = NodeCertificates.from_pem(current.root_pem, chain, key)
+    if renewed.identity.role == MANAGER:
+        raise UnavailableError("the new certificate still has the manager role")
+    await asyncio.to_thread(renewed.save, state_dir)
     await asyncio.to_thread(data_key.discard, state_dir.node_key)
     report(UnlockKey(""))
     log.info("this node is now a worker", extra=fields(by=address))
     report(CertificateRenewed())
 
 
-async def _issued(address: str, have: NodeCertificates, csr: bytes) -> bytes:
+async def _request_certificate(address: str, current: NodeCertificates, csr: bytes) -> bytes:
     request = api.IssueNodeCertificateRequest(csr=csr)
-    status = api.NodeCertificateStatusRequest(node_id=have.identity.node_id)
-    channel = dial_manager(address, have)
+    status = api.NodeCertificateStatusRequest(node_id=current.identity.node_id)
+    channel = dial_manager(address, current)
     try:
         stub = NodeCAStub(channel)
-        await stub.IssueNodeCertificate(request, timeout=_CALL_SECONDS)
-        answer = await stub.NodeCertificateStatus(status, timeout=_CALL_SECONDS)
+        await stub.IssueNodeCertificate(request, timeout=_CALL_TIMEOUT_SECONDS)
+        response = await stub.NodeCertificateStatus(status, timeout=_CALL_TIMEOUT_SECONDS)
     except aio.AioRpcError as error:
         raise from_rpc_error(error) from error
     finally:
         await channel.close(None)
-    issued = answer.certificate
-    if answer.status.state != api.IssuanceStatus.State.ISSUED or issued.csr != csr:
-        raise UnavailableError(
-            f"it was not issued: {answer.status.err or 'another request replaced this one'}"
-        )
+    issued = response.certificate
+    if response.status.state != api.IssuanceStatus.State.ISSUED or issued.csr != csr:
+        reason = response.status.err or "another request replaced this one"
+        raise UnavailableError(f"certificate was not issued: {reason}")
     return bytes(issued.certificate)

@@ -1,16 +1,16 @@
-"""Keeps etcd's database below its quota: measures it, compacts and defragments.
+"""Compaction and defragmentation, which keep etcd's database below its quota.
 
-etcd's file never shrinks by itself, only when it is defragmented, and etcd answers nothing
-meanwhile. So each manager defragments its own etcd when half of the file is free, and a lock key
-lets one do it at a time. The raft leader waits until more is free, so that the others come first.
+The database file only shrinks when it is defragmented, and the member is unavailable meanwhile.
+Each manager defragments its own member when half of the file is free, using a lock key so that only
+one does so at a time. The Raft leader has a higher threshold, so followers go first.
 
-As room gets scarce, the managers' leader compacts: it drops old revisions. Those since its last
-look stay, so that no follower has to read everything again. What is still in use then is live
-data, and the store refuses to let it grow (swarmd.store.quota).
+Near the quota, the leading manager compacts old revisions. It keeps those since its last poll, so
+that followers need not reload the store. The remainder is live data, whose growth the store limits
+(see swarmd.store.quota).
 
-If a member's file reaches the quota all the same, it raises an alarm, and etcd refuses all writes.
-Then all old revisions are dropped, every manager defragments, and the one whose member leads the
-raft clears the alarm.
+If a member still reaches the quota, it raises an alarm and etcd rejects all writes. All old
+revisions are then compacted, every manager defragments, and the Raft leader's manager clears the
+alarm.
 """
 
 from random import Random
@@ -25,39 +25,44 @@ from swarmd.store.etcd import EtcdClient
 from swarmd.store.quota import QuotaLevel, QuotaUsage, backend_quota_bytes
 
 log = get_logger(__name__)
-_LOOK_SECONDS: Final = (1.0, 2.0)
-_LEAST_BYTES: Final = 64 << 20
-_AIR: Final = 2.0  # the file, as a multiple of what is in it
-_AIR_OF_LEADER: Final = 2.5
-_AIR_WHERE_FULL: Final = 1.1
-_REST_SECONDS: Final = 60.0
-_LOOKS_OF_LEADER: Final = 4
-_STEP: Final = 0.01  # of the quota: compact again once this much more is in use
-_SECONDS: Final = 120
-_TURN: Final = b"upkeep"
-_NUDGE: Final = b"nudge"
+_POLL_SECONDS: Final = (1.0, 2.0)
+_MIN_DEFRAG_BYTES: Final = 64 << 20
+_DEFRAG_RATIO: Final = 2.0  # file size divided by the bytes in use
+_LEADER_DEFRAG_RATIO: Final = 2.5
+_FULL_DEFRAG_RATIO: Final = 1.1
+_COOLDOWN_SECONDS: Final = 60.0
+_LEADER_WAIT_POLLS: Final = 4
+_COMPACTION_STEP: Final = 0.01  # growth between compactions, as a fraction of the quota
+_DEFRAG_TIMEOUT_SECONDS: Final = 120
+_LOCK_KEY: Final = b"upkeep"
+_FLUSH_KEY: Final = b"nudge"
 
 
 def should_defragment(size: int, in_use: int, quota: int, *, is_leader: bool) -> bool:
-    """Whether to defragment a file of `size` bytes with `in_use` in use (pure)."""
+    """Return whether to defragment a file of `size` bytes, of which `in_use` hold data."""
     if size >= quota:
-        return size > _AIR_WHERE_FULL * in_use
-    return size >= _LEAST_BYTES and size > (_AIR_OF_LEADER if is_leader else _AIR) * in_use
-
-
-def should_compact(room: QuotaUsage, left: int, *, has_writes: bool) -> bool:
-    """Whether to compact; `left` bytes were in use after the last compaction (pure).
-
-    `news`: something was written since. Where room is scarce, each removal is to count soon.
-    """
-    scarce = room.level is not QuotaLevel.OK
+        return size > _FULL_DEFRAG_RATIO * in_use
     return (
-        room.needs_compaction and has_writes and (scarce or room.used > left + _STEP * room.quota)
+        size >= _MIN_DEFRAG_BYTES
+        and size > (_LEADER_DEFRAG_RATIO if is_leader else _DEFRAG_RATIO) * in_use
+    )
+
+
+def should_compact(usage: QuotaUsage, baseline: int, *, has_writes: bool) -> bool:
+    """Return whether to compact. `baseline` bytes were in use after the last compaction.
+
+    Near the quota, any write triggers a compaction, so that deletions free space quickly.
+    """
+    near_quota = usage.level is not QuotaLevel.OK
+    return (
+        usage.needs_compaction
+        and has_writes
+        and (near_quota or usage.used > baseline + _COMPACTION_STEP * usage.quota)
     )
 
 
 class EtcdMaintenance:
-    """Looks after one manager's etcd; `store` tells whether this manager leads."""
+    """A component on every manager that maintains the local etcd member."""
 
     def __init__(
         self, store: Store, client: EtcdClient, quota: int, clock: Clock, rng: Random
@@ -65,139 +70,146 @@ class EtcdMaintenance:
         self._store = store
         self._client = client
         self._clock = clock
-        self._random = rng
+        self._rng = rng
         self._quota = quota
-        self._seen = 0  # etcd's revision at the last look
-        self._used = quota  # bytes in use then
+        self._last_revision = 0  # at the last poll
+        self._last_used = quota  # bytes in use at the last poll
         self._compacted = 0  # the revision of the last compaction
-        self._left = 0  # bytes in use after that
-        self._rests_until = 0.0
-        self._waited = 0  # looks at which defragmentation was due
-        self._told = QuotaLevel.OK
+        self._baseline = 0  # bytes in use after the last compaction
+        self._cooldown_until = 0.0
+        self._waited = 0  # consecutive polls at which defragmentation was due
+        self._logged_level = QuotaLevel.OK
         self._alarm = False
 
     async def run(self) -> None:
         self._store.quota_usage = QuotaUsage(quota=self._quota)
         while True:
             try:
-                await self._look()
+                await self._poll()
             except SwarmError as error:
                 log.info("cannot check etcd's database size", extra=fields(reason=error))
-            await self._clock.sleep(self._random.uniform(*_LOOK_SECONDS))
+            await self._clock.sleep(self._rng.uniform(*_POLL_SECONDS))
 
-    async def _look(self) -> None:
+    async def _poll(self) -> None:
         status = await self._client.status()
-        alarm = any("NOSPACE" in one for one in status.errors)
-        self._say_alarm(alarm)
-        leads = status.leader == status.header.member_id
-        if alarm and leads:  # of the raft: in an alarm nobody can become the managers' leader
-            await self._mend(status)
+        alarm = any("NOSPACE" in error for error in status.errors)
+        self._log_alarm(alarm)
+        is_leader = status.leader == status.header.member_id
+        if alarm and is_leader:  # the Raft leader acts, as no manager can be elected now
+            await self._recover_from_alarm(status)
         elif not alarm and self._store.is_writable:
-            await self._compact_where_due(status)
-        self._measured(status.dbSizeInUse)
-        self._seen = status.header.revision
+            await self._compact_if_needed(status)
+        self._update_usage(status.dbSizeInUse)
+        self._last_revision = status.header.revision
         size, used = status.dbSize, status.dbSizeInUse
-        rests = self._clock.monotonic() < self._rests_until and not alarm
-        if rests or not should_defragment(size, used, self._quota, is_leader=leads):
+        cooling_down = self._clock.monotonic() < self._cooldown_until and not alarm
+        if cooling_down or not should_defragment(size, used, self._quota, is_leader=is_leader):
             self._waited = 0
         else:
             self._waited += 1
-            await self._in_turn(size, alarm=alarm)
+            await self._coordinate_defrag(size, alarm=alarm)
 
-    def _say_alarm(self, alarm: bool) -> None:
+    def _log_alarm(self, alarm: bool) -> None:
         if alarm and not self._alarm:
-            log.warning("etcd's quota is used up and it refuses writes: compacting")
+            log.warning("etcd quota exceeded and writes are rejected: compacting")
         elif self._alarm and not alarm:
             log.info("etcd accepts writes again")
         self._alarm = alarm
 
-    def _measured(self, used: int) -> None:
-        """More than was written is believed at the second look: etcd frees room a bit later."""
-        believed = min(used, max(self._store.quota_usage.used, self._used))
-        self._used = used
-        now = self._store.quota_usage = self._store.quota_usage.with_used(believed)
-        if now.level and now.level is not self._told:
-            log.warning(now.message)
-        elif self._told and not now.level:
-            log.info("the store has room again", extra=fields(used=used, quota=self._quota))
-        self._told = now.level
+    def _update_usage(self, used: int) -> None:
+        """Update the quota usage.
 
-    async def _compact_where_due(self, status: etcd.StatusResponse) -> None:
-        """Drop the revisions from before the last look, if that is due."""
-        self._left = min(self._left, status.dbSizeInUse)
-        room = self._store.quota_usage.with_used(status.dbSizeInUse)
-        if should_compact(room, self._left, has_writes=self._seen > self._compacted):
-            self._compacted = self._seen
-            await self._compact(self._seen)
-            await self._nudge()
-            self._left = (await self._client.status()).dbSizeInUse
+        Unexpected growth only counts on the second poll, because etcd frees space with a delay.
+        """
+        confirmed = min(used, max(self._store.quota_usage.used, self._last_used))
+        self._last_used = used
+        usage = self._store.quota_usage = self._store.quota_usage.with_used(confirmed)
+        if usage.level and usage.level is not self._logged_level:
+            log.warning(usage.message)
+        elif self._logged_level and not usage.level:
+            log.info("the store has free space again", extra=fields(used=used, quota=self._quota))
+        self._logged_level = usage.level
 
-    async def _nudge(self) -> None:
-        """Write something: only with the writes after it does etcd count as free what it freed."""
-        nothing = etcd.PutRequest(key=_NUDGE, value=b"")
-        await self._client.txn(etcd.TxnRequest(success=[etcd.RequestOp(request_put=nothing)]))
+    async def _compact_if_needed(self, status: etcd.StatusResponse) -> None:
+        """Compact the revisions from before the last poll, if needed."""
+        self._baseline = min(self._baseline, status.dbSizeInUse)
+        usage = self._store.quota_usage.with_used(status.dbSizeInUse)
+        if should_compact(usage, self._baseline, has_writes=self._last_revision > self._compacted):
+            self._compacted = self._last_revision
+            await self._compact(self._last_revision)
+            await self._flush_freed_pages()
+            self._baseline = (await self._client.status()).dbSizeInUse
+
+    async def _flush_freed_pages(self) -> None:
+        """Write a dummy key, because etcd only reports freed space after further writes."""
+        put = etcd.PutRequest(key=_FLUSH_KEY, value=b"")
+        await self._client.txn(etcd.TxnRequest(success=[etcd.RequestOp(request_put=put)]))
 
     async def _compact(self, revision: int) -> None:
         try:
             await self._client.compact(revision)
-        except SwarmError as error:  # it was done already, as a rule
+        except SwarmError as error:  # usually because the revision is already compacted
             log.debug("cannot compact etcd yet", extra=fields(reason=error))
 
-    async def _in_turn(self, size: int, *, alarm: bool) -> None:
-        """Defragment, one manager at a time; during an alarm etcd takes no lock key.
+    async def _coordinate_defrag(self, size: int, *, alarm: bool) -> None:
+        """Defragment under a lock, except during an alarm, when the lock cannot be written.
 
-        etcd answers nothing meanwhile, so the managers' leader would lose its lease: it waits until
-        the others are done, and hands over first.
+        The leading manager would lose its lease while its member is unavailable. It therefore waits
+        for the others and resigns first.
         """
         if alarm:
             await self._defragment(size)
             return
-        if self._store.is_writable and await self._has_others():
-            if self._waited >= _LOOKS_OF_LEADER:
+        if self._store.is_writable and await self._has_peers():
+            if self._waited >= _LEADER_WAIT_POLLS:
                 log.info("handing over leadership to defragment etcd's database")
                 self._store.lease.step_down()
             return
-        lease = await self._client.grant(_SECONDS)
+        lease = await self._client.grant(_DEFRAG_TIMEOUT_SECONDS)
         try:
-            mine = etcd.PutRequest(key=_TURN, value=b"", lease=lease)
-            vacant = etcd.Compare(
+            acquire = etcd.PutRequest(key=_LOCK_KEY, value=b"", lease=lease)
+            unlocked = etcd.Compare(
                 result=etcd.Compare.EQUAL,
                 target=etcd.Compare.CREATE,
-                key=_TURN,
+                key=_LOCK_KEY,
                 create_revision=0,
             )
-            request = etcd.TxnRequest(compare=[vacant], success=[etcd.RequestOp(request_put=mine)])
+            request = etcd.TxnRequest(
+                compare=[unlocked], success=[etcd.RequestOp(request_put=acquire)]
+            )
             if (await self._client.txn(request)).succeeded:
                 await self._defragment(size)
         finally:
             await self._client.revoke(lease)
 
-    async def _has_others(self) -> bool:
+    async def _has_peers(self) -> bool:
         request = etcd.MemberListRequest()
-        found = await self._client.call(self._client.cluster.MemberList, request)
-        return len(found.members) > 1
+        response = await self._client.call(self._client.cluster.MemberList, request)
+        return len(response.members) > 1
 
     async def _defragment(self, size: int) -> None:
-        began = self._clock.monotonic()
+        start = self._clock.monotonic()
         client = self._client
         request = etcd.DefragmentRequest()
-        await client.call(client.maintenance.Defragment, request, timeout_seconds=_SECONDS)
-        spent = round(self._clock.monotonic() - began, 2)
-        self._rests_until = self._clock.monotonic() + _REST_SECONDS
-        log.info("defragmented etcd's database", extra=fields(bytes_before=size, seconds=spent))
+        await client.call(
+            client.maintenance.Defragment, request, timeout_seconds=_DEFRAG_TIMEOUT_SECONDS
+        )
+        elapsed = round(self._clock.monotonic() - start, 2)
+        self._cooldown_until = self._clock.monotonic() + _COOLDOWN_SECONDS
+        log.info("defragmented etcd's database", extra=fields(bytes_before=size, seconds=elapsed))
 
-    async def _mend(self, status: etcd.StatusResponse) -> None:
-        """Compact everything, and clear the alarm once there is room here.
+    async def _recover_from_alarm(self, status: etcd.StatusResponse) -> None:
+        """Compact all revisions, and clear the alarm once the local member is below the quota.
 
-        Another member that has no room yet raises the alarm again.
+        A member that is still over the quota raises the alarm again.
         """
         await self._compact(status.header.revision)
         if status.dbSize >= backend_quota_bytes(self._quota):
             return
         client = self._client
-        ask = etcd.AlarmRequest(action=etcd.AlarmRequest.GET, alarm=etcd.NOSPACE)
-        for one in (await client.call(client.maintenance.Alarm, ask)).alarms:
+        query = etcd.AlarmRequest(action=etcd.AlarmRequest.GET, alarm=etcd.NOSPACE)
+        for alarm in (await client.call(client.maintenance.Alarm, query)).alarms:
             request = etcd.AlarmRequest(
-                action=etcd.AlarmRequest.DEACTIVATE, memberID=one.memberID, alarm=one.alarm
+                action=etcd.AlarmRequest.DEACTIVATE, memberID=alarm.memberID, alarm=alarm.alarm
             )
             await client.call(client.maintenance.Alarm, request)

@@ -1,11 +1,12 @@
-"""The store moves from this manager's file into etcd, when a second manager asks to join.
+"""Migration of the store from SQLite to etcd when a second manager joins.
 
-    file only ─▶ etcd runs, empty ─▶ writes wait ─▶ everything copied ─▶ quorum.json says so
-                 (quorum.json: moving)                                    the manager starts again
+1. Write quorum.json in the "moving" state and start an empty etcd.
+2. Pause writes and copy all objects.
+3. Mark the migration as complete in quorum.json and restart the manager.
 
-Up to the last step the file is the store: what fails is undone, and so is a crash, at the next
-start. From then on etcd is. Reads and tasks go on meanwhile; writes wait for the time that the copy
-and the start take.
+SQLite remains authoritative until the last step. A failure is rolled back immediately, and a crash
+at the next start. Reads and tasks are not interrupted, but writes wait for the copy and the
+restart.
 """
 
 import asyncio
@@ -27,11 +28,11 @@ from workers.manager.quorum.disk import check_disk_space
 from workers.manager.quorum.leaving import discard_membership
 
 log = get_logger(__name__)
-_ETCD_SECONDS: Final = 60.0
+_STARTUP_TIMEOUT_SECONDS: Final = 60.0
 
 
 class StoreMigration:
-    """Done once; afterwards the manager has to start again, on what quorum.json says then."""
+    """A one-time migration, after which the manager must restart."""
 
     def __init__(
         self, store: Store, state_dir: StateDir, report: Callable[[Up], None], *, clock: Clock
@@ -42,51 +43,51 @@ class StoreMigration:
         self._clock = clock
 
     async def migrate(self, node_id: str, address: str) -> None:
-        """Do it, as the only member, and never let a write through again.
+        """Copy the store into a one-member etcd cluster and stop writing to SQLite.
 
-        Raises SwarmError or OSError where the file still is the store, and everything as it was.
+        Raises SwarmError or OSError if the migration was rolled back.
         """
         await asyncio.to_thread(find_etcd)
         log.info("moving the store into etcd")
         quorum = QuorumFile(node_id=node_id, members={node_id: address}, start=MOVING)
         try:
-            await asyncio.to_thread(self._begin, quorum)
+            await asyncio.to_thread(self._prepare, quorum)
             self._report(Quorum(shared=True))
             await self._copy()
         except (SwarmError, OSError):
             if not self._store.retired:
                 await discard_membership(self._state_dir, self._report)
                 raise
-            # The file was to be written last, and may say the one or the other: it counts.
-            log.exception("cannot tell whether the store was moved: restarting to find out")
+            # The final write to quorum.json may have succeeded. The file decides at the next start.
+            log.exception("the result of the store migration is unknown: restarting")
 
-    def _begin(self, quorum: QuorumFile) -> None:
+    def _prepare(self, quorum: QuorumFile) -> None:
         check_disk_space(self._state_dir.root, self._state_dir.store.stat().st_size)
-        discard(self._state_dir.etcd)  # what may be left of an earlier one
+        discard(self._state_dir.etcd)  # left over from an earlier attempt
         self._state_dir.etcd.mkdir(mode=PRIVATE_DIR)
         quorum.save(self._state_dir.quorum)
 
     async def _copy(self) -> None:
         client = EtcdClient(self._state_dir.etcd / "client:0")
         try:
-            await self._wait_for(client)
-            async with self._store.freeze() as loaded:
-                began = self._clock.monotonic()
+            await self._wait_for_etcd(client)
+            async with self._store.freeze() as snapshot:
+                start = self._clock.monotonic()
                 keys = await asyncio.to_thread(data_key.ensure_data_keys, self._state_dir.node_key)
-                await copy_into(client, loaded, keys.make_cipher(self._state_dir.node_key))
-                self._store.retire()  # first: a write that came after the next step would be lost
+                await copy_into(client, snapshot, keys.make_cipher(self._state_dir.node_key))
+                self._store.retire()  # a write after the next step would be lost
                 await asyncio.to_thread(change, self._state_dir.quorum, QuorumFile.as_started)
-                spent = round(self._clock.monotonic() - began, 3)
+                elapsed = round(self._clock.monotonic() - start, 3)
                 log.info(
                     "moved the store into etcd",
-                    extra=fields(objects=len(loaded.rows), seconds=spent),
+                    extra=fields(objects=len(snapshot.rows), seconds=elapsed),
                 )
         finally:
             await client.close()
 
-    async def _wait_for(self, client: EtcdClient) -> None:
+    async def _wait_for_etcd(self, client: EtcdClient) -> None:
         try:
-            async with time_limit(_ETCD_SECONDS):
+            async with time_limit(_STARTUP_TIMEOUT_SECONDS):
                 while True:
                     try:
                         await client.get(b"any")

@@ -1,7 +1,7 @@
-"""This manager's part among the managers: the only one, or one of several.
+"""The two modes of a manager: standalone, or a member of a quorum.
 
-The rest of the manager sees only this: the channel to the leader, the services, what runs always,
-and what runs while this manager leads.
+A mode provides the connection to the leader, the quorum services, a background loop and additional
+leader components.
 """
 
 import asyncio
@@ -42,19 +42,19 @@ from workers.manager.quorum.server import JoinHandler, QuorumServicer, RecordKey
 log = get_logger(__name__)
 _SQLITE: Final = "sqlite"
 _ETCD: Final = "etcd"
-_LOOK_SECONDS: Final = 1.0
-# Between two tries to tell a manager this one's address.
-_MEET_SECONDS: Final = (2.0, 4.0)
-_ELECTION_SECONDS: Final = 3.0  # without a leader of etcd's, before it counts as away
+_POLL_SECONDS: Final = 1.0
+# Range of the delay between address announcements, in seconds.
+_EXCHANGE_INTERVAL: Final = (2.0, 4.0)
+_ELECTION_SECONDS: Final = 3.0  # time without an etcd leader before reporting NOT_SERVING
 
 
 class ManagerMode(ABC):
-    """Either of the two below."""
+    """The interface between the quorum package and the rest of the manager."""
 
     address: AdvertiseAddress
     store: Store
     reencrypt: Callable[[RecordCipher], Awaitable[None]] | None = None
-    """Puts the store under other data keys; None where the managers agree on those."""
+    """A callback that re-encrypts the store, or None if the data key is shared."""
     book: AddressBook
     leader: LeaderConnection | None = None
     handoff_socket: Path | None = None
@@ -62,29 +62,33 @@ class ManagerMode(ABC):
     servicer: QuorumServicer
     health: HealthServicer
     ready: bool = True
-    """The store stays where it is, for now; else `run` moves it, and no work is taken before."""
+    """False if `run` must migrate the store before the manager reports that it is ready."""
 
     @abstractmethod
     async def run(self) -> None:
-        """What every manager does; returns when this one has to start again."""
+        """Run the background work of this mode. Returns if the manager must restart."""
 
     @abstractmethod
     def why_single_manager(self) -> str:
-        """Why there can be no other manager; empty where there can."""
+        """Return why no manager can be added, or "" if one can."""
 
     @abstractmethod
     def set_certificates(self, certificates: NodeCertificates) -> None:
-        """Show these to other managers from now on."""
+        """Use these certificates for new connections to other managers."""
 
-    def _serving(self, store: Store, share: ShareStore, tell: RecordKeys) -> QuorumServicer:
-        async def found(addr: str) -> str:
+    def _create_servicer(
+        self, store: Store, share_store: ShareStore, record_keys: RecordKeys
+    ) -> QuorumServicer:
+        async def resolve_address(addr: str) -> str:
             return await self.address.refresh(addr)
 
-        return QuorumServicer(self.book, JoinHandler(store, self.book, share, tell, found))
+        return QuorumServicer(
+            self.book, JoinHandler(store, self.book, share_store, record_keys, resolve_address)
+        )
 
 
 class StandaloneMode(ManagerMode):
-    """The only manager: it keeps the store itself, until another one asks to join."""
+    """A single manager that keeps the store in SQLite until another manager joins."""
 
     def __init__(
         self,
@@ -104,41 +108,41 @@ class StandaloneMode(ManagerMode):
         self.address = address
         self._state_dir = state_dir
         self.reencrypt = reencrypt
-        self._kept = store_option
+        self._store_option = store_option
         self.ready = store_option != _ETCD
         self._report = report
         self._node_id = node_id
         self._clock = clock
-        self._wanted = asyncio.Event()
+        self._migration_requested = asyncio.Event()
         self._failure = ""
         self._backoff = Backoff(1.0, 30.0, rng)
         self.health = HealthServicer()
         self.components = (RoleManager(store, None, node_id, clock),)
         self.book = book
-        self.servicer = self._serving(store, self._share, self._tell)
+        self.servicer = self._create_servicer(store, self._share_store, self._record_keys)
 
     async def run(self) -> None:
-        """Move the store once it is wanted; what fails is tried again a while later, if wanted."""
-        if self._kept == _ETCD:
-            self._wanted.set()
+        """Migrate the store on request, backing off after a failure."""
+        if self._store_option == _ETCD:
+            self._migration_requested.set()
         while True:
-            await self._wanted.wait()
-            moving = StoreMigration(self.store, self._state_dir, self._report, clock=self._clock)
+            await self._migration_requested.wait()
+            migration = StoreMigration(self.store, self._state_dir, self._report, clock=self._clock)
             try:
-                await moving.migrate(self._node_id, self.address.text)
+                await migration.migrate(self._node_id, self.address.text)
             except (SwarmError, OSError) as error:
                 self._failure, delay = str(error), self._backoff.next()
                 details = fields(reason=error, retry_seconds=delay)
                 log.warning("cannot move the store into etcd: it stays in SQLite", extra=details)
-                if self._kept != _ETCD:
-                    self._wanted.clear()
+                if self._store_option != _ETCD:
+                    self._migration_requested.clear()
                 await self._clock.sleep(delay)
             else:
                 return
 
     def why_single_manager(self) -> str:
-        if self._kept == _SQLITE:
-            return "this cluster's store belongs to one manager (--store sqlite)"
+        if self._store_option == _SQLITE:
+            return "this cluster is limited to one manager (--store sqlite)"
         try:
             find_etcd()
         except CannotBootError as error:
@@ -148,13 +152,13 @@ class StandaloneMode(ManagerMode):
     def set_certificates(self, certificates: NodeCertificates) -> None:
         pass
 
-    async def _tell(self, member: int, keys: Sequence[bytes]) -> None:
-        raise AssertionError("there is not a member while this manager is alone")
+    async def _record_keys(self, member: int, keys: Sequence[bytes]) -> None:
+        raise AssertionError("a standalone manager has no members")
 
-    async def _share(self) -> tuple[Membership, Sequence[bytes]]:
+    async def _share_store(self) -> tuple[Membership, Sequence[bytes]]:
         if reason := await asyncio.to_thread(self.why_single_manager):
             raise FailedPreconditionError(reason)
-        self._wanted.set()
+        self._migration_requested.set()
         if self._failure:
             message = f"the store could not be moved into etcd yet ({self._failure})"
             raise UnavailableError(f"{message}: try again")
@@ -162,7 +166,7 @@ class StandaloneMode(ManagerMode):
 
 
 class QuorumMode(ManagerMode):
-    """One manager of several: they keep the store together, in etcd."""
+    """A manager that replicates the store with other managers through etcd."""
 
     def __init__(
         self,
@@ -180,17 +184,17 @@ class QuorumMode(ManagerMode):
         rng: Random,
     ) -> None:
         self.handoff_socket = state_dir.etcd / HANDOVER_SOCKET
-        self._elsewhere = self.leader = LeaderConnection(lease, store, book, certificates, clock)
+        self._connection = self.leader = LeaderConnection(lease, store, book, certificates, clock)
         self.store = store
         self.address = address
         self._state_dir = state_dir
         self._clock = clock
-        self._random = rng
+        self._rng = rng
         self._client = client
-        self._upkeep = EtcdMaintenance(store, client, quota, clock, rng)
+        self._maintenance = EtcdMaintenance(store, client, quota, clock, rng)
         self._membership = Membership(client, lease, clock)
         self.book = book
-        self.servicer = self._serving(store, self._share, self._tell)
+        self.servicer = self._create_servicer(store, self._share_store, self._record_keys)
         self.health = HealthServicer(lambda: store.version)
         self._keys = keys
         own_id = certificates.identity.node_id
@@ -209,21 +213,21 @@ class QuorumMode(ManagerMode):
                 self._keys,
                 self._client,
                 self._state_dir.node_key,
-                fetch=self._fetch,
+                fetch=self._fetch_keys,
                 clock=self._clock,
             )
-            meet = AddressExchange(
+            exchange = AddressExchange(
                 self.book,
                 self.address,
-                lambda: self._elsewhere.certificates,
-                interval=_MEET_SECONDS,
+                lambda: self._connection.certificates,
+                interval=_EXCHANGE_INTERVAL,
                 clock=self._clock,
-                rng=self._random,
+                rng=self._rng,
             )
-            kept = (addresses, self._upkeep, self._elsewhere, keys, meet)
-            tasks = [group.create_task(one.run()) for one in kept]
+            components = (addresses, self._maintenance, self._connection, keys, exchange)
+            tasks = [group.create_task(component.run()) for component in components]
             tasks.append(group.create_task(self._announce()))
-            await self._while_member()
+            await self._wait_until_removed()
             for task in tasks:
                 task.cancel()
 
@@ -231,27 +235,28 @@ class QuorumMode(ManagerMode):
         return ""
 
     def set_certificates(self, certificates: NodeCertificates) -> None:
-        self._elsewhere.certificates = certificates
+        self._connection.certificates = certificates
 
-    async def _while_member(self) -> None:
-        """Return once others say that this manager is not one of them: its next start sees to it.
+    async def _wait_until_removed(self) -> None:
+        """Return once another manager reports that this one is no longer a member.
 
-        They are asked only while the etcd of this host knows no leader.
+        The next start handles the removal. Membership is only checked while the local etcd has no
+        leader.
         """
-        until, had = self._clock.monotonic() + _ELECTION_SECONDS, True
+        deadline, had_quorum = self._clock.monotonic() + _ELECTION_SECONDS, True
         while True:
-            await self._clock.sleep(_LOOK_SECONDS)
-            has = await self._has_quorum()
-            if has != had:
-                log.warning("this manager %s the quorum", "reached" if has else "lost")
-            had = has
-            if has:
-                until = self._clock.monotonic() + _ELECTION_SECONDS
+            await self._clock.sleep(_POLL_SECONDS)
+            has_quorum = await self._has_quorum()
+            if has_quorum != had_quorum:
+                log.warning("this manager %s the quorum", "reached" if has_quorum else "lost")
+            had_quorum = has_quorum
+            if has_quorum:
+                deadline = self._clock.monotonic() + _ELECTION_SECONDS
                 self.health.set(RAFT, serving=True)
                 continue
-            self.health.set(RAFT, serving=self._clock.monotonic() < until)
-            own = self._elsewhere.certificates.identity.node_id
-            others = [at for name, at in self.book.members.items() if name != own and at]
+            self.health.set(RAFT, serving=self._clock.monotonic() < deadline)
+            own_id = self._connection.certificates.identity.node_id
+            others = [addr for name, addr in self.book.members.items() if name != own_id and addr]
             try:
                 await check_membership(others, self.address.text, self._state_dir)
             except MembershipLostError as error:
@@ -260,20 +265,20 @@ class QuorumMode(ManagerMode):
 
     async def _has_quorum(self) -> bool:
         try:
-            return bool((await self._client.status(_LOOK_SECONDS)).leader)
+            return bool((await self._client.status(_POLL_SECONDS)).leader)
         except SwarmError:
             return False
 
     async def _announce(self) -> None:
-        """Write this manager's address into the store whenever the store has another one."""
-        backoff, said = Backoff(0.2, 5.0, self._random), ("", "")
-        own_id = self._elsewhere.certificates.identity.node_id
+        """Announce this manager's address whenever it or the stored address changes."""
+        backoff, announced = Backoff(0.2, 5.0, self._rng), ("", "")
+        own_id = self._connection.certificates.identity.node_id
         while True:
             node = self.store.view().nodes.get(own_id)
-            now = self.address.text, node.manager_status.addr if node is not None else ""
-            if now[0] and now != said:
+            current = self.address.text, node.manager_status.addr if node is not None else ""
+            if current[0] and current != announced:
                 try:
-                    await announce(await self._elsewhere.channel(), now[0])
+                    await announce(await self._connection.channel(), current[0])
                 except SwarmError as error:
                     delay = backoff.next()
                     log.info(
@@ -283,15 +288,15 @@ class QuorumMode(ManagerMode):
                     await self._clock.sleep(delay)
                     continue
                 backoff.reset()
-                said = now
-            await self._clock.sleep(_LOOK_SECONDS)
+                announced = current
+            await self._clock.sleep(_POLL_SECONDS)
 
-    async def _fetch(self) -> Sequence[bytes]:
-        return await announce(await self._elsewhere.channel(), self.address.text)
+    async def _fetch_keys(self) -> Sequence[bytes]:
+        return await announce(await self._connection.channel(), self.address.text)
 
-    async def _share(self) -> tuple[Membership, Sequence[bytes]]:
+    async def _share_store(self) -> tuple[Membership, Sequence[bytes]]:
         keys = await asyncio.to_thread(data_key.ensure_data_keys, self._state_dir.node_key)
         return self._membership, keys.all
 
-    async def _tell(self, member: int, keys: Sequence[bytes]) -> None:
+    async def _record_keys(self, member: int, keys: Sequence[bytes]) -> None:
         await self._keys.publish_member_keys(member, list(index_by_id(keys)))

@@ -1,4 +1,4 @@
-"""Which managers are away: the error that calls get while there is no quorum."""
+"""The error message that clients receive while there is no leader."""
 
 import asyncio
 from collections.abc import Callable, Collection, Mapping
@@ -8,11 +8,11 @@ from swarmd.clock import Clock
 from swarmd.security.certificates import NodeCertificates
 from workers.manager.quorum.addresses import AddressBook, exchange_addresses
 
-_FRESH_SECONDS: Final = 2.0
+_REFRESH_SECONDS: Final = 2.0
 
 
 class OutageMonitor:
-    """Asks the other managers whether they are there, as often as there is need to know."""
+    """A cache of which other managers are unreachable."""
 
     def __init__(
         self, book: AddressBook, certificates: Callable[[], NodeCertificates], clock: Clock
@@ -20,56 +20,62 @@ class OutageMonitor:
         self._book = book
         self._certificates = certificates
         self._clock = clock
-        self._away: Collection[str] | None = None
-        self._looked = -_FRESH_SECONDS
-        self._looking = asyncio.Lock()
+        self._unreachable: Collection[str] | None = None
+        self._refreshed_at = -_REFRESH_SECONDS
+        self._lock = asyncio.Lock()
 
     async def run(self) -> None:
-        """Keep `sentence` true, until cancelled."""
+        """Refresh periodically until cancelled."""
         while True:
             await self.refresh()
-            await self._clock.sleep(_FRESH_SECONDS)
+            await self._clock.sleep(_REFRESH_SECONDS)
 
     async def refresh(self) -> None:
-        """Ask all of them, unless that was just done."""
-        async with self._looking:
-            if self._clock.monotonic() - self._looked < _FRESH_SECONDS:
+        """Contact all other managers, unless the last result is still fresh."""
+        async with self._lock:
+            if self._clock.monotonic() - self._refreshed_at < _REFRESH_SECONDS:
                 return
             certificates = await asyncio.to_thread(self._certificates)
             own_id, members = certificates.identity.node_id, dict(self._book.members)
-            own = members.pop(own_id, "")
-            answers = await asyncio.gather(
-                *(exchange_addresses(address, own, certificates) for address in members.values())
+            own_address = members.pop(own_id, "")
+            responses = await asyncio.gather(
+                *(
+                    exchange_addresses(address, own_address, certificates)
+                    for address in members.values()
+                )
             )
-            self._away = {
+            self._unreachable = {
                 name
-                for name, answer in zip(members, answers, strict=True)
-                if answer is None or answer.node_id not in {"", name}  # another has its address
+                for name, response in zip(members, responses, strict=True)
+                # A different node ID means that the address has been reassigned.
+                if response is None or response.node_id not in {"", name}
             }
-            self._looked = self._clock.monotonic()
+            self._refreshed_at = self._clock.monotonic()
 
-    def describe(self, called: Callable[[str], str] = str) -> str:
-        """Why nothing can be done now, and what to do; `called` gives a node's name by its id."""
-        if self._away is None:
-            return "this manager is still looking for the others: try again"
-        return describe_outage(self._book.members, self._away, called)
+    def describe(self, display_name: Callable[[str], str] = str) -> str:
+        """Describe the outage and how to fix it. `display_name` maps node IDs to names."""
+        if self._unreachable is None:
+            return "this manager is still contacting the other managers: try again"
+        return describe_outage(self._book.members, self._unreachable, display_name)
 
 
 def describe_outage(
-    members: Mapping[str, str], away: Collection[str], called: Callable[[str], str] = str
+    members: Mapping[str, str],
+    unreachable: Collection[str],
+    display_name: Callable[[str], str] = str,
 ) -> str:
-    """The sentence, with the members' addresses by node id (pure)."""
+    """Build the error message. `members` maps node IDs to addresses."""
     if not members:
-        return "this manager is still joining the others: try again"
-    lost = [name for name in members if name in away]
-    named = ", ".join(f"{called(name)} at {members[name] or '?'}" for name in lost)
+        return "this manager is still joining the quorum: try again"
+    lost = [name for name in members if name in unreachable]
+    listing = ", ".join(f"{display_name(name)} at {members[name] or '?'}" for name in lost)
     needed = len(members) // 2 + 1
     if len(members) - len(lost) >= needed:
-        missing = f" ({named} cannot be reached)" if lost else ""
-        return f"there is no leader now{missing}, though enough managers are up: try again"
+        missing = f" ({listing} cannot be reached)" if lost else ""
+        return f"there is no leader yet{missing}, but enough managers are up: try again"
     return (
         f"there is no quorum: {len(lost)} of the {len(members)} managers cannot be reached"
-        f" ({named}), and {needed} have to run and reach each other. Start those that are down, and"
-        " unlock those that are locked; if they are lost for good: `swarmd stop`, and then `swarmd"
-        " start --force-new-cluster`, on one that is left"
+        f" ({listing}), and {needed} must be running and connected. Start or unlock the missing"
+        " managers. If they are permanently lost, run `swarmd stop` and then `swarmd start"
+        " --force-new-cluster` on a surviving manager"
     )

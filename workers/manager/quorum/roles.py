@@ -1,8 +1,8 @@
-"""Promotion and demotion: a node's role follows its spec.
+"""Promotion and demotion of nodes according to their desired role.
 
-A promoted node has the new role at once; its next certificate says so, and lets its manager join. A
-demoted one leaves the quorum first, so that its vote is not missing. A leader that is demoted hands
-over leadership, and its successor does the rest.
+A promotion takes effect immediately, and the node's next certificate lets it join the quorum. A
+demoted manager is removed from the quorum first, so that its vote is no longer needed. A demoted
+leader resigns and leaves the rest to its successor.
 """
 
 import asyncio
@@ -19,12 +19,12 @@ from swarmd.store.events import Change
 from workers.manager.quorum.members import Membership, check_removable
 
 log = get_logger(__name__)
-_AGAIN_SECONDS: Final = 5.0
+_RETRY_SECONDS: Final = 5.0
 _WORKER: Final = api.NodeRole.WORKER
 
 
 class RoleManager:
-    """The leader's component; `membership` is None on a manager that has no others."""
+    """The leader component that changes roles. `membership` is None if standalone."""
 
     def __init__(
         self, store: Store, membership: Membership | None, own_id: str, clock: Clock
@@ -33,48 +33,55 @@ class RoleManager:
         self._membership = membership
         self._own_id = own_id
         self._clock = clock
-        self._look = asyncio.Event()
-        self._said: dict[str, str] = {}
+        self._wakeup = asyncio.Event()
+        self._logged_errors: dict[str, str] = {}
 
     async def run(self) -> None:
-        """Follow the specs until cancelled; what cannot be done yet is tried again."""
+        """Reconcile roles until cancelled, retrying changes that fail."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._store.follow(self._follow, Select(api.Node, where=_may_matter)))
+            group.create_task(
+                self._store.follow(self._follow, Select(api.Node, where=_is_relevant))
+            )
             while True:
-                self._look.clear()
-                done = await self._reconcile()
-                await wait_event(self._look, self._clock, None if done else _AGAIN_SECONDS)
+                self._wakeup.clear()
+                converged = await self._reconcile()
+                await wait_event(self._wakeup, self._clock, None if converged else _RETRY_SECONDS)
 
     async def _follow(self, watcher: Watcher) -> None:
-        self._look.set()
+        self._wakeup.set()
         async for _ in watcher:
-            self._look.set()
+            self._wakeup.set()
 
     async def _reconcile(self) -> bool:
-        """Whether every role is as its spec has it now."""
-        wanting = [one.id for one in self._store.view().nodes.find() if _differs(one)]
-        self._said = {name: said for name, said in self._said.items() if name in wanting}
-        for node_id in wanting:
+        """Apply pending role changes. Returns True if there were none."""
+        pending = [node.id for node in self._store.view().nodes.find() if _needs_role_change(node)]
+        self._logged_errors = {
+            name: reason for name, reason in self._logged_errors.items() if name in pending
+        }
+        for node_id in pending:
             try:
-                await self._change(node_id)
+                await self._change_role(node_id)
             except SwarmError as error:
-                self._say(node_id, str(error))
-        return not wanting
+                self._log_error(node_id, str(error))
+        return not pending
 
-    def _say(self, node_id: str, reason: str) -> None:
+    def _log_error(self, node_id: str, reason: str) -> None:
         """Log each reason once: the change is retried many times."""
-        if self._said.get(node_id) != reason:
-            self._said[node_id] = reason
+        if self._logged_errors.get(node_id) != reason:
+            self._logged_errors[node_id] = reason
             log.warning(
                 "cannot change a node's role yet", extra=fields(node=node_id, reason=reason)
             )
 
-    async def _change(self, node_id: str) -> None:
-        """Raises FailedPreconditionError where that would leave no quorum; UnavailableError."""
+    async def _change_role(self, node_id: str) -> None:
+        """Change a node's role.
+
+        Raises UnavailableError, or FailedPreconditionError if the change would break the quorum.
+        """
         if self._membership is not None:
             members = await self._membership.members()
-            node = self._store.view().nodes.get(node_id)  # as it is after the wait
-            if node is None or not _differs(node):
+            node = self._store.view().nodes.get(node_id)  # it may have changed during the await
+            if node is None or not _needs_role_change(node):
                 return
             if node.spec.desired_role == _WORKER and node_id in members:
                 check_removable(members, node_id, self._reachable())
@@ -84,29 +91,29 @@ class RoleManager:
                 await self._membership.remove(members[node_id])
         elif node_id == self._own_id:
             return
-        changed = await self._store.update(lambda tx: _follow_spec(tx, node_id))
-        log.info("node role changed", extra=fields(node=node_id, role=changed))
+        role = await self._store.update(lambda tx: _apply_desired_role(tx, node_id))
+        log.info("node role changed", extra=fields(node=node_id, role=role))
 
     def _reachable(self) -> set[str]:
-        up = api.RaftMemberStatus.Reachability.REACHABLE
-        found = self._store.view().nodes.find()
-        return {node.id for node in found if node.manager_status.reachability == up}
+        reachable = api.RaftMemberStatus.Reachability.REACHABLE
+        all_nodes = self._store.view().nodes.find()
+        return {node.id for node in all_nodes if node.manager_status.reachability == reachable}
 
 
-def _may_matter(event: Change[api.Node]) -> bool:
-    """Not so for workers that stay workers: of these there may be thousands."""
-    seen = (event.object, event.old) if isinstance(event, Updated) else (event.object,)
-    return any(one.role != _WORKER or _differs(one) for one in seen)
+def _is_relevant(event: Change[api.Node]) -> bool:
+    """Filter out the events of workers that remain workers, which can number thousands."""
+    versions = (event.object, event.old) if isinstance(event, Updated) else (event.object,)
+    return any(node.role != _WORKER or _needs_role_change(node) for node in versions)
 
 
-def _differs(node: api.Node) -> bool:
+def _needs_role_change(node: api.Node) -> bool:
     return node.spec.desired_role != node.role
 
 
-def _follow_spec(tx: WriteTx, node_id: str) -> str:
-    """The node's role afterwards, in a word: a user may have changed the spec meanwhile."""
+def _apply_desired_role(tx: WriteTx, node_id: str) -> str:
+    """Apply the current desired role, which may have changed again, and return its name."""
     node = tx.nodes.copy(node_id)
-    if _differs(node):
+    if _needs_role_change(node):
         nodes.set_role(node, node.spec.desired_role)
         tx.nodes.update(node)
     return enum_name(api.NodeRole, node.role).lower()

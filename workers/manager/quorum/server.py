@@ -1,4 +1,4 @@
-"""What other managers ask of this one: to join, and where everyone is."""
+"""The Quorum service, which other managers call to join and to exchange addresses."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
@@ -29,83 +29,83 @@ from workers.manager.quorum.members import Membership
 ShareStore = Callable[[], Awaitable[tuple[Membership, Sequence[bytes]]]]
 RecordKeys = Callable[[int, Sequence[bytes]], Awaitable[None]]
 ResolveAddress = Callable[[str], Awaitable[str]]
-_LAST_PORT: Final = 65_535
+_MAX_PORT: Final = 65_535
 
 
 class JoinHandler:
-    """Takes managers in, one at a time.
+    """A handler that admits new managers one at a time.
 
-    `share` sees to it that the store is one that another manager can join: it gives who keeps the
-    members and the data keys then, or raises UnavailableError while the store moves. `tell` has the
-    quorum know which of these keys a new member, by etcd's number, is given. `found` says where one
-    at that address finds this manager.
+    `share_store` returns the membership client and the data keys, or raises UnavailableError while
+    the store is being migrated. `record_keys` stores which keys an etcd member was sent.
+    `resolve_address` returns this manager's address as seen from a peer address.
     """
 
     def __init__(
         self,
         store: Store,
         book: AddressBook,
-        share: ShareStore,
-        tell: RecordKeys,
-        found: ResolveAddress,
+        share_store: ShareStore,
+        record_keys: RecordKeys,
+        resolve_address: ResolveAddress,
     ) -> None:
-        self._tell = tell
-        self._found = found
+        self._record_keys = record_keys
+        self._resolve_address = resolve_address
         self._store = store
         self._book = book
-        self._share = share
-        self._one_by_one = asyncio.Lock()
+        self._share_store = share_store
+        self._lock = asyncio.Lock()
 
     async def admit(self, node_id: str, addr: str, etcd: str = "") -> JoinQuorumResponse:
-        """Every member's address, and the data key; empty if the node is now a worker.
+        """Add a learner and return the members' addresses and the data keys.
 
-        One that is a member already has lost what it had as one: it begins anew.
+        A demoted node gets neither. An existing member has lost its data and is added again.
         """
         if self._book.file is not None and self._book.file.start == FORCED:
-            raise UnavailableError("this manager has just become the only one: try again")
-        async with self._one_by_one:
+            raise UnavailableError("this manager is still applying --force-new-cluster: try again")
+        async with self._lock:
             if self._is_worker(node_id):
                 return JoinQuorumResponse(demoted=True)
             if reason := self._why_too_old(node_id, etcd):
                 raise FailedPreconditionError(reason)
-            membership, _ = await self._share()
-            if not await accepts_connections(addr):  # its vote would cost the quorum
+            membership, _ = await self._share_store()
+            if not await accepts_connections(addr):  # an unreachable voter could break the quorum
                 raise UnavailableError(
-                    f"the leader cannot reach this manager at {addr}: open that port, or"
-                    " start this one with --advertise-remote-api and the address where it is found"
+                    f"the leader cannot reach this manager at {addr}: open that port, or set"
+                    " --advertise-remote-api to a reachable address"
                 )
-            await self._store.update(lambda tx: _found_at(tx, node_id, addr))
-            members = await membership.add(node_id, self._away())
-            _, keys = await self._share()  # as of now: from here on it counts as a member
-            await self._tell(members[node_id].member_id, keys)
-        own = await self._found(addr)
-        return JoinQuorumResponse(members=self._addresses(members, own), data_keys=keys)
+            await self._store.update(lambda tx: _set_address(tx, node_id, addr))
+            members = await membership.add(node_id, self._unreachable_managers())
+            # the keys may have changed before the member was added
+            _, keys = await self._share_store()
+            await self._record_keys(members[node_id].member_id, keys)
+        own_address = await self._resolve_address(addr)
+        return JoinQuorumResponse(members=self._addresses(members, own_address), data_keys=keys)
 
     async def check_member(self, node_id: str, addr: str) -> JoinQuorumResponse:
-        """The standing of a former or present member: whether it still is one."""
+        """Return the current members, and the data keys if the node is one of them."""
         if self._is_worker(node_id):
             return JoinQuorumResponse(demoted=True)
-        membership, keys = await self._share()
+        membership, keys = await self._share_store()
         members = await membership.members()
-        own = await self._found(addr)
+        own_address = await self._resolve_address(addr)
         if node_id not in members:
-            return JoinQuorumResponse(members=self._addresses(members, own))
-        await self._store.update(lambda tx: _found_at(tx, node_id, addr))
-        return JoinQuorumResponse(members=self._addresses(members, own), data_keys=keys)
+            return JoinQuorumResponse(members=self._addresses(members, own_address))
+        await self._store.update(lambda tx: _set_address(tx, node_id, addr))
+        return JoinQuorumResponse(members=self._addresses(members, own_address), data_keys=keys)
 
     def _why_too_old(self, node_id: str, etcd: str) -> str:
-        """etcd takes such a member in, which then ends again and again."""
+        """Return why the node's etcd is too old, if it is. It would join and then crash-loop."""
         managers = self._store.view().nodes.find(by.role(api.NodeRole.MANAGER))
-        return nodes.why_too_old(etcd, [one for one in managers if one.id != node_id])
+        return nodes.why_too_old(etcd, [node for node in managers if node.id != node_id])
 
-    def _away(self) -> set[str]:
-        """Managers that do not answer, as far as it is known yet."""
+    def _unreachable_managers(self) -> set[str]:
+        """Return the managers that are known to be unreachable."""
         down = api.RaftMemberStatus.Reachability.UNREACHABLE
         managers = self._store.view().nodes.find(by.role(api.NodeRole.MANAGER))
-        return {one.id for one in managers if one.manager_status.reachability == down}
+        return {node.id for node in managers if node.manager_status.reachability == down}
 
     def _is_worker(self, node_id: str) -> bool:
-        """Raises UnavailableError while the node is between the two roles."""
+        """Return whether the node is a worker. Raises UnavailableError during a demotion."""
         node = self._store.view().nodes.get(node_id)
         if node is None:
             raise NotFoundError("node", node_id)
@@ -115,44 +115,44 @@ class JoinHandler:
             raise UnavailableError(f"node {node_id} is being demoted: try again")
         return False
 
-    def _addresses(self, members: Collection[str], own: str) -> dict[str, str]:
+    def _addresses(self, members: Collection[str], own_address: str) -> dict[str, str]:
         managers = self._store.view().nodes.find(by.role(api.NodeRole.MANAGER))
-        known = {**self._book.members, **{one.id: one.manager_status.addr for one in managers}}
-        if self._book.file is not None and own:
-            known[self._book.file.node_id] = own
+        known = {**self._book.members, **{node.id: node.manager_status.addr for node in managers}}
+        if self._book.file is not None and own_address:
+            known[self._book.file.node_id] = own_address
         return {name: known.get(name, "") for name in members}
 
 
 class QuorumServicer(Generated):
-    """`joins` is None while this manager has no quorum itself."""
+    """The Quorum servicer. `joins` is None while this manager has no quorum."""
 
     def __init__(self, book: AddressBook, joins: JoinHandler | None = None) -> None:
         self._book = book
         self._joins = joins
 
     async def Join(self, request: JoinQuorumRequest, context: Any) -> JoinQuorumResponse:
-        """The caller's node is a manager by its certificate; the leader knows what it is now."""
+        """Admit the caller or check its membership, based on its current role in the store."""
         _check_address(request.addr)
         if self._joins is None:
             raise UnavailableError("this manager has no quorum: try another one")
-        calls = get_caller(context)
-        addr = replace_loopback(request.addr, calls.remote_addr)
+        peer = get_caller(context)
+        addr = replace_loopback(request.addr, peer.remote_addr)
         if request.member:
-            return await self._joins.check_member(calls.node_id, addr)
-        return await self._joins.admit(calls.node_id, addr, request.etcd)
+            return await self._joins.check_member(peer.node_id, addr)
+        return await self._joins.admit(peer.node_id, addr, request.etcd)
 
     async def Meet(self, request: MeetRequest, context: Any) -> MeetResponse:
-        """Remember where the caller is, and say where the others are."""
+        """Record the caller's address and return the addresses of all members."""
         _check_address(request.addr)
-        calls = get_caller(context)
+        peer = get_caller(context)
         await self._book.update_addresses(
-            {calls.node_id: replace_loopback(request.addr, calls.remote_addr)}
+            {peer.node_id: replace_loopback(request.addr, peer.remote_addr)}
         )
         own_id = self._book.file.node_id if self._book.file is not None else ""
         return MeetResponse(members=dict(self._book.members), node_id=own_id)
 
 
-def _found_at(tx: WriteTx, node_id: str, addr: str) -> None:
+def _set_address(tx: WriteTx, node_id: str, addr: str) -> None:
     node = tx.nodes.copy(node_id)
     if node.manager_status.addr != addr:
         node.manager_status.addr = addr
@@ -161,5 +161,5 @@ def _found_at(tx: WriteTx, node_id: str, addr: str) -> None:
 
 def _check_address(addr: str) -> None:
     host, _, port = addr.rpartition(":")
-    if not host or not port.isdecimal() or not 0 < int(port) <= _LAST_PORT:
+    if not host or not port.isdecimal() or not 0 < int(port) <= _MAX_PORT:
         raise InvalidArgumentError(f"addr: {addr!r} is not HOST:PORT")

@@ -1,4 +1,4 @@
-"""A manager's start: if it is one of several, join the others and wait for the quorum."""
+"""Startup of a replicated manager, which joins the quorum and waits until it is available."""
 
 import asyncio
 import math
@@ -43,33 +43,35 @@ async def open_quorum(
     clock: Clock,
     rng: Random,
 ) -> EtcdClient | None:
-    """A client of this host's etcd, which has a quorum; None where this manager is alone.
+    """Return a client for the local etcd once it has a quorum, or None if standalone.
 
-    Raises CannotBootError where the other managers do not take this one in. Where they say that
-    its node is a worker now, it becomes one, and this waits for the parent to end this process.
+    Raises CannotBootError if the cluster rejects this manager. If the node has been demoted, it
+    becomes a worker and this call waits for the parent to stop the process.
     """
     state_dir = StateDir(config.state_dir)
     if book.file is None or book.file.start == MOVING:
         if book.file is not None:
             log.warning("moving the store into etcd was interrupted: it stays in SQLite")
-        await discard_membership(state_dir, report)  # also what was killed as it did so
+        await discard_membership(state_dir, report)  # also completes an interrupted cleanup
         await book.reload()
     else:
         await asyncio.to_thread(sweep, state_dir.etcd)
-    others = await asyncio.to_thread(_to_join, state_dir, config) if book.file is None else []
+    others = (
+        await asyncio.to_thread(_join_addresses, state_dir, config) if book.file is None else []
+    )
     if book.file is None and not others:
         return None
     if book.file is not None and config.store == "sqlite":
-        raise _not_back(state_dir)
-    opening = QuorumStartup(config, book, report, clock, rng)
+        raise _sqlite_unsupported_error(state_dir)
+    startup = QuorumStartup(config, book, report, clock, rng)
     try:
-        return await opening.open(others)
+        return await startup.open(others)
     except DemotedError as error:
-        await opening.step_down(error.address)
+        await startup.step_down(error.address)
 
 
 class QuorumStartup:
-    """Brings one manager into the quorum."""
+    """The steps that bring a manager into the quorum."""
 
     def __init__(
         self,
@@ -84,23 +86,23 @@ class QuorumStartup:
         self._book = book
         self._report = report
         self._clock = clock
-        self._random = rng
+        self._rng = rng
 
     async def open(self, others: list[str]) -> EtcdClient:
-        """Return a client once there is a quorum; raises DemotedError, CannotBootError."""
-        async with StandbyServer(self._config, self._book, self._clock, self._random) as waiting:
-            client = await self._in_quorum(waiting, others)
-        await asyncio.to_thread(_set_aside, self._state_dir.store)
+        """Return a client once there is a quorum. Raises DemotedError or CannotBootError."""
+        async with StandbyServer(self._config, self._book, self._clock, self._rng) as standby:
+            client = await self._join_and_wait(standby, others)
+        await asyncio.to_thread(_archive_sqlite, self._state_dir.store)
         return client
 
-    async def _in_quorum(self, waiting: StandbyServer, others: list[str]) -> EtcdClient:
+    async def _join_and_wait(self, standby: StandbyServer, others: list[str]) -> EtcdClient:
         while True:
             if self._book.file is None:
-                await self._join(waiting, others)
+                await self._join(standby, others)
             self._report(Quorum(shared=True))
             client = EtcdClient(self._state_dir.etcd / "client:0")
             try:
-                await waiting.wait_for_quorum(client)
+                await standby.wait_for_quorum(client)
             except NotMemberError as error:
                 log.warning("this manager was removed from the quorum: rejoining")
                 await client.close()
@@ -110,19 +112,19 @@ class QuorumStartup:
             else:
                 return client
 
-    async def _join(self, waiting: StandbyServer, others: list[str]) -> None:
+    async def _join(self, standby: StandbyServer, others: list[str]) -> None:
         await asyncio.to_thread(self._check_host)
         log.info("joining the other managers", extra=fields(at=", ".join(others)))
 
         def addresses() -> list[str]:
-            """All known managers: the agent learns of more meanwhile, and the first may be gone."""
-            return list(dict.fromkeys([*others, *_known(self._state_dir, self._config)]))
+            """Return all known managers, including those that the agent has discovered since."""
+            return list(dict.fromkeys([*others, *_known_managers(self._state_dir, self._config)]))
 
-        await join_quorum(addresses, waiting.address, self._state_dir, self._clock, self._random)
+        await join_quorum(addresses, standby.address, self._state_dir, self._clock, self._rng)
         await self._book.reload()
 
     def _check_host(self) -> None:
-        """Rather than join, and be of no use; raises CannotBootError."""
+        """Raise CannotBootError before joining if this host cannot run etcd."""
         require_etcd(self._config.store)
         try:
             check_disk_space(self._state_dir.root)
@@ -130,12 +132,12 @@ class QuorumStartup:
             raise CannotBootError(f"this manager cannot join: {error}") from error
 
     async def step_down(self, address: str) -> NoReturn:
-        """Be a worker's manager no more; never returns, as the parent ends this process."""
+        """Turn this node into a worker and wait for the parent to stop the process."""
         log.info("this node was demoted to a worker")
-        known = await asyncio.to_thread(_known, self._state_dir, self._config)
+        known = await asyncio.to_thread(_known_managers, self._state_dir, self._config)
         others = cycle(dict.fromkeys([address, *known]))
         await discard_membership(self._state_dir, self._report)
-        backoff = Backoff(0.2, 5.0, self._random)
+        backoff = Backoff(0.2, 5.0, self._rng)
         while True:
             try:
                 await become_worker(next(others), self._state_dir, self._report)
@@ -152,40 +154,40 @@ class QuorumStartup:
 def shared_backend(
     config: NodeConfig, client: EtcdClient, node_id: str, clock: Clock, rng: Random
 ) -> EtcdBackend:
-    """The store that the managers share."""
+    """Create the etcd backend of the store."""
     state_dir = StateDir(config.state_dir)
-    seconds = max(1, math.ceil(1.5 * config.election_tick))  # etcd grants no shorter lease
+    seconds = max(1, math.ceil(1.5 * config.election_tick))  # etcd's minimum lease TTL
     lease = EtcdLease(client, node_id, seconds, clock, rng)
     sealer = data_key.ensure_data_keys(state_dir.node_key).make_cipher(state_dir.node_key)
     return EtcdBackend(client, lease, sealer, clock, rng)
 
 
-def _to_join(state_dir: StateDir, config: NodeConfig) -> list[str]:
-    """The managers to ask, where this node was made one and has nothing of it yet."""
+def _join_addresses(state_dir: StateDir, config: NodeConfig) -> list[str]:
+    """Return the managers to join through if this is a new manager without a store."""
     if state_dir.store.exists() or not NodeCertificates.exist(state_dir):
         return []
     if NodeCertificates.load(state_dir).identity.role != MANAGER:
         return []
-    return _known(state_dir, config)
+    return _known_managers(state_dir, config)
 
 
-def _known(state_dir: StateDir, config: NodeConfig) -> list[str]:
+def _known_managers(state_dir: StateDir, config: NodeConfig) -> list[str]:
     own_id = NodeCertificates.load(state_dir).identity.node_id
-    told = [config.join_addr] if config.join_addr else []
-    return list(dict.fromkeys(told + other_managers(state_dir, own_id)))
+    configured = [config.join_addr] if config.join_addr else []
+    return list(dict.fromkeys(configured + other_managers(state_dir, own_id)))
 
 
-def _set_aside(store: Path) -> None:
-    """The file from when this manager was alone, where it has one: it counts for nothing now."""
-    for name in ("", "-wal", "-shm"):
-        path = append_suffix(store, name)
+def _archive_sqlite(store: Path) -> None:
+    """Rename the obsolete SQLite files from before the migration, if there are any."""
+    for suffix in ("", "-wal", "-shm"):
+        path = append_suffix(store, suffix)
         if path.exists():
-            path.rename(append_suffix(store.with_suffix(".moved"), name))
+            path.rename(append_suffix(store.with_suffix(".moved"), suffix))
 
 
-def _not_back(state_dir: StateDir) -> CannotBootError:
+def _sqlite_unsupported_error(state_dir: StateDir) -> CannotBootError:
     return CannotBootError(
-        f"--store sqlite: by {state_dir.quorum} this manager's store is in etcd, to be kept with "
-        "others. Start it without that option; to have a store of one manager again: `swarmctl "
-        "backup` here, and `swarmd restore` into a new state directory"
+        f"--store sqlite: this manager's store is in etcd, according to {state_dir.quorum}. Start"
+        " it without this option. To return to SQLite, run `swarmctl backup` and then `swarmd"
+        " restore` into a new state directory"
     )

@@ -1,7 +1,7 @@
-"""While there is no quorum: tells other managers this one's address, and refuses other calls.
+"""The server that runs while a starting manager waits for a quorum.
 
-The remote port is open all the same, because the etcd workers of the managers reach each other
-through it: without that there would never be a quorum.
+It exchanges addresses and rejects other calls. The remote port must be open during this time,
+because the etcd members connect to each other through it.
 """
 
 import asyncio
@@ -27,21 +27,21 @@ from workers.manager.quorum.outage import OutageMonitor
 from workers.manager.quorum.server import QuorumServicer
 
 log = get_logger(__name__)
-_PAUSE_SECONDS: Final = 0.2  # on top of the call itself, which waits for seconds
-_STANDING_SECONDS: Final = (1.0, 2.0)
+_PAUSE_SECONDS: Final = 0.2  # in addition to the call's own timeout
+_CHECK_INTERVAL: Final = (1.0, 2.0)
 
 
 class StandbyServer:
-    """Serves the little that can be served, for as long as the block lasts."""
+    """A context manager that serves the calls that do not need a quorum."""
 
     def __init__(self, config: NodeConfig, book: AddressBook, clock: Clock, rng: Random) -> None:
         self._config = config
         self._book = book
         self._clock = clock
-        self._random = rng
+        self._rng = rng
         self._state_dir = StateDir(config.state_dir)
-        self._further = (config.join_addr,) if config.join_addr else ()
-        self._absent = OutageMonitor(book, self._certificates, clock)
+        self._seeds = (config.join_addr,) if config.join_addr else ()
+        self._outage = OutageMonitor(book, self._certificates, clock)
         self._group = asyncio.TaskGroup()
 
     async def __aenter__(self) -> Self:
@@ -51,8 +51,8 @@ class StandbyServer:
             Authorizer(certificates.identity),
             certificates=certificates,
             clock=self._clock,
-            rng=self._random,
-            unavailable_error=lambda: UnavailableError(self._absent.describe()),
+            rng=self._rng,
+            unavailable_error=lambda: UnavailableError(self._outage.describe()),
             handover_socket=self._state_dir.etcd / HANDOVER_SOCKET,
         )
         server.listen_control(self._config.listen_control_api, self._config.control_group)
@@ -64,10 +64,10 @@ class StandbyServer:
             lambda: self._book.members,
             self._clock,
         )
-        await self.address.refresh(*self._further)
+        await self.address.refresh(*self._seeds)
         await self._group.__aenter__()
         self._serving = self._group.create_task(server.run())
-        self._looking = self._group.create_task(self._absent.run())
+        self._monitoring = self._group.create_task(self._outage.run())
         return self
 
     async def __aexit__(
@@ -77,29 +77,32 @@ class StandbyServer:
         traceback: TracebackType | None,
     ) -> None:
         self._serving.cancel()
-        self._looking.cancel()
-        if isinstance(error, SwarmError):  # to be caught as itself, not as one of a group
+        self._monitoring.cancel()
+        if isinstance(error, SwarmError):  # avoid wrapping it in an ExceptionGroup
             await self._group.__aexit__(None, None, None)
         else:
             await self._group.__aexit__(kind, error, traceback)
 
     async def wait_for_quorum(self, client: EtcdClient) -> None:
-        """Return once etcd answers for all of the cluster.
+        """Wait until etcd serves linearizable reads.
 
-        Raises DemotedError, NoMemberError or CannotBootError where the others say so meanwhile.
+        Raises DemotedError, NotMemberError or CannotBootError if a membership check fails.
         """
-        ways = [asyncio.create_task(self._answers(client))]
-        if not self._config.force_new_cluster:  # which goes on without the others
-            ways += [asyncio.create_task(one) for one in (self._standing(), self._meet().run())]
+        tasks = [asyncio.create_task(self._wait_for_etcd(client))]
+        if not self._config.force_new_cluster:  # a forced cluster ignores the other managers
+            tasks += [
+                asyncio.create_task(coroutine)
+                for coroutine in (self._poll_membership(), self._create_exchange().run())
+            ]
         try:
-            done, _ = await asyncio.wait(ways, return_when=asyncio.FIRST_COMPLETED)
-            for one in done:
-                one.result()
+            finished, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            for task in finished:
+                task.result()
         finally:
-            for task in ways:
+            for task in tasks:
                 task.cancel()
 
-    async def _answers(self, client: EtcdClient) -> None:
+    async def _wait_for_etcd(self, client: EtcdClient) -> None:
         while True:
             try:
                 await client.get(b"any")
@@ -109,29 +112,31 @@ class StandbyServer:
             else:
                 return
 
-    async def _standing(self) -> None:
-        """Ask the others, again and again, whether this manager is still one of them."""
+    async def _poll_membership(self) -> None:
+        """Periodically check with the other managers that this one is still a member."""
         while True:
-            members = await check_membership(self._others(), self.address.text, self._state_dir)
-            if members:  # an etcd that never ran before does not begin with any other ones
+            members = await check_membership(
+                self._peer_addresses(), self.address.text, self._state_dir
+            )
+            if members:  # a new etcd member only starts with the exact current member list
                 await self._book.set_members(members)
-            await self._clock.sleep(self._random.uniform(*_STANDING_SECONDS))
+            await self._clock.sleep(self._rng.uniform(*_CHECK_INTERVAL))
 
     def _certificates(self) -> NodeCertificates:
         return NodeCertificates.load(self._state_dir)
 
-    def _others(self) -> list[str]:
-        own = self._certificates().identity.node_id
-        known = [addr for name, addr in self._book.members.items() if name != own and addr]
-        return list(dict.fromkeys([*known, *self._further]))
+    def _peer_addresses(self) -> list[str]:
+        own_id = self._certificates().identity.node_id
+        known = [addr for name, addr in self._book.members.items() if name != own_id and addr]
+        return list(dict.fromkeys([*known, *self._seeds]))
 
-    def _meet(self) -> AddressExchange:
+    def _create_exchange(self) -> AddressExchange:
         return AddressExchange(
             self._book,
             self.address,
             self._certificates,
-            seeds=self._further,
+            seeds=self._seeds,
             interval=(0.5, 1.0),
             clock=self._clock,
-            rng=self._random,
+            rng=self._rng,
         )
