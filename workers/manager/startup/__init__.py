@@ -1,1 +1,1 @@
-"""The startup package."""
+"""Manager startup: unlocking the key file, opening the store and bootstrapping a cluster."""

@@ -1,12 +1,12 @@
-"""Keeps this manager's key file sealed as the cluster says: under its unlock key, or not at all.
+"""Encryption of the manager's key file according to the cluster's autolock setting.
 
-    unlocked ─▶ locked        seal the file; then the store under a new data key, as the old one
-                              lay on the disk in the clear
-    locked ─▶ another key     seal the file again
-    locked ─▶ unlocked        the file in the clear
+    autolock enabled     encrypt the key file, then re-encrypt the store with a new data key,
+                         because the old one was stored in plaintext
+    unlock key rotated   re-encrypt the key file
+    autolock disabled    decrypt the key file
 
-The parent hears of each unlock key, since the agent reads the file too, and so does the worker that
-comes after one that crashed. A crash between two steps leaves a file that says what is to be done.
+Each unlock key is sent to the parent, because the agent and any restarted manager process also read
+the file. The file records pending steps, so they are completed after a crash.
 """
 
 import asyncio
@@ -29,15 +29,17 @@ log = get_logger(__name__)
 
 
 def manager_key(cluster: api.Cluster) -> bytes:
-    """The unlock key of the cluster's managers; empty where they are not locked."""
-    found = [key.key for key in cluster.unlock_keys if key.subsystem == MANAGER]
-    return found[0] if found and cluster.spec.encryption_config.auto_lock_managers else b""
+    """Return the managers' unlock key, which is empty if autolock is disabled."""
+    keys = [key.key for key in cluster.unlock_keys if key.subsystem == MANAGER]
+    return keys[0] if keys and cluster.spec.encryption_config.auto_lock_managers else b""
 
 
 class Autolock:
-    """`reseal` puts the store under other data keys, None where it stays under the one that the
-    managers share; `changed` is told the new unlock key;
-    `exposed` is called when a node key that lay in the clear should be replaced.
+    """A component that applies the autolock setting to the local key file.
+
+    `reencrypt` re-encrypts the store, and is None if the data key is shared between managers.
+    `on_change` receives each new unlock key. `on_key_exposed` is called if the node key must be
+    replaced because it was stored in plaintext.
     """
 
     def __init__(
@@ -53,17 +55,17 @@ class Autolock:
     ) -> None:
         self._store = store
         self._path = path
-        self._reseal = reencrypt
-        self._changed = on_change
-        self._exposed = on_key_exposed
+        self._reencrypt = reencrypt
+        self._on_change = on_change
+        self._on_key_exposed = on_key_exposed
         self._clock = clock
         self._backoff = Backoff(0.5, 30.0, rng)
 
     async def reconcile(self) -> None:
-        """Do now what is to be done; raises SwarmError or OSError."""
-        # A store that moves elsewhere is read under the keys of one moment.
-        still = contextlib.nullcontext() if self._reseal is None else self._store.pause_writes()
-        async with still:
+        """Apply the current setting. Raises SwarmError or OSError."""
+        # The keys must not change while a migration is reading the store.
+        guard = contextlib.nullcontext() if self._reencrypt is None else self._store.pause_writes()
+        async with guard:
             cluster = get_cluster(self._store.view())
             if cluster is not None:
                 await self._apply(manager_key(cluster), cluster.meta.version.index)
@@ -78,7 +80,7 @@ class Autolock:
             except (SwarmError, OSError) as error:
                 delay = self._backoff.next()
                 details = fields(reason=error, retry_seconds=round(delay, 1))
-                log.warning("cannot seal or unseal the key file yet", extra=details)
+                log.warning("failed to update the key file encryption; retrying", extra=details)
                 await self._clock.sleep(delay)
 
     async def _follow(self) -> None:
@@ -89,18 +91,18 @@ class Autolock:
                 await watcher.next()
 
     async def _apply(self, key: bytes, version: int) -> None:
-        was = await asyncio.to_thread(key_file.get_unlock_key, self._path)
-        replaceable = self._reseal is not None
+        previous_key = await asyncio.to_thread(key_file.get_unlock_key, self._path)
+        replaceable = self._reencrypt is not None
         keys = await asyncio.to_thread(
             data_key.set_unlock_key, self._path, key, version, rotate=replaceable
         )
-        if key != was:
-            log.info("sealed the key file" if key else "the key file is no longer sealed")
-            self._changed(unlock_key.get_cached(self._path))
-            if key and not was and not replaceable:
-                self._exposed()
-        if keys.pending and self._reseal is not None:
-            await self._reseal(keys.make_cipher(self._path))
+        if key != previous_key:
+            log.info("encrypted the key file" if key else "decrypted the key file")
+            self._on_change(unlock_key.get_cached(self._path))
+            if key and not previous_key and not replaceable:
+                self._on_key_exposed()
+        if keys.pending and self._reencrypt is not None:
+            await self._reencrypt(keys.make_cipher(self._path))
             await asyncio.to_thread(data_key.finish_rotation, self._path)
-            log.info("sealed the store under a new data key")
-            self._exposed()
+            log.info("re-encrypted the store with a new data key")
+            self._on_key_exposed()

@@ -1,16 +1,16 @@
-"""A new cluster's first start: root CA, certificate, first objects; and every later start's check.
+"""Creation of a new cluster, and consistency checks on later starts.
 
-    store          files          then
-    no cluster     none           make everything: the objects in one transaction, then the files
-    cluster        none, one      the first start was cut short, or files were lost: certify again
-    cluster        both           they must fit the cluster, else CorruptStateError
-    no cluster     both, one      the store was lost: CorruptStateError
+    store        certificate files   action
+    no cluster   none                create the objects in one transaction, then the files
+    cluster      none or one         issue a new certificate (interrupted start or lost files)
+    cluster      both                verify that they match, or raise CorruptStateError
+    no cluster   one or both         raise CorruptStateError (lost store)
 
-The files are the root's and the node's certificate; the key's has to be there before, as it keeps
-the key that seals the store (swarmd.security.data_key).
+The files are the root and node certificates. The key file is created earlier, because it holds the
+key that encrypts the store (see swarmd.security.data_key).
 
-The root CA's key exists in the store alone. So the store comes first: a crash before its commit
-leaves nothing, and after it all that is needed to make the files.
+The root CA key only exists in the store, so the store is written first. A crash before that commit
+leaves nothing behind, and after it the files can be recreated.
 """
 
 import asyncio
@@ -46,31 +46,31 @@ _ENTRIES_FOR_SLOW_FOLLOWERS: Final = 500
 async def bootstrap(
     store: Store, state_dir: StateDir, config: NodeConfig, clock: Clock, rng: Random
 ) -> Identity:
-    """This manager's identity; afterwards its certificates are on disk, its objects in the store.
+    """Ensure that the cluster and the certificates exist, and return this manager's identity.
 
-    Raises CorruptStateError when the two do not fit, CannotBootError for an option that is wrong.
+    Raises CorruptStateError if they do not match, or CannotBootError for an invalid option.
     """
-    # The key's file is there before the store, which is sealed by a header of it.
+    # The key file is not checked, because it is created before the store.
     files = [state_dir.root_ca, state_dir.node_certificate]
-    present = [path for path in files if path.exists()]
+    existing = [path for path in files if path.exists()]
     cluster = get_cluster(store.view())
     if cluster is None:
-        if present:
-            raise _store_lost(state_dir, present[0])
-        cluster = await _first_objects(store, config, clock, rng)
-    if len(present) < len(files):
-        identity = Identity(_only_manager(store, state_dir), MANAGER, cluster.id)
-        await _certify(cluster, identity, state_dir, clock)
+        if existing:
+            raise _store_lost_error(state_dir, existing[0])
+        cluster = await _create_cluster(store, config, clock, rng)
+    if len(existing) < len(files):
+        identity = Identity(_find_sole_manager(store, state_dir), MANAGER, cluster.id)
+        await _issue_certificate(cluster, identity, state_dir, clock)
         return identity
-    return await _check(store, cluster, state_dir, clock)
+    return await _verify_state(store, cluster, state_dir, clock)
 
 
 def new_cluster(root: RootCA, config: NodeConfig, rng: Random) -> api.Cluster:
-    """The cluster object with SwarmKit's defaults; its root's key is nowhere else."""
+    """Build a cluster object with SwarmKit's defaults and the only copy of the root key."""
     keys = initial_keys(rng)
     return api.Cluster(
         id=new_id(rng),
-        spec=_first_spec(config),
+        spec=_initial_spec(config),
         root_ca=api.RootCA(
             ca_key=root.key_pem,
             ca_cert=root.certificate_pem,
@@ -89,12 +89,12 @@ def new_cluster(root: RootCA, config: NodeConfig, rng: Random) -> api.Cluster:
     )
 
 
-def _unlock_keys(random: Random) -> list[api.EncryptionKey]:
-    return [api.EncryptionKey(subsystem=MANAGER, key=unlock_key.generate(random))]
+def _unlock_keys(rng: Random) -> list[api.EncryptionKey]:
+    return [api.EncryptionKey(subsystem=MANAGER, key=unlock_key.generate(rng))]
 
 
 def ingress_network(network_id: str) -> api.Network:
-    """Services that publish ports on every node ask for it: it has to be there, as SwarmKit's."""
+    """Build the default ingress network, which routing mesh ports require, as in SwarmKit."""
     spec = api.NetworkSpec(
         annotations=api.Annotations(name="ingress"),
         ingress=True,
@@ -104,12 +104,12 @@ def ingress_network(network_id: str) -> api.Network:
     return api.Network(id=network_id, spec=spec, driver_state=api.Driver(name="overlay"))
 
 
-def _ticks(seconds: float, usual: int) -> int:
-    """Whole seconds, or SwarmKit's number where they are too short to be told so."""
-    return round(seconds) if seconds >= 1 else usual
+def _ticks(seconds: float, default: int) -> int:
+    """Round to whole seconds, or return SwarmKit's default for less than one second."""
+    return round(seconds) if seconds >= 1 else default
 
 
-def _first_spec(config: NodeConfig) -> api.ClusterSpec:
+def _initial_spec(config: NodeConfig) -> api.ClusterSpec:
     return api.ClusterSpec(
         annotations=api.Annotations(name=defaults.CLUSTER_NAME),
         orchestration=api.OrchestrationConfig(task_history_retention_limit=defaults.TASK_HISTORY),
@@ -124,34 +124,34 @@ def _first_spec(config: NodeConfig) -> api.ClusterSpec:
         ),
         ca_config=api.CAConfig(
             node_cert_expiry=times.duration(defaults.NODE_CERTIFICATE_SECONDS),
-            external_cas=[_external_ca(text) for text in config.external_ca],
+            external_cas=[_parse_external_ca(text) for text in config.external_ca],
         ),
         encryption_config=api.EncryptionConfig(auto_lock_managers=config.autolock),
     )
 
 
-async def _first_objects(
-    store: Store, config: NodeConfig, clock: Clock, random: Random
+async def _create_cluster(
+    store: Store, config: NodeConfig, clock: Clock, rng: Random
 ) -> api.Cluster:
-    root = await asyncio.to_thread(_first_root, config, clock.now())
-    cluster = new_cluster(root, config, random)
-    node = manager_node(new_id(random))
+    root = await asyncio.to_thread(_initial_root, config, clock.now())
+    cluster = new_cluster(root, config, rng)
+    node = manager_node(new_id(rng))
 
     def change(tx: WriteTx) -> None:
         tx.clusters.create(cluster)
         tx.nodes.create(node)
-        tx.networks.create(ingress_network(new_id(random)))
+        tx.networks.create(ingress_network(new_id(rng)))
 
     try:
         await store.update(change)
     except ResourceExhaustedError as error:
         raise CannotBootError(str(error)) from error
-    log.info("made a new cluster", extra=fields(cluster=cluster.id, node=node.id))
+    log.info("created a new cluster", extra=fields(cluster=cluster.id, node=node.id))
     return cluster
 
 
-def _first_root(config: NodeConfig, now: float) -> RootCA:
-    """A fresh root, or the one that was given; raises CannotBootError naming its files."""
+def _initial_root(config: NodeConfig, now: float) -> RootCA:
+    """Load the configured root CA or generate one. Raises CannotBootError for invalid files."""
     if not config.root_ca_cert:
         return RootCA.create(now)
     files = f"--root-ca-cert {config.root_ca_cert} --root-ca-key {config.root_ca_key}"
@@ -162,28 +162,32 @@ def _first_root(config: NodeConfig, now: float) -> RootCA:
         raise CannotBootError(f"{files}: {error}") from error
 
 
-async def _certify(
+async def _issue_certificate(
     cluster: api.Cluster, identity: Identity, state_dir: StateDir, clock: Clock
 ) -> None:
-    """Sign a certificate for this node with the cluster's own root, and put it on disk."""
+    """Sign a certificate for this node with the cluster's root CA and save it."""
     expiry = times.seconds(cluster.spec.ca_config.node_cert_expiry)
     certificates = issue_node_certificates(cluster.root_ca, identity, expiry, clock.now())
     try:
         await asyncio.to_thread(certificates.save, state_dir)
     except OSError as error:
-        where = state_dir.node_certificate.parent
-        raise CannotBootError(f"cannot write to {where}: {error.strerror}") from error
+        directory = state_dir.node_certificate.parent
+        raise CannotBootError(f"cannot write to {directory}: {error.strerror}") from error
     log.info(
         "issued this node's certificate", extra=fields(node=identity.node_id, role=identity.role)
     )
 
 
-async def _check(store: Store, cluster: api.Cluster, state_dir: StateDir, clock: Clock) -> Identity:
-    """Files and store belong together; a certificate that ran out meanwhile is replaced."""
+async def _verify_state(
+    store: Store, cluster: api.Cluster, state_dir: StateDir, clock: Clock
+) -> Identity:
+    """Verify that the certificates match the store, and replace an expired certificate."""
     certificates = await asyncio.to_thread(NodeCertificates.load, state_dir)
     identity = certificates.identity
     if identity.cluster_id != cluster.id:
-        raise _foreign(state_dir.node_certificate, state_dir.store, identity, cluster)
+        raise _cluster_mismatch_error(
+            state_dir.node_certificate, state_dir.store, identity, cluster
+        )
     if certificates.root_pem != cluster.root_ca.ca_cert:
         await _adopt_root(certificates, cluster, state_dir)
     if identity.role != MANAGER:
@@ -192,8 +196,8 @@ async def _check(store: Store, cluster: api.Cluster, state_dir: StateDir, clock:
         )
     if not certificates.is_valid(clock.now()):
         log.warning("this node's certificate has expired or is not valid yet: issuing a new one")
-        if cluster.root_ca.ca_key:  # else an external CA signs it, once this manager serves
-            await _certify(cluster, identity, state_dir, clock)
+        if cluster.root_ca.ca_key:  # otherwise an external CA signs it after startup
+            await _issue_certificate(cluster, identity, state_dir, clock)
     if store.view().nodes.get(identity.node_id) is None:
         await store.update(lambda tx: tx.nodes.create(manager_node(identity.node_id)))
     return identity
@@ -202,7 +206,7 @@ async def _check(store: Store, cluster: api.Cluster, state_dir: StateDir, clock:
 async def _adopt_root(
     certificates: NodeCertificates, cluster: api.Cluster, state_dir: StateDir
 ) -> None:
-    """The root changed, and this manager was killed before its file followed."""
+    """Update the root certificate file after a crash at the end of a root rotation."""
     try:
         changed = NodeCertificates.from_pem(
             cluster.root_ca.ca_cert, certificates.certificate_pem, certificates.key_pem
@@ -211,40 +215,41 @@ async def _adopt_root(
         reason = "it is not the root CA of the cluster in the store"
         raise corrupt_file_error(state_dir.root_ca, reason) from error
     await asyncio.to_thread(changed.save, state_dir)
-    log.info("trusts the new root CA")
+    log.info("switched to the new root CA")
 
 
-def _only_manager(store: Store, state_dir: StateDir) -> str:
-    """Which of the store's nodes this one is, where no certificate says so."""
+def _find_sole_manager(store: Store, state_dir: StateDir) -> str:
+    """Identify this node without a certificate, which only works with a single manager."""
     managers = store.view().nodes.find(by.role(api.NodeRole.MANAGER))
     if len(managers) == 1:
         return managers[0].id
     raise corrupt_file_error(
         state_dir.node_certificate,
-        f"it or its key is missing, and of the {len(managers)} managers in the store none is"
-        " known to be this node",
+        "the certificate or its key is missing, so this node cannot be identified among the"
+        f" {len(managers)} managers in the store",
     )
 
 
-def _foreign(
-    certificate: Path, store: Path, shown: Identity, cluster: api.Cluster
+def _cluster_mismatch_error(
+    certificate: Path, store: Path, identity: Identity, cluster: api.Cluster
 ) -> CorruptStateError:
     return CorruptStateError(
-        f"{certificate} is of cluster {shown.cluster_id}, but {store} holds cluster {cluster.id}:"
-        " one of them comes from another node. Restore both from the same backup"
+        f"{certificate} belongs to cluster {identity.cluster_id}, but {store} contains cluster"
+        f" {cluster.id}: one of them comes from another node. Restore both from the same backup"
     )
 
 
-def _store_lost(state_dir: StateDir, found: Path) -> CorruptStateError:
+def _store_lost_error(state_dir: StateDir, certificate: Path) -> CorruptStateError:
     return CorruptStateError(
-        f"{state_dir.store} holds no cluster, but {found} belongs to one: the store was lost."
-        f" Restore it from a backup; or, to start a new cluster, move {found.parent} away"
+        f"{state_dir.store} contains no cluster, but {certificate} belongs to one: the store was"
+        f" lost. Restore it from a backup, or move {certificate.parent} elsewhere to start a new"
+        " cluster"
     )
 
 
-def _external_ca(text: str) -> api.ExternalCA:
-    """--external-ca protocol=cfssl,url=URL,option=value; raises CannotBootError."""
+def _parse_external_ca(text: str) -> api.ExternalCA:
+    """Parse `protocol=cfssl,url=URL[,option=value...]`. Raises CannotBootError."""
     parts = dict(part.partition("=")[::2] for part in text.split(","))
     if parts.pop("protocol", "").lower() != "cfssl" or not parts.get("url"):
-        raise CannotBootError(f"--external-ca {text}: it is not protocol=cfssl,url=URL")
+        raise CannotBootError(f"--external-ca {text}: expected protocol=cfssl,url=URL")
     return api.ExternalCA(url=parts.pop("url"), options=parts)

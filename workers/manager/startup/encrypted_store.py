@@ -1,4 +1,4 @@
-"""The store of this manager, sealed by the data key that its key file keeps."""
+"""The local SQLite store, encrypted with the data key from the key file."""
 
 import asyncio
 
@@ -9,17 +9,17 @@ from swarmd.store import SqliteBackend
 
 
 async def open_backend(state_dir: StateDir) -> SqliteBackend:
-    """The backend, loaded once so that all of it is under the newest data key.
+    """Open the backend and complete any interrupted data key rotation.
 
     Raises LockedError, CorruptStateError or CannotBootError.
     """
     try:
         keys = await asyncio.to_thread(data_key.ensure_data_keys, state_dir.node_key)
     except OSError as error:
-        where = state_dir.node_key.parent
-        raise CannotBootError(f"cannot write to {where}: {error.strerror}") from error
+        directory = state_dir.node_key.parent
+        raise CannotBootError(f"cannot write to {directory}: {error.strerror}") from error
     backend = SqliteBackend(state_dir.store, keys.make_cipher(state_dir.node_key))
-    if keys.pending:  # a change of the data key was cut short
+    if keys.pending:  # loading re-encrypts the store with the new key
         await backend.load()
         await asyncio.to_thread(data_key.finish_rotation, state_dir.node_key)
     return backend

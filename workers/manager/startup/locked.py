@@ -1,9 +1,9 @@
-"""A manager whose key file is sealed: it waits for the unlock key, and refuses all other calls.
+"""Startup of a locked manager, which waits for the unlock key and rejects all other calls.
 
-The key comes through the control socket, from `swarmd unlock`. Whoever can open that socket has
-full access anyway, the caller learns at once whether the key is right, and the key is never written
-to disk. The socket shows a temporary certificate, since the node's own cannot be read yet; no
-client verifies it. The remote port stays closed.
+`swarmd unlock` sends the key over the control socket. Clients of that socket already have full
+access, a wrong key is reported immediately, and the key is never written to disk. The node's key is
+not readable yet, so the socket uses a temporary certificate, which clients do not verify. The
+remote port stays closed.
 """
 
 import asyncio
@@ -29,19 +29,19 @@ from swarmd.state.state_dir import StateDir
 
 log = get_logger(__name__)
 
-_NOBODY = Identity("locked", MANAGER, "locked")
-_CLOSED = "this manager is locked: unlock it with `swarmd unlock`"
+_PLACEHOLDER_IDENTITY = Identity("locked", MANAGER, "locked")
+_LOCKED_MESSAGE = "this manager is locked: unlock it with `swarmd unlock`"
 
 
 class LockedServicer(AutolockServicer):
-    """Takes the unlock key, and says when the right one came."""
+    """The Autolock servicer of a locked manager. It sets `unlocked` on receiving the right key."""
 
     def __init__(self, path: Path) -> None:
         self.unlocked = asyncio.Event()
         self._path = path
 
     async def Unlock(self, request: UnlockRequest, context: Any) -> UnlockResponse:
-        """Open the key file; raises PermissionDeniedError for a wrong key."""
+        """Decrypt the key file. Raises PermissionDeniedError for a wrong key."""
         key = unlock_key.parse(request.unlock_key)
         try:
             await asyncio.to_thread(key_file.unlock, self._path, key)
@@ -53,14 +53,14 @@ class LockedServicer(AutolockServicer):
 
 
 class UnlockedServicer(AutolockServicer):
-    """The lock service of a manager that is not locked."""
+    """The Autolock servicer of a manager that is not locked."""
 
     async def Unlock(self, request: UnlockRequest, context: Any) -> UnlockResponse:
         raise FailedPreconditionError("this manager is not locked")
 
 
 async def wait_unlocked(link: ParentLink, clock: Clock, rng: Random) -> None:
-    """Return once the key file can be read: at once where it is not sealed, or its key is known."""
+    """Wait for the unlock key, unless the key file is already readable."""
     path = StateDir(link.config.state_dir).node_key
     if not await asyncio.to_thread(key_file.is_encrypted, path):
         return
@@ -74,19 +74,19 @@ async def wait_unlocked(link: ParentLink, clock: Clock, rng: Random) -> None:
         link.report(UnlockKey(unlock_key.encode(unlock_key.get_cached(path))))
 
 
-async def _serve_until_unlocked(link: ParentLink, path: Path, clock: Clock, random: Random) -> None:
-    unlocking = LockedServicer(path)
+async def _serve_until_unlocked(link: ParentLink, path: Path, clock: Clock, rng: Random) -> None:
+    servicer = LockedServicer(path)
     server = make_server(
-        [unlocking],
-        Authorizer(_NOBODY),
-        certificates=await asyncio.to_thread(_throwaway, clock.now()),
+        [servicer],
+        Authorizer(_PLACEHOLDER_IDENTITY),
+        certificates=await asyncio.to_thread(_create_temporary_certificates, clock.now()),
         clock=clock,
-        rng=random,
-        unavailable_error=lambda: FailedPreconditionError(_CLOSED),
+        rng=rng,
+        unavailable_error=lambda: FailedPreconditionError(_LOCKED_MESSAGE),
     )
     server.listen_control(link.config.listen_control_api, link.config.control_group)
     serving = asyncio.create_task(server.run())
-    waiting = asyncio.create_task(unlocking.unlocked.wait())
+    waiting = asyncio.create_task(servicer.unlocked.wait())
     try:
         await asyncio.wait([serving, waiting], return_when=asyncio.FIRST_COMPLETED)
         if serving.done():
@@ -97,7 +97,7 @@ async def _serve_until_unlocked(link: ParentLink, path: Path, clock: Clock, rand
         await asyncio.wait([serving, waiting])
 
 
-def _throwaway(now: float) -> NodeCertificates:
+def _create_temporary_certificates(now: float) -> NodeCertificates:
     root, (request, key) = RootCA.create(now), new_request()
-    chain = root.signer().sign(request, _NOBODY, MIN_EXPIRY_SECONDS, now)
+    chain = root.signer().sign(request, _PLACEHOLDER_IDENTITY, MIN_EXPIRY_SECONDS, now)
     return NodeCertificates.from_pem(root.certificate_pem, chain, key)
