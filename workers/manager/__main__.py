@@ -1,4 +1,4 @@
-"""python -m workers.manager: compose, report ready, run."""
+"""Entry point of the manager subprocess."""
 
 import asyncio
 import socket
@@ -28,52 +28,52 @@ from workers.manager.startup.locked import wait_unlocked
 from workers.manager.startup.option_warnings import option_status
 from workers.program import run_worker
 
-_Opened = tuple[ManagerMode, Identity, socket.socket]
-"""What a manager is made of, with its remote port."""
+_Resources = tuple[ManagerMode, Identity, socket.socket]
+"""The manager's mode, its identity and the listener on its remote port."""
 
 
 async def main(link: ParentLink) -> None:
-    """Open the store, take part in the cluster, serve; cancelled for a stop."""
-    clock, random = SystemClock(), SystemRandom()
-    await wait_unlocked(link, clock, random)
+    """Open the store and run the manager until cancelled."""
+    clock, rng = SystemClock(), SystemRandom()
+    await wait_unlocked(link, clock, rng)
     if link.config.store == "etcd":
-        await asyncio.to_thread(find_etcd)  # fail now, not once the store is to move there
+        await asyncio.to_thread(find_etcd)  # fail now instead of during the store migration
     book = AddressBook(StateDir(link.config.state_dir))
-    client = await open_quorum(link.config, book, link.report, clock, random)
+    client = await open_quorum(link.config, book, link.report, clock, rng)
     if client is None:
-        opened = _alone(link, book, clock, random)
+        resources = _open_standalone(link, book, clock, rng)
     else:
-        opened = _one_of_several(link, client, book, clock, random)
-    async with opened as (part, identity, listener):
+        resources = _open_replicated(link, client, book, clock, rng)
+    async with resources as (mode, identity, listener):
 
-        def serving(address: str) -> None:
+        def on_serving(address: str) -> None:
             link.report(NodeChanged(identity.node_id, identity.cluster_id, MANAGER, address))
-            link.report(option_status(link.config, part.store))
-            if part.ready:
+            link.report(option_status(link.config, mode.store))
+            if mode.ready:
                 link.report(Ready())
 
         manager = Manager(
             config=link.config,
-            mode=part,
+            mode=mode,
             identity=identity,
             listener=listener,
             report=link.report,
             clock=clock,
-            rng=random,
+            rng=rng,
         )
-        await manager.run(serving)
+        await manager.run(on_serving)
 
 
 @asynccontextmanager
-async def _alone(
-    link: ParentLink, book: AddressBook, clock: Clock, random: Random
-) -> AsyncIterator[_Opened]:
+async def _open_standalone(
+    link: ParentLink, book: AddressBook, clock: Clock, rng: Random
+) -> AsyncIterator[_Resources]:
     state_dir = StateDir(link.config.state_dir)
     backend = await open_backend(state_dir)
     async with Store(backend, clock) as store:
-        identity = await _bootstrap(link, store, clock, random)
+        identity = await _bootstrap(link, store, clock, rng)
         listener, address = _listen(link.config, identity.node_id, book, clock)
-        part = StandaloneMode(
+        mode = StandaloneMode(
             store,
             state_dir,
             book,
@@ -83,22 +83,22 @@ async def _alone(
             reencrypt=backend.reencrypt,
             node_id=identity.node_id,
             clock=clock,
-            rng=random,
+            rng=rng,
         )
-        yield part, identity, listener
+        yield mode, identity, listener
 
 
 @asynccontextmanager
-async def _one_of_several(
-    link: ParentLink, client: EtcdClient, book: AddressBook, clock: Clock, random: Random
-) -> AsyncIterator[_Opened]:
+async def _open_replicated(
+    link: ParentLink, client: EtcdClient, book: AddressBook, clock: Clock, rng: Random
+) -> AsyncIterator[_Resources]:
     state_dir = StateDir(link.config.state_dir)
     own_id = (await asyncio.to_thread(NodeCertificates.load, state_dir)).identity.node_id
-    backend = shared_backend(link.config, client, own_id, clock, random)
+    backend = shared_backend(link.config, client, own_id, clock, rng)
     async with Store(backend, clock) as store:
-        identity = await _bootstrap(link, store, clock, random)
+        identity = await _bootstrap(link, store, clock, rng)
         listener, address = _listen(link.config, identity.node_id, book, clock)
-        part = QuorumMode(
+        mode = QuorumMode(
             store,
             state_dir,
             book,
@@ -109,16 +109,17 @@ async def _one_of_several(
             certificates=await asyncio.to_thread(NodeCertificates.load, state_dir),
             quota=link.config.quota_backend_bytes,
             clock=clock,
-            rng=random,
+            rng=rng,
         )
-        yield part, identity, listener
+        yield mode, identity, listener
 
 
-async def _bootstrap(link: ParentLink, store: Store, clock: Clock, random: Random) -> Identity:
+async def _bootstrap(link: ParentLink, store: Store, clock: Clock, rng: Random) -> Identity:
     state_dir = StateDir(link.config.state_dir)
-    before = _certificate(state_dir)
-    identity = await bootstrap(store, state_dir, link.config, clock, random)
-    if before and _certificate(state_dir) != before:  # the agent has read the expired one
+    before = _read_certificate(state_dir)
+    identity = await bootstrap(store, state_dir, link.config, clock, rng)
+    # The agent has already loaded the expired certificate and must reload it.
+    if before and _read_certificate(state_dir) != before:
         link.report(CertificateRenewed())
     return identity
 
@@ -126,14 +127,14 @@ async def _bootstrap(link: ParentLink, store: Store, clock: Clock, random: Rando
 def _listen(
     config: NodeConfig, node_id: str, book: AddressBook, clock: Clock
 ) -> tuple[socket.socket, AdvertiseAddress]:
-    """The remote port, opened only once there is something to serve, and where others find it."""
+    """Bind the remote port once the store is open, and return it with its advertised address."""
     listener = bind_remote(listen_address(config))
     return listener, AdvertiseAddress(
         config, get_port(listener), node_id, lambda: book.members, clock
     )
 
 
-def _certificate(state_dir: StateDir) -> bytes:
+def _read_certificate(state_dir: StateDir) -> bytes:
     path = state_dir.node_certificate
     return path.read_bytes() if path.exists() else b""
 

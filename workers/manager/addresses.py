@@ -1,10 +1,9 @@
-"""The address at which others find this manager, and whether another manager answers at its own.
+"""Detection of the manager's advertised address, and validation of peer addresses.
 
-A configured address is used as it is. Otherwise it is the address that other managers see, by the
-route to them. It is looked up again and again, because a route may appear late, a second network
-may come first, or a DHCP lease may end. While there is no route, the last address stays. A loopback
-address means another host to everybody else: it is used on one host only, and never believed from
-another.
+A configured address is used as is. Otherwise, the manager advertises the source address of its
+route to the other managers. Detection is repeated because routes can appear late, networks can come
+up in any order, and DHCP leases can expire. The last address is kept while there is no route.
+Loopback addresses are only valid between managers on the same host.
 """
 
 import asyncio
@@ -18,57 +17,57 @@ from swarmd.logs import fields, get_logger
 from swarmd.rpc.sockets import default_route_host, join_host_port, source_host, split_host_port
 
 log = get_logger(__name__)
-_EVERY_ADDRESS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104  compared, not bound
-_REACH_SECONDS: Final = 1.0
-_LOOK_SECONDS: Final = 2.0
+_WILDCARD_HOSTS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - only compared
+_CONNECT_TIMEOUT_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 2.0
 
 
 def listens_everywhere(config: NodeConfig) -> bool:
-    """On every address of the host, with no word on which of them others should use."""
+    """Return whether the manager listens on a wildcard address and advertises none."""
     host, _ = split_host_port(config.listen_remote_api)
-    return not config.advertise_remote_api and host in _EVERY_ADDRESS
+    return not config.advertise_remote_api and host in _WILDCARD_HOSTS
 
 
 def listen_address(config: NodeConfig) -> str:
-    """What to listen on: one that is found at an IPv6 address listens there too, IPv4 included."""
+    """Return the address to bind. A wildcard becomes dual-stack if IPv6 is advertised."""
     host, port = split_host_port(config.listen_remote_api)
-    told = config.advertise_remote_api
-    is_ipv6 = told.startswith("[") or told.count(":") > 1
+    advertised = config.advertise_remote_api
+    is_ipv6 = advertised.startswith("[") or advertised.count(":") > 1
     return f"[::]:{port}" if is_ipv6 and host in {"", "0.0.0.0"} else config.listen_remote_api  # noqa: S104
 
 
 def configured_address(config: NodeConfig, port: int) -> str:
-    """Where other nodes find the remote port: as advertised, else as listened on.
+    """Return the advertise address, falling back to the listen address.
 
-    Empty for a port on every address, of which nothing is said.
+    Returns "" if only a wildcard address is configured.
     """
     if listens_everywhere(config):
         return ""
     if not config.advertise_remote_api:
         return f"{config.listen_remote_api.rpartition(':')[0]}:{port}"
-    told = config.advertise_remote_api
-    host, _, given = told.rpartition(":")
-    if ":" in host and not told.startswith("["):
-        return join_host_port(told, port)
-    whole = host and given.isdecimal() and not told.endswith("]")
-    return told if whole else f"{told}:{port}"
+    advertised = config.advertise_remote_api
+    host, _, port_text = advertised.rpartition(":")
+    if ":" in host and not advertised.startswith("["):
+        return join_host_port(advertised, port)
+    has_port = host and port_text.isdecimal() and not advertised.endswith("]")
+    return advertised if has_port else f"{advertised}:{port}"
 
 
-def choose_host(current: str, towards: Iterable[str], default: str) -> str:
-    """Which of this host's addresses others are told (pure); empty where none is known.
+def choose_host(current: str, sources: Iterable[str], default: str) -> str:
+    """Choose the local address to advertise, or return "" if none is known.
 
-    `towards` are those that its packets to the other managers bear, `default` that of the default
-    route, which counts where no other manager is known. The `current` one stays as long as it can.
+    `sources` are the source addresses of the routes to the other managers. `default`, the source
+    address of the default route, is the fallback. `current` is preferred while it is usable.
     """
-    found = sorted(filter(None, towards))
-    outward = [one for one in found if not is_loopback(one)] or found
-    if outward:
-        return current if current in outward else max(outward, key=outward.count)
+    hosts = sorted(filter(None, sources))
+    candidates = [host for host in hosts if not is_loopback(host)] or hosts
+    if candidates:
+        return current if current in candidates else max(candidates, key=candidates.count)
     return default or ("" if is_loopback(current) else current)
 
 
 def is_loopback(host: str) -> bool:
-    """Whether the host is a loopback address or `localhost`; other names are not resolved."""
+    """Return whether the host is a loopback address or `localhost`, without resolving names."""
     try:
         return ip_address(host).is_loopback
     except ValueError:
@@ -76,23 +75,24 @@ def is_loopback(host: str) -> bool:
 
 
 def is_peer_address(address: str, own: str) -> bool:
-    """Whether that can be the address of another manager, for one that is found at `own` (pure)."""
-    (host, _), (here, _) = split_host_port(address), split_host_port(own)
-    return address != own and (not is_loopback(host) or is_loopback(here))
+    """Return whether a manager at `own` could reach another manager at `address`."""
+    (host, _), (own_host, _) = split_host_port(address), split_host_port(own)
+    return address != own and (not is_loopback(host) or is_loopback(own_host))
 
 
 def replace_loopback(address: str, caller: str) -> str:
-    """Where a manager is that says so, and calls from HOST:PORT `caller` (pure)."""
-    (host, port), (seen, _) = split_host_port(address), split_host_port(caller)
-    if is_loopback(host) and seen and not is_loopback(seen):
-        return join_host_port(seen, int(port))
+    """Replace a loopback host in `address` with the host of a remote caller."""
+    (host, port), (caller_host, _) = split_host_port(address), split_host_port(caller)
+    if is_loopback(host) and caller_host and not is_loopback(caller_host):
+        return join_host_port(caller_host, int(port))
     return address
 
 
 class AdvertiseAddress:
-    """`text` is HOST:PORT as others are told it now; empty as long as nothing is known.
+    """The address that this manager advertises.
 
-    `book` gives the managers' addresses by node id, this one's with them.
+    `text` is the current HOST:PORT, or "" until one is known. `members` returns the addresses of
+    all managers, including this one, by node ID.
     """
 
     def __init__(
@@ -100,33 +100,33 @@ class AdvertiseAddress:
         config: NodeConfig,
         port: int,
         node_id: str,
-        book: Callable[[], Mapping[str, str]],
+        members: Callable[[], Mapping[str, str]],
         clock: Clock,
     ) -> None:
-        self._given = configured_address(config, port)
+        self._configured = configured_address(config, port)
         self._port = port
         self._node_id = node_id
-        self._book = book
+        self._members = members
         self._clock = clock
-        self._host = split_host_port(book().get(node_id, ""))[0]
-        self.text = self._given
+        self._host = split_host_port(members().get(node_id, ""))[0]
+        self.text = self._configured
 
-    async def refresh(self, *further: str) -> str:
-        """The text as of now; `further` managers count beside those in the book."""
-        if not self._given:
-            here = join_host_port(self._host, self._port)
-            known = [at for name, at in self._book().items() if name != self._node_id]
-            others = [at for at in known if is_peer_address(at, here)]
-            await asyncio.to_thread(self._look, [*others, *further])
+    async def refresh(self, *extra_peers: str) -> str:
+        """Detect and return the address, using the routes to the members and `extra_peers`."""
+        if not self._configured:
+            current = join_host_port(self._host, self._port)
+            known = [address for name, address in self._members().items() if name != self._node_id]
+            others = [address for address in known if is_peer_address(address, current)]
+            await asyncio.to_thread(self._detect, [*others, *extra_peers])
         return self.text
 
     async def run(self) -> None:
-        """Look again and again, until cancelled."""
+        """Refresh the address periodically until cancelled."""
         while True:
             await self.refresh()
-            await self._clock.sleep(_LOOK_SECONDS)
+            await self._clock.sleep(_POLL_SECONDS)
 
-    def _look(self, others: list[str]) -> None:
+    def _detect(self, others: list[str]) -> None:
         host = choose_host(self._host, map(source_host, others), default_route_host())
         text = join_host_port(host, self._port) if host else ""
         if self.text and text != self.text:
@@ -135,10 +135,10 @@ class AdvertiseAddress:
 
 
 async def accepts_connections(addr: str) -> bool:
-    """Whether a manager's port does, now: what it says there, its own health tells."""
+    """Return whether the port accepts TCP connections. This is not a health check."""
     host, port = split_host_port(addr)
     try:
-        async with time_limit(_REACH_SECONDS):
+        async with time_limit(_CONNECT_TIMEOUT_SECONDS):
             _, writer = await asyncio.open_connection(host, int(port))
     except (OSError, ValueError, OverflowError):
         return False

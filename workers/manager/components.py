@@ -1,7 +1,7 @@
-"""The leader's components, in start order. A new one gets a line here.
+"""The components that run on the leader, in start order.
 
-Two kinds are made elsewhere and join the list: those that also answer calls (listeners.py), and
-those that keep the quorum (quorum/part.py).
+Components that also serve calls (servicers.py) or maintain the quorum (quorum/modes.py) are created
+elsewhere and passed in.
 """
 
 from collections.abc import Sequence
@@ -29,16 +29,16 @@ def leader_components(
     store: Store,
     clock: Clock,
     rng: Random,
-    *served: Component,
+    *extra: Component,
     csi_plugins: Sequence[str] = (),
 ) -> Sequence[Component]:
-    """Every loop that the leader runs; `served` are the components made elsewhere.
+    """Create the leader's components, preceded by `extra`.
 
-    `csi_plugins` are this manager's own, from --csi-plugin.
+    `csi_plugins` holds this manager's --csi-plugin values.
     """
     addresses = AddressPool()
     return (
-        *served,
+        *extra,
         Journal(store, clock, rng),
         KeyManager(store, clock, rng),
         RootRotation(store, clock, rng),

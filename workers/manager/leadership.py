@@ -1,4 +1,4 @@
-"""Lead while the lease is held: the leader's components run in one TaskGroup, or not at all."""
+"""The leadership loop, which runs the leader's components while the lease is held."""
 
 import asyncio
 from collections.abc import Callable, Sequence
@@ -12,24 +12,24 @@ log = get_logger(__name__)
 
 
 class Component(Protocol):
-    """A long-lived part of a manager; those of the leader watch the store and change it."""
+    """A long-lived part of a manager."""
 
     async def run(self) -> None:
-        """Do its work until cancelled; it can be killed between any two commits."""
+        """Run until cancelled. The process may be killed between any two commits."""
 
 
 class Leadership:
-    """Holds the lease, again and again; while it does, runs the components."""
+    """A component that campaigns for the lease and runs the leader's components."""
 
     def __init__(self, store: Store, components: Callable[[], Sequence[Component]]) -> None:
         self._store = store
         self._components = components
 
     async def run(self) -> None:
-        """Campaign and lead, until cancelled.
+        """Campaign and lead until cancelled.
 
-        A component that fails ends the manager: the parent restarts it, which is simpler than a
-        leader that lacks a part.
+        If a component fails, the manager exits and the parent restarts it. This is simpler than
+        continuing without the component.
         """
         while True:
             async with self._store.lead():
@@ -41,16 +41,19 @@ class Leadership:
                 except* SwarmError as failed:
                     if not lost.is_set():
                         raise
-                    # What they still wrote was refused, as it has to be.
+                    # Writes are expected to fail after the lease is lost.
                     log.info(
-                        "a component ended when leadership was lost",
+                        "a component stopped when leadership was lost",
                         extra=fields(reason=failed.exceptions[0]),
                     )
             log.warning("this manager is no longer the leader")
 
     async def _lead(self, components: Sequence[Component], lost: asyncio.Event) -> None:
         async with asyncio.TaskGroup() as group:
-            running = [group.create_task(one.run(), name=type(one).__name__) for one in components]
+            running = [
+                group.create_task(component.run(), name=type(component).__name__)
+                for component in components
+            ]
             await lost.wait()
             for task in running:
                 task.cancel()

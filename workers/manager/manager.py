@@ -1,4 +1,4 @@
-"""Manager.run: open the ports, serve, and lead while elected."""
+"""The manager, which connects the store, the API server and the components."""
 
 import asyncio
 import socket
@@ -33,7 +33,7 @@ log = get_logger(__name__)
 
 
 class Manager:
-    """One manager of a cluster, over an open store."""
+    """A cluster manager that runs on an open store."""
 
     def __init__(
         self,
@@ -48,41 +48,41 @@ class Manager:
     ) -> None:
         self._config = config
         self._store = mode.store
-        self._part = mode
+        self._mode = mode
         self._identity = identity
         self._listener = listener
         self._report = report
         self._clock = clock
-        self._random = rng
+        self._rng = rng
 
-    async def run(self, serving: Callable[[str], None]) -> None:
-        """Serve, and lead while elected, until cancelled, or until it has to start anew.
+    async def run(self, on_serving: Callable[[str], None]) -> None:
+        """Serve the API, and lead while elected, until cancelled or a restart is needed.
 
-        `serving` is called once calls are taken, with the address at which an agent of this host
-        finds the remote port. Raises CannotBootError for a control socket that cannot be had.
+        `on_serving` is called once calls are accepted, with the address that the local agent should
+        connect to. Raises CannotBootError if the control socket cannot be bound.
         """
         state_dir = StateDir(self._config.state_dir)
-        address, port = self._part.address, get_port(self._listener)
-        near = listens_everywhere(self._config)
-        services = Servicers(
+        address, port = self._mode.address, get_port(self._listener)
+        is_wildcard = listens_everywhere(self._config)
+        servicers = Servicers(
             self._store,
             self._clock,
-            self._random,
+            self._rng,
             self._identity.node_id,
             partial(NodeCertificates.load, state_dir),
             address=lambda: address.text,
-            wildcard_port=port if near else 0,
-            why_single_manager=self._part.why_single_manager,
+            wildcard_port=port if is_wildcard else 0,
+            why_single_manager=self._mode.why_single_manager,
         )
         certificates = await asyncio.to_thread(NodeCertificates.load, state_dir)
         server = make_server(
-            (*services.all, self._part.servicer, self._part.health),
-            Authorizer(self._identity, partial(current_role, self._store), self._leads),
+            (*servicers.all, self._mode.servicer, self._mode.health),
+            Authorizer(self._identity, partial(current_role, self._store), self._is_leader),
             certificates=certificates,
             clock=self._clock,
-            rng=self._random,
-            leader=self._part.leader,
-            handover_socket=self._part.handoff_socket,
+            rng=self._rng,
+            leader=self._mode.leader,
+            handover_socket=self._mode.handoff_socket,
         )
         server.accept_from(self._listener)
         server.listen_control(self._config.listen_control_api, self._config.control_group)
@@ -92,78 +92,78 @@ class Manager:
             lambda: leader_components(
                 self._store,
                 self._clock,
-                self._random,
-                *services.leader_components,
-                *self._part.components,
-                Introducer(self._store, self._clock, self._random),
+                self._rng,
+                *servicers.leader_components,
+                *self._mode.components,
+                Introducer(self._store, self._clock, self._rng),
                 csi_plugins=self._config.csi_plugin,
             ),
         )
 
-        def renewed(certificates: NodeCertificates) -> None:
+        def on_renewed(certificates: NodeCertificates) -> None:
             server.set_certificates(certificates)
-            self._part.set_certificates(certificates)
+            self._mode.set_certificates(certificates)
             self._report(CertificateRenewed())
 
-        own = CertificateRenewer(
+        renewer = CertificateRenewer(
             self._store,
-            services.signer,
+            servicers.signer,
             certificates,
             state_dir,
-            on_change=renewed,
-            leader=self._part.leader,
+            on_change=on_renewed,
+            leader=self._mode.leader,
             clock=self._clock,
-            rng=self._random,
+            rng=self._rng,
         )
-        autolock = self._autolock(state_dir, own.mark_key_exposed)
-        await autolock.reconcile()  # before an agent of ours reads the file for the first time
-        parts: Sequence[Component] = (
+        autolock = self._create_autolock(state_dir, renewer.mark_key_exposed)
+        await autolock.reconcile()  # before the local agent first reads the key file
+        components: Sequence[Component] = (
             self._store,
             server,
             address,
             Revocation(self._store, server.open_calls),
             leadership,
             autolock,
-            own,
-            services.dispatcher.serving_clock,
-            services.discovery,
+            renewer,
+            servicers.dispatcher.serving_clock,
+            servicers.discovery,
             *self._http_pages(),
             ClockJumpMonitor(self._clock),
             MemoryTrimmer(self._clock),
         )
         async with asyncio.TaskGroup() as group:
-            running = [group.create_task(one.run()) for one in parts]
+            running = [group.create_task(component.run()) for component in components]
             log.info(
                 "manager is serving",
                 extra=fields(control=self._config.listen_control_api, remote=remote),
             )
-            serving(join_host_port("127.0.0.1", port) if near else remote)
-            await self._part.run()
+            on_serving(join_host_port("127.0.0.1", port) if is_wildcard else remote)
+            await self._mode.run()
             for task in running:
                 task.cancel()
 
     def _http_pages(self) -> Sequence[Component]:
         if not (self._config.listen_metrics or self._config.listen_debug):
             return ()
-        # Most managers have none, and start faster and smaller without an HTTP server's modules.
+        # Imported lazily to save startup time and memory, since most managers serve no HTTP.
         from workers.manager.monitoring.http_pages import HttpPages  # noqa: PLC0415
 
         return (HttpPages(self._config, self._store),)
 
-    def _leads(self) -> bool:
-        leader = self._part.leader
+    def _is_leader(self) -> bool:
+        leader = self._mode.leader
         return leader is None or leader.is_local
 
-    def _autolock(self, state_dir: StateDir, exposed: Callable[[], None]) -> Autolock:
-        def changed(key: bytes) -> None:
+    def _create_autolock(self, state_dir: StateDir, on_key_exposed: Callable[[], None]) -> Autolock:
+        def on_change(key: bytes) -> None:
             self._report(UnlockKey(unlock_key.encode(key) if key else ""))
 
         return Autolock(
             self._store,
             state_dir.node_key,
-            reencrypt=self._part.reencrypt,
-            on_change=changed,
-            on_key_exposed=exposed,
+            reencrypt=self._mode.reencrypt,
+            on_change=on_change,
+            on_key_exposed=on_key_exposed,
             clock=self._clock,
-            rng=self._random,
+            rng=self._rng,
         )

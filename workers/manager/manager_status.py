@@ -1,4 +1,4 @@
-"""The managers as a group: which nodes are managers, at what address, and which one leads."""
+"""Tracking of the managers' addresses, reachability and leadership."""
 
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -16,70 +16,77 @@ from workers.manager.monitoring.reachability import HealthProber
 log = get_logger(__name__)
 _REACHABLE: Final = api.RaftMemberStatus.Reachability.REACHABLE
 _UNREACHABLE: Final = api.RaftMemberStatus.Reachability.UNREACHABLE
-_LOOK_SECONDS: Final = 1.0
+_POLL_SECONDS: Final = 1.0
 
 
 class ManagerStatus:
-    """Keeps this node's object saying that it leads, while it runs; answers for every node."""
+    """The leader component that maintains the `manager_status` field of nodes."""
 
     def __init__(
         self,
         store: Store,
         node_id: str,
-        own: LoadCertificates,
+        load_certificates: LoadCertificates,
         clock: Clock,
         *,
         address: Callable[[], str],
         why_single_manager: Callable[[], str],
     ) -> None:
-        """`address` is where others find this manager now; `refusal` why there can be no other.
+        """Create the component.
 
-        Each is empty where there is nothing to say.
+        `address` returns the advertised address, and `why_single_manager` returns why no manager
+        can be added. Either may return an empty string.
         """
         self._store = store
-        self._own = own
+        self._load_certificates = load_certificates
         self._clock = clock
         self._node_id = node_id
         self._address = address
         self.why_single_manager = why_single_manager
         self.lags: dict[str, Lag] = {}
-        """How far the other managers are behind, by node; known while this one leads."""
+        """The replication lag of the other managers by node ID, measured while leading."""
 
     def status(self, node_id: str) -> api.ManagerStatus | None:
-        """The node's status as a manager; None if it is not a manager."""
+        """Return the node's manager status, or None if it is not a manager."""
         node = self._store.view().nodes.get(node_id)
         return node.manager_status if node and node.HasField("manager_status") else None
 
     async def run(self) -> None:
         """Record the leader once, then which managers are reachable, until cancelled."""
         self.lags.clear()
-        await self._look(None)
-        async with HealthProber(self._own) as reach:
+        await self._refresh(None)
+        async with HealthProber(self._load_certificates) as prober:
             while True:
-                await self._look(reach)
-                await self._clock.sleep(_LOOK_SECONDS)
+                await self._refresh(prober)
+                await self._clock.sleep(_POLL_SECONDS)
 
-    async def _look(self, reach: HealthProber | None) -> None:
-        """What cannot be written now, on a full disk say, is written after the next look."""
+    async def _refresh(self, prober: HealthProber | None) -> None:
+        """Update the statuses. A failed write is retried on the next poll."""
         try:
-            states = await self._states(reach) if reach is not None else {}
-            await self._store.update(partial(self._tell, states=states))
+            states = await self._probe(prober) if prober is not None else {}
+            await self._store.update(partial(self._write_statuses, states=states))
         except SwarmError as error:
             log.warning("cannot update the status of the managers", extra=fields(reason=error))
 
-    async def _states(self, reach: HealthProber) -> Mapping[str, bool]:
-        """Whether each other manager is reachable."""
+    async def _probe(self, prober: HealthProber) -> Mapping[str, bool]:
+        """Measure the lag of the other managers and return whether each one is reachable."""
         managers = self._managers(self._store.view())
-        others = {one.id: one.manager_status.addr for one in managers if one.id != self._node_id}
+        others = {
+            node.id: node.manager_status.addr for node in managers if node.id != self._node_id
+        }
         newest, now = self._store.version, self._clock.monotonic()
-        reached = await reach.probe(others.values()) if others else {}
-        versions = {name: version for name, at in others.items() if (version := reached.get(at))}
-        self.lags = {name: self.lags.get(name, Lag()) for name in versions}
-        for name, version in versions.items():
-            self.lags[name].update(version, newest, now)
-        return {name: at in reached for name, at in others.items()}
+        reached = await prober.probe(others.values()) if others else {}
+        versions = {
+            node_id: version
+            for node_id, address in others.items()
+            if (version := reached.get(address))
+        }
+        self.lags = {node_id: self.lags.get(node_id, Lag()) for node_id in versions}
+        for node_id, version in versions.items():
+            self.lags[node_id].update(version, newest, now)
+        return {node_id: address in reached for node_id, address in others.items()}
 
-    def _tell(self, tx: WriteTx, states: Mapping[str, bool]) -> None:
+    def _write_statuses(self, tx: WriteTx, states: Mapping[str, bool]) -> None:
         for manager in self._managers(tx):
             node = tx.nodes.copy(manager.id)
             status = node.manager_status
@@ -87,19 +94,19 @@ class ManagerStatus:
             if status.leader:
                 status.addr = self._address() or status.addr
             if status.leader or node.id in states:
-                up = states.get(node.id, True)
-                status.reachability = _REACHABLE if up else _UNREACHABLE
-            status.raft_id = status.raft_id or _next_id(tx)
+                is_reachable = states.get(node.id, True)
+                status.reachability = _REACHABLE if is_reachable else _UNREACHABLE
+            status.raft_id = status.raft_id or _next_raft_id(tx)
             if status != manager.manager_status:
                 tx.nodes.update(node)
 
     def _managers(self, tx: ReadTx) -> list[api.Node]:
-        """Itself, and each node that is a manager and was heard of as one."""
-        found = tx.nodes.find(by.role(api.NodeRole.MANAGER))
-        return [one for one in found if one.id == self._node_id or one.manager_status.addr]
+        """Return this manager and all managers that have announced an address."""
+        managers = tx.nodes.find(by.role(api.NodeRole.MANAGER))
+        return [node for node in managers if node.id == self._node_id or node.manager_status.addr]
 
 
-def _next_id(tx: ReadTx) -> int:
-    """A number that no other manager has; only SwarmKit's Raft had a use for it."""
-    found = tx.nodes.find(by.role(api.NodeRole.MANAGER))
-    return max((one.manager_status.raft_id for one in found), default=0) + 1
+def _next_raft_id(tx: ReadTx) -> int:
+    """Return an unused Raft ID. The field is only set for compatibility with SwarmKit."""
+    managers = tx.nodes.find(by.role(api.NodeRole.MANAGER))
+    return max((node.manager_status.raft_id for node in managers), default=0) + 1

@@ -1,4 +1,4 @@
-"""Which services answer calls; those that lead run too, while this manager leads."""
+"""The manager's gRPC servicers, some of which also run as leader components."""
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -28,7 +28,10 @@ from workers.manager.startup.locked import UnlockedServicer
 
 
 class Servicers:
-    """One of each; the two listeners differ in who may call, not in what there is to call."""
+    """The servicers shared by the control socket and the remote port.
+
+    The two listeners differ only in how they authorize callers.
+    """
 
     def __init__(
         self,
@@ -36,30 +39,35 @@ class Servicers:
         clock: Clock,
         rng: Random,
         node_id: str,
-        own: LoadCertificates,
+        load_certificates: LoadCertificates,
         *,
         address: Callable[[], str],
         wildcard_port: int,
         why_single_manager: Callable[[], str],
     ) -> None:
         self.signer = signer = Signer(
-            store, clock, rng, partial(external_ca, load_certificates=own)
+            store, clock, rng, partial(external_ca, load_certificates=load_certificates)
         )
         self.dispatcher = Dispatcher(
             store, clock, rng, node_id, wildcard_port=wildcard_port, drain_calls=drain_pending_calls
         )
         self.status = ManagerStatus(
-            store, node_id, own, clock, address=address, why_single_manager=why_single_manager
+            store,
+            node_id,
+            load_certificates,
+            clock,
+            address=address,
+            why_single_manager=why_single_manager,
         )
         self.discovery = DiscoveryApi(store, clock)
-        probe = partial(probe_endpoints, load_certificates=own)
+        probe = partial(probe_endpoints, load_certificates=load_certificates)
         control = ControlServicer(
             store,
             clock,
             rng,
             self.status,
             probe=probe,
-            cross_sign=partial(cross_sign, load_certificates=own),
+            cross_sign=partial(cross_sign, load_certificates=load_certificates),
         )
         self.all: Sequence[object] = (
             control,
