@@ -1,4 +1,4 @@
-"""A whole node with both engines: containers and host processes side by side."""
+"""Tests for a node that runs both containers and host processes."""
 
 import os
 import signal
@@ -18,7 +18,7 @@ HOST_MODE = api.PortConfig.PublishMode.HOST
 
 
 @pytest.fixture(scope="module")
-def started(dockerd: Dockerd) -> Iterator[RealNode]:
+def shared_node(dockerd: Dockerd) -> Iterator[RealNode]:
     with RealNode("--engine-addr=supervisor://", f"--engine-addr={dockerd.address}") as running:
         running.run()
         yield running
@@ -26,11 +26,11 @@ def started(dockerd: Dockerd) -> Iterator[RealNode]:
 
 
 @pytest.fixture
-def node(started: RealNode) -> Iterator[RealNode]:
-    """Without services, before the test and after it."""
-    yield started
-    for service in started.call("ListServices", api.ListServicesRequest()).services:
-        started.remove_service(service.id)
+def node(shared_node: RealNode) -> Iterator[RealNode]:
+    """Provide the shared node, and remove its services after the test."""
+    yield shared_node
+    for service in shared_node.call("ListServices", api.ListServicesRequest()).services:
+        shared_node.remove_service(service.id)
 
 
 def create(node: RealNode, name: str, **fields: object) -> api.Service:
@@ -60,45 +60,45 @@ def containers(dockerd: Dockerd, service: api.Service) -> list[dict[str, object]
         client.close()
 
 
-def running(node: RealNode, service: api.Service, count: int) -> list[api.Task]:
-    def found() -> list[api.Task]:
+def wait_running(node: RealNode, service: api.Service, count: int) -> list[api.Task]:
+    def running_tasks() -> list[api.Task]:
         tasks = node.tasks(service.id)
         return [task for task in tasks if task.status.state == api.TaskState.RUNNING]
 
-    wait(lambda: len(found()) == count, f"{count} running")
-    return found()
+    wait(lambda: len(running_tasks()) == count, f"{count} running")
+    return running_tasks()
 
 
 def test_containers_and_host_processes_run_side_by_side(node: RealNode, dockerd: Dockerd) -> None:
-    boxed = create(node, "boxed", replicas=2, **busybox("sleep", "1000"))
-    host = create(node, "host", replicas=1)
-    tasks = running(node, boxed, 2)
-    running(node, host, 1)
-    found = containers(dockerd, boxed)
-    assert {task.status.container.container_id for task in tasks} == {each["Id"] for each in found}
-    assert [] == containers(dockerd, host)
-    node.remove_service(boxed.id)
-    wait(lambda: not containers(dockerd, boxed), "the containers' end")
+    container_service = create(node, "boxed", replicas=2, **busybox("sleep", "1000"))
+    host_service = create(node, "host", replicas=1)
+    tasks = wait_running(node, container_service, 2)
+    wait_running(node, host_service, 1)
+    listed = containers(dockerd, container_service)
+    assert {task.status.container.container_id for task in tasks} == {
+        container["Id"] for container in listed
+    }
+    assert [] == containers(dockerd, host_service)
+    node.remove_service(container_service.id)
+    wait(lambda: not containers(dockerd, container_service), "the containers to be removed")
 
 
-def test_an_agent_that_is_killed_finds_its_containers_again(
-    node: RealNode, dockerd: Dockerd
-) -> None:
+def test_restarted_agent_adopts_its_containers(node: RealNode, dockerd: Dockerd) -> None:
     service = create(node, "boxed", replicas=2, **busybox("sleep", "1000"))
-    before = {task.id: task.status.container.pid for task in running(node, service, 2)}
+    before = {task.id: task.status.container.pid for task in wait_running(node, service, 2)}
     agent = node.worker_pid("agent")
     os.kill(agent, signal.SIGKILL)
     node.wait_ready(without=agent)
-    after = {task.id: task.status.container.pid for task in running(node, service, 2)}
+    after = {task.id: task.status.container.pid for task in wait_running(node, service, 2)}
     assert before == after
     assert 2 == len(containers(dockerd, service))
 
 
-def test_ports_that_the_engine_chose_are_told(node: RealNode) -> None:
+def test_allocated_host_ports_are_reported(node: RealNode) -> None:
     spec = builders.service(name="web", **busybox("sleep", "1000")).spec
     spec.endpoint.ports.add(target_port=80, publish_mode=HOST_MODE)
     service = create_from(node, spec)
-    (task,) = running(node, service, 1)
+    (task,) = wait_running(node, service, 1)
     (port,) = task.status.port_status.ports
     assert (80, HOST_MODE) == (port.target_port, port.publish_mode)
     assert port.published_port > 1024
@@ -112,7 +112,7 @@ def test_secrets_and_configs_reach_containers(node: RealNode, dockerd: Dockerd) 
         "CreateConfig", api.CreateConfigRequest(spec=builders.config("conf", data=b"x").spec)
     ).config
     secret.spec.annotations.name, config.spec.annotations.name = "key", "conf"
-    command = "grep -q hush /run/secrets/key && grep -q x /conf && sleep 1000"
+    command = 'echo "secret=$(cat /run/secrets/key) config=$(cat /conf)"; exec sleep 1000'
     service = create(
         node,
         "web",
@@ -120,14 +120,18 @@ def test_secrets_and_configs_reach_containers(node: RealNode, dockerd: Dockerd) 
             "sh", "-c", command, secrets=[secret_file(secret)], configs=[config_file(config)]
         ),
     )
-    running(node, service, 1)
+    (task,) = wait_running(node, service, 1)
+    container_id = task.status.container.container_id
+    with dockerd.client() as client:
+        wait(lambda: client.logs(container_id), "the container's output")
+        assert client.logs(container_id) == b"secret=hush config=x\n"
 
 
-def test_an_image_that_is_nowhere_is_rejected_with_the_reason(node: RealNode) -> None:
+def test_pull_error_is_reported_in_the_task_status(node: RealNode) -> None:
     spec = busybox("true", image="127.0.0.1:1/none")
     service = create(node, "web", **spec)
 
     def errors() -> set[str]:
         return {task.status.err for task in node.tasks(service.id)}
 
-    wait(lambda: any("127.0.0.1:1/none:latest" in error for error in errors()), "a reason")
+    wait(lambda: any("127.0.0.1:1/none:latest" in error for error in errors()), "the pull error")
