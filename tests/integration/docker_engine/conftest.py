@@ -1,4 +1,4 @@
-"""One dockerd for all tests here."""
+"""Fixtures that share one dockerd among the tests in this directory."""
 
 from collections.abc import AsyncIterator, Iterator
 

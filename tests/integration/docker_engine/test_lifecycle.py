@@ -1,4 +1,4 @@
-"""Tasks as containers of a real engine: their life, from image to removal."""
+"""Tests for the container lifecycle on a real Docker Engine."""
 
 import asyncio
 import contextlib
@@ -21,71 +21,76 @@ from workers.agent.executors.errors import (
 
 pytestmark = pytest.mark.timeout(90)
 
-TRAPS = "trap 'echo bye; exit 3' TERM; while :; do sleep 0.05; done"
-IGNORES = "trap '' TERM; echo ready; while :; do sleep 0.05; done"
+HANDLES_SIGTERM = "trap 'echo bye; exit 3' TERM; while :; do sleep 0.05; done"
+IGNORES_SIGTERM = "trap '' TERM; echo ready; while :; do sleep 0.05; done"
 
 
-async def exit_of(controller: DockerController) -> ExitError:
+async def wait_exit_error(controller: DockerController) -> ExitError:
     with pytest.raises(ExitError) as caught:
         await controller.wait()
     return caught.value
 
 
-async def says(controller: DockerController, text: bytes) -> None:
-    """Return as soon as its output has it."""
+async def wait_for_output(controller: DockerController, text: bytes) -> None:
+    """Wait until the container's output contains the text."""
     async for message in controller.logs(api.LogSubscriptionOptions(follow=True)):
         if text in message.data:
             return
 
 
-async def test_the_node_says_what_engine_it_has(engine: DockerEngine) -> None:
+async def test_describe_reports_plugins_labels_and_version(engine: DockerEngine) -> None:
     description = api.NodeDescription()
     await engine.executor.describe(description)
     plugins = {(plugin.type, plugin.name) for plugin in description.engine.plugins}
-    wanted = {("Engine", "docker"), ("Volume", "local"), ("Network", "host"), ("Log", "json-file")}
-    assert set() == wanted - plugins
+    expected = {
+        ("Engine", "docker"),
+        ("Volume", "local"),
+        ("Network", "host"),
+        ("Log", "json-file"),
+    }
+    assert set() == expected - plugins
     assert {"rack": "r1"} == dict(description.engine.labels)
     assert description.engine.engine_version
 
 
-async def test_networks_over_many_hosts_are_not_offered(engine: DockerEngine) -> None:
+async def test_overlay_driver_is_not_advertised(engine: DockerEngine) -> None:
     description = api.NodeDescription()
     await engine.executor.describe(description)
     assert "overlay" not in {plugin.name for plugin in description.engine.plugins}
 
 
-async def test_a_task_that_ends_well_completes(engine: DockerEngine) -> None:
+async def test_successful_task_completes(engine: DockerEngine) -> None:
     controller = await engine.start_task("true")
     await controller.wait()
     assert 0 == (await controller.container_status()).exit_code
 
 
-async def test_an_exit_status_is_told(engine: DockerEngine) -> None:
-    error = await exit_of(await engine.start_task("sh", "-c", "exit 3"))
+async def test_exit_code_is_reported(engine: DockerEngine) -> None:
+    error = await wait_exit_error(await engine.start_task("sh", "-c", "exit 3"))
     assert (3, "task: non-zero exit (3)") == (error.code, str(error))
 
 
-async def test_out_of_memory_is_named(engine: DockerEngine) -> None:
+async def test_oom_kill_is_reported(engine: DockerEngine) -> None:
     limits = {"resources": {"limits": {"memory_bytes": 16 << 20}}}
-    # A busy engine misses the kernel's notice if the container is gone first: so this one stays.
+    # Keep the container running: a busy engine misses the OOM event if the container exits first.
     controller = await engine.start_task("sh", "-c", "tail /dev/zero; sleep 1000", spec=limits)
     with contextlib.closing(engine.daemon.client()) as client:
         filters = {"container": controller._name, "event": "oom"}
         with contextlib.closing(client.events(since=1, filters=filters)) as events:
             await asyncio.wait_for(asyncio.to_thread(next, events), 60)
         client.kill(controller._name)
-    error = await exit_of(controller)
-    wanted = "task: non-zero exit (137): out of memory: it reached its memory limit"
-    assert (137, wanted) == (error.code, str(error))
+    error = await wait_exit_error(controller)
+    expected = "task: non-zero exit (137): out of memory: it reached its memory limit"
+    assert (137, expected) == (error.code, str(error))
 
 
-async def test_the_container_has_dockers_own_names_and_labels(engine: DockerEngine) -> None:
+async def test_name_and_labels_match_docker_swarm(engine: DockerEngine) -> None:
     task = container_task("true", labels={"mine": "1"})
     controller = engine.controller(task)
     await controller.prepare()
-    found = await engine.inspect(controller)
-    assert f"/web.1.{task.id}" == found["Name"]
-    labels = found["Config"]["Labels"]
+    inspected = await engine.inspect(controller)
+    assert f"/web.1.{task.id}" == inspected["Name"]
+    labels = inspected["Config"]["Labels"]
     swarm = {key: value for key, value in labels.items() if key.startswith("com.docker.swarm.")}
     assert {
         "com.docker.swarm.task": "",
@@ -98,21 +103,23 @@ async def test_the_container_has_dockers_own_names_and_labels(engine: DockerEngi
     assert "1" == labels["mine"]
 
 
-async def test_the_container_status_tells_id_and_pid(engine: DockerEngine) -> None:
+async def test_container_status_has_id_and_pid(engine: DockerEngine) -> None:
     controller = await engine.start_task("sleep", "60")
-    found, status = await engine.inspect(controller), await controller.container_status()
-    assert (found["Id"], found["State"]["Pid"]) == (status.container_id, status.pid)
+    inspected, status = await engine.inspect(controller), await controller.container_status()
+    assert (inspected["Id"], inspected["State"]["Pid"]) == (status.container_id, status.pid)
 
 
-async def test_a_stop_is_a_signal_first(engine: DockerEngine) -> None:
-    controller = await engine.start_task("sh", "-c", TRAPS, stop_grace_period={"seconds": 30})
+async def test_shutdown_sends_sigterm(engine: DockerEngine) -> None:
+    controller = await engine.start_task(
+        "sh", "-c", HANDLES_SIGTERM, stop_grace_period={"seconds": 30}
+    )
     await controller.shutdown()
     assert 3 == (await controller.container_status()).exit_code
     assert "bye\n" == await read_output(controller)
 
 
-async def test_the_stop_signal_is_the_specs(engine: DockerEngine) -> None:
-    usr1 = TRAPS.replace("TERM", "USR1")
+async def test_shutdown_uses_the_configured_signal(engine: DockerEngine) -> None:
+    usr1 = HANDLES_SIGTERM.replace("TERM", "USR1")
     grace = {"seconds": 30}
     controller = await engine.start_task(
         "sh", "-c", usr1, stop_signal="SIGUSR1", stop_grace_period=grace
@@ -121,41 +128,45 @@ async def test_the_stop_signal_is_the_specs(engine: DockerEngine) -> None:
     assert 3 == (await controller.container_status()).exit_code
 
 
-async def test_what_minds_no_signal_is_killed_after_its_grace(engine: DockerEngine) -> None:
-    controller = await engine.start_task("sh", "-c", IGNORES, stop_grace_period={"seconds": 1})
-    await says(controller, b"ready")
-    began = time.monotonic()
+async def test_container_is_killed_after_the_grace_period(engine: DockerEngine) -> None:
+    controller = await engine.start_task(
+        "sh", "-c", IGNORES_SIGTERM, stop_grace_period={"seconds": 1}
+    )
+    await wait_for_output(controller, b"ready")
+    start = time.monotonic()
     await controller.shutdown()
-    assert 1 <= time.monotonic() - began < 10  # what others have
+    assert 1 <= time.monotonic() - start < 10  # The default grace period is 10 seconds.
     assert 137 == (await controller.container_status()).exit_code
 
 
-async def test_terminate_kills_at_once(engine: DockerEngine) -> None:
-    controller = await engine.start_task("sh", "-c", IGNORES, stop_grace_period={"seconds": 60})
+async def test_terminate_kills_immediately(engine: DockerEngine) -> None:
+    controller = await engine.start_task(
+        "sh", "-c", IGNORES_SIGTERM, stop_grace_period={"seconds": 60}
+    )
     await controller.terminate()
     assert 137 == (await controller.container_status()).exit_code
 
 
-async def test_many_stops_take_no_longer_than_one(engine: DockerEngine) -> None:
+async def test_containers_stop_concurrently(engine: DockerEngine) -> None:
     grace = {"seconds": 4}
     controllers = await asyncio.gather(
-        *(engine.start_task("sh", "-c", IGNORES, stop_grace_period=grace) for _ in range(8))
+        *(engine.start_task("sh", "-c", IGNORES_SIGTERM, stop_grace_period=grace) for _ in range(8))
     )
-    began = time.monotonic()
+    start = time.monotonic()
     await asyncio.gather(*(controller.shutdown() for controller in controllers))
-    assert time.monotonic() - began < 32  # one after another
+    assert time.monotonic() - start < 32  # Sequential stops would take this long.
 
 
-async def test_remove_leaves_nothing(engine: DockerEngine) -> None:
+async def test_remove_deletes_container_and_anonymous_volumes(engine: DockerEngine) -> None:
     controller = await engine.start_task("sleep", "60", mounts=[{"type": 1, "target": "/v"}])
     volume = (await engine.inspect(controller))["Mounts"][0]["Name"]
     await controller.remove()
     assert api.ContainerStatus() == await controller.container_status()
     with engine.daemon.client() as client:
-        assert volume not in [each["Name"] for each in client.volumes()["Volumes"] or ()]
+        assert volume not in [entry["Name"] for entry in client.volumes()["Volumes"] or ()]
 
 
-async def test_every_call_may_be_made_again(engine: DockerEngine) -> None:
+async def test_controller_calls_are_idempotent(engine: DockerEngine) -> None:
     controller = await engine.prepare_task("sleep", "60")
     await controller.prepare()
     await controller.start()
@@ -169,7 +180,7 @@ async def test_every_call_may_be_made_again(engine: DockerEngine) -> None:
     await controller.shutdown()
 
 
-async def test_a_missing_container_is_told(engine: DockerEngine) -> None:
+async def test_missing_container_raises_gone_error(engine: DockerEngine) -> None:
     controller = engine.controller(container_task("true"))
     with pytest.raises(GoneError):
         await controller.start()
@@ -177,7 +188,7 @@ async def test_a_missing_container_is_told(engine: DockerEngine) -> None:
         await controller.wait()
 
 
-async def test_a_container_removed_by_hand_ends_the_wait(engine: DockerEngine) -> None:
+async def test_manual_removal_interrupts_wait(engine: DockerEngine) -> None:
     controller = await engine.start_task("sleep", "60")
     waiting = asyncio.create_task(controller.wait())
     with engine.daemon.client() as client:
@@ -186,53 +197,53 @@ async def test_a_container_removed_by_hand_ends_the_wait(engine: DockerEngine) -
         await waiting
 
 
-async def test_a_restart_by_hand_is_no_end_of_the_task(
+async def test_manual_restart_does_not_end_the_task(
     engine: DockerEngine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(f"{DockerController.__module__}._RESTARTS_WITHIN", 60)  # on a busy host
-    polite = "trap 'exit 0' TERM; while :; do sleep 0.1; done"
-    controller = await engine.start_task("sh", "-c", polite)
-    waiting, pid = asyncio.create_task(controller.wait()), await pid_of(controller)
+    monkeypatch.setattr(f"{DockerController.__module__}._RESTART_TIMEOUT", 60)  # for slow hosts
+    script = "trap 'exit 0' TERM; while :; do sleep 0.1; done"
+    controller = await engine.start_task("sh", "-c", script)
+    waiting, pid = asyncio.create_task(controller.wait()), await task_pid(controller)
     with engine.daemon.client() as client:
         await asyncio.to_thread(client.restart, controller._name, 5)
-        await asyncio.wait([waiting], timeout=1)  # its end was told before that of the call
+        await asyncio.wait([waiting], timeout=1)  # The exit event was sent before restart returned.
         assert not waiting.done()
-        assert pid != await pid_of(controller)
+        assert pid != await task_pid(controller)
         monkeypatch.undo()
         await asyncio.to_thread(client.stop, controller._name, 5)
     await waiting
 
 
-async def pid_of(controller: DockerController) -> int:
+async def task_pid(controller: DockerController) -> int:
     return (await controller.container_status()).pid
 
 
-async def test_a_container_that_is_started_again_does_not_run_beside_its_successor(
+async def test_restarted_container_of_an_exited_task_is_stopped(
     engine: DockerEngine,
 ) -> None:
     controller = await engine.start_task(
         "sh", "-c", "[ -e /tmp/was ] && sleep 300; touch /tmp/was; exit 3"
     )
-    await exit_of(controller)
+    await wait_exit_error(controller)
     with engine.daemon.client() as client:
         await asyncio.to_thread(client.start, controller._name)
         await asyncio.to_thread(client.wait, controller._name, 20)
     assert 137 == (await controller.container_status()).exit_code
 
 
-async def test_a_command_that_is_not_there_fails_with_the_reason(engine: DockerEngine) -> None:
+async def test_missing_command_fails_the_start(engine: DockerEngine) -> None:
     controller = await engine.prepare_task("no-such-thing")
     with pytest.raises(ExecutorError, match=r"starting container failed: .*no-such-thing"):
         await controller.start()
     assert 127 == (await controller.container_status()).exit_code
 
 
-async def test_an_unknown_image_is_rejected_with_the_reason(engine: DockerEngine) -> None:
+async def test_unknown_image_is_rejected(engine: DockerEngine) -> None:
     with pytest.raises(RejectedError, match=r"^image: 127\.0\.0\.1:1/none:latest: .*refused"):
         await engine.prepare_task("true", image="127.0.0.1:1/none")
 
 
-async def test_a_pull_that_fails_goes_on_with_the_image_that_is_here(
+async def test_failed_pull_falls_back_to_the_local_image(
     engine: DockerEngine,
 ) -> None:
     with engine.daemon.client() as client:
@@ -240,7 +251,7 @@ async def test_a_pull_that_fails_goes_on_with_the_image_that_is_here(
     assert "hello\n" == await engine.run_task("echo", "hello", image="127.0.0.1:1/here:v1")
 
 
-async def test_a_name_that_another_container_has_is_rejected(engine: DockerEngine) -> None:
+async def test_name_conflict_is_rejected(engine: DockerEngine) -> None:
     task = container_task("true")
     controller = engine.controller(task)
     with engine.daemon.client() as client:
@@ -249,7 +260,7 @@ async def test_a_name_that_another_container_has_is_rejected(engine: DockerEngin
         await controller.prepare()
 
 
-async def test_network_attachments_are_refused(engine: DockerEngine) -> None:
+async def test_network_attachments_are_rejected(engine: DockerEngine) -> None:
     task = builders.task(spec=api.TaskSpec(attachment=api.NetworkAttachmentSpec(container_id="c")))
     assert engine.executor.accepts(task)
     with pytest.raises(RejectedError, match="network attachments"):
@@ -262,17 +273,17 @@ HEALTHY_SOON = "sleep 1; touch /tmp/ok; sleep 300"
 
 
 def health(command: str, **fields: object) -> api.HealthConfig:
-    soon = {"interval": times.duration(0.3), "timeout": times.duration(5), "retries": 3}
-    return api.HealthConfig(test=["CMD-SHELL", command], **{**soon, **fields})
+    defaults = {"interval": times.duration(0.3), "timeout": times.duration(5), "retries": 3}
+    return api.HealthConfig(test=["CMD-SHELL", command], **{**defaults, **fields})
 
 
-async def test_a_start_ends_when_it_is_healthy(engine: DockerEngine) -> None:
+async def test_start_waits_until_healthy(engine: DockerEngine) -> None:
     check = health("test -e /tmp/ok", retries=100)
     controller = await engine.start_task("sh", "-c", HEALTHY_SOON, healthcheck=check)
     assert "healthy" == (await engine.inspect(controller))["State"]["Health"]["Status"]
 
 
-async def test_what_is_not_healthy_is_stopped_and_fails(engine: DockerEngine) -> None:
+async def test_container_that_never_becomes_healthy_fails(engine: DockerEngine) -> None:
     check = health("echo broken; exit 1")
     controller = await engine.prepare_task("sleep", "300", healthcheck=check)
     with pytest.raises(ExitError, match="unhealthy container: broken"):
@@ -280,16 +291,16 @@ async def test_what_is_not_healthy_is_stopped_and_fails(engine: DockerEngine) ->
     assert (await engine.inspect(controller))["State"]["Status"] == "exited"
 
 
-async def test_what_turns_unhealthy_is_stopped_and_fails(engine: DockerEngine) -> None:
+async def test_container_that_becomes_unhealthy_fails(engine: DockerEngine) -> None:
     check = health("test ! -e /tmp/sick")
     command = "sleep 3; touch /tmp/sick; sleep 300"
     controller = await engine.start_task("sh", "-c", command, healthcheck=check)
-    error = await exit_of(controller)
+    error = await wait_exit_error(controller)
     assert "task: non-zero exit (137): unhealthy container" == str(error)
 
 
-async def test_a_pause_or_a_commit_harms_no_healthy_container(engine: DockerEngine) -> None:
-    """The engine calls a container unhealthy that it does not check for now."""
+async def test_pause_and_commit_do_not_fail_the_health_check(engine: DockerEngine) -> None:
+    """Docker reports a container as unhealthy while its checks are suspended."""
     controller = await engine.start_task("sleep", "300", healthcheck=health("true"))
     waiting = asyncio.create_task(controller.wait())
     with engine.daemon.client() as client:
@@ -302,30 +313,30 @@ async def test_a_pause_or_a_commit_harms_no_healthy_container(engine: DockerEngi
     waiting.cancel()
 
 
-async def test_a_paused_container_can_be_stopped(engine: DockerEngine) -> None:
+async def test_paused_container_can_be_stopped(engine: DockerEngine) -> None:
     controller = await engine.start_task("sleep", "300")
     with engine.daemon.client() as client:
         await asyncio.to_thread(client.pause, controller._name)
     await asyncio.wait_for(controller.shutdown(), 10)
 
 
-async def test_one_that_ends_before_it_is_healthy_is_told(engine: DockerEngine) -> None:
+async def test_exit_before_healthy_is_reported(engine: DockerEngine) -> None:
     controller = await engine.prepare_task("sh", "-c", "exit 4", healthcheck=health("false"))
     with pytest.raises(ExitError) as caught:
         await controller.start()
     assert 4 == caught.value.code
 
 
-async def test_a_start_waits_on_where_an_earlier_agent_left_it(engine: DockerEngine) -> None:
+async def test_new_agent_keeps_waiting_for_health(engine: DockerEngine) -> None:
     check = health("test -e /tmp/ok", retries=100)
     controller = await engine.prepare_task("sh", "-c", HEALTHY_SOON, healthcheck=check)
     starting = asyncio.create_task(controller.start())
-    await says_started(controller)
+    await wait_started(controller)
     starting.cancel()
     await asyncio.wait([starting])
     await engine.controller(controller._task).start()
     assert "healthy" == (await engine.inspect(controller))["State"]["Health"]["Status"]
 
 
-async def says_started(controller: DockerController) -> None:
+async def wait_started(controller: DockerController) -> None:
     await controller._wait_started()

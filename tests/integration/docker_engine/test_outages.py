@@ -1,4 +1,4 @@
-"""Agents and engines that go away and come back: tasks go on, and are never started twice."""
+"""Tests that containers survive agent and engine outages and are never started twice."""
 
 import asyncio
 import random
@@ -37,23 +37,23 @@ pytestmark = pytest.mark.timeout(120)
 
 @pytest.fixture
 async def next_engine(dockerd: Dockerd, state_dir: StateDir) -> AsyncIterator[DockerEngine]:
-    """As the next agent of the same node has it."""
+    """Provide a second executor for the same node, as a restarted agent would create."""
     async with docker_engine(dockerd, state_dir) as running:
         yield running
 
 
-async def pid_of(controller: DockerController) -> int:
+async def task_pid(controller: DockerController) -> int:
     return (await controller.container_status()).pid
 
 
-async def gone(engine: DockerEngine, controller: DockerController) -> None:
-    """Return as soon as its container is gone."""
+async def wait_removed(engine: DockerEngine, controller: DockerController) -> None:
+    """Wait until the controller's container has been removed."""
     with pytest.raises(GoneError):
         await engine.executor._engine.wait(controller._name, controller._task.id, lambda _: False)
 
 
-async def test_the_next_agent_adopts_a_running_container(engine, next_engine) -> None:
-    controller = await engine.started("sh", "-c", "sleep 3; exit 5")
+async def test_new_agent_adopts_a_running_container(engine, next_engine) -> None:
+    controller = await engine.start_task("sh", "-c", "sleep 3; exit 5")
     adopted = next_engine.controller(controller._task)
     await adopted.prepare()
     with pytest.raises(AlreadyStartedError):
@@ -63,7 +63,7 @@ async def test_the_next_agent_adopts_a_running_container(engine, next_engine) ->
     assert 5 == caught.value.code
 
 
-async def test_the_next_agent_starts_what_was_only_prepared(engine, next_engine) -> None:
+async def test_new_agent_starts_a_prepared_container(engine, next_engine) -> None:
     secret = builders.secret("key")
     controller = await engine.prepare_task(
         "cat",
@@ -78,11 +78,9 @@ async def test_the_next_agent_starts_what_was_only_prepared(engine, next_engine)
     assert "hidden" == await read_output(adopted)
 
 
-async def test_the_next_agent_hears_of_an_end_that_it_missed(
-    dockerd: Dockerd, state_dir: StateDir
-) -> None:
+async def test_new_agent_reports_an_earlier_exit(dockerd: Dockerd, state_dir: StateDir) -> None:
     async with docker_engine(dockerd, state_dir) as engine:
-        controller = await engine.started("sh", "-c", "exit 6")
+        controller = await engine.start_task("sh", "-c", "exit 6")
         with pytest.raises(ExitError):
             await controller.wait()
     async with docker_engine(dockerd, state_dir) as engine:
@@ -91,27 +89,25 @@ async def test_the_next_agent_hears_of_an_end_that_it_missed(
     assert 6 == caught.value.code
 
 
-async def test_an_engine_that_is_killed_and_comes_back_goes_on(
-    engine: DockerEngine, dockerd: Dockerd
-) -> None:
+async def test_task_survives_an_engine_crash(engine: DockerEngine, dockerd: Dockerd) -> None:
     controller = await engine.start_task("sh", "-c", "while [ ! -e /tmp/end ]; do sleep 0.1; done")
-    pid, waiting = await pid_of(controller), asyncio.create_task(waited(controller))
+    pid, waiting = await task_pid(controller), asyncio.create_task(wait_with_retries(controller))
     await asyncio.to_thread(dockerd.kill)
-    with pytest.raises(TemporaryError, match="no answer from the Docker engine unix:"):
-        await away(controller)
+    with pytest.raises(TemporaryError, match="cannot reach Docker Engine at unix:"):
+        await poll_until_error(controller)
     await asyncio.to_thread(dockerd.start)
-    await back(engine)
-    assert pid == await pid_of(controller)
+    await wait_reconnected(engine)
+    assert pid == await task_pid(controller)
     assert not waiting.done()
     Path(f"/proc/{pid}/root/tmp/end").touch()
     await waiting
 
 
-async def test_an_end_while_the_engine_was_away_is_heard(
+async def test_exit_during_an_engine_outage_is_detected(
     engine: DockerEngine, dockerd: Dockerd
 ) -> None:
     controller = await engine.start_task("sh", "-c", "while [ ! -e /tmp/end ]; do sleep 0.1; done")
-    pid, waiting = await pid_of(controller), asyncio.create_task(waited(controller))
+    pid, waiting = await task_pid(controller), asyncio.create_task(wait_with_retries(controller))
     await asyncio.to_thread(dockerd.stop)
     Path(f"/proc/{pid}/root/tmp/end").touch()
     await asyncio.to_thread(dockerd.start)
@@ -119,8 +115,8 @@ async def test_an_end_while_the_engine_was_away_is_heard(
     assert waiting.done()
 
 
-async def waited(controller: DockerController) -> None:
-    """As a task manager waits: what is only for now is tried again."""
+async def wait_with_retries(controller: DockerController) -> None:
+    """Wait for the exit and retry temporary errors, as a task manager does."""
     while True:
         try:
             await controller.wait()
@@ -130,59 +126,59 @@ async def waited(controller: DockerController) -> None:
             return
 
 
-async def away(controller: DockerController) -> None:
-    """Ask until it is known that the engine is gone."""
+async def poll_until_error(controller: DockerController) -> None:
+    """Query the engine until a call fails."""
     while True:
         await controller.port_status()
         await asyncio.sleep(0.05)
 
 
-async def back(engine: DockerEngine) -> None:
-    found = asyncio.Event()
-    engine.executor._engine.on_connect(found.set)
+async def wait_reconnected(engine: DockerEngine) -> None:
+    connected = asyncio.Event()
+    engine.executor._engine.on_connect(connected.set)
     if engine.executor._engine._client is None:
-        await found.wait()
+        await connected.wait()
 
 
 # Orphans
 
 
-async def test_containers_without_a_task_are_removed(dockerd: Dockerd, state_dir) -> None:
+async def test_orphaned_containers_are_removed(dockerd: Dockerd, state_dir) -> None:
     secret = builders.secret("key")
     async with docker_engine(dockerd, state_dir) as engine:
-        orphan = await engine.started(
+        orphan = await engine.start_task(
             "sleep", "60", dependencies=make_dependencies([secret]), secrets=[secret_file(secret)]
         )
-        kept = await engine.started("sleep", "60")
+        kept = await engine.start_task("sleep", "60")
         file = Path((await engine.inspect(orphan))["Mounts"][0]["Source"])
     async with docker_engine(dockerd, state_dir, adopt=[kept._task.id]) as engine:
-        await gone(engine, orphan_of(engine, orphan))
-        assert await pid_of(engine.controller(kept._task))
+        await wait_removed(engine, untracked_controller(engine, orphan))
+        assert await task_pid(engine.controller(kept._task))
         assert await eventually(lambda: not file.exists(), seconds=20)
 
 
-def orphan_of(engine: DockerEngine, orphan: DockerController) -> DockerController:
-    """The same container, seen by the next agent, without a task of its own."""
+def untracked_controller(engine: DockerEngine, orphan: DockerController) -> DockerController:
+    """Create a controller for the container without registering its task with the executor."""
     return DockerController(
-        orphan._task, make_dependencies(), engine.state_dir.tasks / "none", engine.executor._around
+        orphan._task, make_dependencies(), engine.state_dir.tasks / "none", engine.executor._context
     )
 
 
-async def test_containers_of_others_are_left_alone(dockerd: Dockerd, state_dir) -> None:
+async def test_containers_of_other_nodes_are_kept(dockerd: Dockerd, state_dir) -> None:
     with state_directory() as other_dir:
         async with docker_engine(dockerd, other_dir) as other:
-            theirs = await other.start_task("sleep", "60")
+            foreign = await other.start_task("sleep", "60")
             async with docker_engine(dockerd, state_dir) as engine:
-                orphan = await engine.started("sleep", "60")
+                orphan = await engine.start_task("sleep", "60")
             async with docker_engine(dockerd, state_dir, adopt=[]) as engine:
-                await gone(engine, orphan_of(engine, orphan))
-            assert await pid_of(theirs)
+                await wait_removed(engine, untracked_controller(engine, orphan))
+            assert await task_pid(foreign)
 
 
 # Addresses
 
 
-async def test_an_engine_that_is_not_there_yet_is_found_later(
+async def test_executor_connects_once_the_engine_starts(
     dockerd: Dockerd, state_dir: StateDir
 ) -> None:
     socket = state_dir.root / "docker.sock"
@@ -190,16 +186,16 @@ async def test_an_engine_that_is_not_there_yet_is_found_later(
     running = asyncio.create_task(executor.run())
     with pytest.raises(TemporaryError, match=r"docker.sock: No such file or directory"):
         await executor.describe(api.NodeDescription())
-    found = asyncio.Event()
-    executor._engine.on_connect(found.set)
+    connected = asyncio.Event()
+    executor._engine.on_connect(connected.set)
     socket.symlink_to(dockerd.socket)
-    await found.wait()
+    await connected.wait()
     await executor.describe(api.NodeDescription())
     running.cancel()
     await asyncio.wait([running])
 
 
-async def test_an_engine_over_tcp_runs_tasks(dockerd: Dockerd, state_dir: StateDir) -> None:
+async def test_engine_over_tcp(dockerd: Dockerd, state_dir: StateDir) -> None:
     async with tcp_proxy(dockerd) as port:
         address = f"tcp://127.0.0.1:{port}"
         async with docker_engine(dockerd, state_dir, address=address) as engine:
@@ -207,6 +203,6 @@ async def test_an_engine_over_tcp_runs_tasks(dockerd: Dockerd, state_dir: StateD
 
 
 @pytest.mark.parametrize("address", ["unix://", "unix://host/path", "tcp://", "ssh://host"])
-def test_an_address_that_is_none_cannot_boot(state_dir: StateDir, address: str) -> None:
-    with pytest.raises(CannotBootError, match=r"an engine is unix:///path/to.sock or tcp://"):
+def test_invalid_address_is_rejected(state_dir: StateDir, address: str) -> None:
+    with pytest.raises(CannotBootError, match=r"expected unix:///path/to.sock or tcp://"):
         DockerExecutor(address, state_dir, SystemClock(), random.Random())

@@ -1,4 +1,4 @@
-"""An engine without live-restore takes its containers along when it restarts."""
+"""Tests for an engine without live-restore, which stops its containers when it restarts."""
 
 import asyncio
 import time
@@ -15,13 +15,13 @@ from workers.agent.executors.errors import ExecutorError, TemporaryError
 
 pytestmark = pytest.mark.timeout(120)
 
-POLITE = ("sh", "-c", "trap 'exit 0' TERM; while :; do sleep 0.1; done")
-RUDE = ("sleep", "1000")
+EXITS_CLEANLY = ("sh", "-c", "trap 'exit 0' TERM; while :; do sleep 0.1; done")
+IGNORES_SIGTERM = ("sleep", "1000")
 
 
 @pytest.fixture(scope="module")
 def dockerd() -> Iterator[Dockerd]:
-    """Engines are made so, unless one is told otherwise; this one is in Japan."""
+    """Run an engine without live-restore (Docker's default) in a time zone other than UTC."""
     gpu = "--node-generic-resource=GPU=GPU-aaa"
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("TZ", "Asia/Tokyo")
@@ -35,8 +35,8 @@ async def engine(dockerd: Dockerd, state_dir: StateDir) -> AsyncIterator[DockerE
         yield running
 
 
-async def end_of(controller: DockerController) -> ExecutorError | None:
-    """As a task manager hears it: what is only for now is tried again."""
+async def wait_for_result(controller: DockerController) -> ExecutorError | None:
+    """Wait for the exit, retrying temporary errors, and return the task's error if it failed."""
     while True:
         try:
             await controller.wait()
@@ -48,57 +48,59 @@ async def end_of(controller: DockerController) -> ExecutorError | None:
             return None
 
 
-def went_along(controller: DockerController, error: ExecutorError | None) -> bool:
-    """As managers judge it."""
+def is_engine_loss(controller: DockerController, error: ExecutorError | None) -> bool:
+    """Return whether a manager would attribute the error to the loss of the engine."""
     status = api.TaskStatus(state=api.TaskState.FAILED, err=str(error))
     return tasks.lost_engine(api.Task(id=controller._task.id, status=status))
 
 
-@pytest.mark.parametrize("end", [Dockerd.stop, Dockerd.kill])
-async def test_what_an_engine_stopped_did_not_complete(
-    engine: DockerEngine, dockerd: Dockerd, end: Callable[[Dockerd], None]
+@pytest.mark.parametrize("stop", [Dockerd.stop, Dockerd.kill])
+async def test_engine_restart_is_not_reported_as_completion(
+    engine: DockerEngine, dockerd: Dockerd, stop: Callable[[Dockerd], None]
 ) -> None:
-    controllers = [await engine.start_task(*command) for command in (POLITE, RUDE)]
-    waiting = [asyncio.create_task(end_of(one)) for one in controllers]
-    await asyncio.to_thread(end, dockerd)
+    controllers = [
+        await engine.start_task(*command) for command in (EXITS_CLEANLY, IGNORES_SIGTERM)
+    ]
+    waiting = [asyncio.create_task(wait_for_result(controller)) for controller in controllers]
+    await asyncio.to_thread(stop, dockerd)
     await asyncio.to_thread(dockerd.start)
-    for one, error in zip(controllers, await asyncio.gather(*waiting), strict=True):
-        assert went_along(one, error), error
+    for controller, error in zip(controllers, await asyncio.gather(*waiting), strict=True):
+        assert is_engine_loss(controller, error), error
 
 
-async def test_the_next_agent_knows_it_too(dockerd: Dockerd, state_dir: StateDir) -> None:
-    """As after a restart of the host."""
+async def test_new_agent_detects_an_engine_restart(dockerd: Dockerd, state_dir: StateDir) -> None:
+    """Both the agent and the engine restart, as in a reboot."""
     async with docker_engine(dockerd, state_dir) as engine:
-        controller = await engine.started(*POLITE)
+        controller = await engine.start_task(*EXITS_CLEANLY)
     await asyncio.to_thread(dockerd.stop)
     await asyncio.to_thread(dockerd.start)
     async with docker_engine(dockerd, state_dir) as engine:
-        again = engine.controller(controller._task)
-        assert went_along(again, await end_of(again))
+        adopted = engine.controller(controller._task)
+        assert is_engine_loss(adopted, await wait_for_result(adopted))
 
 
-async def test_what_ended_by_itself_keeps_its_exit_status(engine: DockerEngine) -> None:
-    assert None is await end_of(await engine.start_task("true"))
+async def test_normal_exit_keeps_its_status(engine: DockerEngine) -> None:
+    assert None is await wait_for_result(await engine.start_task("true"))
 
 
-async def test_a_node_keeps_its_gpus_and_labels_while_its_engine_is_away(
+async def test_gpus_and_labels_are_reported_during_an_outage(
     engine: DockerEngine, dockerd: Dockerd
 ) -> None:
-    before, meanwhile = api.NodeDescription(), api.NodeDescription()
+    before, during = api.NodeDescription(), api.NodeDescription()
     await engine.executor.describe(before)
     await asyncio.to_thread(dockerd.stop)
-    await engine.executor.describe(meanwhile)
+    await engine.executor.describe(during)
     await asyncio.to_thread(dockerd.start)
-    assert before == meanwhile
+    assert before == during
     assert "GPU-aaa" == before.resources.generic[0].named_resource_spec.value
     assert {"rack": "r1"} == dict(before.engine.labels)
 
 
-async def test_a_log_has_its_times_wherever_the_engine_is(engine: DockerEngine) -> None:
-    """The driver `local` gives them in the engine's own time zone."""
+async def test_log_timestamps_account_for_the_time_zone(engine: DockerEngine) -> None:
+    """The `local` log driver reports timestamps in the engine's time zone."""
     driver = {"log_driver": {"name": "local"}}
     controller = await engine.start_task("echo", "hello", spec=driver)
     await controller.wait()
-    (message,) = [one async for one in controller.logs(api.LogSubscriptionOptions())]
+    (message,) = [entry async for entry in controller.logs(api.LogSubscriptionOptions())]
     assert b"hello\n" == message.data
     assert abs(time.time() - message.timestamp.seconds) < 60

@@ -1,4 +1,4 @@
-"""Host processes on a supervisord that each test has to itself."""
+"""Fixtures that give each test its own supervisord."""
 
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -30,7 +30,7 @@ async def any_engine(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> AsyncIterator[HostEngine]:
-    """An engine with the current plugin, and one whose supervisord predates an upgrade."""
+    """Provide an engine with the current plugin, then one with the 0.2.0 plugin."""
     if request.param != "current":
         source = check_out("1ac778c", tmp_path / "release")
         monkeypatch.setattr(private_supervisord, "environment", lambda: {"PYTHONPATH": str(source)})

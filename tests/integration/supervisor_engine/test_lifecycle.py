@@ -1,4 +1,4 @@
-"""Host processes in a real supervisord: what their spec asks is what they get."""
+"""Tests for the lifecycle of host processes on a real supervisord."""
 
 import asyncio
 import os
@@ -43,34 +43,34 @@ pytestmark = pytest.mark.timeout(60)
 as_root = pytest.mark.skipif(os.getuid() != 0, reason="needs root")
 
 
-# Life and end
+# Start and exit
 
 
-async def test_the_node_says_that_it_has_the_engine(engine: HostEngine) -> None:
+async def test_describe_advertises_the_engine(engine: HostEngine) -> None:
     description = api.NodeDescription()
     await engine.executor.describe(description)
-    named = [(plugin.type, plugin.name) for plugin in description.engine.plugins]
-    assert [("Engine", "supervisor")] == named
+    plugins = [(plugin.type, plugin.name) for plugin in description.engine.plugins]
+    assert [("Engine", "supervisor")] == plugins
     assert description.engine.engine_version
 
 
-async def test_a_task_that_ends_well_completes(engine: HostEngine) -> None:
+async def test_successful_task_completes(engine: HostEngine) -> None:
     controller = await engine.start_task("true")
     await controller.wait()
     assert 0 == (await controller.container_status()).exit_code
 
 
-async def test_an_exit_status_is_told(engine: HostEngine) -> None:
+async def test_exit_code_is_reported(engine: HostEngine) -> None:
     error = await wait_exit_error(await engine.start_task("sh", "-c", "exit 3"))
     assert (3, "task: non-zero exit (3)") == (error.code, str(error))
 
 
-async def test_a_signal_is_named(engine: HostEngine) -> None:
+async def test_fatal_signal_is_reported_by_name(engine: HostEngine) -> None:
     error = await wait_exit_error(await engine.start_task("sh", "-c", "kill -SEGV $$"))
     assert (139, "task: non-zero exit (139): SIGSEGV") == (error.code, str(error))
 
 
-async def test_the_container_status_names_the_program(engine: HostEngine) -> None:
+async def test_container_status_has_program_name_and_pid(engine: HostEngine) -> None:
     task = host_task("sleep", "60")
     controller = engine.controller(task)
     await controller.prepare()
@@ -80,18 +80,16 @@ async def test_the_container_status_names_the_program(engine: HostEngine) -> Non
     assert is_alive(status.pid)
 
 
-async def test_args_alone_are_a_command(engine: HostEngine) -> None:
+async def test_args_without_a_command_are_executed(engine: HostEngine) -> None:
     assert "hello\n" == await engine.run_task(args=["echo", "hello"])
 
 
-async def test_an_unknown_command_is_rejected_with_the_reason(engine: HostEngine) -> None:
+async def test_unknown_command_is_rejected(engine: HostEngine) -> None:
     with pytest.raises(RejectedError, match="command: no-such-thing is not found in /usr/local"):
         await engine.prepare_task("no-such-thing")
 
 
-async def test_a_command_that_exec_refuses_fails_the_start(
-    engine: HostEngine, tmp_path: Path
-) -> None:
+async def test_exec_error_fails_the_start(engine: HostEngine, tmp_path: Path) -> None:
     script = tmp_path / "script"
     script.write_text("#!/no/such/interpreter\n")
     script.chmod(0o755)
@@ -100,7 +98,7 @@ async def test_a_command_that_exec_refuses_fails_the_start(
         await controller.start()
 
 
-async def test_every_call_may_be_made_again(engine: HostEngine) -> None:
+async def test_controller_calls_are_idempotent(engine: HostEngine) -> None:
     controller = await engine.start_task("sleep", "60")
     await controller.prepare()
     with pytest.raises(AlreadyStartedError):
@@ -113,7 +111,7 @@ async def test_every_call_may_be_made_again(engine: HostEngine) -> None:
     assert api.ContainerStatus() == await controller.container_status()
 
 
-async def test_remove_leaves_nothing(engine: HostEngine) -> None:
+async def test_remove_deletes_process_files_and_program(engine: HostEngine) -> None:
     controller = await engine.start_task("sh", "-c", "echo hello; sleep 60")
     pid = await task_pid(controller)
     await controller.remove()
@@ -122,48 +120,48 @@ async def test_remove_leaves_nothing(engine: HostEngine) -> None:
     assert "" == supervisorctl(engine.state_dir.supervisor, "status")
 
 
-async def test_a_task_runs_once(engine: HostEngine) -> None:
+async def test_task_cannot_be_started_twice(engine: HostEngine) -> None:
     controller = await engine.start_task("true")
     await controller.wait()
     name = (await controller.container_status()).container_id
     assert "ERROR (spawn error)" in supervisorctl(engine.state_dir.supervisor, "start", name)
 
 
-# How fast it is known
+# Responsiveness
 
 
-async def test_an_end_is_known_within_200_milliseconds(engine: HostEngine) -> None:
-    taken = []
+async def test_exit_is_detected_within_200_milliseconds(engine: HostEngine) -> None:
+    durations = []
     for _ in range(5):
-        # Its output is closed, so nothing but the signal tells supervisord.
+        # With its output closed, supervisord learns of the exit only through SIGCHLD.
         controller = await engine.start_task("sh", "-c", "exec >/dev/null 2>&1 sleep 60")
         waiting = asyncio.create_task(controller.wait())
         pid = await task_pid(controller)
-        begun = time.monotonic()
+        start = time.monotonic()
         os.kill(pid, signal.SIGKILL)
         with pytest.raises(ExitError):
             await waiting
-        taken.append(time.monotonic() - begun)
-    assert statistics.median(taken) < 0.2
+        durations.append(time.monotonic() - start)
+    assert statistics.median(durations) < 0.2
 
 
 async def test_two_hundred_tasks_run_within_seconds(engine: HostEngine) -> None:
-    begun = time.monotonic()
+    start = time.monotonic()
     async with asyncio.TaskGroup() as group:
         for _ in range(200):
             group.create_task(engine.start_task("sleep", "60"))
-    assert time.monotonic() - begun < 20  # two, with the processors to itself
+    assert time.monotonic() - start < 20  # About two seconds on an idle host.
     async with engine.client() as client:
         assert await client.call("swarmd.stopAllTasks")
         assert [] == (await client.changes("", 0, "")).programs
 
 
-async def test_a_subscriber_that_does_not_read_freezes_nothing(
+async def test_stalled_subscriber_does_not_block_supervisord(
     engine: HostEngine, tmp_path: Path
 ) -> None:
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as deaf:
-        path = str(engine.state_dir.root / "deaf")
-        deaf.bind(path)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as subscriber:
+        path = str(engine.state_dir.root / "subscriber")
+        subscriber.bind(path)
         async with engine.client() as client:
             for _ in range(100):
                 await client.changes("", 0, path)  # the socket's queue holds ten
@@ -171,29 +169,29 @@ async def test_a_subscriber_that_does_not_read_freezes_nothing(
             await (await engine.start_task("true")).wait()
 
 
-# Which supervisord
+# Selecting a supervisord
 
 
-async def test_a_second_executor_adopts_what_runs_and_what_ended_meanwhile(
+async def test_new_executor_adopts_running_and_exited_tasks(
     state_dir: StateDir,
 ) -> None:
-    runs, ended = host_task("sleep", "60"), host_task("sh", "-c", "sleep 0.3; exit 5")
+    running, exited = host_task("sleep", "60"), host_task("sh", "-c", "sleep 0.3; exit 5")
     async with host_engine(state_dir) as first:
-        for task in (runs, ended):
+        for task in (running, exited):
             await first.controller(task).prepare()
             await first.controller(task).start()
-        supervisord, pid = first.pid, await task_pid(first.controller(runs))
+        supervisord, pid = first.pid, await task_pid(first.controller(running))
     async with host_engine(state_dir) as second:
         with pytest.raises(AlreadyStartedError):
-            await second.controller(runs).start()
-        assert 5 == (await wait_exit_error(second.controller(ended))).code
-        assert (supervisord, pid) == (second.pid, await task_pid(second.controller(runs)))
+            await second.controller(running).start()
+        assert 5 == (await wait_exit_error(second.controller(exited))).code
+        assert (supervisord, pid) == (second.pid, await task_pid(second.controller(running)))
 
 
-async def test_tasks_run_in_a_supervisord_that_the_first_release_started(
+async def test_tasks_run_with_the_first_plugin_version(
     state_dir: StateDir, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    older = private_supervisord._CONFIG.replace(interface.__name__, legacy_plugin.__name__)
+    older = private_supervisord._CONFIG.replace(interface.__package__, legacy_plugin.__name__)
     monkeypatch.setattr(private_supervisord, "_CONFIG", older)
     async with host_engine(state_dir) as engine:
         assert FIRST_PLUGIN == engine.executor._link.plugin
@@ -201,7 +199,7 @@ async def test_tasks_run_in_a_supervisord_that_the_first_release_started(
         assert "hello\n" == await engine.run_task("echo", "hello", labels=labels)
 
 
-async def test_the_supervisord_that_runs_swarmd_is_used(
+async def test_parent_supervisord_is_used(
     engine: HostEngine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SUPERVISOR_SERVER_URL", engine.url)
@@ -213,7 +211,7 @@ async def test_the_supervisord_that_runs_swarmd_is_used(
     assert task.id in supervisorctl(engine.state_dir.supervisor, "status")
 
 
-async def test_a_named_supervisord_is_used(engine: HostEngine) -> None:
+async def test_configured_supervisord_is_used(engine: HostEngine) -> None:
     with state_directory() as other:
         address = engine.url.replace("unix://", "supervisor://")
         async with host_engine(other, address) as named:
@@ -222,13 +220,13 @@ async def test_a_named_supervisord_is_used(engine: HostEngine) -> None:
 
 
 @pytest.mark.parametrize("address", ["supervisor://host:9001", "supervisor:///" + "x" * 107])
-async def test_an_address_that_is_none_is_refused(state_dir: StateDir, address: str) -> None:
+async def test_invalid_address_is_rejected(state_dir: StateDir, address: str) -> None:
     with pytest.raises(CannotBootError, match="engine address"):
         async with host_engine(state_dir, address):
             pass
 
 
-async def test_a_long_state_directory_gets_a_short_socket(state_dir: StateDir) -> None:
+async def test_long_state_directory_uses_a_short_socket_path(state_dir: StateDir) -> None:
     deep = StateDir(state_dir.root / ("x" * 120))
     deep.make()
     async with host_engine(deep) as engine:
@@ -242,12 +240,12 @@ async def test_a_long_state_directory_gets_a_short_socket(state_dir: StateDir) -
 
 @pytest.fixture
 def unit() -> Iterator[Path]:
-    """A cgroup as systemd gives it to a unit with Delegate=yes, and we are in it."""
+    """Move this process into a cgroup like that of a systemd unit with Delegate=yes."""
     mounted = parse_mounts(Path("/proc/mounts").read_text())
-    v2 = next((one.path for one in mounted if one.version == V2), None)
+    v2 = next((hierarchy.path for hierarchy in mounted if hierarchy.version == V2), None)
     if v2 is None or os.getuid() != 0:
-        pytest.skip("needs root and cgroups of version 2")
-    here = v2 / parse_own(Path("/proc/self/cgroup").read_text())
+        pytest.skip("needs root and cgroup v2")
+    original = v2 / parse_own(Path("/proc/self/cgroup").read_text())
     unit = v2 / f"{os.getpid()}.service"
     unit.mkdir()
     os.setxattr(unit, "trusted.delegate", b"1")
@@ -255,12 +253,12 @@ def unit() -> Iterator[Path]:
     try:
         yield unit
     finally:
-        (here / "cgroup.procs").write_text(str(os.getpid()))
-        for place, _, _ in os.walk(unit, topdown=False):
-            Path(place).rmdir()
+        (original / "cgroup.procs").write_text(str(os.getpid()))
+        for directory, _, _ in os.walk(unit, topdown=False):
+            Path(directory).rmdir()
 
 
-async def test_tasks_are_held_to_what_systemd_holds_the_unit_to(unit: Path) -> None:
+async def test_tasks_run_inside_a_delegated_unit_cgroup(unit: Path) -> None:
     with state_directory() as state_dir:
         async with host_engine(state_dir) as engine:
             text = await engine.run_task("grep", "0::", "/proc/self/cgroup")
@@ -277,20 +275,20 @@ async def test_supervisorctl_shows_the_tasks(engine: HostEngine) -> None:
     assert [f"db:1.{controller._task.id}", "RUNNING"] == line[:2]
 
 
-async def test_supervisorctl_update_leaves_the_tasks_alone(engine: HostEngine) -> None:
+async def test_supervisorctl_update_keeps_tasks(engine: HostEngine) -> None:
     controller = await engine.start_task("sleep", "60")
     supervisorctl(engine.state_dir.supervisor, "update")
     assert is_alive(await task_pid(controller))
 
 
-async def test_a_task_that_supervisorctl_stops_has_ended(engine: HostEngine) -> None:
+async def test_supervisorctl_stop_is_reported(engine: HostEngine) -> None:
     controller = await engine.start_task("sleep", "60")
     waiting = asyncio.create_task(wait_exit_error(controller))
     supervisorctl(engine.state_dir.supervisor, "stop", "web:*")
     assert 143 == (await waiting).code
 
 
-async def test_a_task_that_supervisorctl_removed_is_gone(engine: HostEngine) -> None:
+async def test_supervisorctl_remove_deletes_the_task(engine: HostEngine) -> None:
     controller = await engine.start_task("true")
     await controller.wait()
     supervisorctl(engine.state_dir.supervisor, "remove", "web")
@@ -298,13 +296,15 @@ async def test_a_task_that_supervisorctl_removed_is_gone(engine: HostEngine) -> 
         assert [] == (await client.changes("", 0, "")).programs
 
 
-# What it costs
+# Memory footprint
 
 
-def test_the_plugin_brings_neither_protobuf_nor_grpc_into_supervisord() -> None:
+def test_plugin_does_not_import_protobuf_grpc_or_asyncio() -> None:
     code = (
         "import sys, workers.agent.executors.supervisor.plugin.interface\n"
         "print([name for name in ('google.protobuf', 'grpc', 'asyncio') if name in sys.modules])"
     )
-    said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert "[]" == said.stdout.strip()
+    result = subprocess.run(
+        [sys.executable, "-c", code], capture_output=True, text=True, check=True
+    )
+    assert "[]" == result.stdout.strip()

@@ -103,7 +103,7 @@ async def test_health_check_has_the_same_restrictions(engine: HostEngine, tmp_pa
 
 @as_root
 @pytest.mark.parametrize("any_engine", ["0.2.0"], indirect=True)
-async def test_older_plugin_rejects_what_it_cannot_apply(any_engine: HostEngine) -> None:
+async def test_older_plugin_rejects_unsupported_settings(any_engine: HostEngine) -> None:
     cases: dict[str, dict[str, Any]] = {
         "capability_drop": {"capability_drop": ["ALL"]},
         "capability_add": {"capability_add": ["CHOWN"]},

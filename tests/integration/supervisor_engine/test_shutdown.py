@@ -1,4 +1,4 @@
-"""What happens to tasks when supervisord itself shuts down."""
+"""Tests for the handling of tasks when supervisord itself shuts down."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""What a host process's spec asks is what it gets: a user, limits, a health check, kept output."""
+"""Tests that spec fields take effect on real host processes."""
 
 import asyncio
 import os
@@ -29,24 +29,24 @@ as_root = pytest.mark.skipif(os.getuid() != 0, reason="needs root")
 
 @pytest.fixture(scope="module")
 def state_dir() -> Iterator[StateDir]:
-    """With one supervisord for all tests here, which each come to as the next agent does."""
+    """Share one supervisord in this module. Each test reconnects to it like a new agent."""
     with state_directory() as directory:
         yield directory
 
 
-# Its surroundings
+# Process environment
 
 
-async def test_a_task_s_environment_is_its_own(
+async def test_environment_is_not_inherited(
     engine: HostEngine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    text = await engine.run_task("env", env=["A=b=c", "PATH=/bin:/usr/bin", "GONE", "USER"])
-    names = {line.partition("=")[0] for line in text.splitlines()}
+    output = await engine.run_task("env", env=["A=b=c", "PATH=/bin:/usr/bin", "GONE", "USER"])
+    names = {line.partition("=")[0] for line in output.splitlines()}
     assert {"A", "PATH", "HOME", "LOGNAME", "SWARMD_TASK_ID", "SWARMD_SUPERVISOR"} == names
-    assert "A=b=c\n" in text
+    assert "A=b=c\n" in output
 
 
-async def test_templates_are_filled_in(engine: HostEngine) -> None:
+async def test_templates_are_expanded(engine: HostEngine) -> None:
     node = builders.node(id="n1")
     node.description.hostname = "host-a"
     await engine.executor.configure(node)
@@ -54,35 +54,35 @@ async def test_templates_are_filled_in(engine: HostEngine) -> None:
     assert "web.1@host-a\n" == await engine.run_task("sh", "-c", "echo $X", env=[f"X={template}"])
 
 
-async def test_a_task_runs_in_its_directory(engine: HostEngine) -> None:
+async def test_working_directory(engine: HostEngine) -> None:
     assert "/usr/bin\n" == await engine.run_task("pwd", dir="/usr/bin")
 
 
-async def test_a_task_has_the_umask_of_its_label(engine: HostEngine) -> None:
+async def test_umask(engine: HostEngine) -> None:
     assert "0022\n" == await engine.run_task("sh", "-c", "umask")
     assert "0027\n" == await engine.run_task("sh", "-c", "umask", labels={"swarmd.umask": "027"})
 
 
-async def test_exit_codes_that_are_expected_are_no_failure(engine: HostEngine) -> None:
+async def test_expected_exit_codes(engine: HostEngine) -> None:
     labels = {"swarmd.exitcodes": "2,3"}
     assert "" == await engine.run_task("sh", "-c", "exit 3", labels=labels)
     unexpected = await engine.start_task("true", labels=labels)
-    assert "task: exit (0), which its exit codes do not name" == str(
+    assert "task: exit (0), which is not an expected exit code" == str(
         await wait_exit_error(unexpected)
     )
 
 
 @as_root
-async def test_a_task_runs_as_its_user_and_groups(engine: HostEngine) -> None:
+async def test_user_and_groups(engine: HostEngine) -> None:
     script = "id -u; id -g; id -G"
-    text = await engine.run_task("sh", "-c", script, user="nobody:daemon", groups=["mail"])
-    uid, gid, groups = text.splitlines()
+    output = await engine.run_task("sh", "-c", script, user="nobody:daemon", groups=["mail"])
+    uid, gid, groups = output.splitlines()
     assert ("65534", "1") == (uid, gid)
     assert "8" in groups.split()
     assert "0" not in groups.split()
 
 
-async def test_a_user_that_does_not_exist_is_rejected(engine: HostEngine) -> None:
+async def test_unknown_user_is_rejected(engine: HostEngine) -> None:
     with pytest.raises(RejectedError, match="user: there is no user nosuchuser on this host"):
         await engine.prepare_task("true", user="nosuchuser")
 
@@ -93,35 +93,35 @@ async def test_ulimits_are_set(engine: HostEngine) -> None:
     assert "64\n128\n" == await engine.run_task("sh", "-c", script, ulimits=[limit])
 
 
-async def test_a_task_has_a_session_of_its_own_and_no_input(engine: HostEngine) -> None:
+async def test_task_has_its_own_session_and_empty_stdin(engine: HostEngine) -> None:
     script = "import os, sys; print(os.getsid(0) == os.getpid(), repr(sys.stdin.read()))"
     assert "True ''\n" == await engine.run_task("python3", "-c", script)
 
 
-async def test_a_task_dies_of_a_broken_pipe_as_elsewhere(engine: HostEngine) -> None:
+async def test_sigpipe_is_not_ignored(engine: HostEngine) -> None:
     assert "141\n" == await engine.run_task("bash", "-c", "yes | true; echo ${PIPESTATUS[0]}")
 
 
-async def test_a_task_inherits_no_descriptor(engine: HostEngine) -> None:
-    text = await engine.run_task("sh", "-c", "ls /proc/self/fd")
-    assert ["0", "1", "2", "3"] == text.split()  # 3 is the directory that ls reads
+async def test_descriptors_are_not_inherited(engine: HostEngine) -> None:
+    output = await engine.run_task("sh", "-c", "ls /proc/self/fd")
+    assert ["0", "1", "2", "3"] == output.split()  # 3 is the directory that ls reads
 
 
 @as_root
-async def test_the_oom_score_is_set(engine: HostEngine) -> None:
-    text = await engine.run_task("cat", "/proc/self/oom_score_adj", oom_score_adj=500)
-    assert "500\n" == text
+async def test_oom_score_adj(engine: HostEngine) -> None:
+    output = await engine.run_task("cat", "/proc/self/oom_score_adj", oom_score_adj=500)
+    assert "500\n" == output
 
 
 async def test_no_new_privileges_is_set(engine: HostEngine) -> None:
     privileges = api.Privileges(no_new_privileges=True)
-    text = await engine.run_task("grep", "NoNewPrivs", "/proc/self/status", privileges=privileges)
-    assert ["NoNewPrivs:", "1"] == text.split()
+    output = await engine.run_task("grep", "NoNewPrivs", "/proc/self/status", privileges=privileges)
+    assert ["NoNewPrivs:", "1"] == output.split()
 
 
 # Limits
 
-HOG = "x = []\nwhile True: x.append(bytearray(1 << 20))"
+MEMORY_HOG = "x = []\nwhile True: x.append(bytearray(1 << 20))"
 
 
 def limits(**fields: int) -> dict[str, api.ResourceRequirements]:
@@ -129,15 +129,15 @@ def limits(**fields: int) -> dict[str, api.ResourceRequirements]:
 
 
 @as_root
-async def test_a_memory_hog_is_killed_and_told_as_out_of_memory(engine: HostEngine) -> None:
+async def test_oom_kill_is_reported(engine: HostEngine) -> None:
     spec = limits(memory_bytes=32 << 20)
-    error = await wait_exit_error(await engine.start_task("python3", "-c", HOG, spec=spec))
-    said = "task: non-zero exit (137): out of memory: it reached its memory limit"
-    assert (137, said) == (error.code, str(error))
+    error = await wait_exit_error(await engine.start_task("python3", "-c", MEMORY_HOG, spec=spec))
+    expected = "task: non-zero exit (137): out of memory: it reached its memory limit"
+    assert (137, expected) == (error.code, str(error))
 
 
 @as_root
-async def test_a_task_cannot_have_more_processes_than_its_limit(engine: HostEngine) -> None:
+async def test_pids_limit_is_enforced(engine: HostEngine) -> None:
     script = (
         "import os, time\n"
         "try:\n"
@@ -149,20 +149,20 @@ async def test_a_task_cannot_have_more_processes_than_its_limit(engine: HostEngi
 
 
 @as_root
-async def test_a_task_gets_no_more_cpu_than_its_limit(engine: HostEngine) -> None:
+async def test_cpu_limit_is_enforced(engine: HostEngine) -> None:
     script = (
         "import os, time; end = time.monotonic() + 1\n"
         "while time.monotonic() < end: pass\n"
         "print(sum(os.times()[:2]))"
     )
-    text = await engine.run_task("python3", "-c", script, spec=limits(nano_cpus=200_000_000))
-    assert float(text) < 0.5
+    output = await engine.run_task("python3", "-c", script, spec=limits(nano_cpus=200_000_000))
+    assert float(output) < 0.5
 
 
 # Volumes
 
 
-def with_volume(
+def controller_with_volume(
     engine: HostEngine, volume: Path, target: Path, *command: str, readonly: bool = False
 ) -> SupervisorController:
     mount = api.Mount(type=api.Mount.CLUSTER, target=str(target), readonly=readonly)
@@ -172,16 +172,16 @@ def with_volume(
 
 
 @as_root
-async def test_a_volume_is_seen_by_the_task_and_its_checks_alone(
+async def test_volume_is_visible_only_to_the_task_and_its_checks(
     engine: HostEngine, tmp_path: Path
 ) -> None:
     (tmp_path / "volume").mkdir()
     (tmp_path / "volume" / "file").touch()
     target = tmp_path / "new" / "data"
-    look = f"test -e {target}/file && ! touch {target}/other"
-    check = health(["CMD-SHELL", look], interval=0.1, retries=1)
-    controller = with_volume(
-        engine, tmp_path / "volume", target, "sh", "-c", f"{look} && exec sleep 60", readonly=True
+    script = f"test -e {target}/file && ! touch {target}/other"
+    check = health(["CMD-SHELL", script], interval=0.1, retries=1)
+    controller = controller_with_volume(
+        engine, tmp_path / "volume", target, "sh", "-c", f"{script} && exec sleep 60", readonly=True
     )
     controller._task.spec.container.healthcheck.CopyFrom(check)
     await controller.prepare()
@@ -190,30 +190,30 @@ async def test_a_volume_is_seen_by_the_task_and_its_checks_alone(
 
 
 @as_root
-async def test_a_volume_is_not_mounted_through_a_link_of_the_user_s(
-    engine: HostEngine, tmp_path: Path
-) -> None:
-    for name in ("volume", "roots_own", "home"):
+async def test_mount_rejects_user_controlled_symlinks(engine: HostEngine, tmp_path: Path) -> None:
+    for name in ("volume", "protected", "home"):
         (tmp_path / name).mkdir()
     os.chown(tmp_path / "home", 65534, 65534)
-    (tmp_path / "home" / "data").symlink_to(tmp_path / "roots_own")
-    controller = with_volume(engine, tmp_path / "volume", tmp_path / "home" / "data", "true")
+    (tmp_path / "home" / "data").symlink_to(tmp_path / "protected")
+    controller = controller_with_volume(
+        engine, tmp_path / "volume", tmp_path / "home" / "data", "true"
+    )
     await controller.prepare()
     with pytest.raises(
-        ExecutorError, match=r"cannot mount its volume at .*: data is a link on the"
+        ExecutorError, match=r"cannot mount volume at .*: data is an unsafe symlink"
     ):
         await controller.start()
 
 
 @as_root
-async def test_a_volume_is_mounted_through_the_host_s_own_links(
-    engine: HostEngine, tmp_path: Path
-) -> None:
-    """/var/run leads to /run, on any host of today."""
+async def test_mount_follows_root_controlled_symlinks(engine: HostEngine, tmp_path: Path) -> None:
+    """On modern hosts, /var/run is a symlink to /run."""
     (tmp_path / "file").touch()
     target = Path(f"/var/run/{engine.state_dir.root.name}-volume")
     try:
-        controller = with_volume(engine, tmp_path, target, "test", "-e", f"{target}/file")
+        controller = controller_with_volume(
+            engine, tmp_path, target, "test", "-e", f"{target}/file"
+        )
         await controller.prepare()
         await controller.start()
         await controller.wait()
@@ -226,22 +226,22 @@ async def test_a_volume_is_mounted_through_the_host_s_own_links(
 
 def health(test: list[str], **seconds: float) -> api.HealthConfig:
     retries = int(seconds.pop("retries", 2))
-    given = {name: times.duration(value) for name, value in seconds.items()}
-    return api.HealthConfig(test=test, retries=retries, **given)
+    durations = {name: times.duration(value) for name, value in seconds.items()}
+    return api.HealthConfig(test=test, retries=retries, **durations)
 
 
-async def test_a_start_returns_when_the_task_is_healthy(engine: HostEngine, tmp_path: Path) -> None:
+async def test_start_waits_until_healthy(engine: HostEngine, tmp_path: Path) -> None:
     check = health(["CMD", "test", "-e", str(tmp_path / "up")], interval=0.1, retries=1000)
     controller = await engine.prepare_task("sleep", "60", healthcheck=check)
     starting = asyncio.create_task(controller.start())
-    mark = engine.state_dir.tasks / controller._task.id / "started"
-    assert await eventually(mark.exists)
+    marker = engine.state_dir.tasks / controller._task.id / "started"
+    assert await eventually(marker.exists)
     assert not starting.done()
     (tmp_path / "up").touch()
     await starting
 
 
-async def test_a_task_that_never_gets_healthy_is_stopped_and_fails(engine: HostEngine) -> None:
+async def test_task_that_never_becomes_healthy_fails(engine: HostEngine) -> None:
     check = health(["CMD-SHELL", "echo no answer; exit 1"], interval=0.1)
     controller = await engine.prepare_task("sleep", "60", healthcheck=check)
     with pytest.raises(ExecutorError, match=r"unhealthy: 2 health checks failed in a row: no ans"):
@@ -249,9 +249,7 @@ async def test_a_task_that_never_gets_healthy_is_stopped_and_fails(engine: HostE
     assert 143 == (await controller.container_status()).exit_code
 
 
-async def test_a_task_that_gets_unhealthy_is_stopped_and_fails(
-    engine: HostEngine, tmp_path: Path
-) -> None:
+async def test_task_that_becomes_unhealthy_fails(engine: HostEngine, tmp_path: Path) -> None:
     (tmp_path / "up").touch()
     check = health(["CMD", "test", "-e", str(tmp_path / "up")], interval=0.1)
     controller = await engine.start_task("sleep", "60", healthcheck=check)
@@ -261,22 +259,22 @@ async def test_a_task_that_gets_unhealthy_is_stopped_and_fails(
         await waiting
 
 
-async def test_a_health_check_that_hangs_fails_in_its_timeout(engine: HostEngine) -> None:
+async def test_health_check_timeout(engine: HostEngine) -> None:
     check = health(["CMD", "sleep", "60"], interval=0.1, timeout=0.2)
     controller = await engine.prepare_task("sleep", "60", healthcheck=check)
-    with pytest.raises(ExecutorError, match=r"no answer in 0\.2 s"):
+    with pytest.raises(ExecutorError, match=r"timed out after 0\.2s"):
         await controller.start()
 
 
 @as_root
-async def test_a_health_check_is_held_to_what_its_task_is_held_to(engine: HostEngine) -> None:
-    tells = (
+async def test_health_check_has_the_same_user_and_limits(engine: HostEngine) -> None:
+    script = (
         "id -u; ulimit -n; grep NoNewPrivs /proc/self/status;"
         " grep -c $SWARMD_TASK_ID /proc/self/cgroup"
     )
     controller = await engine.prepare_task(
-        *("sh", "-c", f"{tells}; exec sleep 60"),
-        healthcheck=health(["CMD-SHELL", f"{tells}; exit 1"], interval=0.1, retries=1),
+        *("sh", "-c", f"{script}; exec sleep 60"),
+        healthcheck=health(["CMD-SHELL", f"{script}; exit 1"], interval=0.1, retries=1),
         user="nobody",
         privileges=api.Privileges(no_new_privileges=True),
         ulimits=[api.ContainerSpec.Ulimit(name="nofile", soft=77)],
@@ -284,40 +282,40 @@ async def test_a_health_check_is_held_to_what_its_task_is_held_to(engine: HostEn
     )
     with pytest.raises(ExecutorError) as caught:
         await controller.start()
-    task = b"".join(
+    output = b"".join(
         [message.data async for message in controller.logs(api.LogSubscriptionOptions())]
     )
-    assert ["65534", "77", "NoNewPrivs:\t1"] == task.decode().splitlines()[:3]
-    assert "0" != task.decode().splitlines()[3]
-    assert str(caught.value).endswith(task.decode().strip())
+    assert ["65534", "77", "NoNewPrivs:\t1"] == output.decode().splitlines()[:3]
+    assert "0" != output.decode().splitlines()[3]
+    assert str(caught.value).endswith(output.decode().strip())
 
 
 @as_root
-async def test_what_a_health_check_left_behind_goes_with_the_task(
+async def test_health_check_children_are_killed_with_the_task(
     engine: HostEngine, tmp_path: Path
 ) -> None:
     file = tmp_path / "pid"
-    left_behind = f"setsid sh -c 'echo $$ >{file}; exec sleep 60' &"
-    script = f"{left_behind} while [ ! -s {file} ]; do sleep 0.01; done"
+    daemon = f"setsid sh -c 'echo $$ >{file}; exec sleep 60' &"
+    script = f"{daemon} while [ ! -s {file} ]; do sleep 0.01; done"
     check = health(["CMD-SHELL", script], interval=0.1, timeout=5)
     controller = await engine.start_task("sleep", "60", healthcheck=check)
-    left = int(file.read_text())
-    assert is_alive(left)
+    pid = int(file.read_text())
+    assert is_alive(pid)
     await controller.shutdown()
-    assert not is_alive(left)
+    assert not is_alive(pid)
 
 
-async def test_sound_checks_in_quick_succession_all_pass(engine: HostEngine) -> None:
+async def test_frequent_health_checks_all_pass(engine: HostEngine) -> None:
     check = health(["CMD", "true"], interval=0.001, retries=1)
     controllers = [await engine.start_task("sleep", "60", healthcheck=check) for _ in range(5)]
     waiting = [asyncio.create_task(controller.wait()) for controller in controllers]
-    ended, _ = await asyncio.wait(waiting, timeout=1)
-    assert set() == ended
-    for one in waiting:
-        one.cancel()
+    finished, _ = await asyncio.wait(waiting, timeout=1)
+    assert set() == finished
+    for waiter in waiting:
+        waiter.cancel()
 
 
-async def test_a_check_that_cannot_be_run_says_why(engine: HostEngine) -> None:
+async def test_missing_health_check_command_is_reported(engine: HostEngine) -> None:
     check = health(["CMD", "no-such-check"], interval=0.1)
     controller = await engine.prepare_task("sleep", "60", healthcheck=check)
     with pytest.raises(ExecutorError, match="in a row: command: no-such-check is not found"):
@@ -328,22 +326,22 @@ async def test_a_check_that_cannot_be_run_says_why(engine: HostEngine) -> None:
 
 
 @as_root
-async def test_a_task_of_another_user_can_open_its_output(engine: HostEngine) -> None:
-    """Servers whose log is /dev/stdout do."""
-    text = await engine.run_task(
+async def test_non_root_task_can_open_dev_stdout(engine: HostEngine) -> None:
+    """Many servers are configured to log to /dev/stdout."""
+    output = await engine.run_task(
         "sh", "-c", "echo x > /dev/stdout; echo y > /dev/stderr", user="nobody"
     )
-    assert "x\n" == text
+    assert "x\n" == output
 
 
-async def test_an_ulimit_that_cannot_be_had_is_named(engine: HostEngine) -> None:
+async def test_ulimit_error_names_the_limit(engine: HostEngine) -> None:
     limit = api.ContainerSpec.Ulimit(name="nofile", soft=-1)
     controller = await engine.prepare_task("true", ulimits=[limit])
     with pytest.raises(ExecutorError, match="cannot set ulimit nofile to -1"):
         await controller.start()
 
 
-async def test_output_is_kept_by_stream(engine: HostEngine) -> None:
+async def test_log_stream_filter(engine: HostEngine) -> None:
     controller = await engine.start_task("sh", "-c", "echo out; echo err >&2")
     await controller.wait()
     err = api.LogSubscriptionOptions(streams=[api.LogStream.LOG_STREAM_STDERR])
@@ -352,13 +350,13 @@ async def test_output_is_kept_by_stream(engine: HostEngine) -> None:
     assert [controller._task.id] == [message.context.task_id for message in messages]
 
 
-async def test_following_ends_with_the_task(engine: HostEngine) -> None:
+async def test_follow_continues_until_exit(engine: HostEngine) -> None:
     controller = await engine.start_task("sh", "-c", "echo a; sleep 0.5; echo b; printf c")
     options = api.LogSubscriptionOptions(follow=True)
     assert [b"a\n", b"b\n", b"c"] == [m.data async for m in controller.logs(options)]
 
 
-async def test_output_is_rotated_and_read_over_its_files(engine: HostEngine) -> None:
+async def test_logs_are_read_across_rotated_files(engine: HostEngine) -> None:
     driver = api.Driver(name="json-file", options={"max-size": "4k", "max-file": "3"})
     script = "for i in $(seq 3000); do echo $i; done"
     controller = await engine.start_task("sh", "-c", script, spec={"log_driver": driver})
@@ -370,12 +368,12 @@ async def test_output_is_rotated_and_read_over_its_files(engine: HostEngine) -> 
     assert [b"2999\n", b"3000\n"] == [m.data async for m in controller.logs(tail)]
 
 
-async def test_output_kept_by_nobody_leaves_no_file(engine: HostEngine) -> None:
+async def test_log_driver_none_writes_no_files(engine: HostEngine) -> None:
     controller = await engine.start_task("echo", "a", spec={"log_driver": api.Driver(name="none")})
     await controller.wait()
     directory = engine.state_dir.tasks / controller._task.id
     assert ["started"] == [file.name for file in directory.iterdir()]
 
 
-async def test_a_task_that_says_nothing_has_no_output(engine: HostEngine) -> None:
+async def test_silent_task_has_no_output(engine: HostEngine) -> None:
     assert "" == await engine.run_task("true")

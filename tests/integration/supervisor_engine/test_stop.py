@@ -1,4 +1,4 @@
-"""How a host process is stopped: its own process first, then what it leaves, then by force."""
+"""Tests for the stop sequence: the main process, then its descendants, then SIGKILL."""
 
 import os
 import time
@@ -14,7 +14,7 @@ from workers.agent.executors.supervisor.controller import SupervisorController
 pytestmark = pytest.mark.timeout(60)
 as_root = pytest.mark.skipif(os.getuid() != 0, reason="needs root")
 
-# A double fork away from its session, and from the marks in its environment.
+# Double-forks a daemon that has a new session and no marker variables in its environment.
 DAEMON = """
 import os, sys, time
 if os.fork() == 0:
@@ -29,7 +29,7 @@ time.sleep(float(sys.argv[2]))
 """
 
 
-async def test_the_stop_signal_is_the_spec_s(engine: HostEngine) -> None:
+async def test_shutdown_uses_the_configured_signal(engine: HostEngine) -> None:
     script = "trap 'exit 7' USR1; echo ready; while :; do sleep 0.05; done"
     controller = await engine.start_task("sh", "-c", script, stop_signal="SIGUSR1")
     await first_line(controller)
@@ -37,7 +37,7 @@ async def test_the_stop_signal_is_the_spec_s(engine: HostEngine) -> None:
     assert 7 == (await wait_exit_error(controller)).code
 
 
-async def test_a_task_that_ignores_its_stop_signal_is_killed_after_its_grace_period(
+async def test_task_is_killed_after_the_grace_period(
     engine: HostEngine,
 ) -> None:
     controller = await engine.start_task(
@@ -45,32 +45,32 @@ async def test_a_task_that_ignores_its_stop_signal_is_killed_after_its_grace_per
         stop_grace_period=times.duration(0.5),
     )
     await first_line(controller)
-    begun = time.monotonic()
+    start = time.monotonic()
     await controller.shutdown()
-    assert 0.5 <= time.monotonic() - begun < 10
+    assert 0.5 <= time.monotonic() - start < 10
     assert 137 == (await wait_exit_error(controller)).code
 
 
 async def test_terminate_does_not_wait_for_the_grace_period(engine: HostEngine) -> None:
     controller = await engine.start_task("sh", "-c", "trap '' TERM; echo ready; sleep 60")
     await first_line(controller)
-    begun = time.monotonic()
+    start = time.monotonic()
     await controller.terminate()
-    assert time.monotonic() - begun < 10
+    assert time.monotonic() - start < 10
 
 
-async def test_a_stop_right_after_the_start_is_not_lost(engine: HostEngine) -> None:
+async def test_stop_immediately_after_start_is_not_lost(engine: HostEngine) -> None:
     for _ in range(10):
         controller = await engine.prepare_task("sleep", "60")
         async with engine.client() as client:
             task_id = controller._task.id
             await client.start(task_id)
             await client.stop(task_id)
-        await controller._ended()
+        await controller._wait_exited()
         assert (await controller._link.status(task_id)).exit_code in (0, 143)
 
 
-# A pool whose processes die of the stop signal, and a parent that lets them finish their job.
+# The workers would die on SIGTERM, but their parent lets them finish their jobs.
 PREFORK = """
 import os, signal, sys, time
 pids = []
@@ -91,46 +91,42 @@ while True:
 """
 
 
-async def log_of(controller: SupervisorController) -> list[bytes]:
+async def read_log(controller: SupervisorController) -> list[bytes]:
     return [message.data async for message in controller.logs(api.LogSubscriptionOptions())]
 
 
-async def test_a_pool_finishes_its_jobs_when_its_parent_is_told_to_stop(
-    engine: HostEngine, tmp_path: Path
-) -> None:
+async def test_prefork_workers_finish_their_jobs(engine: HostEngine, tmp_path: Path) -> None:
     controller = await engine.start_task("python3", "-c", PREFORK, str(tmp_path / "go"))
     await first_line(controller)
     await controller.shutdown()
     await controller.wait()
-    assert [b"ready\n", b"job done\n", b"job done\n"] == await log_of(controller)
+    assert [b"ready\n", b"job done\n", b"job done\n"] == await read_log(controller)
 
 
-async def test_a_service_can_have_the_stop_signal_go_to_the_whole_group(
-    engine: HostEngine, tmp_path: Path
-) -> None:
+async def test_stopasgroup_signals_the_process_group(engine: HostEngine, tmp_path: Path) -> None:
     controller = await engine.start_task(
         *("python3", "-c", PREFORK, str(tmp_path / "go")),
         labels={"swarmd.stopasgroup": "true"},
     )
     await first_line(controller)
     await controller.shutdown()
-    assert [b"ready\n"] == await log_of(controller)
+    assert [b"ready\n"] == await read_log(controller)
 
 
 WORKER = "trap 'sleep 0.5; echo finished; exit' TERM; echo ready; while :; do sleep 0.05; done"
 
 
-async def test_a_program_behind_a_start_script_has_the_rest_of_the_grace_period(
+async def test_child_of_a_wrapper_script_stops_gracefully(
     engine: HostEngine,
 ) -> None:
     controller = await engine.start_task("sh", "-c", f'sh -c "{WORKER}"; exit')
     await first_line(controller)
     await controller.shutdown()
-    assert [b"ready\n", b"finished\n"] == await log_of(controller)
+    assert [b"ready\n", b"finished\n"] == await read_log(controller)
     assert 143 == (await wait_exit_error(controller)).code
 
 
-async def test_a_pool_behind_a_start_script_finishes_its_jobs_too(
+async def test_prefork_workers_under_a_wrapper_script_finish_their_jobs(
     engine: HostEngine, tmp_path: Path
 ) -> None:
     (tmp_path / "pool.py").write_text(PREFORK)
@@ -139,32 +135,32 @@ async def test_a_pool_behind_a_start_script_finishes_its_jobs_too(
     )
     await first_line(controller)
     await controller.shutdown()
-    assert [b"ready\n", b"job done\n", b"job done\n"] == await log_of(controller)
+    assert [b"ready\n", b"job done\n", b"job done\n"] == await read_log(controller)
 
 
-async def test_what_outlives_the_grace_period_behind_a_start_script_is_killed(
+async def test_child_of_a_wrapper_script_is_killed_after_the_grace_period(
     engine: HostEngine,
 ) -> None:
-    deaf = "trap '' TERM; echo ready; while :; do sleep 0.05; done"
+    ignores_sigterm = "trap '' TERM; echo ready; while :; do sleep 0.05; done"
     controller = await engine.start_task(
-        "sh", "-c", f'sh -c "{deaf}"; exit', stop_grace_period=times.duration(0.5)
+        "sh", "-c", f'sh -c "{ignores_sigterm}"; exit', stop_grace_period=times.duration(0.5)
     )
     await first_line(controller)
-    begun = time.monotonic()
+    start = time.monotonic()
     await controller.shutdown()
-    assert 0.5 <= time.monotonic() - begun < 10
+    assert 0.5 <= time.monotonic() - start < 10
 
 
-@pytest.mark.parametrize("by", ["shutdown", "its own end"])
+@pytest.mark.parametrize("cause", ["shutdown", "exit"])
 @as_root
-async def test_a_daemon_that_a_task_forked_does_not_survive_it(
-    engine: HostEngine, tmp_path: Path, by: str
+async def test_forked_daemon_is_killed_with_its_task(
+    engine: HostEngine, tmp_path: Path, cause: str
 ) -> None:
     file = tmp_path / "pid"
-    lives = "60" if by == "shutdown" else "0"
-    controller = await engine.start_task("python3", "-c", DAEMON, str(file), lives)
+    lifetime = "60" if cause == "shutdown" else "0"
+    controller = await engine.start_task("python3", "-c", DAEMON, str(file), lifetime)
     assert await eventually(lambda: file.exists() and file.read_text().strip() != "")
-    if by == "shutdown":
+    if cause == "shutdown":
         await controller.shutdown()
     else:
         await controller.wait()

@@ -1,4 +1,4 @@
-"""How long an agent waits before it tries again."""
+"""Tests for the agent's reconnection backoff."""
 
 import asyncio
 import itertools
@@ -23,15 +23,15 @@ from workers.agent.session.reporter import Reporter
 
 
 class Managers:
-    """None of them answers; remembers when each was tried."""
+    """Fake managers that fail every connection attempt and record its time."""
 
     def __init__(self, clock: FakeClock, error: SwarmError) -> None:
         self.clock = clock
         self.error = error
-        self.tried: list[tuple[float, str]] = []
+        self.attempts: list[tuple[float, str]] = []
 
     def dial(self, address: str):
-        self.tried.append((self.clock.monotonic(), address))
+        self.attempts.append((self.clock.monotonic(), address))
         raise self.error
 
 
@@ -43,8 +43,8 @@ async def configure(node: api.Node) -> None:
     pass
 
 
-async def tries(managers: Managers, remotes: Remotes, seconds: float, path) -> list[float]:
-    """When they were tried, with the pauses in between, over that many seconds."""
+async def measure_delays(managers: Managers, remotes: Remotes, seconds: float, path) -> list[float]:
+    """Run an agent for `seconds` and return the delays between its connection attempts."""
     agent = Agent(
         dial=managers.dial,
         describe=describe,
@@ -60,17 +60,17 @@ async def tries(managers: Managers, remotes: Remotes, seconds: float, path) -> l
     running = asyncio.create_task(agent.run())
     while True:
         await managers.clock.wait_sleepers()
-        pause = managers.clock.next_deadline - managers.clock.monotonic()
-        if managers.clock.monotonic() + pause > seconds:
+        delay = managers.clock.next_deadline - managers.clock.monotonic()
+        if managers.clock.monotonic() + delay > seconds:
             break
-        managers.clock.advance(seconds=pause)
+        managers.clock.advance(seconds=delay)
         for _ in range(10):
             await asyncio.sleep(0)
     running.cancel()
     await asyncio.wait([running])
     assert running.cancelled()
-    moments = [moment for moment, _ in managers.tried]
-    return [after - before for before, after in itertools.pairwise(moments)]
+    times = [time for time, _ in managers.attempts]
+    return [after - before for before, after in itertools.pairwise(times)]
 
 
 @pytest.fixture
@@ -83,42 +83,42 @@ def remotes() -> Remotes:
     return Remotes(random.Random(0), [Remote("m", "10.0.0.1:4242")])
 
 
-async def test_a_lost_manager_is_tried_quickly_at_first_then_patiently(
-    clock, remotes, tmp_path
-) -> None:
-    pauses = await tries(Managers(clock, UnavailableError("gone")), remotes, 120, tmp_path / "s")
-    assert all(0.1 <= pause <= 0.2 for pause in pauses[:15])
-    assert all(4 <= pause <= 8.0001 for pause in pauses[-5:])
+async def test_retries_are_quick_at_first_then_back_off(clock, remotes, tmp_path) -> None:
+    delays = await measure_delays(
+        Managers(clock, UnavailableError("gone")), remotes, 120, tmp_path / "s"
+    )
+    assert all(0.1 <= delay <= 0.2 for delay in delays[:15])
+    assert all(4 <= delay <= 8.0001 for delay in delays[-5:])
 
 
 @pytest.mark.parametrize(
-    ("error", "words"),
+    ("error", "expected"),
     [
-        (NotFoundError("node", "n"), "does not know this node: was it removed?"),
+        (NotFoundError("node", "n"), "does not know this node; if it was removed"),
         (PermissionDeniedError("node n was removed from the cluster"), "node was removed"),
-        (UnauthenticatedError("it ran out"), "does not accept this node's certificate"),
+        (UnauthenticatedError("expired"), "does not accept this node's certificate"),
     ],
 )
-async def test_a_refused_node_says_so_once_and_hardly_tries(
-    clock, remotes, tmp_path, caplog, *, error, words
+async def test_rejected_node_warns_once_and_retries_slowly(
+    clock, remotes, tmp_path, caplog, *, error, expected
 ) -> None:
-    pauses = await tries(Managers(clock, error), remotes, 600, tmp_path / "s")
-    assert all(30 <= pause <= 60 for pause in pauses[7:])
-    assert 1 == sum(words in record.message for record in caplog.records)
+    delays = await measure_delays(Managers(clock, error), remotes, 600, tmp_path / "s")
+    assert all(30 <= delay <= 60 for delay in delays[7:])
+    assert 1 == sum(expected in record.message for record in caplog.records)
 
 
 async def test_every_manager_is_tried(clock, tmp_path) -> None:
-    remotes = Remotes(random.Random(0), [Remote(each, f"{each}:4242") for each in "abc"])
+    remotes = Remotes(random.Random(0), [Remote(name, f"{name}:4242") for name in "abc"])
     managers = Managers(clock, UnavailableError("gone"))
-    await tries(managers, remotes, 30, tmp_path / "s")
-    assert {"a:4242", "b:4242", "c:4242"} == {address for _, address in managers.tried}
+    await measure_delays(managers, remotes, 30, tmp_path / "s")
+    assert {"a:4242", "b:4242", "c:4242"} == {address for _, address in managers.attempts}
 
 
-async def test_without_a_manager_it_waits_for_one(clock, tmp_path) -> None:
+async def test_agent_waits_until_a_manager_is_known(clock, tmp_path) -> None:
     remotes = Remotes(random.Random(0))
     managers = Managers(clock, UnavailableError("gone"))
-    running = asyncio.create_task(tries(managers, remotes, 1, tmp_path / "s"))
+    running = asyncio.create_task(measure_delays(managers, remotes, 1, tmp_path / "s"))
     await asyncio.sleep(0)
     remotes.prefer(["127.0.0.1:4242"])
     await running
-    assert {"127.0.0.1:4242"} == {address for _, address in managers.tried}
+    assert {"127.0.0.1:4242"} == {address for _, address in managers.attempts}

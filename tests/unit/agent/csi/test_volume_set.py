@@ -1,4 +1,4 @@
-"""A node's volumes, mounted and let go by a real plugin."""
+"""Tests for mounting and releasing volumes through a CSI plugin."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -19,7 +19,7 @@ from workers.agent.session.assignments import VolumeChanges
 
 
 class Node:
-    """A node `here` whose agent can end and be followed by another."""
+    """A node with the ID `here` whose agent can be restarted."""
 
     def __init__(self, driver: CsiDriver, path: Path) -> None:
         self.driver = driver
@@ -57,10 +57,10 @@ class Node:
 
 
 def attach(driver: CsiDriver, name: str) -> api.VolumeAssignment:
-    """Make it and attach it to this node, as a manager would have."""
+    """Create a volume and publish it to the node, as a manager would."""
     (driver.root / "volumes" / f"vol-{name}").mkdir()
-    facts = {"name": name, "bytes": 0, "single": True, "zones": [], "nodes": ["here"]}
-    driver._save(f"vol-{name}", facts)
+    record = {"name": name, "bytes": 0, "single": True, "zones": [], "nodes": ["here"]}
+    driver._save(f"vol-{name}", record)
     return api.VolumeAssignment(
         id=name,
         volume_id=f"vol-{name}",
@@ -70,7 +70,7 @@ def attach(driver: CsiDriver, name: str) -> api.VolumeAssignment:
     )
 
 
-def told(
+def make_changes(
     *changed: api.VolumeAssignment,
     removed: tuple[api.VolumeAssignment, ...] = (),
     complete: bool = False,
@@ -84,7 +84,7 @@ def task_with(*names: str) -> api.Task:
 
 async def wait(condition: Callable[[], object]) -> None:
     async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110  a plugin of another loop turn tells nobody
+        while not condition():  # noqa: ASYNC110 - the plugin provides no event to wait for
             await asyncio.sleep(0.005)
 
 
@@ -94,20 +94,20 @@ async def node(tmp_path: Path) -> AsyncIterator[Node]:
         yield Node(driver, tmp_path)
 
 
-async def test_a_volume_is_mounted_for_its_task_and_let_go_when_it_is_taken_back(
+async def test_volume_is_mounted_and_released(
     node: Node,
 ) -> None:
     data = attach(node.driver, "data")
     async with node.running() as volumes:
         with pytest.raises(TemporaryError, match="volume data: is not published to this node yet"):
             volumes.for_task(task_with("data"))
-        volumes.apply(told(data))
+        volumes.apply(make_changes(data))
         await wait(lambda: node.changes)
         (mounted,) = volumes.for_task(task_with("data"))
         assert (str(node.path_of("data")), False) == (mounted.path, mounted.is_block)
         (Path(mounted.path) / "file").write_text("x")
         assert "x" == (node.driver.root / "volumes/vol-data/file").read_text()
-        volumes.apply(told(removed=(data,)))
+        volumes.apply(make_changes(removed=(data,)))
         await wait(lambda: node.reported)
         assert ["data"] == node.reported
         assert not node.path_of("data").exists()
@@ -115,13 +115,13 @@ async def test_a_volume_is_mounted_for_its_task_and_let_go_when_it_is_taken_back
         assert ["NodeUnpublishVolume", "NodeUnstageVolume"] == node.driver.calls[-2:]
 
 
-async def test_it_is_not_unmounted_while_a_task_uses_it(node: Node) -> None:
+async def test_volume_in_use_is_not_unmounted(node: Node) -> None:
     data, other = attach(node.driver, "data"), attach(node.driver, "other")
     async with node.running() as volumes:
-        volumes.apply(told(data))
+        volumes.apply(make_changes(data))
         await wait(lambda: node.changes)
         node.used.add("data")
-        volumes.apply(told(other, removed=(data,)))
+        volumes.apply(make_changes(other, removed=(data,)))
         await wait(lambda: "other" in node.changes)
         assert node.path_of("data").exists()
         with pytest.raises(TemporaryError):
@@ -131,61 +131,61 @@ async def test_it_is_not_unmounted_while_a_task_uses_it(node: Node) -> None:
         assert not node.path_of("data").exists()
 
 
-async def test_what_the_plugin_refuses_is_said_and_tried_again(node: Node) -> None:
+async def test_plugin_error_is_reported_and_retried(node: Node) -> None:
     data = attach(node.driver, "data")
     node.driver.set_faults(NodePublishVolume={"fails": "INTERNAL"})
     async with node.running() as volumes:
-        volumes.apply(told(data))
+        volumes.apply(make_changes(data))
         await wait(lambda: node.changes)
-        wanted = "CSI plugin dirs refused NodePublishVolume: told to fail"
-        with pytest.raises(TemporaryError, match=wanted):
+        expected = "CSI plugin dirs refused NodePublishVolume: told to fail"
+        with pytest.raises(TemporaryError, match=expected):
             volumes.for_task(task_with("data"))
         node.driver.set_faults()
         await wait(node.path_of("data").exists)
 
 
-async def test_the_next_agent_unmounts_what_is_not_wanted_any_more(node: Node) -> None:
+async def test_new_agent_unmounts_unassigned_volumes(node: Node) -> None:
     kept, dropped = attach(node.driver, "kept"), attach(node.driver, "dropped")
     async with node.running() as volumes:
-        volumes.take(told(kept, dropped))
+        volumes.apply(make_changes(kept, dropped))
         await wait(lambda: len(node.changes) == 2)
     node.changes.clear()
     async with node.running() as volumes:
         await asyncio.sleep(0)
-        assert node.path_of("dropped").exists()  # no session has said anything yet
-        volumes.apply(told(kept, complete=True))
+        assert node.path_of("dropped").exists()  # No assignments have arrived yet.
+        volumes.apply(make_changes(kept, complete=True))
         await wait(lambda: node.reported and node.changes)
         assert (["dropped"], ["kept"]) == (node.reported, node.changes)
         assert node.path_of("kept").exists()
         assert not node.path_of("dropped").exists()
 
 
-async def test_one_that_was_never_here_is_reported_at_once(node: Node) -> None:
+async def test_unknown_volume_is_reported_as_released_immediately(node: Node) -> None:
     async with node.running() as volumes:
-        volumes.apply(told(removed=(attach(node.driver, "data"),)))
+        volumes.apply(make_changes(removed=(attach(node.driver, "data"),)))
         await wait(lambda: node.reported)
         assert [] == node.driver.calls
 
 
-async def test_a_volume_that_comes_back_while_it_goes_is_mounted_again(node: Node) -> None:
+async def test_volume_reassigned_during_unmount_is_mounted_again(node: Node) -> None:
     data = attach(node.driver, "data")
     async with node.running() as volumes:
-        volumes.apply(told(data))
+        volumes.apply(make_changes(data))
         await wait(lambda: node.changes)
         node.driver.set_faults(NodeUnpublishVolume={"hangs": 0.2})
-        volumes.apply(told(removed=(data,)))
+        volumes.apply(make_changes(removed=(data,)))
         await wait(lambda: "NodeUnpublishVolume" in node.driver.calls)
-        volumes.apply(told(data))
+        volumes.apply(make_changes(data))
         await wait(lambda: len(node.changes) == 2)
         assert [] == node.reported
         assert volumes.for_task(task_with("data"))
 
 
-async def test_its_secrets_go_to_the_plugin(node: Node) -> None:
+async def test_mount_waits_for_a_valid_secret(node: Node) -> None:
     data = attach(node.driver, "data")
     data.secrets.add(key="pass", secret="s1")
     async with node.running() as volumes:
-        volumes.apply(told(data))
+        volumes.apply(make_changes(data))
         await wait(lambda: node.changes)
         with pytest.raises(TemporaryError, match="secret s1 of the volume is not there"):
             volumes.for_task(task_with("data"))
@@ -197,12 +197,12 @@ async def test_its_secrets_go_to_the_plugin(node: Node) -> None:
         await wait(node.path_of("data").exists)
 
 
-async def test_a_node_reports_the_plugins_that_answer(tmp_path: Path) -> None:
+async def test_describe_lists_only_reachable_plugins(tmp_path: Path) -> None:
     drivers = Drivers([f"dirs={tmp_path}/csi.sock", f"gone={tmp_path}/none.sock"])
     zoned = CsiDriver(tmp_path, tmp_path / "csi.sock", "host-1", zone="a", max_volumes=7)
     async with zoned, VolumeSet(drivers, tmp_path / "csi", SystemClock(), Random(0)) as volumes:
-        found = api.NodeDescription()
-        await volumes.describe(found)
-    (info,) = found.csi_info
+        description = api.NodeDescription()
+        await volumes.describe(description)
+    (info,) = description.csi_info
     assert ("dirs", "host-1", 7) == (info.plugin_name, info.node_id, info.max_volumes_per_node)
     assert {"zone": "a"} == dict(info.accessible_topology.segments)

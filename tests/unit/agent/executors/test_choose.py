@@ -1,4 +1,4 @@
-"""Which engine runs a task."""
+"""Tests for engine detection and task routing."""
 
 import socket
 from pathlib import Path
@@ -23,15 +23,15 @@ def host() -> FakeExecutor:
     return FakeExecutor(FakeClock())
 
 
-def routed(engines: Engines, spec: api.TaskSpec) -> object:
+def route(engines: Engines, spec: api.TaskSpec) -> object:
     task = builders.task(spec=spec)
     return engines.controller(task, Dependencies(), Path("unused"))
 
 
-def test_a_task_goes_to_the_engine_that_takes_it(host) -> None:
+def test_task_is_routed_to_the_accepting_engine(host) -> None:
     other = FakeExecutor(FakeClock(), image="nginx")
     engines = Engines([host, other])
-    controller = routed(engines, api.TaskSpec(container=builders.container(image="nginx")))
+    controller = route(engines, api.TaskSpec(container=builders.container(image="nginx")))
     assert other is controller.executor
 
 
@@ -56,18 +56,18 @@ NO_DOCKER = "this node has no Docker engine"
         ),
     ],
 )
-def test_a_task_that_nobody_takes_is_rejected_with_the_reason(host, spec, reason) -> None:
-    with pytest.raises(RejectedError) as refused:
-        routed(Engines([host]), spec)
-    assert f"{reason}; engines: supervisor" == str(refused.value)
+def test_task_without_an_engine_is_rejected(host, spec, reason) -> None:
+    with pytest.raises(RejectedError) as caught:
+        route(Engines([host]), spec)
+    assert f"{reason}; engines: supervisor" == str(caught.value)
 
 
-def test_a_node_without_engines_says_so() -> None:
+def test_rejection_reports_that_there_are_no_engines() -> None:
     with pytest.raises(RejectedError, match=r"no supervisor engine.*engines: none"):
-        routed(Engines([]), api.TaskSpec(container=builders.container()))
+        route(Engines([]), api.TaskSpec(container=builders.container()))
 
 
-async def test_an_engine_that_does_not_answer_is_left_out(host) -> None:
+async def test_describe_skips_an_unreachable_engine(host) -> None:
     broken = FakeExecutor(FakeClock())
     broken.describe_fails = UnavailableError("no answer")
     description = api.NodeDescription(hostname="h")
@@ -75,39 +75,39 @@ async def test_an_engine_that_does_not_answer_is_left_out(host) -> None:
     assert 1 == len(description.engine.plugins)
 
 
-def choose(*addresses: str, at: Path = Path("/nowhere")) -> Engines:
-    return choose_engines(addresses, StateDir(at), FakeClock(), Random(0))
+def choose(*addresses: str, root: Path = Path("/nowhere")) -> Engines:
+    return choose_engines(addresses, StateDir(root), FakeClock(), Random(0))
 
 
-async def test_host_processes_are_there_unless_told_otherwise() -> None:
+async def test_supervisor_engine_is_the_default() -> None:
     assert ["supervisor"] == choose().names
     assert ["supervisor"] == choose("supervisor://", "supervisor://").names
 
 
-async def test_a_docker_engine_is_named_by_its_address(tmp_path) -> None:
-    engines = choose("unix:///run/docker.sock", "tcp://10.0.0.1:2375", at=tmp_path)
+async def test_unix_and_tcp_addresses_select_docker(tmp_path) -> None:
+    engines = choose("unix:///run/docker.sock", "tcp://10.0.0.1:2375", root=tmp_path)
     assert ["docker", "docker"] == engines.names
 
 
-def test_the_docker_engine_of_this_host_is_found(monkeypatch, tmp_path) -> None:
+def test_local_docker_engine_is_detected_and_remembered(monkeypatch, tmp_path) -> None:
     path = tmp_path / "docker.sock"
     monkeypatch.setattr(choose_module, "_DOCKER_SOCKET", path)
-    assert ["supervisor"] == choose(at=tmp_path).names
+    assert ["supervisor"] == choose(root=tmp_path).names
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(path))
-        assert ["supervisor", "docker"] == choose(at=tmp_path).names
+        assert ["supervisor", "docker"] == choose(root=tmp_path).names
     path.unlink()
-    assert ["supervisor", "docker"] == choose(at=tmp_path).names, "it may start after us"
+    assert ["supervisor", "docker"] == choose(root=tmp_path).names, "Docker may start later"
 
 
-def test_an_engine_that_outlives_our_memory_hears_which_tasks_there_are(host) -> None:
-    heard = []
-    host.adopt = heard.append
+def test_adopt_is_forwarded_to_engines_that_support_it(host) -> None:
+    adopted = []
+    host.adopt = adopted.append
     Engines([host, FakeExecutor(FakeClock())]).adopt(["t1"])
-    assert [["t1"]] == heard
+    assert [["t1"]] == adopted
 
 
 @pytest.mark.parametrize("address", ["podman://x", "nonsense", "/var/run/docker.sock"])
-def test_an_unknown_engine_is_refused(address) -> None:
+def test_unknown_scheme_is_rejected(address) -> None:
     with pytest.raises(CannotBootError, match="unknown scheme"):
         choose(address)

@@ -1,4 +1,4 @@
-"""A dispatcher's message, to what changed."""
+"""Tests for converting assignment messages to changes."""
 
 from swarmd import api
 from tests.support import builders
@@ -20,64 +20,64 @@ def message(kind: int, updates=(), removals=(), **fields: str) -> api.Assignment
     )
 
 
-def test_a_complete_message_drops_what_it_does_not_name() -> None:
+def test_complete_message_drops_unlisted_objects() -> None:
     kept, new = builders.task(), builders.task()
     secret = builders.secret()
-    found = changes(
+    result = changes(
         message(Type.COMPLETE, [{"task": kept}, {"task": new}, {"secret": secret}]),
         tasks=[kept.id, "gone"],
         secrets=["old"],
         configs=["c"],
     )
-    assert found.complete
-    assert {kept.id: kept, new.id: new} == found.tasks.changed
-    assert {"gone"} == found.tasks.dropped
-    assert {secret.id: secret} == found.secrets.changed
-    assert {"old"} == found.secrets.dropped
-    assert {"c"} == found.configs.dropped
+    assert result.complete
+    assert {kept.id: kept, new.id: new} == result.tasks.changed
+    assert {"gone"} == result.tasks.dropped
+    assert {secret.id: secret} == result.secrets.changed
+    assert {"old"} == result.secrets.dropped
+    assert {"c"} == result.configs.dropped
 
 
-def test_a_difference_leaves_the_others_alone() -> None:
-    new, gone, config = builders.task(), builders.task(), builders.config()
-    found = changes(
-        message(Type.INCREMENTAL, [{"task": new}], [{"task": gone}, {"config": config}]),
-        tasks=[gone.id, "other"],
+def test_incremental_message_keeps_unlisted_objects() -> None:
+    new, removed, config = builders.task(), builders.task(), builders.config()
+    result = changes(
+        message(Type.INCREMENTAL, [{"task": new}], [{"task": removed}, {"config": config}]),
+        tasks=[removed.id, "other"],
         secrets=["s"],
         configs=[config.id],
     )
-    assert not found.complete
-    assert {new.id: new} == found.tasks.changed
-    assert {gone.id} == found.tasks.dropped
-    assert not found.secrets
-    assert {config.id} == found.configs.dropped
+    assert not result.complete
+    assert {new.id: new} == result.tasks.changed
+    assert {removed.id} == result.tasks.dropped
+    assert not result.secrets
+    assert {config.id} == result.configs.dropped
 
 
-def test_the_newest_of_two_changes_counts() -> None:
+def test_last_update_wins() -> None:
     task = builders.task()
     later = builders.task(id=task.id, desired_state=api.TaskState.SHUTDOWN)
-    found = changes(
+    result = changes(
         message(Type.INCREMENTAL, [{"task": task}, {"task": later}]),
         tasks=[],
         secrets=[],
         configs=[],
     )
-    assert {task.id: later} == found.tasks.changed
+    assert {task.id: later} == result.tasks.changed
 
 
-def test_volumes_come_whole_also_when_they_go() -> None:
-    here, gone = api.VolumeAssignment(id="v"), api.VolumeAssignment(id="w", volume_id="disk")
-    found = changes(
-        message(Type.COMPLETE, [{"volume": here}], [{"volume": gone}]),
+def test_volume_removals_keep_the_full_assignment() -> None:
+    assigned, removed = api.VolumeAssignment(id="v"), api.VolumeAssignment(id="w", volume_id="disk")
+    result = changes(
+        message(Type.COMPLETE, [{"volume": assigned}], [{"volume": removed}]),
         tasks=[],
         secrets=[],
         configs=[],
     ).volumes
-    assert found.complete
-    assert {"v": here} == found.changed
-    assert {"w": gone} == found.removed
+    assert result.complete
+    assert {"v": assigned} == result.changed
+    assert {"w": removed} == result.removed
 
 
-def test_a_stream_begins_with_a_complete_message_and_has_no_gaps() -> None:
+def test_gaps_in_the_stream_are_detected() -> None:
     assert continues("", message(Type.COMPLETE, results_in="1"))
     assert continues("1", message(Type.INCREMENTAL, applies_to="1", results_in="2"))
     assert not continues("2", message(Type.INCREMENTAL, applies_to="3", results_in="4"))

@@ -1,4 +1,4 @@
-"""Over real gRPC: what an agent does with the subscriptions that a manager names."""
+"""Tests for serving log subscriptions over a real gRPC connection."""
 
 import asyncio
 import contextlib
@@ -21,14 +21,14 @@ from workers.agent.session.log_publisher import LogPublisher
 
 
 class Broker(LogBrokerServicer):
-    """Sends what its test says, keeps what is published."""
+    """A fake log broker that sends queued subscriptions and records published messages."""
 
     def __init__(self) -> None:
         self.to_send: asyncio.Queue[api.SubscriptionMessage | None] = asyncio.Queue()
         self.published: asyncio.Queue[api.PublishLogsMessage] = asyncio.Queue()
         self.ended: asyncio.Queue[str] = asyncio.Queue()
-        self.reads = asyncio.Event()
-        self.reads.set()
+        self.unblocked = asyncio.Event()
+        self.unblocked.set()
         self.listeners = 0
 
     async def ListenSubscriptions(self, request, context):  # noqa: N802
@@ -41,13 +41,13 @@ class Broker(LogBrokerServicer):
         try:
             async for message in request_iterator:
                 last = message.subscription_id
-                await self.reads.wait()
+                await self.unblocked.wait()
                 self.published.put_nowait(message)
         finally:
             self.ended.put_nowait(last)
         return api.PublishLogsResponse()
 
-    def ask(self, subscription_id: str = "s", *, follow: bool = False, **selector) -> None:
+    def subscribe(self, subscription_id: str = "s", *, follow: bool = False, **selector) -> None:
         options = api.LogSubscriptionOptions(follow=follow)
         message = api.SubscriptionMessage(
             id=subscription_id, selector=api.LogSelector(**selector), options=options
@@ -58,48 +58,48 @@ class Broker(LogBrokerServicer):
         self.to_send.put_nowait(api.SubscriptionMessage(id=subscription_id, close=True))
 
     async def lines(self, count: int) -> set[tuple[str, bytes]]:
-        """The next so many, by task."""
-        found: list[tuple[str, bytes]] = []
-        while len(found) < count:
-            message = await soon(self.published.get())
+        """Return the next `count` lines as (task ID, data) pairs."""
+        lines: list[tuple[str, bytes]] = []
+        while len(lines) < count:
+            message = await with_timeout(self.published.get())
             assert not message.close
-            found += [(one.context.task_id, one.data) for one in message.messages]
-        assert count == len(found)
-        return set(found)
+            lines += [(entry.context.task_id, entry.data) for entry in message.messages]
+        assert count == len(lines)
+        return set(lines)
 
 
 class Tasks:
-    """Tasks that print a line each, and more where they are followed."""
+    """Fake tasks that each print one line, and further queued lines if followed."""
 
     def __init__(self) -> None:
         self.all: list[api.Task] = []
         self.more: dict[str, asyncio.Queue[bytes]] = {}
-        self.fails: set[str] = set()
+        self.failing: set[str] = set()
         self.endless: set[str] = set()
-        self.read = 0
-        self._one_more = asyncio.Event()
+        self.read_count = 0
+        self._task_added = asyncio.Event()
 
     def add(self, task_id: str, service_id: str = "web", node_id: str = "n1") -> api.Task:
         task = builders.task(service_id=service_id, node_id=node_id)
         task.id = task_id
         self.all.append(task)
         self.more[task_id] = asyncio.Queue()
-        self._one_more.set()
-        self._one_more = asyncio.Event()
+        self._task_added.set()
+        self._task_added = asyncio.Event()
         return task
 
     def assigned(self) -> list[api.Task]:
         return self.all
 
     async def wait_assigned(self) -> None:
-        await self._one_more.wait()
+        await self._task_added.wait()
 
     async def output(self, task_id, options) -> AsyncGenerator[api.LogMessage, None]:
-        if task_id in self.fails:
-            raise UnavailableError("no engine answers")
-        yield _line(task_id, b"begun\n")
+        if task_id in self.failing:
+            raise UnavailableError("engine is unreachable")
+        yield _line(task_id, b"first\n")
         while task_id in self.endless:
-            self.read += 1
+            self.read_count += 1
             yield _line(task_id, bytes(16 << 10))
         while options.follow:
             yield _line(task_id, await self.more[task_id].get())
@@ -141,13 +141,13 @@ async def channel_to(path: Path, servicer: Broker | None) -> AsyncIterator[aio.C
 @pytest.fixture
 async def running(broker, tasks, clock, tmp_path) -> AsyncIterator[asyncio.Task[None]]:
     async with channel_to(tmp_path / "s", broker) as channel:
-        work = asyncio.create_task(LogPublisher(channel, tasks, clock, Random(0)).run())
-        yield work
-        work.cancel()
-        await asyncio.wait([work])
+        publisher = asyncio.create_task(LogPublisher(channel, tasks, clock, Random(0)).run())
+        yield publisher
+        publisher.cancel()
+        await asyncio.wait([publisher])
 
 
-async def soon(awaitable):
+async def with_timeout(awaitable):
     async with asyncio.timeout(60):
         return await awaitable
 
@@ -161,82 +161,78 @@ async def soon(awaitable):
         ({"service_ids": ["other"], "node_ids": ["n2"], "task_ids": ["t9"]}, 0),
     ],
 )
-async def test_what_matches_is_published_then_the_subscription_closed(
+async def test_matching_logs_are_published_and_the_stream_closed(
     running, broker, tasks, selector, count
 ):
     for task_id, service in (("t1", "web"), ("t2", "web"), ("t3", "db")):
         tasks.add(task_id, service)
-    broker.ask(**selector)
+    broker.subscribe(**selector)
     assert count == len(await broker.lines(count))
-    assert (await soon(broker.published.get())).close
-    assert "s" == await soon(broker.ended.get())
+    assert (await with_timeout(broker.published.get())).close
+    assert "s" == await with_timeout(broker.ended.get())
 
 
-async def test_who_follows_gets_tasks_that_come_later_and_no_close(running, broker, tasks):
+async def test_follow_includes_new_tasks_and_stays_open(running, broker, tasks):
     tasks.add("t1")
-    broker.ask(follow=True, service_ids=["web"])
-    assert {("t1", b"begun\n")} == await broker.lines(1)
+    broker.subscribe(follow=True, service_ids=["web"])
+    assert {("t1", b"first\n")} == await broker.lines(1)
     tasks.add("t2", "other")
     tasks.add("t3")
-    assert {("t3", b"begun\n")} == await broker.lines(1)
+    assert {("t3", b"first\n")} == await broker.lines(1)
     tasks.more["t1"].put_nowait(b"more\n")
     assert {("t1", b"more\n")} == await broker.lines(1)
     assert broker.ended.empty()
 
 
-async def test_a_closed_subscription_ends_its_stream(running, broker, tasks):
+async def test_closing_a_subscription_ends_its_stream(running, broker, tasks):
     tasks.add("t1")
-    broker.ask(follow=True, service_ids=["web"])
+    broker.subscribe(follow=True, service_ids=["web"])
     await broker.lines(1)
     broker.close()
-    assert "s" == await soon(broker.ended.get())
+    assert "s" == await with_timeout(broker.ended.get())
 
 
-async def test_a_subscription_is_served_once_though_it_is_sent_twice(running, broker, tasks):
+async def test_duplicate_subscription_is_ignored(running, broker, tasks):
     tasks.add("t1")
-    broker.ask(follow=True, service_ids=["web"])
-    broker.ask(follow=True, service_ids=["web"])
-    broker.ask("another", service_ids=["web"])
+    broker.subscribe(follow=True, service_ids=["web"])
+    broker.subscribe(follow=True, service_ids=["web"])
+    broker.subscribe("another", service_ids=["web"])
     await broker.lines(2)
-    assert (await soon(broker.published.get())).close
+    assert (await with_timeout(broker.published.get())).close
     assert broker.published.empty()
 
 
-async def test_a_task_that_cannot_be_read_does_not_hold_up_the_others(
-    running, broker, tasks, caplog
-):
+async def test_unreadable_task_does_not_block_others(running, broker, tasks, caplog):
     tasks.add("t1")
     tasks.add("t2")
-    tasks.fails.add("t1")
-    broker.ask(service_ids=["web"])
-    reason = b"swarmd: the logs of this task cannot be read: no engine answers\n"
-    assert {("t1", reason), ("t2", b"begun\n")} == await broker.lines(2)
-    assert (await soon(broker.published.get())).close
-    assert ["cannot read a task's logs"] == [one.message for one in caplog.records]
+    tasks.failing.add("t1")
+    broker.subscribe(service_ids=["web"])
+    reason = b"swarmd: the logs of this task cannot be read: engine is unreachable\n"
+    assert {("t1", reason), ("t2", b"first\n")} == await broker.lines(2)
+    assert (await with_timeout(broker.published.get())).close
+    assert ["cannot read a task's logs"] == [entry.message for entry in caplog.records]
 
 
-async def test_a_manager_that_does_not_read_stops_the_reading_of_that_subscription_alone(
-    running, broker, tasks
-):
+async def test_backpressure_applies_per_subscription(running, broker, tasks):
     tasks.add("t1")
     tasks.add("t2", "db")
     tasks.endless.add("t1")
-    broker.reads.clear()
-    broker.ask(follow=True, service_ids=["web"])
-    await stands_still(lambda: tasks.read)
-    assert 0 < tasks.read < 10_000
-    before = tasks.read
-    broker.reads.set()
-    broker.ask("another", service_ids=["db"])
+    broker.unblocked.clear()
+    broker.subscribe(follow=True, service_ids=["web"])
+    await wait_until_stalled(lambda: tasks.read_count)
+    assert 0 < tasks.read_count < 10_000
+    before = tasks.read_count
+    broker.unblocked.set()
+    broker.subscribe("another", service_ids=["db"])
     async with asyncio.timeout(60):
         while (await broker.published.get()).subscription_id != "another":
             pass
-        while tasks.read == before:
+        while tasks.read_count == before:
             await broker.published.get()
 
 
-async def stands_still(count) -> None:
-    """Return once it has not changed for a while."""
+async def wait_until_stalled(count) -> None:
+    """Wait until the count is non-zero and has stopped changing."""
     async with asyncio.timeout(60):
         last = -1
         while last != count() or not last:
@@ -244,33 +240,35 @@ async def stands_still(count) -> None:
             await asyncio.sleep(0.3)
 
 
-async def test_a_stream_that_ends_is_opened_again_after_a_pause(running, broker, clock, caplog):
+async def test_closed_stream_is_reopened_after_a_delay(running, broker, clock, caplog):
     caplog.set_level("INFO")
     broker.to_send.put_nowait(None)
-    await soon(clock.wait_sleepers())
-    assert ["cannot subscribe to log requests: retrying"] == [one.message for one in caplog.records]
+    await with_timeout(clock.wait_sleepers())
+    assert ["cannot subscribe to log requests: retrying"] == [
+        entry.message for entry in caplog.records
+    ]
     clock.advance(seconds=1)
-    broker.ask(service_ids=["web"])
-    assert (await soon(broker.published.get())).close
+    broker.subscribe(service_ids=["web"])
+    assert (await with_timeout(broker.published.get())).close
     assert 2 == broker.listeners
 
 
-async def test_a_manager_without_logs_is_left_in_peace(tasks, clock, tmp_path, caplog):
+async def test_publisher_exits_if_logs_are_unsupported(tasks, clock, tmp_path, caplog):
     async with channel_to(tmp_path / "s", None) as channel:
-        await soon(LogPublisher(channel, tasks, clock, Random(0)).run())
-    assert ["manager does not support log subscriptions"] == [one.message for one in caplog.records]
+        await with_timeout(LogPublisher(channel, tasks, clock, Random(0)).run())
+    assert ["manager does not support log subscriptions"] == [
+        entry.message for entry in caplog.records
+    ]
 
 
-async def test_it_ends_when_it_is_cancelled_though_its_manager_goes_at_the_same_time(
-    broker, tasks, clock, tmp_path
-):
+async def test_cancellation_is_not_lost_during_a_disconnect(broker, tasks, clock, tmp_path):
     tasks.add("t1")
     async with channel_to(tmp_path / "s", broker) as channel:
-        work = asyncio.create_task(LogPublisher(channel, tasks, clock, Random(0)).run())
-        broker.ask(follow=True, service_ids=["web"])
+        publisher = asyncio.create_task(LogPublisher(channel, tasks, clock, Random(0)).run())
+        broker.subscribe(follow=True, service_ids=["web"])
         await broker.lines(1)
         broker.to_send.put_nowait(None)
         await asyncio.sleep(0)
-        work.cancel()
-        await soon(asyncio.wait([work]))
-    assert work.cancelled()
+        publisher.cancel()
+        await with_timeout(asyncio.wait([publisher]))
+    assert publisher.cancelled()

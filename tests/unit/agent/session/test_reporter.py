@@ -1,4 +1,4 @@
-"""The newest status of each task reaches the dispatcher."""
+"""Tests for reporting task statuses to the dispatcher."""
 
 import asyncio
 import random
@@ -15,35 +15,35 @@ from swarmd.errors import (
 from tests.fakes.clock import FakeClock
 from workers.agent.session.reporter import Reporter
 
-S = api.TaskState
+State = api.TaskState
 
 
 class Dispatcher:
-    """Takes reports, one at a time, when `open`; refuses those that `refuse` names an error for."""
+    """A fake that accepts reports while `unblocked`, unless `error_for` returns an error."""
 
     def __init__(self) -> None:
         self.reports: list[dict[str, int]] = []
-        self.open = asyncio.Event()
-        self.open.set()
-        self.refuse = lambda report: None
-        self._news = asyncio.Event()
+        self.unblocked = asyncio.Event()
+        self.unblocked.set()
+        self.error_for = lambda report: None
+        self._changed = asyncio.Event()
 
     async def send(self, updates) -> None:
         report = {update.task_id: update.status.state for update in updates}
-        await self.open.wait()
-        if error := self.refuse(report):
+        await self.unblocked.wait()
+        if error := self.error_for(report):
             raise error
         self.reports.append(report)
-        self._news.set()
+        self._changed.set()
 
     @property
-    def heard(self) -> dict[str, int]:
+    def received(self) -> dict[str, int]:
         return {task: state for report in self.reports for task, state in report.items()}
 
-    async def wait_heard(self, expected: dict[str, int]) -> None:
-        while self.heard != expected:
-            self._news.clear()
-            await self._news.wait()
+    async def wait_received(self, expected: dict[str, int]) -> None:
+        while self.received != expected:
+            self._changed.clear()
+            await self._changed.wait()
 
 
 @pytest.fixture
@@ -73,89 +73,87 @@ def status(state: int) -> api.TaskStatus:
     return api.TaskStatus(state=state)
 
 
-async def test_a_status_is_reported_at_once(reporter, dispatcher, session) -> None:
-    reporter.update("a", status(S.RUNNING))
-    await dispatcher.wait_heard({"a": S.RUNNING})
+async def test_status_is_reported_immediately(reporter, dispatcher, session) -> None:
+    reporter.update("a", status(State.RUNNING))
+    await dispatcher.wait_received({"a": State.RUNNING})
 
 
-async def test_what_changes_during_a_report_goes_with_the_next(
-    reporter, dispatcher, session
-) -> None:
-    dispatcher.open.clear()
-    reporter.update("a", status(S.PREPARING))
+async def test_changes_during_a_report_are_batched(reporter, dispatcher, session) -> None:
+    dispatcher.unblocked.clear()
+    reporter.update("a", status(State.PREPARING))
     await asyncio.sleep(0)
-    for state in (S.READY, S.STARTING, S.RUNNING):
+    for state in (State.READY, State.STARTING, State.RUNNING):
         reporter.update("a", status(state))
-    reporter.update("b", status(S.RUNNING))
-    dispatcher.open.set()
-    await dispatcher.wait_heard({"a": S.RUNNING, "b": S.RUNNING})
-    assert [{"a": S.PREPARING}, {"a": S.RUNNING, "b": S.RUNNING}] == dispatcher.reports
+    reporter.update("b", status(State.RUNNING))
+    dispatcher.unblocked.set()
+    await dispatcher.wait_received({"a": State.RUNNING, "b": State.RUNNING})
+    assert [{"a": State.PREPARING}, {"a": State.RUNNING, "b": State.RUNNING}] == dispatcher.reports
 
 
-async def test_an_older_status_does_not_replace_a_newer_one(reporter, dispatcher, session) -> None:
-    reporter.update("a", status(S.FAILED))
-    reporter.update("a", status(S.RUNNING))
-    await dispatcher.wait_heard({"a": S.FAILED})
+async def test_earlier_state_is_ignored(reporter, dispatcher, session) -> None:
+    reporter.update("a", status(State.FAILED))
+    reporter.update("a", status(State.RUNNING))
+    await dispatcher.wait_received({"a": State.FAILED})
 
 
-async def test_a_report_holds_1024_at_most(reporter, dispatcher, session) -> None:
+async def test_batch_size_is_limited(reporter, dispatcher, session) -> None:
     for number in range(3000):
-        reporter.update(str(number), status(S.RUNNING))
-    await dispatcher.wait_heard({str(number): S.RUNNING for number in range(3000)})
+        reporter.update(str(number), status(State.RUNNING))
+    await dispatcher.wait_received({str(number): State.RUNNING for number in range(3000)})
     assert [1024, 1024, 952] == [len(report) for report in dispatcher.reports]
 
 
-async def test_a_failed_report_is_tried_again_later(reporter, dispatcher, session, clock) -> None:
-    dispatcher.refuse = lambda report: UnavailableError("no leader")
-    reporter.update("a", status(S.RUNNING))
+async def test_failed_report_is_retried(reporter, dispatcher, session, clock) -> None:
+    dispatcher.error_for = lambda report: UnavailableError("no leader")
+    reporter.update("a", status(State.RUNNING))
     await clock.wait_sleepers()
-    dispatcher.refuse = lambda report: None
-    reporter.update("a", status(S.FAILED))
+    dispatcher.error_for = lambda report: None
+    reporter.update("a", status(State.FAILED))
     clock.advance(seconds=0.1)
-    await dispatcher.wait_heard({"a": S.FAILED})
+    await dispatcher.wait_received({"a": State.FAILED})
 
 
-async def test_each_session_is_told_everything(reporter, dispatcher) -> None:
-    for task, state in (("a", S.RUNNING), ("b", S.FAILED)):
+async def test_new_session_receives_all_statuses(reporter, dispatcher) -> None:
+    for task, state in (("a", State.RUNNING), ("b", State.FAILED)):
         reporter.update(task, status(state))
     for _ in range(2):
         dispatcher.reports.clear()
         running = asyncio.create_task(reporter.run(dispatcher.send))
-        await dispatcher.wait_heard({"a": S.RUNNING, "b": S.FAILED})
+        await dispatcher.wait_received({"a": State.RUNNING, "b": State.FAILED})
         running.cancel()
         await asyncio.wait([running])
 
 
-async def test_a_forgotten_task_is_not_spoken_of(reporter, dispatcher) -> None:
+async def test_discarded_task_is_not_reported(reporter, dispatcher) -> None:
     for task in ("a", "b"):
-        reporter.update(task, status(S.RUNNING))
-    reporter.forget("a")
+        reporter.update(task, status(State.RUNNING))
+    reporter.discard("a")
     running = asyncio.create_task(reporter.run(dispatcher.send))
-    await dispatcher.wait_heard({"b": S.RUNNING})
+    await dispatcher.wait_received({"b": State.RUNNING})
     running.cancel()
     await asyncio.wait([running])
 
 
-async def test_one_refused_task_does_not_keep_the_others_back(
-    reporter, dispatcher, session
-) -> None:
-    dispatcher.refuse = lambda report: PermissionDeniedError("foreign") if "x" in report else None
+async def test_rejected_task_does_not_block_others(reporter, dispatcher, session) -> None:
+    dispatcher.error_for = lambda report: (
+        PermissionDeniedError("foreign") if "x" in report else None
+    )
     for task in ("a", "b", "x", "c", "d"):
-        reporter.update(task, status(S.RUNNING))
-    await dispatcher.wait_heard(dict.fromkeys(("a", "b", "c", "d"), S.RUNNING))
+        reporter.update(task, status(State.RUNNING))
+    await dispatcher.wait_received(dict.fromkeys(("a", "b", "c", "d"), State.RUNNING))
 
 
-async def test_a_report_that_is_too_large_is_split(reporter, dispatcher, session) -> None:
-    dispatcher.refuse = lambda report: (
+async def test_oversized_report_is_split(reporter, dispatcher, session) -> None:
+    dispatcher.error_for = lambda report: (
         ResourceExhaustedError("message larger than max") if len(report) > 3 else None
     )
     for number in range(20):
-        reporter.update(str(number), status(S.RUNNING))
-    await dispatcher.wait_heard({str(number): S.RUNNING for number in range(20)})
+        reporter.update(str(number), status(State.RUNNING))
+    await dispatcher.wait_received({str(number): State.RUNNING for number in range(20)})
 
 
-async def test_an_unknown_session_ends_the_reports(reporter, dispatcher) -> None:
-    dispatcher.refuse = lambda report: InvalidArgumentError("session invalid")
-    reporter.update("a", status(S.RUNNING))
+async def test_invalid_session_stops_the_reporter(reporter, dispatcher) -> None:
+    dispatcher.error_for = lambda report: InvalidArgumentError("session invalid")
+    reporter.update("a", status(State.RUNNING))
     with pytest.raises(InvalidArgumentError):
         await reporter.run(dispatcher.send)

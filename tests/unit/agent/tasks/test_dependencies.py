@@ -1,4 +1,4 @@
-"""What a task may read beside its spec."""
+"""Tests for resolving a task's secrets and configs."""
 
 import pytest
 
@@ -8,16 +8,16 @@ from workers.agent.executors.errors import RejectedError, TemporaryError
 from workers.agent.session.assignments import Changes, Difference, VolumeChanges
 from workers.agent.tasks.dependencies import DependencySet
 
-NONE = Difference({}, frozenset())
+NO_CHANGES = Difference({}, frozenset())
 
 
-def given_to(dependencies: DependencySet, *secrets, configs=(), complete=True, dropped=()) -> None:
+def assign(dependencies: DependencySet, *secrets, configs=(), complete=True, dropped=()) -> None:
     dependencies.apply(
         Changes(
             complete=complete,
-            tasks=NONE,
-            secrets=Difference({each.id: each for each in secrets}, frozenset(dropped)),
-            configs=Difference({each.id: each for each in configs}, frozenset()),
+            tasks=NO_CHANGES,
+            secrets=Difference({item.id: item for item in secrets}, frozenset(dropped)),
+            configs=Difference({item.id: item for item in configs}, frozenset()),
             volumes=VolumeChanges(complete, {}, {}),
         )
     )
@@ -25,44 +25,47 @@ def given_to(dependencies: DependencySet, *secrets, configs=(), complete=True, d
 
 def task_with(*secrets: str, configs=()) -> api.Task:
     spec = builders.container(
-        secrets=[api.SecretReference(secret_id=each) for each in secrets],
-        configs=[api.ConfigReference(config_id=each) for each in configs],
+        secrets=[api.SecretReference(secret_id=key) for key in secrets],
+        configs=[api.ConfigReference(config_id=key) for key in configs],
     )
     return builders.task(spec=api.TaskSpec(container=spec))
 
 
-def test_a_task_sees_what_its_spec_names_and_no_more() -> None:
-    mine, other, config = builders.secret(), builders.secret(), builders.config()
+def test_task_gets_only_referenced_objects() -> None:
+    referenced, other, config = builders.secret(), builders.secret(), builders.config()
     dependencies = DependencySet()
-    given_to(dependencies, mine, other, configs=[config])
-    found = dependencies.for_task(task_with(mine.id, configs=[config.id]))
-    assert ({mine.id: mine}, {config.id: config}) == (found.secrets, found.configs)
+    assign(dependencies, referenced, other, configs=[config])
+    resolved = dependencies.for_task(task_with(referenced.id, configs=[config.id]))
+    assert ({referenced.id: referenced}, {config.id: config}) == (
+        resolved.secrets,
+        resolved.configs,
+    )
 
 
-def test_a_secret_made_for_one_task_goes_before_the_common_one() -> None:
-    common = builders.secret()
-    task = task_with(common.id)
-    own = builders.secret(id=f"{common.id}.{task.id}")
+def test_per_task_secret_takes_precedence() -> None:
+    shared = builders.secret()
+    task = task_with(shared.id)
+    per_task = builders.secret(id=f"{shared.id}.{task.id}")
     dependencies = DependencySet()
-    given_to(dependencies, own)
-    assert {common.id: own} == dependencies.for_task(task).secrets
-    given_to(dependencies, common, complete=False)
-    assert {common.id: own} == dependencies.for_task(task).secrets
+    assign(dependencies, per_task)
+    assert {shared.id: per_task} == dependencies.for_task(task).secrets
+    assign(dependencies, shared, complete=False)
+    assert {shared.id: per_task} == dependencies.for_task(task).secrets
 
 
-def test_what_is_missing_may_still_come_before_the_first_complete_set() -> None:
+def test_missing_object_is_temporary_until_a_complete_assignment() -> None:
     dependencies = DependencySet()
-    with pytest.raises(TemporaryError, match="waits for a manager to send secret s1"):
+    with pytest.raises(TemporaryError, match="waiting for a manager to send secret s1"):
         dependencies.for_task(task_with("s1"))
-    given_to(dependencies)
+    assign(dependencies)
     with pytest.raises(RejectedError, match="not assigned to this node: secret s1, config c1"):
         dependencies.for_task(task_with("s1", configs=["c1"]))
 
 
-def test_a_dropped_secret_is_gone() -> None:
+def test_dropped_secret_is_unavailable() -> None:
     secret = builders.secret()
     dependencies = DependencySet()
-    given_to(dependencies, secret)
-    given_to(dependencies, complete=False, dropped=[secret.id])
+    assign(dependencies, secret)
+    assign(dependencies, complete=False, dropped=[secret.id])
     with pytest.raises(RejectedError):
         dependencies.for_task(task_with(secret.id))

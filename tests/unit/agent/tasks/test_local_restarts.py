@@ -93,8 +93,8 @@ class Node:
     async def shut_down(self) -> None:
         await stop_in_order(self.tasks.begin_shutdown())
 
-    def starts(self, *wanted) -> list[int]:
-        return [self.engine.starts[task.id] for task in wanted]
+    def starts(self, *assigned) -> list[int]:
+        return [self.engine.starts[task.id] for task in assigned]
 
     def status(self, task) -> api.TaskStatus:
         return next(status for seen, status in self.tasks.task_statuses() if seen.id == task.id)
@@ -143,16 +143,16 @@ async def test_explicit_delay_applies(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "knobs",
+    "behaviour",
     [
         TaskBehaviour(runs_for=0, exits_with=1),
         TaskBehaviour(prepare_fails=RejectedError("no such file")),
     ],
 )
 @virtual_time
-async def test_crash_loop_backs_off(tmp_path, knobs):
+async def test_crash_loop_backs_off(tmp_path, behaviour):
     node, task = Node(tmp_path), make_task()
-    node.engine.behaviour = knobs
+    node.engine.behaviour = behaviour
     async with node.agent(task):
         await asyncio.sleep(120)
         assert 8 <= node.engine.count("reset") <= 10

@@ -1,4 +1,4 @@
-"""A template that cannot be filled in is refused, and nothing of what is in it is told."""
+"""Tests that template errors do not reveal secret data."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from workers.agent.executors import Dependencies
 from workers.agent.executors.errors import RejectedError
 from workers.agent.tasks.payloads import Payloads
 
-HIDDEN = "correct-horse"
+SECRET_VALUE = "correct-horse"
 GOLANG = api.Driver(name="golang")
 
 
@@ -25,8 +25,8 @@ GOLANG = api.Driver(name="golang")
         "{{ unclosed correct-horse",
     ],
 )
-def test_a_refusal_says_what_is_wrong_with_nothing_that_is_in_it(kind: str, template: str):
-    key = builders.secret(data=HIDDEN.encode())
+def test_error_names_the_object_but_not_its_contents(kind: str, template: str):
+    key = builders.secret(data=SECRET_VALUE.encode())
     templated = getattr(builders, kind)(data=template.encode())
     templated.spec.templating.CopyFrom(GOLANG)
     spec = builders.container()
@@ -35,8 +35,8 @@ def test_a_refusal_says_what_is_wrong_with_nothing_that_is_in_it(kind: str, temp
     configs = {templated.id: templated} if kind == "config" else {}
     task = builders.task(builders.service(container_spec=spec))
     payloads = Payloads(task, spec, api.Node(), Dependencies(secrets, configs))
-    with pytest.raises(RejectedError) as refused:
+    with pytest.raises(RejectedError) as caught:
         getattr(payloads, kind)(templated.id)
-    said = str(refused.value)
-    assert templated.spec.annotations.name in said
-    assert not [word for word in ("correct", "horse") if word in said]
+    message = str(caught.value)
+    assert templated.spec.annotations.name in message
+    assert not [word for word in ("correct", "horse") if word in message]

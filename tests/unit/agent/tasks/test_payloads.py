@@ -1,4 +1,4 @@
-"""What a task finds in its secrets and configs."""
+"""Tests for expanding secret and config templates."""
 
 import pytest
 
@@ -12,29 +12,29 @@ KEY = builders.secret("key", data=b"hush")
 PLAIN = builders.config("plain", data=b"{{.Service.Name}}")
 
 
-def templated(text: bytes, language: str = "golang") -> api.Config:
+def make_template(text: bytes, language: str = "golang") -> api.Config:
     config = builders.config("filled", data=text)
     config.spec.templating.name = language
     return config
 
 
-def payload(config: api.Config) -> bytes:
+def render(config: api.Config) -> bytes:
     spec = builders.container(
         env=["A=1"],
         secrets=[{"secret_id": KEY.id, "file": {"name": "key.txt"}}],
         configs=[{"config_id": PLAIN.id, "file": {"name": "plain.txt"}}],
     )
     task = builders.task(service=builders.service(name="web", container_spec=spec))
-    dependencies = Dependencies({KEY.id: KEY}, {each.id: each for each in (config, PLAIN)})
+    dependencies = Dependencies({KEY.id: KEY}, {item.id: item for item in (config, PLAIN)})
     return Payloads(task, spec, api.Node(), dependencies).config(config.id)
 
 
-def test_data_is_as_it_was_given_unless_it_is_a_template() -> None:
-    assert b"{{.Service.Name}}" == payload(PLAIN)
+def test_plain_data_is_unchanged() -> None:
+    assert b"{{.Service.Name}}" == render(PLAIN)
 
 
 @pytest.mark.parametrize(
-    ("text", "filled"),
+    ("text", "expected"),
     [
         (b"{{.Service.Name}}", b"web"),
         (b'{{env "A"}}{{env "B"}}', b"1"),
@@ -43,22 +43,22 @@ def test_data_is_as_it_was_given_unless_it_is_a_template() -> None:
         (b"\xff{{.Service.Name}}\xfe", b"\xffweb\xfe"),
     ],
 )
-def test_a_template_is_filled_in(text: bytes, filled: bytes) -> None:
-    assert filled == payload(templated(text))
+def test_template_is_expanded(text: bytes, expected: bytes) -> None:
+    assert expected == render(make_template(text))
 
 
 @pytest.mark.parametrize("text", [b'{{secret "other"}}', b'{{config "other"}}', b"{{.Nothing}}"])
-def test_a_template_that_cannot_be_filled_in_is_refused(text: bytes) -> None:
+def test_invalid_template_is_rejected(text: bytes) -> None:
     with pytest.raises(RejectedError, match="configs: filled: "):
-        payload(templated(text))
+        render(make_template(text))
 
 
-def test_no_refusal_shows_what_is_in_a_secret() -> None:
-    with pytest.raises(RejectedError) as refused:
-        payload(templated(b'{{index (secret "key.txt") 99}}'))
-    assert "hush" not in str(refused.value)
+def test_error_does_not_leak_secret_data() -> None:
+    with pytest.raises(RejectedError) as caught:
+        render(make_template(b'{{index (secret "key.txt") 99}}'))
+    assert "hush" not in str(caught.value)
 
 
-def test_another_language_is_refused() -> None:
-    with pytest.raises(RejectedError, match="no templates of kind 'jinja'"):
-        payload(templated(b"x", language="jinja"))
+def test_unknown_template_driver_is_rejected() -> None:
+    with pytest.raises(RejectedError, match="unknown template driver 'jinja'"):
+        render(make_template(b"x", language="jinja"))

@@ -1,4 +1,4 @@
-"""Disk first, then the manager."""
+"""Tests that statuses are saved before they are reported."""
 
 import asyncio
 import random
@@ -12,17 +12,17 @@ from workers.agent.tasks.statuses import Statuses
 
 
 class Disk:
-    """A task database that takes its time."""
+    """A fake task database whose flush blocks until `writable` is set."""
 
     def __init__(self) -> None:
         self.written: dict[str, int] = {}
-        self.room = asyncio.Event()
+        self.writable = asyncio.Event()
 
     def put_status(self, task_id: str, status: api.TaskStatus) -> None:
         self.written[task_id] = status.state
 
     async def flush(self) -> None:
-        await self.room.wait()
+        await self.writable.wait()
 
 
 @pytest.fixture
@@ -30,7 +30,7 @@ async def disk() -> Disk:
     return Disk()
 
 
-async def test_nothing_is_reported_before_it_is_on_disk(disk) -> None:
+async def test_status_is_saved_before_it_is_reported(disk) -> None:
     reporter = Reporter(FakeClock(), random.Random(0))
     sent = asyncio.Queue()
 
@@ -48,7 +48,7 @@ async def test_nothing_is_reported_before_it_is_on_disk(disk) -> None:
         assert sent.empty()
         statuses.record("a", api.TaskStatus(state=api.TaskState.RUNNING))
         statuses.discard("b")
-        disk.room.set()
+        disk.writable.set()
         assert ("a", api.TaskState.RUNNING) == await sent.get()
         assert sent.empty()
         for task in running:

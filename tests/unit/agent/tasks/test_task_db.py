@@ -1,4 +1,4 @@
-"""The agent's memory: what was flushed is there after any end, and a damaged file is refused."""
+"""Tests for the durability of the task database and its handling of corrupt files."""
 
 import asyncio
 import os
@@ -19,11 +19,11 @@ from tests.support import builders
 from workers.agent.tasks import task_file
 from workers.agent.tasks.task_db import TaskDb
 
-S = api.TaskState
+State = api.TaskState
 
 
 @asynccontextmanager
-async def opened(path: Path) -> AsyncIterator[TaskDb]:
+async def open_db(path: Path) -> AsyncIterator[TaskDb]:
     async with TaskDb(path, FakeClock(), random.Random(0)) as db:
         writer = asyncio.create_task(db.run())
         try:
@@ -33,7 +33,7 @@ async def opened(path: Path) -> AsyncIterator[TaskDb]:
             await asyncio.wait([writer])
 
 
-async def records(path: Path) -> dict[str, task_file.Record]:
+async def read_records(path: Path) -> dict[str, task_file.Record]:
     async with TaskDb(path, FakeClock(), random.Random(0)) as db:
         return {record.task.id: record for record in db.records}
 
@@ -44,86 +44,86 @@ def path(tmp_path: Path) -> Path:
 
 
 async def fill(path: Path, count: int = 50) -> None:
-    async with opened(path) as db:
+    async with open_db(path) as db:
         for _ in range(count):
             db.put(builders.task())
 
 
-async def test_a_task_comes_back_with_its_newest_status(path) -> None:
-    task = builders.task(state=S.ASSIGNED)
-    async with opened(path) as db:
+async def test_task_is_loaded_with_its_latest_status(path) -> None:
+    task = builders.task(state=State.ASSIGNED)
+    async with open_db(path) as db:
         db.put(task)
         db.put_status(task.id, task.status)
-        db.put_status(task.id, api.TaskStatus(state=S.RUNNING, message="started"))
+        db.put_status(task.id, api.TaskStatus(state=State.RUNNING, message="started"))
         await db.flush()
-    found = (await records(path))[task.id]
-    task.status.CopyFrom(api.TaskStatus(state=S.RUNNING, message="started"))
-    assert (task, True) == (found.task, found.assigned)
+    stored = (await read_records(path))[task.id]
+    task.status.CopyFrom(api.TaskStatus(state=State.RUNNING, message="started"))
+    assert (task, True) == (stored.task, stored.assigned)
 
 
-async def test_a_newer_assignment_keeps_the_status(path) -> None:
+async def test_task_update_preserves_the_status(path) -> None:
     task = builders.task()
-    async with opened(path) as db:
+    async with open_db(path) as db:
         db.put(task)
-        db.put_status(task.id, api.TaskStatus(state=S.RUNNING))
+        db.put_status(task.id, api.TaskStatus(state=State.RUNNING))
         await db.flush()
-        db.put(builders.task(id=task.id, desired_state=S.SHUTDOWN))
-    found = (await records(path))[task.id].task
-    assert (S.RUNNING, S.SHUTDOWN) == (found.status.state, found.desired_state)
+        db.put(builders.task(id=task.id, desired_state=State.SHUTDOWN))
+    stored = (await read_records(path))[task.id].task
+    assert (State.RUNNING, State.SHUTDOWN) == (stored.status.state, stored.desired_state)
 
 
-async def test_an_unassigned_task_is_remembered_until_it_is_forgotten(path) -> None:
+async def test_unassigned_task_is_kept_until_deleted(path) -> None:
     task = builders.task()
-    async with opened(path) as db:
+    async with open_db(path) as db:
         db.put(task)
         await db.flush()
         db.unassign(task.id)
-    assert not (await records(path))[task.id].assigned
-    async with opened(path) as db:
+    assert not (await read_records(path))[task.id].assigned
+    async with open_db(path) as db:
         db.delete(task.id)
-    assert {} == await records(path)
+    assert {} == await read_records(path)
 
 
-async def test_a_status_of_a_forgotten_task_does_not_bring_it_back(path) -> None:
+async def test_status_does_not_recreate_a_deleted_task(path) -> None:
     task = builders.task()
-    async with opened(path) as db:
+    async with open_db(path) as db:
         db.put(task)
         db.delete(task.id)
-        db.put_status(task.id, api.TaskStatus(state=S.FAILED))
+        db.put_status(task.id, api.TaskStatus(state=State.FAILED))
         await db.flush()
-        db.put_status(task.id, api.TaskStatus(state=S.FAILED))
-    assert {} == await records(path)
+        db.put_status(task.id, api.TaskStatus(state=State.FAILED))
+    assert {} == await read_records(path)
 
 
-async def test_what_was_not_flushed_is_written_at_the_end(path) -> None:
+async def test_pending_writes_are_saved_on_close(path) -> None:
     await fill(path, 3)
-    assert 3 == len(await records(path))
+    assert 3 == len(await read_records(path))
 
 
-async def test_writes_that_come_together_are_one_transaction(path, monkeypatch) -> None:
+async def test_concurrent_writes_share_a_transaction(path, monkeypatch) -> None:
     batches = []
     write = task_file.write
     monkeypatch.setattr(
         task_file, "write", lambda db, batch: (batches.append(len(batch)), write(db, batch))
     )
-    async with opened(path) as db:
+    async with open_db(path) as db:
         for _ in range(1000):
             db.put(builders.task())
         await asyncio.gather(*(db.flush() for _ in range(100)))
         assert [1000] == batches
 
 
-async def test_a_full_disk_holds_up_but_loses_nothing(path, monkeypatch) -> None:
+async def test_write_is_retried_while_the_disk_is_full(path, monkeypatch) -> None:
     clock = FakeClock()
     full = True
     write = task_file.write
 
-    def no_room(connection, batch) -> None:
+    def fail_while_full(connection, batch) -> None:
         if full:
             raise sqlite3.OperationalError("database or disk is full")
         write(connection, batch)
 
-    monkeypatch.setattr(task_file, "write", no_room)
+    monkeypatch.setattr(task_file, "write", fail_while_full)
     task = builders.task()
     async with TaskDb(path, clock, random.Random(0)) as db:
         writer = asyncio.create_task(db.run())
@@ -131,39 +131,39 @@ async def test_a_full_disk_holds_up_but_loses_nothing(path, monkeypatch) -> None
         flushed = asyncio.create_task(db.flush())
         await clock.wait_sleepers()
         assert not flushed.done()
-        db.put_status(task.id, api.TaskStatus(state=S.FAILED))
+        db.put_status(task.id, api.TaskStatus(state=State.FAILED))
         full = False
         clock.advance(seconds=1)
         await flushed
         await db.flush()
         writer.cancel()
         await asyncio.wait([writer])
-    assert S.FAILED == (await records(path))[task.id].task.status.state
+    assert State.FAILED == (await read_records(path))[task.id].task.status.state
 
 
-async def test_a_stop_in_the_middle_of_a_write_loses_nothing(path, monkeypatch) -> None:
+async def test_cancelled_write_is_not_lost(path, monkeypatch) -> None:
     clock = FakeClock()
     write = task_file.write
     failures = [sqlite3.OperationalError("disk I/O error")]
 
-    def once_bad(connection, batch) -> None:
+    def fail_once(connection, batch) -> None:
         if failures:
             raise failures.pop()
         write(connection, batch)
 
-    monkeypatch.setattr(task_file, "write", once_bad)
+    monkeypatch.setattr(task_file, "write", fail_once)
     task = builders.task()
     async with TaskDb(path, clock, random.Random(0)) as db:
         writer = asyncio.create_task(db.run())
         db.put(task)
         await clock.wait_sleepers()
-        db.put_status(task.id, api.TaskStatus(state=S.RUNNING))
+        db.put_status(task.id, api.TaskStatus(state=State.RUNNING))
         writer.cancel()
         await asyncio.wait([writer])
-    assert S.RUNNING == (await records(path))[task.id].task.status.state
+    assert State.RUNNING == (await read_records(path))[task.id].task.status.state
 
 
-CRASH = """
+CRASH_SCRIPT = """
 import asyncio, os, random, sys
 from pathlib import Path
 from swarmd import api
@@ -187,64 +187,67 @@ asyncio.run(main())
 """
 
 
-async def test_what_was_flushed_survives_a_crash(path) -> None:
+async def test_flushed_writes_survive_a_crash(path) -> None:
     crashed = await asyncio.to_thread(
-        subprocess.run, [sys.executable, "-c", CRASH, str(path)], capture_output=True, check=False
+        subprocess.run,
+        [sys.executable, "-c", CRASH_SCRIPT, str(path)],
+        capture_output=True,
+        check=False,
     )
     assert 9 == crashed.returncode, crashed.stderr
-    found = await records(path)
-    assert 500 == len(found)
-    assert {S.RUNNING} == {record.task.status.state for record in found.values()}
+    stored = await read_records(path)
+    assert 500 == len(stored)
+    assert {State.RUNNING} == {record.task.status.state for record in stored.values()}
 
 
-async def refusal(path: Path) -> str:
-    """What the operator reads; the file is as it was."""
+async def open_error(path: Path) -> str:
+    """Return the error from opening the database, and check that the file is unmodified."""
     before = path.read_bytes()
-    with pytest.raises(CannotBootError) as refused:
-        await records(path)
+    with pytest.raises(CannotBootError) as caught:
+        await read_records(path)
     assert before == path.read_bytes()
-    return str(refused.value)
+    return str(caught.value)
 
 
-@pytest.mark.parametrize("keep", [0, 1, 99, 100, 4096, 5000, 8192])
-async def test_a_truncated_file_is_refused(path, keep) -> None:
+@pytest.mark.parametrize("size", [0, 1, 99, 100, 4096, 5000, 8192])
+async def test_truncated_file_is_rejected(path, size) -> None:
     await fill(path)
-    os.truncate(path, keep)
-    sentence = await refusal(path)
-    assert str(path) in sentence
-    assert "move it away" in sentence
+    os.truncate(path, size)
+    message = await open_error(path)
+    assert str(path) in message
+    assert "move it away" in message
 
 
-async def test_a_file_with_garbage_in_it_is_refused(path) -> None:
+async def test_corrupt_file_is_rejected(path) -> None:
     await fill(path)
     size = path.stat().st_size
     with path.open("r+b") as file:
         file.seek(size // 2)
         file.write(os.urandom(4096))
-    assert "damaged" in await refusal(path)
+    assert "damaged" in await open_error(path)
 
 
-async def test_a_row_with_garbage_in_it_is_refused(path) -> None:
+async def test_corrupt_row_is_rejected(path) -> None:
     await fill(path)
     with closing(sqlite3.connect(path)) as connection, connection:
         connection.execute("UPDATE tasks SET task = x'ffffff'")
-    assert "damaged" in await refusal(path)
+    assert "damaged" in await open_error(path)
 
 
-async def test_a_file_of_a_later_version_is_refused(path) -> None:
+async def test_newer_format_is_rejected(path) -> None:
     await fill(path)
     with closing(sqlite3.connect(path)) as connection:
         connection.execute("PRAGMA user_version = 99")
-    assert "format 99" in await refusal(path)
+    assert "format 99" in await open_error(path)
 
 
-async def test_a_file_that_is_no_database_is_refused(path) -> None:
+async def test_non_sqlite_file_is_rejected(path) -> None:
     path.parent.mkdir()
     path.write_text("hello" * 1000)
-    assert "damaged" in await refusal(path)
+    assert "damaged" in await open_error(path)
 
 
-async def test_a_directory_in_its_place_is_refused(path) -> None:
+async def test_directory_is_rejected(path) -> None:
     path.mkdir(parents=True)
     with pytest.raises(CannotBootError, match=str(path)):
-        await records(path)
+        await read_records(path)

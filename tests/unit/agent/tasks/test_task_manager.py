@@ -1,4 +1,4 @@
-"""One task, driven towards its desired state on a fake engine under a fake clock."""
+"""Tests for the task state machine, with a fake engine and clock."""
 
 import asyncio
 import random
@@ -14,37 +14,37 @@ from workers.agent.executors.errors import ExecutorError, GoneError, RejectedErr
 from workers.agent.tasks.start_limit import StartLimit
 from workers.agent.tasks.task_manager import TaskManager
 
-S = api.TaskState
+State = api.TaskState
 
 
 class Statuses:
-    """Stands in for statuses.py: what was recorded is saved at once, unless `full`."""
+    """A fake that saves statuses immediately, unless `writable` is cleared."""
 
     def __init__(self) -> None:
-        self.seen: dict[str, list[api.TaskStatus]] = {}
-        self.room = asyncio.Event()
-        self.room.set()
-        self._news = asyncio.Event()
+        self.recorded: dict[str, list[api.TaskStatus]] = {}
+        self.writable = asyncio.Event()
+        self.writable.set()
+        self._changed = asyncio.Event()
 
     def record(self, task_id: str, status: api.TaskStatus) -> None:
-        self.seen.setdefault(task_id, []).append(status)
-        self._news.set()
+        self.recorded.setdefault(task_id, []).append(status)
+        self._changed.set()
 
     async def wait_saved(self) -> None:
-        await self.room.wait()
+        await self.writable.wait()
 
     async def wait_state(self, task: api.Task, state: int) -> api.TaskStatus:
-        while not (seen := self.seen.get(task.id)) or seen[-1].state != state:
-            self._news.clear()
-            await self._news.wait()
-        return seen[-1]
+        while not (recorded := self.recorded.get(task.id)) or recorded[-1].state != state:
+            self._changed.clear()
+            await self._changed.wait()
+        return recorded[-1]
 
     def states(self, task: api.Task) -> list[int]:
-        return [status.state for status in self.seen.get(task.id, [])]
+        return [status.state for status in self.recorded.get(task.id, [])]
 
 
 class Host:
-    """A node's engine and the managers of its tasks; its agent can be restarted."""
+    """A fake engine and its task managers. `stop` simulates the exit of the agent."""
 
     def __init__(self) -> None:
         self.clock = FakeClock()
@@ -52,15 +52,15 @@ class Host:
         self.statuses = Statuses()
         self.managers: dict[str, TaskManager] = {}
         self.runs: dict[str, asyncio.Task[None]] = {}
-        self.resolve_fails: Exception | None = None
+        self.resolve_error: Exception | None = None
         self.starts = StartLimit(8, 5.0, self.clock)
 
     def resolve(self, task, call) -> FakeController:
-        if self.resolve_fails is not None:
-            raise self.resolve_fails
+        if self.resolve_error is not None:
+            raise self.resolve_error
         return self.engine.controller(task, Dependencies(), None)
 
-    def take(self, task: api.Task) -> TaskManager:
+    def assign(self, task: api.Task) -> TaskManager:
         manager = TaskManager(
             task,
             resolve=self.resolve,
@@ -73,7 +73,7 @@ class Host:
         self.runs[task.id] = asyncio.create_task(manager.run())
         return manager
 
-    def want(self, task: api.Task, desired: int, **fields) -> None:
+    def set_desired(self, task: api.Task, desired: int, **fields) -> None:
         newer = api.Task()
         newer.CopyFrom(task)
         newer.desired_state = desired
@@ -98,160 +98,158 @@ async def host():
 
 @pytest.fixture
 def task() -> api.Task:
-    return builders.task(state=S.ASSIGNED)
+    return builders.task(state=State.ASSIGNED)
 
 
 async def settle() -> None:
-    """Let everything that can go on without time passing go on."""
+    """Run the event loop until idle, without advancing the clock."""
     for _ in range(50):
         await asyncio.sleep(0)
 
 
-async def test_a_task_goes_through_every_state_to_running(host, task) -> None:
-    host.take(task)
-    status = await host.statuses.wait_state(task, S.RUNNING)
+async def test_task_advances_through_each_state_to_running(host, task) -> None:
+    host.assign(task)
+    status = await host.statuses.wait_state(task, State.RUNNING)
     assert "started" == status.message
     assert 1000 == status.container.pid
-    expected = [S.ACCEPTED, S.PREPARING, S.READY, S.STARTING, S.RUNNING]
+    expected = [State.ACCEPTED, State.PREPARING, State.READY, State.STARTING, State.RUNNING]
     assert expected == host.statuses.states(task)
 
 
-async def test_an_engine_that_talks_nonsense_of_a_task_harms_nothing(host, task) -> None:
+async def test_container_status_error_does_not_fail_the_task(host, task) -> None:
     host.engine.behaviour = TaskBehaviour(status_fails=KeyError("NetworkSettings"))
-    host.take(task)
-    await host.statuses.wait_state(task, S.RUNNING)
+    host.assign(task)
+    await host.statuses.wait_state(task, State.RUNNING)
 
 
-async def test_a_task_that_ends_well_is_complete(host, task) -> None:
+async def test_successful_task_completes(host, task) -> None:
     host.engine.behaviour = TaskBehaviour(runs_for=30)
-    host.take(task)
-    await host.statuses.wait_state(task, S.RUNNING)
+    host.assign(task)
+    await host.statuses.wait_state(task, State.RUNNING)
     await host.clock.wait_sleepers()
     host.clock.advance(seconds=30)
-    status = await host.statuses.wait_state(task, S.COMPLETE)
+    status = await host.statuses.wait_state(task, State.COMPLETE)
     assert ("finished", "") == (status.message, status.err)
 
 
-async def test_a_task_that_ends_badly_fails_with_its_exit_code(host, task) -> None:
-    host.take(task)
-    await host.statuses.wait_state(task, S.RUNNING)
+async def test_failed_task_reports_its_exit_code(host, task) -> None:
+    host.assign(task)
+    await host.statuses.wait_state(task, State.RUNNING)
     host.engine.processes[task.id].end(3)
-    status = await host.statuses.wait_state(task, S.FAILED)
+    status = await host.statuses.wait_state(task, State.FAILED)
     assert (3, "task: non-zero exit (3)") == (status.container.exit_code, status.err)
 
 
 @pytest.mark.parametrize("error", [RejectedError("no such user: bob"), OSError("no space left")])
-async def test_a_task_that_cannot_be_prepared_is_rejected_with_the_reason(
-    host, task, error
-) -> None:
+async def test_prepare_error_rejects_the_task(host, task, error) -> None:
     host.engine.behaviour = TaskBehaviour(prepare_fails=error)
-    host.take(task)
-    status = await host.statuses.wait_state(task, S.REJECTED)
+    host.assign(task)
+    status = await host.statuses.wait_state(task, State.REJECTED)
     assert ("preparing", str(error)) == (status.message, status.err)
 
 
-async def test_a_task_that_no_engine_takes_is_rejected(host, task) -> None:
-    host.resolve_fails = RejectedError("this node has no Docker engine")
-    host.take(task)
-    status = await host.statuses.wait_state(task, S.REJECTED)
+async def test_task_without_an_engine_is_rejected(host, task) -> None:
+    host.resolve_error = RejectedError("this node has no Docker engine")
+    host.assign(task)
+    status = await host.statuses.wait_state(task, State.REJECTED)
     assert "this node has no Docker engine" == status.err
 
 
-async def test_a_task_that_cannot_be_started_fails(host, task) -> None:
+async def test_start_error_fails_the_task(host, task) -> None:
     host.engine.behaviour = TaskBehaviour(start_fails=ExecutorError("exec format error"))
-    host.take(task)
-    assert "exec format error" == (await host.statuses.wait_state(task, S.FAILED)).err
+    host.assign(task)
+    assert "exec format error" == (await host.statuses.wait_state(task, State.FAILED)).err
 
 
-async def test_a_temporary_error_is_tried_again_until_it_works(host, task) -> None:
+async def test_temporary_error_is_retried(host, task) -> None:
     host.engine.behaviour = TaskBehaviour(start_fails=TemporaryError("the engine is restarting"))
-    host.take(task)
+    host.assign(task)
     for _ in range(5):
         await settle()
-        assert S.STARTING == host.statuses.states(task)[-1]
+        assert State.STARTING == host.statuses.states(task)[-1]
         host.clock.advance(seconds=host.clock.next_deadline - host.clock.monotonic())
-    assert "the engine is restarting" == host.statuses.seen[task.id][-1].err
+    assert "the engine is restarting" == host.statuses.recorded[task.id][-1].err
     host.engine.behaviour = TaskBehaviour()
     host.clock.advance(seconds=30)
-    assert "" == (await host.statuses.wait_state(task, S.RUNNING)).err
+    assert "" == (await host.statuses.wait_state(task, State.RUNNING)).err
 
 
-async def test_an_engine_that_gives_up_is_asked_again(host, task) -> None:
+async def test_cancellation_inside_the_engine_is_retried(host, task) -> None:
     host.engine.behaviour = TaskBehaviour(prepare_fails=asyncio.CancelledError())
-    host.take(task)
+    host.assign(task)
     await host.clock.wait_sleepers()
     host.engine.behaviour = TaskBehaviour()
     host.clock.advance(seconds=5)
-    await host.statuses.wait_state(task, S.RUNNING)
+    await host.statuses.wait_state(task, State.RUNNING)
 
 
-async def test_a_task_waits_in_ready_until_it_is_to_run(host, task) -> None:
-    task.desired_state = S.READY
-    host.take(task)
-    await host.statuses.wait_state(task, S.READY)
+async def test_task_stays_ready_until_desired_running(host, task) -> None:
+    task.desired_state = State.READY
+    host.assign(task)
+    await host.statuses.wait_state(task, State.READY)
     await settle()
     assert 0 == host.engine.count("start")
-    host.want(task, S.RUNNING)
-    await host.statuses.wait_state(task, S.RUNNING)
+    host.set_desired(task, State.RUNNING)
+    await host.statuses.wait_state(task, State.RUNNING)
 
 
-@pytest.mark.parametrize("desired", [S.SHUTDOWN, S.REMOVE])
-async def test_a_running_task_is_shut_down(host, task, desired) -> None:
-    host.take(task)
-    await host.statuses.wait_state(task, S.RUNNING)
-    host.want(task, desired)
-    assert "shutdown" == (await host.statuses.wait_state(task, S.SHUTDOWN)).message
+@pytest.mark.parametrize("desired", [State.SHUTDOWN, State.REMOVE])
+async def test_running_task_is_shut_down(host, task, desired) -> None:
+    host.assign(task)
+    await host.statuses.wait_state(task, State.RUNNING)
+    host.set_desired(task, desired)
+    assert "shutdown" == (await host.statuses.wait_state(task, State.SHUTDOWN)).message
     assert host.engine.processes[task.id].ended.is_set()
 
 
 @pytest.mark.parametrize(
-    ("knobs", "call"),
+    ("behaviour", "call"),
     [
         (TaskBehaviour(prepare_hangs=True), "prepare"),
         (TaskBehaviour(start_hangs=True), "start"),
         (TaskBehaviour(prepare_fails=TemporaryError("not yet")), "prepare"),
     ],
 )
-async def test_a_task_is_shut_down_in_the_middle_of_a_step(host, task, knobs, call) -> None:
-    host.engine.behaviour = knobs
-    host.take(task)
+async def test_shutdown_interrupts_a_step(host, task, behaviour, call) -> None:
+    host.engine.behaviour = behaviour
+    host.assign(task)
     await settle()
     assert 1 == host.engine.count(call)
-    host.want(task, S.SHUTDOWN)
-    await host.statuses.wait_state(task, S.SHUTDOWN)
+    host.set_desired(task, State.SHUTDOWN)
+    await host.statuses.wait_state(task, State.SHUTDOWN)
 
 
-async def test_a_task_that_is_gone_counts_as_shut_down(host, task) -> None:
-    task.status.state = S.RUNNING
-    task.desired_state = S.SHUTDOWN
-    host.take(task)
-    await host.statuses.wait_state(task, S.SHUTDOWN)
+async def test_missing_task_counts_as_shut_down(host, task) -> None:
+    task.status.state = State.RUNNING
+    task.desired_state = State.SHUTDOWN
+    host.assign(task)
+    await host.statuses.wait_state(task, State.SHUTDOWN)
 
 
-async def test_a_shutdown_is_not_begun_again_for_another_desired_state(host, task) -> None:
+async def test_remove_does_not_restart_a_shutdown(host, task) -> None:
     host.engine.behaviour = TaskBehaviour(ignores_stop=True)
-    host.take(task)
-    await host.statuses.wait_state(task, S.RUNNING)
-    host.want(task, S.SHUTDOWN)
+    host.assign(task)
+    await host.statuses.wait_state(task, State.RUNNING)
+    host.set_desired(task, State.SHUTDOWN)
     await settle()
-    host.want(task, S.REMOVE)
+    host.set_desired(task, State.REMOVE)
     await settle()
     assert 1 == host.engine.count("shutdown")
     host.engine.processes[task.id].end(137)
-    await host.statuses.wait_state(task, S.SHUTDOWN)
+    await host.statuses.wait_state(task, State.SHUTDOWN)
 
 
-async def test_a_desired_state_never_goes_back(host, task) -> None:
-    host.take(task)
-    await host.statuses.wait_state(task, S.RUNNING)
-    host.want(task, S.SHUTDOWN)
-    host.want(task, S.RUNNING)
-    await host.statuses.wait_state(task, S.SHUTDOWN)
+async def test_desired_state_never_moves_backwards(host, task) -> None:
+    host.assign(task)
+    await host.statuses.wait_state(task, State.RUNNING)
+    host.set_desired(task, State.SHUTDOWN)
+    host.set_desired(task, State.RUNNING)
+    await host.statuses.wait_state(task, State.SHUTDOWN)
 
 
-async def test_the_controller_hears_of_a_newer_version(host, task) -> None:
-    host.take(task)
-    await host.statuses.wait_state(task, S.RUNNING)
+async def test_controller_receives_task_updates(host, task) -> None:
+    host.assign(task)
+    await host.statuses.wait_state(task, State.RUNNING)
     await settle()
     newer = builders.task(id=task.id, node_id="n2")
     host.managers[task.id].update(newer)
@@ -262,84 +260,84 @@ async def test_the_controller_hears_of_a_newer_version(host, task) -> None:
     assert 1 == host.engine.count("update")
 
 
-async def test_an_ended_task_is_left_alone(host, task) -> None:
-    task.status.state = S.FAILED
-    host.take(task)
-    host.want(task, S.REMOVE)
+async def test_exited_task_causes_no_engine_calls(host, task) -> None:
+    task.status.state = State.FAILED
+    host.assign(task)
+    host.set_desired(task, State.REMOVE)
     await settle()
     assert not host.engine.calls
     assert [] == host.statuses.states(task)
 
 
-async def test_nothing_is_begun_before_the_state_is_on_disk(host, task) -> None:
-    host.statuses.room.clear()
-    host.take(task)
+async def test_state_is_saved_before_prepare(host, task) -> None:
+    host.statuses.writable.clear()
+    host.assign(task)
     await settle()
-    assert [S.ACCEPTED, S.PREPARING] == host.statuses.states(task)
+    assert [State.ACCEPTED, State.PREPARING] == host.statuses.states(task)
     assert 0 == host.engine.count("prepare")
-    host.statuses.room.set()
-    await host.statuses.wait_state(task, S.RUNNING)
+    host.statuses.writable.set()
+    await host.statuses.wait_state(task, State.RUNNING)
 
 
-# A restarted agent.
+# Agent restarts
 
 
-@pytest.mark.parametrize("known", [S.STARTING, S.RUNNING])
-async def test_a_running_task_is_adopted_not_started_again(host, task, known) -> None:
-    host.take(task)
-    await host.statuses.wait_state(task, S.RUNNING)
+@pytest.mark.parametrize("known", [State.STARTING, State.RUNNING])
+async def test_running_task_is_adopted_without_a_restart(host, task, known) -> None:
+    host.assign(task)
+    await host.statuses.wait_state(task, State.RUNNING)
     await host.stop()
     assert 1 == host.engine.calls["close", task.id]
     assert not host.engine.processes[task.id].ended.is_set()
     task.status.state = known
-    host.take(task)
+    host.assign(task)
     await settle()
     assert 1 == host.engine.starts[task.id]
     host.engine.processes[task.id].end(1)
-    await host.statuses.wait_state(task, S.FAILED)
+    await host.statuses.wait_state(task, State.FAILED)
 
 
-async def test_a_task_that_ended_meanwhile_is_found_ended(host, task) -> None:
-    host.take(task)
-    await host.statuses.wait_state(task, S.RUNNING)
+async def test_exit_during_an_agent_restart_is_reported(host, task) -> None:
+    host.assign(task)
+    await host.statuses.wait_state(task, State.RUNNING)
     await host.stop()
     host.engine.processes[task.id].end(0)
-    task.status.state = S.RUNNING
-    host.take(task)
-    await host.statuses.wait_state(task, S.COMPLETE)
+    task.status.state = State.RUNNING
+    host.assign(task)
+    await host.statuses.wait_state(task, State.COMPLETE)
 
 
-async def test_a_task_that_its_engine_lost_has_failed(host, task) -> None:
-    task.status.state = S.RUNNING
-    host.take(task)
-    assert "is not here" in (await host.statuses.wait_state(task, S.FAILED)).err
+async def test_task_lost_by_the_engine_fails(host, task) -> None:
+    task.status.state = State.RUNNING
+    host.assign(task)
+    assert "is not here" in (await host.statuses.wait_state(task, State.FAILED)).err
 
 
-async def test_a_task_killed_while_being_prepared_is_prepared_again(host, task) -> None:
-    task.status.state = S.PREPARING
-    host.take(task)
-    await host.statuses.wait_state(task, S.RUNNING)
+async def test_interrupted_prepare_is_repeated(host, task) -> None:
+    task.status.state = State.PREPARING
+    host.assign(task)
+    await host.statuses.wait_state(task, State.RUNNING)
 
 
-# Leaving.
+# Removal
 
 
-async def test_a_task_that_leaves_is_shut_down_and_removed(host, task) -> None:
-    manager = host.take(task)
-    await host.statuses.wait_state(task, S.RUNNING)
+async def test_unassigned_task_is_shut_down_and_removed(host, task) -> None:
+    manager = host.assign(task)
+    await host.statuses.wait_state(task, State.RUNNING)
     before = host.statuses.states(task)
-    manager.leave()
+    manager.unassign()
     await host.runs[task.id]
     assert {} == host.engine.processes
     assert (1, 1, 1) == tuple(host.engine.count(call) for call in ("shutdown", "remove", "close"))
-    assert before == host.statuses.states(task), "nobody is told any more"
+    assert before == host.statuses.states(task), "an unassigned task must not be reported"
 
 
-async def test_a_removal_is_tried_until_it_works(host, task) -> None:
-    manager = host.take(task)
-    await host.statuses.wait_state(task, S.RUNNING)
+async def test_removal_is_retried(host, task) -> None:
+    manager = host.assign(task)
+    await host.statuses.wait_state(task, State.RUNNING)
     host.engine.behaviour = TaskBehaviour(remove_fails=OSError("busy"))
-    manager.leave()
+    manager.unassign()
     await host.clock.wait_sleepers()
     host.engine.behaviour = TaskBehaviour()
     host.clock.advance(seconds=5)
@@ -347,41 +345,41 @@ async def test_a_removal_is_tried_until_it_works(host, task) -> None:
     assert 1 == host.engine.count("shutdown")
 
 
-async def test_what_no_engine_takes_leaves_at_once(host, task) -> None:
-    host.resolve_fails = RejectedError("this node has no Docker engine")
-    manager = host.take(task)
-    await host.statuses.wait_state(task, S.REJECTED)
-    manager.leave()
+async def test_task_without_an_engine_is_removed_immediately(host, task) -> None:
+    host.resolve_error = RejectedError("this node has no Docker engine")
+    manager = host.assign(task)
+    await host.statuses.wait_state(task, State.REJECTED)
+    manager.unassign()
     await host.runs[task.id]
 
 
-async def test_what_is_gone_already_leaves_at_once(host, task) -> None:
+async def test_missing_task_is_removed_immediately(host, task) -> None:
     host.engine.behaviour = TaskBehaviour(remove_fails=GoneError("no such task"))
-    manager = host.take(task)
-    manager.leave()
+    manager = host.assign(task)
+    manager.unassign()
     await host.runs[task.id]
 
 
-# Many at once.
+# Concurrency
 
 
-async def test_few_tasks_begin_at_the_same_time(host) -> None:
-    tasks = [builders.task(state=S.ASSIGNED) for _ in range(100)]
+async def test_concurrent_starts_are_limited(host) -> None:
+    tasks = [builders.task(state=State.ASSIGNED) for _ in range(100)]
     for task in tasks:
-        host.take(task)
+        host.assign(task)
     for task in tasks:
-        await host.statuses.wait_state(task, S.RUNNING)
+        await host.statuses.wait_state(task, State.RUNNING)
     assert 8 == host.engine.max_starting
 
 
-async def test_slow_starters_do_not_hold_up_the_others(host) -> None:
-    slow = [builders.task(state=S.ASSIGNED) for _ in range(20)]
-    host.engine.of = {task.id: TaskBehaviour(start_hangs=True) for task in slow}
+async def test_slow_starts_do_not_block_others(host) -> None:
+    slow = [builders.task(state=State.ASSIGNED) for _ in range(20)]
+    host.engine.overrides = {task.id: TaskBehaviour(start_hangs=True) for task in slow}
     for task in slow:
-        host.take(task)
-    quick = builders.task(state=S.ASSIGNED)
-    host.take(quick)
-    running = asyncio.create_task(host.statuses.wait_state(quick, S.RUNNING))
+        host.assign(task)
+    quick = builders.task(state=State.ASSIGNED)
+    host.assign(quick)
+    running = asyncio.create_task(host.statuses.wait_state(quick, State.RUNNING))
     while not running.done():
         await settle()
         host.clock.advance(seconds=1)

@@ -1,4 +1,4 @@
-"""The life of a task, as a table."""
+"""Tests for the task state transition table."""
 
 import pytest
 from hypothesis import given
@@ -7,54 +7,54 @@ from hypothesis import strategies as st
 from swarmd import api
 from workers.agent.tasks.task_steps import STEPS, Call, after_failure, is_terminal, next_step
 
-S = api.TaskState
-STATES = list(S.values())
-HERE = [state for state in STATES if state <= S.REJECTED]  # what an agent can find itself at
+State = api.TaskState
+STATES = list(State.values())
+AGENT_STATES = [state for state in STATES if state <= State.REJECTED]
 states = st.sampled_from(STATES)
-observable = st.sampled_from(HERE)
+observable = st.sampled_from(AGENT_STATES)
 
 
 @pytest.mark.parametrize(
     ("observed", "call", "state", "message"),
     [
-        (S.NEW, Call.NOTHING, S.ACCEPTED, "accepted"),
-        (S.PENDING, Call.NOTHING, S.ACCEPTED, "accepted"),
-        (S.ASSIGNED, Call.NOTHING, S.ACCEPTED, "accepted"),
-        (S.ACCEPTED, Call.NOTHING, S.PREPARING, "preparing"),
-        (S.PREPARING, Call.PREPARE, S.READY, "prepared"),
-        (S.READY, Call.NOTHING, S.STARTING, "starting"),
-        (S.STARTING, Call.START, S.RUNNING, "started"),
-        (S.RUNNING, Call.WAIT, S.COMPLETE, "finished"),
+        (State.NEW, Call.NOTHING, State.ACCEPTED, "accepted"),
+        (State.PENDING, Call.NOTHING, State.ACCEPTED, "accepted"),
+        (State.ASSIGNED, Call.NOTHING, State.ACCEPTED, "accepted"),
+        (State.ACCEPTED, Call.NOTHING, State.PREPARING, "preparing"),
+        (State.PREPARING, Call.PREPARE, State.READY, "prepared"),
+        (State.READY, Call.NOTHING, State.STARTING, "starting"),
+        (State.STARTING, Call.START, State.RUNNING, "started"),
+        (State.RUNNING, Call.WAIT, State.COMPLETE, "finished"),
     ],
 )
-def test_a_task_that_should_run_goes_one_step_on(observed, call, state, message) -> None:
-    step = next_step(observed, S.RUNNING)
+def test_steps_towards_running(observed, call, state, message) -> None:
+    step = next_step(observed, State.RUNNING)
     assert step is not None
     assert (call, state, message) == (step.call, step.state, step.message)
 
 
-def test_a_task_that_should_be_ready_is_prepared_and_no_more() -> None:
-    assert Call.PREPARE == next_step(S.PREPARING, S.READY).call
-    assert next_step(S.READY, S.READY) is None
+def test_desired_ready_stops_after_prepare() -> None:
+    assert Call.PREPARE == next_step(State.PREPARING, State.READY).call
+    assert next_step(State.READY, State.READY) is None
 
 
-def test_what_is_under_way_goes_on_at_the_desired_state() -> None:
-    for observed in (S.PREPARING, S.STARTING, S.RUNNING):
+def test_controller_calls_are_made_at_the_desired_state() -> None:
+    for observed in (State.PREPARING, State.STARTING, State.RUNNING):
         assert STEPS[observed] == next_step(observed, observed)
 
 
-def test_a_job_runs_to_completion() -> None:
-    assert Call.WAIT == next_step(S.RUNNING, S.COMPLETE).call
-    assert next_step(S.COMPLETE, S.COMPLETE) is None
+def test_job_runs_to_completion() -> None:
+    assert Call.WAIT == next_step(State.RUNNING, State.COMPLETE).call
+    assert next_step(State.COMPLETE, State.COMPLETE) is None
 
 
-@given(observed=observable, desired=st.sampled_from([S.SHUTDOWN, S.REMOVE]))
-def test_a_task_that_should_not_run_is_shut_down_unless_it_ended(observed, desired) -> None:
+@given(observed=observable, desired=st.sampled_from([State.SHUTDOWN, State.REMOVE]))
+def test_unfinished_task_is_shut_down(observed, desired) -> None:
     step = next_step(observed, desired)
     if is_terminal(observed):
         assert step is None
     else:
-        assert (Call.SHUTDOWN, S.SHUTDOWN) == (step.call, step.state)
+        assert (Call.SHUTDOWN, State.SHUTDOWN) == (step.call, step.state)
 
 
 @given(observed=states, desired=states)
@@ -62,13 +62,13 @@ def test_states_only_move_forward(observed, desired) -> None:
     step = next_step(observed, desired)
     if step is not None:
         assert step.state > observed
-        assert observed <= max(desired, S.RUNNING)
+        assert observed <= max(desired, State.RUNNING)
     assert after_failure(observed) >= observed
 
 
 @given(observed=states, desired=states, failures=st.sets(st.sampled_from(list(Call))))
-def test_every_task_comes_to_rest(observed, desired, failures) -> None:
-    """Each step leads on, so there are no more of them than states; a failure ends it."""
+def test_steps_always_terminate(observed, desired, failures) -> None:
+    """Every step advances the state, so there are at most as many steps as states."""
     for _ in STATES:
         step = next_step(observed, desired)
         if step is None:
@@ -78,21 +78,20 @@ def test_every_task_comes_to_rest(observed, desired, failures) -> None:
 
 
 @given(observed=observable, changes=st.lists(states, max_size=6))
-def test_a_task_ends_wherever_its_desired_state_went(observed, changes) -> None:
-    """Desired states rise; with SHUTDOWN at last, every task is at rest in an ended state."""
-    for desired in [*sorted(changes), S.REMOVE]:
+def test_remove_always_leads_to_a_terminal_state(observed, changes) -> None:
+    for desired in [*sorted(changes), State.REMOVE]:
         while (step := next_step(observed, desired)) is not None:
             observed = step.state
     assert is_terminal(observed)
 
 
-@pytest.mark.parametrize("observed", [state for state in HERE if not is_terminal(state)])
-def test_a_failure_before_starting_rejects_and_after_it_fails(observed) -> None:
-    expected = S.REJECTED if observed < S.STARTING else S.FAILED
+@pytest.mark.parametrize("observed", [state for state in AGENT_STATES if not is_terminal(state)])
+def test_failure_state_depends_on_whether_the_task_started(observed) -> None:
+    expected = State.REJECTED if observed < State.STARTING else State.FAILED
     assert expected == after_failure(observed)
 
 
-def test_an_ended_task_stays_as_it_ended() -> None:
-    for observed in (S.COMPLETE, S.SHUTDOWN, S.FAILED, S.REJECTED):
+def test_terminal_states_never_change() -> None:
+    for observed in (State.COMPLETE, State.SHUTDOWN, State.FAILED, State.REJECTED):
         assert observed == after_failure(observed)
         assert all(next_step(observed, desired) is None for desired in STATES)

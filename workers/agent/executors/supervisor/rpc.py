@@ -72,9 +72,8 @@ class SupervisorClient:
     async def is_shutting_down(self, boot: str) -> bool:
         """Return whether the given run of supervisord is shutting down or has been replaced."""
         try:
-            await self._call_batch(
-                "startTasks", []
-            )  # Every plugin version refuses it during shutdown.
+            # Every plugin version refuses it during shutdown.
+            await self._call_batch("startTasks", [])
         except ShuttingDownError:
             return True
         return (await self.info()).boot != boot

@@ -101,9 +101,8 @@ async def maintain_resolvers(link: Link, tasks_dir: Path, clock: Clock) -> None:
     while True:
         current = resolver.version()
         if current != applied:
-            with contextlib.suppress(
-                TemporaryError
-            ):  # supervisord is down; retry on the next poll.
+            # If supervisord is down, retry on the next poll.
+            with contextlib.suppress(TemporaryError):
                 for status in await link.running():
                     await _remount(tasks_dir / status.id, status.pid)
                 applied = current

@@ -1,4 +1,4 @@
-"""What a spec asks, in the words of the engine's API: a row a field."""
+"""Tests for converting spec fields to an Engine API container configuration."""
 
 from typing import Any
 
@@ -14,20 +14,22 @@ _Privileges = api.Privileges
 
 
 def config(spec: Any = None, task: Any = None, **fields: Any) -> dict[str, Any]:
-    wanted = builders.container(**{"image": "busybox", "command": (), **fields})
-    of = builders.service(name="web", task_spec=api.TaskSpec(container=wanted, **(spec or {})))
-    built = builders.task(service=of, slot=3, node_id="n1", id="t1", **(task or {}))
+    container_spec = builders.container(**{"image": "busybox", "command": (), **fields})
+    service = builders.service(
+        name="web", task_spec=api.TaskSpec(container=container_spec, **(spec or {}))
+    )
+    built = builders.task(service=service, slot=3, node_id="n1", id="t1", **(task or {}))
     return container.config(built, built.spec.container, "me")
 
 
-def host(**fields: Any) -> dict[str, Any]:
+def host_config(**fields: Any) -> dict[str, Any]:
     return config(**fields)["HostConfig"]
 
 
-def reason(**fields: Any) -> str:
-    with pytest.raises(RejectedError) as refused:
+def rejection(**fields: Any) -> str:
+    with pytest.raises(RejectedError) as caught:
         config(**fields)
-    return str(refused.value)
+    return str(caught.value)
 
 
 @pytest.mark.parametrize(
@@ -41,12 +43,12 @@ def reason(**fields: Any) -> str:
         ("b" * 64, "b" * 64),
     ],
 )
-def test_an_image_has_its_full_name(image: str, full: str) -> None:
+def test_image_tag_defaults_to_latest(image: str, full: str) -> None:
     assert full == config(image=image)["Image"]
 
 
 @pytest.mark.parametrize(
-    ("fields", "name", "wanted"),
+    ("fields", "name", "expected"),
     [
         ({"command": ["a", "b"]}, "Entrypoint", ["a", "b"]),
         ({"args": ["c"]}, "Cmd", ["c"]),
@@ -88,17 +90,17 @@ def test_an_image_has_its_full_name(image: str, full: str) -> None:
         ),
     ],
 )
-def test_the_container(fields: dict[str, Any], name: str, wanted: Any) -> None:
-    assert wanted == config(**fields)[name]
+def test_container_config(fields: dict[str, Any], name: str, expected: Any) -> None:
+    assert expected == config(**fields)[name]
 
 
 @pytest.mark.parametrize("name", ["Entrypoint", "Cmd", "StopSignal", "Healthcheck"])
-def test_the_image_decides_where_the_spec_says_nothing(name: str) -> None:
+def test_unset_fields_use_image_defaults(name: str) -> None:
     assert name not in config()
 
 
 @pytest.mark.parametrize(
-    ("fields", "name", "wanted"),
+    ("fields", "name", "expected"),
     [
         ({"groups": ["g", "7"]}, "GroupAdd", ["g", "7"]),
         ({"read_only": True}, "ReadonlyRootfs", True),
@@ -132,17 +134,17 @@ def test_the_image_decides_where_the_spec_says_nothing(name: str) -> None:
         ),
     ],
 )
-def test_the_host_config(fields: dict[str, Any], name: str, wanted: Any) -> None:
-    assert wanted == host(**fields)[name]
+def test_host_config(fields: dict[str, Any], name: str, expected: Any) -> None:
+    assert expected == host_config(**fields)[name]
 
 
 @pytest.mark.parametrize("name", ["Init", "Isolation", "LogConfig", "Memory", "NanoCpus"])
-def test_the_engine_decides_where_the_spec_says_nothing(name: str) -> None:
-    assert name not in host()
+def test_unset_fields_use_engine_defaults(name: str) -> None:
+    assert name not in host_config()
 
 
 @pytest.mark.parametrize(
-    ("privileges", "wanted"),
+    ("privileges", "expected"),
     [
         ({}, []),
         ({"no_new_privileges": True}, ["no-new-privileges=true"]),
@@ -162,12 +164,14 @@ def test_the_engine_decides_where_the_spec_says_nothing(name: str) -> None:
         ({"credential_spec": {"registry": "k"}}, ["credentialspec=registry://k"]),
     ],
 )
-def test_privileges_are_security_options(privileges: dict[str, Any], wanted: list[str]) -> None:
-    assert wanted == host(privileges=privileges)["SecurityOpt"]
+def test_privileges_map_to_security_options(
+    privileges: dict[str, Any], expected: list[str]
+) -> None:
+    assert expected == host_config(privileges=privileges)["SecurityOpt"]
 
 
 @pytest.mark.parametrize(
-    ("asked", "wanted"),
+    ("requested", "expected"),
     [
         ({"limits": {"nano_cpus": 5}}, {"NanoCpus": 5}),
         ({"limits": {"memory_bytes": 8 << 20}}, {"Memory": 8 << 20}),
@@ -181,20 +185,20 @@ def test_privileges_are_security_options(privileges: dict[str, Any], wanted: lis
         ),
         ({"memory_swappiness": {"value": 0}}, {"MemorySwappiness": 0}),
         ({"reservations": {"memory_bytes": 7 << 20}}, {"MemoryReservation": 7 << 20}),
-        ({"reservations": {"memory_bytes": 1 << 20}}, {}),  # engines take no less than 6 MiB
+        ({"reservations": {"memory_bytes": 1 << 20}}, {}),  # Below the 6 MiB minimum.
         (
             {"limits": {"memory_bytes": 8 << 20}, "reservations": {"memory_bytes": 9 << 20}},
             {"Memory": 8 << 20},
         ),
     ],
 )
-def test_resources_are_limits(asked: dict[str, Any], wanted: dict[str, int]) -> None:
+def test_resource_limits(requested: dict[str, Any], expected: dict[str, int]) -> None:
     names = ("NanoCpus", "Memory", "MemorySwap", "MemorySwappiness", "MemoryReservation")
-    found = host(spec={"resources": asked})
-    assert wanted == {name: found[name] for name in names if name in found}
+    actual = host_config(spec={"resources": requested})
+    assert expected == {name: actual[name] for name in names if name in actual}
 
 
-def test_labels_of_the_system_win() -> None:
+def test_system_labels_take_precedence() -> None:
     labels = config(labels={"com.docker.swarm.task.id": "other", "mine": "1"})["Labels"]
     assert ("t1", "1", "me") == (
         labels["com.docker.swarm.task.id"],
@@ -203,27 +207,27 @@ def test_labels_of_the_system_win() -> None:
     )
 
 
-def test_a_global_task_is_named_for_its_node() -> None:
+def test_global_task_name_contains_the_node_id() -> None:
     task = builders.task(service=builders.service(name="web"), slot=0, node_id="n1", id="t1")
     assert "web.n1.t1" == container.name(task)
 
 
 @pytest.mark.parametrize(
-    ("fields", "wanted"),
+    ("fields", "expected"),
     [
-        ({"hosts": ["alone"]}, "hosts: 'alone' is not an address and its names"),
+        ({"hosts": ["alone"]}, "hosts: 'alone' must be an IP address followed by hostnames"),
         (
             {"privileges": {"credential_spec": {"config": "c"}}},
             "privileges.credential_spec: cannot be read from a config here",
         ),
         (
             {"spec": {"resources": {"swap_bytes": {"value": 1}}}},
-            "resources.swap_bytes: needs a memory limit too",
+            "resources.swap_bytes: requires a memory limit",
         ),
     ],
 )
-def test_what_cannot_be_is_refused_by_name(fields: dict[str, Any], wanted: str) -> None:
-    assert wanted == reason(**fields)
+def test_invalid_fields_are_rejected(fields: dict[str, Any], expected: str) -> None:
+    assert expected == rejection(**fields)
 
 
 # Networks
@@ -231,9 +235,9 @@ def test_what_cannot_be_is_refused_by_name(fields: dict[str, Any], wanted: str) 
 
 def attachment(name: str, driver: str = "", *, predefined: bool = False) -> Any:
     labels = {"com.docker.swarm.predefined": "true"} if predefined else {}
-    found = builders.network(name, labels=labels)
-    found.driver_state.name = driver
-    return {"network": found}
+    network = builders.network(name, labels=labels)
+    network.driver_state.name = driver
+    return {"network": network}
 
 
 @pytest.mark.parametrize(
@@ -246,25 +250,25 @@ def attachment(name: str, driver: str = "", *, predefined: bool = False) -> Any:
         ([attachment("direct", "host")], "host"),
     ],
 )
-def test_a_network_of_the_host_is_a_mode(networks: list[Any], mode: str) -> None:
-    assert mode == host(task={"networks": networks})["NetworkMode"]
+def test_local_networks_set_the_network_mode(networks: list[Any], mode: str) -> None:
+    assert mode == host_config(task={"networks": networks})["NetworkMode"]
 
 
 @pytest.mark.parametrize(
-    ("networks", "wanted"),
+    ("networks", "expected"),
     [
-        ([attachment("ingress", "overlay")], r"networks: ingress (overlay): containers have"),
-        ([attachment("br0", "bridge")], "networks: br0 (bridge): containers have"),
+        ([attachment("ingress", "overlay")], "networks: ingress (overlay): containers on this"),
+        ([attachment("br0", "bridge")], "networks: br0 (bridge): containers on this"),
         (
             [attachment("host", "host"), attachment("none", "null", predefined=True)],
             "networks: host and none cannot be combined",
         ),
     ],
 )
-def test_any_other_network_is_refused(networks: list[Any], wanted: str) -> None:
-    assert reason(task={"networks": networks}).startswith(wanted)
+def test_unsupported_networks_are_rejected(networks: list[Any], expected: str) -> None:
+    assert rejection(task={"networks": networks}).startswith(expected)
 
 
-def test_a_network_that_never_was_attached_is_refused() -> None:
-    said = reason(spec={"networks": [{"target": "back"}]})
-    assert "networks: back: not attached to this node" == said
+def test_unattached_network_is_rejected() -> None:
+    message = rejection(spec={"networks": [{"target": "back"}]})
+    assert "networks: back: not attached to this node" == message

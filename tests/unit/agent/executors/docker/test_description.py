@@ -1,4 +1,4 @@
-"""What an engine adds to its node's description."""
+"""Tests for converting Docker Engine information to a node description."""
 
 from typing import Any
 
@@ -35,18 +35,18 @@ MANAGED = [
 ]
 
 
-def described(*generic: api.GenericResource) -> api.NodeDescription:
-    found = api.NodeDescription(resources=api.Resources(generic=generic))
-    describe(found, from_info(INFO, MANAGED))
-    return found
+def make_description(*generic: api.GenericResource) -> api.NodeDescription:
+    description = api.NodeDescription(resources=api.Resources(generic=generic))
+    describe(description, from_info(INFO, MANAGED))
+    return description
 
 
-def test_version_and_labels_are_the_engines() -> None:
-    engine = described().engine
+def test_version_and_labels() -> None:
+    engine = make_description().engine
     assert ("20.10", {"rack": "r1", "a": "b=c"}) == (engine.engine_version, dict(engine.labels))
 
 
-def test_plugins_are_sorted_and_of_use_here() -> None:
+def test_only_usable_plugins_are_listed_in_order() -> None:
     assert [
         ("Engine", "docker"),
         ("Log", "json-file"),
@@ -55,9 +55,11 @@ def test_plugins_are_sorted_and_of_use_here() -> None:
         ("Network", "null"),
         ("Volume", "local"),
         ("Volume", "nfs:latest"),
-    ] == [(plugin.type, plugin.name) for plugin in described().engine.plugins]
+    ] == [(plugin.type, plugin.name) for plugin in make_description().engine.plugins]
 
 
-def test_generic_resources_are_the_engines_where_the_node_says_none() -> None:
-    own = resources.named("gpu", "mine")
-    assert [own, resources.discrete("fpga", 2)] == list(described(own).resources.generic)
+def test_node_resources_override_engine_resources() -> None:
+    configured = resources.named("gpu", "mine")
+    assert [configured, resources.discrete("fpga", 2)] == list(
+        make_description(configured).resources.generic
+    )

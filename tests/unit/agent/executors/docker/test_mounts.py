@@ -1,4 +1,4 @@
-"""Mounts in the words of the engine's API."""
+"""Tests for converting mounts to the Engine API format."""
 
 from typing import Any
 
@@ -13,11 +13,11 @@ BIND, VOLUME, TMPFS = api.Mount.BIND, api.Mount.VOLUME, api.Mount.TMPFS
 Propagation = api.Mount.BindOptions
 
 
-def mount(**fields: Any) -> dict[str, Any]:
+def convert(**fields: Any) -> dict[str, Any]:
     return mounts.mounts(api.ContainerSpec(mounts=[fields]))[0][0]
 
 
-def test_a_bind_keeps_all_its_options() -> None:
+def test_bind_options() -> None:
     options = {
         "propagation": Propagation.RSLAVE,
         "nonrecursive": True,
@@ -25,7 +25,7 @@ def test_a_bind_keeps_all_its_options() -> None:
         "readonlynonrecursive": True,
         "readonlyforcerecursive": True,
     }
-    found = mount(type=BIND, source="/a", target="/b", readonly=True, bind_options=options)
+    config = convert(type=BIND, source="/a", target="/b", readonly=True, bind_options=options)
     assert {
         "Type": "bind",
         "Source": "/a",
@@ -38,36 +38,36 @@ def test_a_bind_keeps_all_its_options() -> None:
             "ReadOnlyNonRecursive": True,
             "ReadOnlyForceRecursive": True,
         },
-    } == found
+    } == config
 
 
-def test_a_volume_keeps_labels_driver_and_subpath() -> None:
+def test_volume_options() -> None:
     options = {
         "nocopy": True,
         "labels": {"a": "b"},
         "subpath": "s",
         "driver_config": {"name": "nfs", "options": {"o": "v"}},
     }
-    found = mount(type=VOLUME, source="data", target="/b", volume_options=options)
+    config = convert(type=VOLUME, source="data", target="/b", volume_options=options)
     assert {
         "NoCopy": True,
         "Labels": {"a": "b"},
         "Subpath": "s",
         "DriverConfig": {"Name": "nfs", "Options": {"o": "v"}},
-    } == found["VolumeOptions"]
+    } == config["VolumeOptions"]
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "expected"),
     [
         ('[["noexec"],["uid","1"]]', [["noexec"], ["uid", "1"]]),
         ("noexec,uid=1", [["noexec"], ["uid", "1"]]),
     ],
 )
-def test_a_tmpfs_keeps_size_mode_and_options(text: str, words: list[list[str]]) -> None:
+def test_tmpfs_options(text: str, expected: list[list[str]]) -> None:
     options = {"size_bytes": 5, "mode": 0o700, "options": text}
-    found = mount(type=TMPFS, target="/t", tmpfs_options=options)
-    assert {"SizeBytes": 5, "Mode": 0o700, "Options": words} == found["TmpfsOptions"]
+    config = convert(type=TMPFS, target="/t", tmpfs_options=options)
+    assert {"SizeBytes": 5, "Mode": 0o700, "Options": expected} == config["TmpfsOptions"]
 
 
 @pytest.mark.parametrize(
@@ -75,15 +75,18 @@ def test_a_tmpfs_keeps_size_mode_and_options(text: str, words: list[list[str]]) 
     [
         ({"type": VOLUME, "target": "b"}, "mounts: b: the target is not an absolute path"),
         ({"type": BIND, "source": "a", "target": "/b"}, "mounts: /b: the source a is not an"),
-        ({"type": BIND, "target": "/b"}, "mounts: /b: the source of a bind is not an absolute"),
+        ({"type": BIND, "target": "/b"}, "mounts: /b: the source (empty) is not an absolute"),
         ({"type": VOLUME, "source": "/a", "target": "/b"}, "mounts: /b: the source /a is a path"),
-        ({"type": TMPFS, "source": "a", "target": "/b"}, "mounts: /b: a tmpfs has no source"),
-        ({"type": 3, "target": "/b"}, "mounts: /b: named pipes exist on Windows only"),
-        ({"type": 4, "target": "/b"}, "mounts: /b: the task was given no volume for it"),
-        ({"type": 9, "target": "/b"}, "mounts: /b: there is no mount of type 9"),
+        (
+            {"type": TMPFS, "source": "a", "target": "/b"},
+            "mounts: /b: a tmpfs mount cannot have a source",
+        ),
+        ({"type": 3, "target": "/b"}, "mounts: /b: named pipes are supported only on Windows"),
+        ({"type": 4, "target": "/b"}, "mounts: /b: no volume is assigned to this mount"),
+        ({"type": 9, "target": "/b"}, "mounts: /b: unknown mount type 9"),
         (
             {"type": BIND, "source": "/a", "target": "/b", "volume_options": {"nocopy": True}},
-            "mounts: /b: a mount of type bind has no volume_options",
+            "mounts: /b: a mount of type bind cannot have volume_options",
         ),
         (
             {"type": TMPFS, "target": "/b", "tmpfs_options": {"options": "[1]"}},
@@ -91,13 +94,13 @@ def test_a_tmpfs_keeps_size_mode_and_options(text: str, words: list[list[str]]) 
         ),
     ],
 )
-def test_a_mount_that_cannot_be_is_refused(fields: dict[str, Any], reason: str) -> None:
-    with pytest.raises(RejectedError) as refused:
-        mount(**fields)
-    assert str(refused.value).startswith(reason)
+def test_invalid_mount_is_rejected(fields: dict[str, Any], reason: str) -> None:
+    with pytest.raises(RejectedError) as caught:
+        convert(**fields)
+    assert str(caught.value).startswith(reason)
 
 
-def test_a_cluster_volume_is_a_bind_or_a_device() -> None:
+def test_cluster_volumes_become_binds_or_devices() -> None:
     disk = {"type": api.Mount.CLUSTER, "source": "group:g"}
     spec = api.ContainerSpec(
         mounts=[
@@ -107,15 +110,15 @@ def test_a_cluster_volume_is_a_bind_or_a_device() -> None:
             {**disk, "target": "/dev/read", "readonly": True},
         ]
     )
-    given = [
+    volumes = [
         MountedVolume("/csi/1"),
         MountedVolume("/csi/2", is_block=True),
         MountedVolume("/csi/3", is_block=True),
     ]
-    binds, devices = mounts.mounts(spec, given)
+    binds, devices = mounts.mounts(spec, volumes)
     files = {"Type": "bind", "Source": "/csi/1", "Target": "/files", "ReadOnly": True}
     assert files in binds
-    assert ["/b", "/files"] == sorted(each["Target"] for each in binds)
+    assert ["/b", "/files"] == sorted(bind["Target"] for bind in binds)
     assert [
         {"PathOnHost": "/csi/2", "PathInContainer": "/dev/disk", "CgroupPermissions": "rw"},
         {"PathOnHost": "/csi/3", "PathInContainer": "/dev/read", "CgroupPermissions": "r"},

@@ -1,4 +1,4 @@
-"""Host-mode ports, as the engine takes and reports them."""
+"""Tests for converting host-mode ports to and from the Engine API format."""
 
 from typing import Any
 
@@ -13,13 +13,13 @@ HOST = api.PortConfig.PublishMode.HOST
 UDP = api.PortConfig.Protocol.UDP
 
 
-def task(*wanted: dict[str, Any]) -> api.Task:
-    found = [api.PortConfig(**{"publish_mode": HOST, **port}) for port in wanted]
-    return builders.task(endpoint={"ports": found})
+def make_task(*port_fields: dict[str, Any]) -> api.Task:
+    configs = [api.PortConfig(**{"publish_mode": HOST, **port}) for port in port_fields]
+    return builders.task(endpoint={"ports": configs})
 
 
-def test_a_port_is_bound_to_the_host() -> None:
-    wanted = task(
+def test_port_bindings() -> None:
+    web = make_task(
         {"target_port": 80, "published_port": 8080},
         {"target_port": 80, "published_port": 8081},
         {"target_port": 53, "protocol": UDP},
@@ -27,11 +27,11 @@ def test_a_port_is_bound_to_the_host() -> None:
     assert {
         "80/tcp": [{"HostPort": "8080"}, {"HostPort": "8081"}],
         "53/udp": [{"HostPort": ""}],
-    } == ports.bindings(wanted, "default")
+    } == ports.bindings(web, "default")
 
 
-def test_on_the_hosts_network_nothing_needs_publishing() -> None:
-    assert {} == ports.bindings(task({"target_port": 80, "published_port": 80}), "host")
+def test_host_network_needs_no_bindings() -> None:
+    assert {} == ports.bindings(make_task({"target_port": 80, "published_port": 80}), "host")
 
 
 @pytest.mark.parametrize(
@@ -44,18 +44,18 @@ def test_on_the_hosts_network_nothing_needs_publishing() -> None:
         ),
         ({"target_port": 0}, "default", "ports: 0:0 is not a valid port"),
         ({"target_port": 65536}, "default", "ports: 0:65536 is not a valid port"),
-        ({"target_port": 80}, "none", "ports: 80: the network none publishes nothing"),
+        ({"target_port": 80}, "none", "ports: 80 cannot be published on network none"),
         ({"target_port": 80, "published_port": 81}, "host", "ports: on the host's network 80"),
     ],
 )
-def test_a_port_that_cannot_be_is_refused(port: Any, network: str, reason: str) -> None:
-    with pytest.raises(RejectedError) as refused:
-        ports.bindings(task(port), network)
-    assert str(refused.value).startswith(reason)
+def test_invalid_port_is_rejected(port: Any, network: str, reason: str) -> None:
+    with pytest.raises(RejectedError) as caught:
+        ports.bindings(make_task(port), network)
+    assert str(caught.value).startswith(reason)
 
 
-def test_the_engines_ports_are_reported_once_and_by_name() -> None:
-    found = {
+def test_status_deduplicates_and_names_ports() -> None:
+    port_map = {
         "80/tcp": [
             {"HostIp": "0.0.0.0", "HostPort": "32768"},
             {"HostIp": "::", "HostPort": "32768"},
@@ -63,6 +63,6 @@ def test_the_engines_ports_are_reported_once_and_by_name() -> None:
         "53/udp": None,
         "9/tcp": [{"HostIp": "", "HostPort": "9"}],
     }
-    status = ports.to_status(task({"target_port": 80, "name": "http"}), found)
-    wanted = api.PortConfig(name="http", target_port=80, published_port=32768, publish_mode=HOST)
-    assert [wanted] == list(status.ports)
+    status = ports.to_status(make_task({"target_port": 80, "name": "http"}), port_map)
+    expected = api.PortConfig(name="http", target_port=80, published_port=32768, publish_mode=HOST)
+    assert [expected] == list(status.ports)

@@ -1,4 +1,4 @@
-"""What an engine has not is refused by name, never passed over."""
+"""Tests that settings the engine does not support are rejected instead of ignored."""
 
 from typing import Any
 
@@ -23,24 +23,24 @@ INFO = {
 OLD = EngineFeatures(api_version=(1, 39))
 
 
-def check(facts: EngineFeatures, spec: Any = None, **fields: Any) -> None:
-    wanted = builders.container(**{"image": "busybox", **fields})
-    task = builders.task(spec=api.TaskSpec(container=wanted, **(spec or {})))
-    requirements.check(task, task.spec.container, facts)
+def check(features: EngineFeatures, spec: Any = None, **fields: Any) -> None:
+    container = builders.container(**{"image": "busybox", **fields})
+    task = builders.task(spec=api.TaskSpec(container=container, **(spec or {})))
+    requirements.check(task, task.spec.container, features)
 
 
-def facts(**changes: Any) -> EngineFeatures:
+def parse_features(**changes: Any) -> EngineFeatures:
     return requirements.parse_features(INFO | changes, "1.41", is_local=True)
 
 
-def test_what_an_engine_says_of_itself_is_read() -> None:
+def test_features_are_parsed_from_info() -> None:
     assert (
         EngineFeatures(
             api_version=(1, 41),
             security=frozenset({"seccomp", "userns"}),
             root=(100000, 100001),
         )
-        == facts()
+        == parse_features()
     )
 
 
@@ -54,8 +54,8 @@ def test_what_an_engine_says_of_itself_is_read() -> None:
         ({"CgroupVersion": "2"}, "swappiness"),
     ],
 )
-def test_limits_that_a_host_has_not_are_known(changes: dict[str, Any], missing: str) -> None:
-    assert {missing} == facts(**changes).missing
+def test_missing_limits_are_detected(changes: dict[str, Any], missing: str) -> None:
+    assert {missing} == parse_features(**changes).missing
 
 
 @pytest.mark.parametrize(
@@ -94,8 +94,8 @@ def test_limits_that_a_host_has_not_are_known(changes: dict[str, Any], missing: 
         (OLD, {"mounts": [{"volume_options": {"subpath": "s"}}]}, "mounts.volume_options.subpath"),
         (OLD, {"mounts": [{"tmpfs_options": {"options": "o"}}]}, "mounts.tmpfs_options.options"),
         *(
-            (EngineFeatures(missing=frozenset({limit})), {"spec": {"resources": asked}}, field)
-            for limit, asked, field in (
+            (EngineFeatures(missing=frozenset({limit})), {"spec": {"resources": requested}}, field)
+            for limit, requested, field in (
                 ("memory", {"limits": {"memory_bytes": 1}}, "resources.limits.memory_bytes"),
                 ("cpu", {"limits": {"nano_cpus": 1}}, "resources.limits.nano_cpus"),
                 ("swap", {"swap_bytes": {"value": 1}}, "resources.swap_bytes"),
@@ -105,14 +105,14 @@ def test_limits_that_a_host_has_not_are_known(changes: dict[str, Any], missing: 
         (EngineFeatures(missing=frozenset({"pids"})), {"pidsLimit": 5}, "pidsLimit"),
     ],
 )
-def test_what_an_engine_has_not_is_refused(
+def test_unsupported_setting_is_rejected(
     engine: EngineFeatures, fields: dict[str, Any], field: str
 ) -> None:
     with pytest.raises(RejectedError, match=rf"^{field}: "):
         check(engine, **fields)
 
 
-def test_a_new_engine_has_all_of_it() -> None:
+def test_fully_featured_engine_accepts_all_settings() -> None:
     check(
         EngineFeatures(),
         healthcheck={"start_interval": {"seconds": 1}},

@@ -1,4 +1,4 @@
-"""Times as engines write them."""
+"""Tests for parsing Docker's timestamps."""
 
 import pytest
 
@@ -8,7 +8,7 @@ SECONDS = 1_767_323_045
 
 
 @pytest.mark.parametrize(
-    ("text", "moment"),
+    ("text", "expected"),
     [
         ("2026-01-02T03:04:05Z", (SECONDS, 0)),
         ("2026-01-02T03:04:05.123456789Z", (SECONDS, 123_456_789)),
@@ -20,5 +20,5 @@ SECONDS = 1_767_323_045
         ("", None),
     ],
 )
-def test_it_is_read_in_any_zone(text: str, moment: timestamps.Timestamp | None) -> None:
-    assert moment == timestamps.parse(text)
+def test_parse(text: str, expected: timestamps.Timestamp | None) -> None:
+    assert expected == timestamps.parse(text)

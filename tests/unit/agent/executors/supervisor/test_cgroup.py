@@ -1,4 +1,4 @@
-"""Which cgroups a host has, and what is written into them."""
+"""Tests for cgroup detection and limit files."""
 
 from pathlib import Path
 
@@ -24,7 +24,7 @@ cgroup2 /sys/fs/cgroup/unified cgroup2 rw,nsdelegate 0 0
 """
 
 
-def test_hierarchies_are_read_from_the_mounts() -> None:
+def test_parse_mounts() -> None:
     version_1, version_2 = parse_mounts(MOUNTS)
     assert Hierarchy(2, Path("/sys/fs/cgroup/unified"), frozenset()) == version_2
     assert (1, Path("/sys/fs/cgroup/cpu,cpuacct")) == (version_1.version, version_1.path)
@@ -42,42 +42,42 @@ def test_hierarchies_are_read_from_the_mounts() -> None:
         (1, "pids", [("pids.max", "9")]),
     ],
 )
-def test_a_limit_is_written_as_its_version_wants(
+def test_limit_files_by_version(
     version: int, controller: str, expected: list[tuple[str, str]]
 ) -> None:
     assert expected == limit_files(version, controller, Limits(1.5, 64, 9))
 
 
-def test_a_sliver_of_a_processor_is_what_the_kernel_allows_at_least() -> None:
+def test_cpu_quota_is_raised_to_the_kernel_minimum() -> None:
     assert [("cpu.max", "1000 100000")] == limit_files(2, "cpu", Limits(cpus=0.001))
 
 
-def test_only_what_is_limited_needs_a_controller() -> None:
+def test_only_set_limits_require_controllers() -> None:
     assert ["memory"] == Limits(memory_bytes=64).controllers()
     assert [] == Limits().controllers()
 
 
-def hybrid(tmp_path: Path) -> CgroupTree:
-    """A hybrid host's hierarchies, as directories."""
+def make_hybrid_tree(tmp_path: Path) -> CgroupTree:
+    """Simulate a hybrid v1 and v2 host with ordinary directories."""
     (tmp_path / "unified").mkdir()
     (tmp_path / "unified" / "cgroup.controllers").write_text("hugetlb\n")
     names = ("systemd", "blkio", "memory", "cpu", "pids")
-    old = [Hierarchy(1, tmp_path / name, frozenset({name})) for name in names]
-    return CgroupTree("i1", [*old, Hierarchy(2, tmp_path / "unified", frozenset())])
+    v1 = [Hierarchy(1, tmp_path / name, frozenset({name})) for name in names]
+    return CgroupTree("i1", [*v1, Hierarchy(2, tmp_path / "unified", frozenset())])
 
 
-def test_a_hybrid_host_tracks_on_v2_and_limits_on_v1(tmp_path: Path) -> None:
-    tree = hybrid(tmp_path)
+def test_hybrid_host_tracks_on_v2_and_limits_on_v1(tmp_path: Path) -> None:
+    tree = make_hybrid_tree(tmp_path)
     tree.open()
     assert (2, tmp_path / "unified" / "swarmd" / "i1") == tree.tracker
     assert {"cpu", "memory", "pids"} == tree.controller_roots.keys()
     assert {} == tree.unavailable
 
 
-def test_only_the_hierarchies_that_are_used_are_touched_and_left_as_they_were(
+def test_only_needed_hierarchies_are_created_and_cleaned_up(
     tmp_path: Path,
 ) -> None:
-    tree = hybrid(tmp_path)
+    tree = make_hybrid_tree(tmp_path)
     tree.open()
     used = {"unified", "memory", "cpu", "pids"}
     assert used == {path.parent.name for path in tmp_path.glob("*/swarmd")}
@@ -85,15 +85,15 @@ def test_only_the_hierarchies_that_are_used_are_touched_and_left_as_they_were(
     assert [] == list(tmp_path.glob("*/swarmd"))
 
 
-def test_a_host_without_a_controller_says_so(tmp_path: Path) -> None:
+def test_missing_controllers_are_reported(tmp_path: Path) -> None:
     tree = CgroupTree("i1", [Hierarchy(1, tmp_path / "memory", frozenset({"memory"}))])
     tree.open()
-    said = {name: f"no {name} cgroup is mounted here" for name in ("cpu", "pids")}
-    assert said == tree.unavailable
+    expected = {name: f"no {name} cgroup is mounted here" for name in ("cpu", "pids")}
+    assert expected == tree.unavailable
 
 
 @pytest.mark.parametrize(
-    ("version", "files", "whose"),
+    ("version", "files", "cause"),
     [
         (V2, {"memory.events": "oom 1\noom_kill 1\n"}, "own"),
         (V2, {"memory.events": "oom 0\noom_kill 2\n"}, "host"),
@@ -103,28 +103,25 @@ def test_a_host_without_a_controller_says_so(tmp_path: Path) -> None:
         (1, {}, ""),
     ],
 )
-def test_a_kill_for_want_of_memory_is_told_by_whose_it_was(
-    tmp_path: Path, version: int, files: dict[str, str], whose: str
-) -> None:
+def test_oom_kill_cause(tmp_path: Path, version: int, files: dict[str, str], cause: str) -> None:
     for name, text in files.items():
         (tmp_path / name).write_text(text)
-    assert whose == TaskCgroup([(version, tmp_path)]).out_of_memory()
+    assert cause == TaskCgroup([(version, tmp_path)]).out_of_memory()
 
 
-def test_our_own_cgroup_is_read_whatever_else_there_is() -> None:
+def test_parse_own_ignores_v1_entries() -> None:
     text = "4:memory:/other\n0::/system.slice/swarmd.service\n"
     assert "system.slice/swarmd.service" == parse_own(text)
     assert "" == parse_own("4:memory:/other\n") == parse_own("0::/\n")
 
 
-def test_tasks_hang_below_a_unit_only_where_systemd_gave_it_to_us(
+def test_unit_cgroup_is_used_only_if_delegated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     unit = tmp_path / "system.slice" / "swarmd.service"
     monkeypatch.setattr(cgroup, "_is_delegated", lambda path: path in (unit, tmp_path))
     assert unit == find_delegated(tmp_path, "system.slice/swarmd.service")
-    assert unit == find_delegated(
-        tmp_path, "system.slice/swarmd.service/supervisord"
-    )  # it reloaded
+    # After a reload, supervisord is already in its leaf cgroup.
+    assert unit == find_delegated(tmp_path, "system.slice/swarmd.service/supervisord")
     for own in ("", "system.slice/other.service", "system.slice/swarmd.service/theirs"):
         assert find_delegated(tmp_path, own) is None

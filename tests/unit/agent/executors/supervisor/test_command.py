@@ -1,4 +1,4 @@
-"""Where a command is found, and why it is not."""
+"""Tests for locating a task's executable."""
 
 from pathlib import Path
 
@@ -16,11 +16,11 @@ def tools(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_a_name_is_looked_for_on_the_task_s_path(tools: Path) -> None:
+def test_name_is_resolved_on_the_task_path(tools: Path) -> None:
     assert f"{tools}/run" == find(["run", "x"], f"/nowhere:relative:{tools}", "/")
 
 
-def test_a_relative_path_starts_at_the_task_s_directory(tools: Path) -> None:
+def test_relative_path_uses_the_working_directory(tools: Path) -> None:
     assert f"{tools}/run" == find(["./run"], "", str(tools))
 
 
@@ -34,21 +34,21 @@ def test_a_relative_path_starts_at_the_task_s_directory(tools: Path) -> None:
         ("run me", "command: run me is not found in "),
     ],
 )
-def test_what_cannot_be_run_is_refused_with_the_reason(tools: Path, name: str, reason: str) -> None:
+def test_non_executable_command_is_rejected(tools: Path, name: str, reason: str) -> None:
     with pytest.raises(RejectedError, match=f"^{reason}"):
         find([name], str(tools), str(tools))
 
 
-def test_a_line_given_as_one_word_is_refused_with_the_way_to_write_it(tools: Path) -> None:
-    with pytest.raises(RejectedError, match=r"taken as one name; .* all: host run -v 80$"):
+def test_quoted_command_line_gets_a_hint(tools: Path) -> None:
+    with pytest.raises(RejectedError, match=r"as the program name; .* quotes: host run -v 80$"):
         find(["run -v 80"], str(tools), str(tools))
 
 
-def test_neither_command_nor_args_is_refused() -> None:
+def test_empty_command_is_rejected() -> None:
     with pytest.raises(RejectedError, match="needs a command or args"):
         find([], "/bin", "/")
 
 
-def test_a_directory_that_is_none_is_refused(tools: Path) -> None:
+def test_invalid_working_directory_is_rejected(tools: Path) -> None:
     with pytest.raises(RejectedError, match=r"^dir: .*/run is not a directory"):
         find(["run"], str(tools), str(tools / "run"))

@@ -1,4 +1,4 @@
-"""Where the files of secrets and configs may lie, what they may be called, whose they are."""
+"""Tests for the location, names and ownership of secret and config files."""
 
 import os
 from pathlib import Path
@@ -14,24 +14,24 @@ from workers.agent.executors.supervisor.account import Account
 from workers.agent.executors.supervisor.credentials import Credential, CredentialStore
 from workers.agent.tasks.payloads import Payloads
 
-ME = Account(uid=os.getuid(), gid=os.getgid(), groups=(), name="me", home="/")
+ACCOUNT = Account(uid=os.getuid(), gid=os.getgid(), groups=(), name="me", home="/")
 FILE = Credential("key", b"data", 0o400, os.getuid(), os.getgid())
 
 
 @pytest.fixture
-def place(tmp_path, monkeypatch) -> Path:
-    """A directory that counts as memory."""
+def tmpfs(tmp_path, monkeypatch) -> Path:
+    """Provide a directory that is treated as a tmpfs."""
     monkeypatch.setattr(memory, "is_memory_backed", lambda path: path == tmp_path)
     return tmp_path
 
 
 @pytest.fixture
-def store(place) -> CredentialStore:
-    return CredentialStore(Path("/state"), ["/nowhere", str(place)])
+def store(tmpfs) -> CredentialStore:
+    return CredentialStore(Path("/state"), ["/nowhere", str(tmpfs)])
 
 
-def planned(*targets: str, account: Account = ME, **file) -> list[Credential]:
-    """The files for secrets of these targets."""
+def plan_secrets(*targets: str, account: Account = ACCOUNT, **file) -> list[Credential]:
+    """Plan one secret file for each target."""
     secret = builders.secret(data=b"data")
     container = builders.container()
     for target in targets:
@@ -41,110 +41,108 @@ def planned(*targets: str, account: Account = ME, **file) -> list[Credential]:
     return credentials.plan(container, payloads, account)
 
 
-def test_files_are_the_task_s_user_s_alone_where_nothing_else_is_said():
-    someone = Account(uid=7, gid=8, groups=(), name="x", home="/")
-    (file,) = planned("a/b", account=someone)
+def test_files_are_private_to_the_task_user_by_default():
+    account = Account(uid=7, gid=8, groups=(), name="x", home="/")
+    (file,) = plan_secrets("a/b", account=account)
     assert ("a/b", 0o400, 7, 8) == (file.target, file.mode, file.uid, file.gid)
 
 
 @pytest.mark.parametrize("target", ["", ".", "..", "a/../b", "a//b", "a/", "/a", "a\0b"])
-def test_a_target_is_a_path_below_the_directory(target: str):
+def test_invalid_target_is_rejected(target: str):
     with pytest.raises(RejectedError, match="secrets: target"):
-        planned(target)
+        plan_secrets(target)
 
 
 @pytest.mark.parametrize("targets", [("a", "a"), ("a/b", "a"), ("a", "b/c", "b/c/d")])
-def test_targets_keep_out_of_each_other_s_way(targets: tuple[str, ...]):
-    with pytest.raises(RejectedError, match=r"given twice|is a directory too"):
-        planned(*targets)
+def test_conflicting_targets_are_rejected(targets: tuple[str, ...]):
+    with pytest.raises(RejectedError, match=r"duplicate target|is also a directory"):
+        plan_secrets(*targets)
 
 
-def test_an_owner_is_a_number():
+def test_owner_must_be_numeric():
     with pytest.raises(RejectedError, match="owner root is not a number"):
-        planned("a", uid="root")
+        plan_secrets("a", uid="root")
 
 
-def test_an_agent_that_is_not_root_gives_files_to_itself_alone(monkeypatch):
+def test_non_root_agent_cannot_set_another_owner(monkeypatch):
     monkeypatch.setattr(os, "getuid", lambda: 1000)
     monkeypatch.setattr(os, "getgid", lambda: 1000)
     account = Account(uid=1000, gid=1000, groups=(), name="me", home="/")
-    (file,) = planned("a", account=account, uid="0", gid="0")
+    (file,) = plan_secrets("a", account=account, uid="0", gid="0")
     assert (1000, 1000) == (file.uid, file.gid)
-    with pytest.raises(RejectedError, match="only root can give a file to 7"):
-        planned("a", account=account, uid="7")
+    with pytest.raises(RejectedError, match="only root can set the owner to 7"):
+        plan_secrets("a", account=account, uid="7")
 
 
-def test_what_is_in_a_file_is_not_shown():
+def test_repr_omits_the_data():
     assert "data" not in repr(FILE)
 
 
-def test_without_memory_the_reason_is_told(tmp_path):
+def test_write_is_rejected_without_a_tmpfs(tmp_path):
     store = CredentialStore(Path("/state"), [str(tmp_path)])
     with pytest.raises(RejectedError, match=f"none of {tmp_path} is a tmpfs"):
-        store.write("t", [FILE], ME)
+        store.write("t", [FILE], ACCOUNT)
     assert [] == list(tmp_path.iterdir())
 
 
-@pytest.mark.parametrize(("place", "is_memory"), [("/dev/shm", True), ("/proc", False)])
-def test_memory_is_told_by_its_mount(place: str, is_memory: bool):
-    assert is_memory == memory.is_memory_backed(Path(place))
+@pytest.mark.parametrize(("path", "is_memory"), [("/dev/shm", True), ("/proc", False)])
+def test_tmpfs_detection(path: str, is_memory: bool):
+    assert is_memory == memory.is_memory_backed(Path(path))
 
 
-def test_files_are_written_anew_and_gone_with_their_task(store, place):
-    store.keep("t", [FILE, Credential("old", b"", 0o400, FILE.uid, FILE.gid)], ME)
-    store.keep("t", [FILE], ME)
+def test_files_are_replaced_and_discarded(store, tmpfs):
+    store.write("t", [FILE, Credential("old", b"", 0o400, FILE.uid, FILE.gid)], ACCOUNT)
+    store.write("t", [FILE], ACCOUNT)
     directory = store.directory("t")
     assert ["key"] == [path.name for path in directory.iterdir()]
     assert (0o500, 0o711) == tuple(
         path.stat().st_mode & 0o7777 for path in (directory, directory.parent)
     )
     store.discard("t")
-    assert [] == list(place.iterdir())
+    assert [] == list(tmpfs.iterdir())
     store.discard("t")
 
 
-def test_nodes_of_one_host_keep_apart(place):
-    one, other = (CredentialStore(Path(path), [str(place)]) for path in ("/one", "/other"))
-    one.write("t", [FILE], ME)
-    assert ({"t"}, set()) == (one.task_ids(), other.task_ids())
+def test_nodes_on_one_host_are_isolated(tmpfs):
+    first, second = (CredentialStore(Path(path), [str(tmpfs)]) for path in ("/one", "/other"))
+    first.write("t", [FILE], ACCOUNT)
+    assert ({"t"}, set()) == (first.task_ids(), second.task_ids())
 
 
-def test_a_sweep_spares_what_was_kept_since(store):
-    store.keep("earlier", [FILE], ME)
+def test_sweep_keeps_rewritten_files(store):
+    store.write("earlier", [FILE], ACCOUNT)
     later = CredentialStore(Path("/state"), [str(store.directory("t").parent.parent)])
-    left = later.task_ids()
-    later.write("earlier", [FILE], ME)
-    later.sweep(left)
+    leftover_ids = later.task_ids()
+    later.write("earlier", [FILE], ACCOUNT)
+    later.sweep(leftover_ids)
     assert {"earlier"} == later.task_ids()
 
 
-def test_a_name_that_somebody_has_taken_keeps_no_task_from_its_secrets(
-    store, place, tmp_path_factory
-):
-    theirs = tmp_path_factory.mktemp("theirs")
+def test_fallback_directory_is_used_if_the_name_is_taken(store, tmpfs, tmp_path_factory):
+    foreign = tmp_path_factory.mktemp("theirs")
     (store.directory("t").parent).rmdir()
-    taken = place / store._memory._name
-    taken.symlink_to(theirs)
+    taken = tmpfs / store._memory._name
+    taken.symlink_to(foreign)
     directory = store.directory("t")
-    store.keep("t", [FILE], ME)
+    store.write("t", [FILE], ACCOUNT)
     assert directory == store.directory("t")
     assert ["key"] == [path.name for path in directory.iterdir()]
-    assert ({"t"}, []) == (store.found(), list(theirs.iterdir()))
+    assert ({"t"}, []) == (store.task_ids(), list(foreign.iterdir()))
     store.discard("t")
-    assert [taken] == list(place.iterdir())
+    assert [taken] == list(tmpfs.iterdir())
 
 
-def test_a_directory_that_a_task_was_told_of_stays_its_own(store):
-    store.keep("earlier", [FILE], ME)
+def test_reserved_directory_is_not_removed(store):
+    store.write("earlier", [FILE], ACCOUNT)
     directory = store.directory("t")
     store.discard("earlier")
     assert directory.parent.is_dir()
 
 
-def test_links_that_a_task_leaves_are_not_followed(store, tmp_path_factory):
+def test_discard_does_not_follow_symlinks(store, tmp_path_factory):
     kept = tmp_path_factory.mktemp("kept")
     (kept / "file").touch()
-    store.keep("t", [FILE], ME)
+    store.write("t", [FILE], ACCOUNT)
     directory = store.directory("t")
     directory.chmod(0o700)
     (directory / "link").symlink_to(kept)
@@ -153,11 +151,11 @@ def test_links_that_a_task_leaves_are_not_followed(store, tmp_path_factory):
     assert (kept / "file").exists()
 
 
-def test_a_full_place_rejects_with_the_reason_and_leaves_nothing(store, place, monkeypatch):
-    def full(directory: Path, file: Credential) -> None:
+def test_failed_write_is_reported_and_cleaned_up(store, tmpfs, monkeypatch):
+    def fail_write(directory: Path, file: Credential) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(credentials, "_write", full)
+    monkeypatch.setattr(credentials, "_write", fail_write)
     with pytest.raises(RejectedError, match="No space left on device"):
-        store.keep("t", [FILE], ME)
-    assert set() == store.found()
+        store.write("t", [FILE], ACCOUNT)
+    assert set() == store.task_ids()

@@ -1,4 +1,4 @@
-"""Docker's rules of health, and when the next check is due."""
+"""Tests for health states and check scheduling."""
 
 import asyncio
 from contextlib import aclosing
@@ -32,47 +32,47 @@ HEALTHY = Health(HealthState.HEALTHY)
         (["CMD-SHELL", "curl x || exit 1"], ("/bin/sh", "-c", "curl x || exit 1")),
     ],
 )
-def test_a_test_is_a_command_or_a_shell_s(test: list[str], argv: tuple[str, ...]) -> None:
-    found = parse(api.HealthConfig(test=test))
-    assert HealthCheck(argv, interval=30, timeout=30, retries=3, start_interval=5) == found
+def test_cmd_and_cmd_shell_are_parsed(test: list[str], argv: tuple[str, ...]) -> None:
+    check = parse(api.HealthConfig(test=test))
+    assert HealthCheck(argv, interval=30, timeout=30, retries=3, start_interval=5) == check
 
 
 @pytest.mark.parametrize("test", [[], ["NONE"]])
-def test_no_test_is_no_check(test: list[str]) -> None:
+def test_empty_or_none_disables_the_check(test: list[str]) -> None:
     assert parse(api.HealthConfig(test=test)) is None
 
 
 @pytest.mark.parametrize("test", [["CMD"], ["CMD-SHELL"], ["CMD-SHELL", "a", "b"], ["curl"]])
-def test_what_is_no_test_is_refused(test: list[str]) -> None:
+def test_invalid_test_is_rejected(test: list[str]) -> None:
     with pytest.raises(RejectedError, match=r"^healthcheck: "):
         parse(api.HealthConfig(test=test))
 
 
-def test_what_the_config_says_wins_over_the_defaults() -> None:
+def test_config_overrides_defaults() -> None:
     config = api.HealthConfig(test=["CMD", "x"], retries=7, interval=times.duration(0.5))
-    found = parse(config)
-    assert found is not None
-    assert (7, 0.5) == (found.retries, found.interval)
+    check = parse(config)
+    assert check is not None
+    assert (7, 0.5) == (check.retries, check.interval)
 
 
-def test_the_first_check_that_passes_makes_it_healthy() -> None:
+def test_first_success_is_healthy() -> None:
     assert HEALTHY == apply_result(Health(failures=1), CHECK, PASSED, age=5)
 
 
-def test_a_failure_in_the_start_period_does_not_count() -> None:
+def test_failure_in_the_start_period_is_not_counted() -> None:
     assert Health(HealthState.STARTING, 0, "no") == apply_result(Health(), CHECK, FAILED, age=59)
 
 
-def test_a_failure_after_a_pass_counts_even_in_the_start_period() -> None:
+def test_failure_after_a_success_counts_in_the_start_period() -> None:
     assert Health(HealthState.HEALTHY, 1, "no") == apply_result(HEALTHY, CHECK, FAILED, age=10)
 
 
-def test_so_many_failures_in_a_row_make_it_unhealthy() -> None:
+def test_consecutive_failures_are_unhealthy() -> None:
     once = apply_result(HEALTHY, CHECK, FAILED, age=100)
     assert Health(HealthState.UNHEALTHY, 2, "no") == apply_result(once, CHECK, FAILED, age=130)
 
 
-def test_a_pass_in_between_starts_the_count_again() -> None:
+def test_success_resets_the_failure_count() -> None:
     once = apply_result(HEALTHY, CHECK, FAILED, age=100)
     assert HEALTHY == apply_result(once, CHECK, PASSED, age=130)
 
@@ -80,37 +80,39 @@ def test_a_pass_in_between_starts_the_count_again() -> None:
 @pytest.mark.parametrize(
     ("health", "age", "seconds"), [(Health(), 10, 5), (Health(), 60, 30), (HEALTHY, 10, 30)]
 )
-def test_checks_are_denser_until_it_has_started(health: Health, age: float, seconds: float) -> None:
+def test_start_interval_applies_only_while_starting(
+    health: Health, age: float, seconds: float
+) -> None:
     assert seconds == next_delay(health, CHECK, age)
 
 
-async def test_a_check_that_began_in_the_start_period_counts_as_one_of_it() -> None:
+async def test_start_period_is_based_on_when_the_check_began() -> None:
     clock = FakeClock()
 
     async def hang() -> Result:
         await clock.sleep(600)
         return FAILED
 
-    async with aclosing(monitor(Health(), CHECK, hang, clock, clock.now())) as course:
-        first = asyncio.create_task(anext(course))
+    async with aclosing(monitor(Health(), CHECK, hang, clock, clock.now())) as updates:
+        first = asyncio.create_task(anext(updates))
         for seconds in (5, 600):
             await clock.wait_sleepers()
             clock.advance(seconds=seconds)
         assert Health(HealthState.STARTING, 0, "no") == await first
 
 
-async def test_checks_follow_the_clock() -> None:
+async def test_checks_run_on_schedule() -> None:
     clock = FakeClock()
     results = [FAILED, PASSED, FAILED, FAILED]
-    verdicts = []
+    states = []
 
     async def probe() -> Result:
         return results.pop(0)
 
     async def watch() -> None:
-        async with aclosing(monitor(Health(), CHECK, probe, clock, clock.now())) as course:
-            async for health in course:
-                verdicts.append((round(clock.monotonic()), health.state))
+        async with aclosing(monitor(Health(), CHECK, probe, clock, clock.now())) as updates:
+            async for health in updates:
+                states.append((round(clock.monotonic()), health.state))
                 if health.state is HealthState.UNHEALTHY:
                     return
 
@@ -121,4 +123,4 @@ async def test_checks_follow_the_clock() -> None:
         await asyncio.sleep(0)
     await watching
     expected = [(5, "starting"), (10, "healthy"), (40, "healthy"), (70, "unhealthy")]
-    assert expected == [(second, verdict.value) for second, verdict in verdicts]
+    assert expected == [(second, state.value) for second, state in states]

@@ -1,4 +1,4 @@
-"""Which of a task's processes are told to stop when its main one has gone."""
+"""Tests for selecting the processes to signal after a task's main process exits."""
 
 import os
 import subprocess
@@ -6,7 +6,7 @@ import subprocess
 from workers.agent.executors.supervisor.leftovers import orphans
 
 
-def test_those_without_a_parent_among_them_are_told() -> None:
+def test_orphans_excludes_children_of_listed_processes() -> None:
     with subprocess.Popen(["sleep", "60"]) as child:
         assert {child.pid} == orphans([child.pid])
         assert {os.getpid()} == orphans([child.pid, os.getpid()])

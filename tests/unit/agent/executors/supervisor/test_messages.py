@@ -1,4 +1,4 @@
-"""What agent and plugin tell each other arrives as it was sent."""
+"""Tests for the serialization and version compatibility of plugin messages."""
 
 import json
 from dataclasses import replace
@@ -39,28 +39,28 @@ SETTINGS = ProgramSettings(
 STATUS = ProgramStatus(id="t1", namespec="web:1.t1", state="EXITED", ended=True, exit_code=3)
 
 
-def test_settings_survive_the_way_to_supervisord() -> None:
+def test_settings_round_trip() -> None:
     assert SETTINGS == ProgramSettings.from_dict(json.loads(json.dumps(SETTINGS.to_dict())))
 
 
-def test_settings_without_a_needed_one_are_refused() -> None:
+def test_missing_required_setting_raises() -> None:
     with pytest.raises(TypeError, match="argv"):
         ProgramSettings.from_dict({"id": "t1", "limits": {}})
 
 
-def test_a_plugin_of_the_first_release_is_sent_no_setting_that_it_refuses() -> None:
+def test_default_settings_are_compatible_with_the_first_plugin() -> None:
     assert KNOWN == FIRST_PLUGIN.settings
     assert SETTINGS.to_dict().keys() <= KNOWN
-    assert "limits" in SETTINGS.to_dict()  # it refuses settings without
+    assert "limits" in SETTINGS.to_dict()  # Required by the 0.1.0 plugin.
 
 
-def test_a_task_that_needs_more_than_an_old_plugin_knows_is_found_out() -> None:
+def test_unsupported_fields_are_detected() -> None:
     older = FIRST_PLUGIN.settings - {"mounts"}
     assert [] == SETTINGS.unsupported_fields(older)
     assert ["mounts"] == replace(SETTINGS, mounts=[("/a", "/b", False)]).unsupported_fields(older)
 
 
-def test_an_agent_of_the_first_release_is_told_no_fact_that_it_refuses() -> None:
+def test_responses_are_compatible_with_the_first_agent() -> None:
     host = HostInfo(version="4", pid=1, uid=0, boot="b", unavailable={})
     changes = Changes(boot="b", number=7, whole=True, programs=[STATUS])
     assert {"version", "pid", "uid", "boot", "unavailable"} == host.to_dict().keys()
@@ -71,21 +71,21 @@ def test_an_agent_of_the_first_release_is_told_no_fact_that_it_refuses() -> None
     )
 
 
-def test_what_a_newer_version_tells_besides_is_passed_over() -> None:
-    more = {"colour": "red"}
+def test_unknown_fields_are_ignored() -> None:
+    unknown = {"colour": "red"}
     assert SETTINGS == ProgramSettings.from_dict(
-        SETTINGS.to_dict() | more | {"limits": {"pids": 3} | more}
+        SETTINGS.to_dict() | unknown | {"limits": {"pids": 3} | unknown}
     )
-    assert STATUS == ProgramStatus.from_dict(STATUS.to_dict() | more)
-    told = {"version": "4", "pid": 1, "uid": 0, "boot": "b", "unavailable": {}}
-    assert told == HostInfo.from_json(json.dumps(told | more)).to_dict()
+    assert STATUS == ProgramStatus.from_dict(STATUS.to_dict() | unknown)
+    info = {"version": "4", "pid": 1, "uid": 0, "boot": "b", "unavailable": {}}
+    assert info == HostInfo.from_json(json.dumps(info | unknown)).to_dict()
     plugin = PluginInfo("9.0", frozenset({"id"}))
-    assert plugin == PluginInfo.from_json(json.dumps(json.loads(plugin.to_json()) | more))
+    assert plugin == PluginInfo.from_json(json.dumps(json.loads(plugin.to_json()) | unknown))
     changes = Changes(boot="b", number=7, whole=True, programs=[STATUS])
-    newer = json.loads(changes.to_json()) | more | {"programs": [STATUS.to_dict() | more]}
+    newer = json.loads(changes.to_json()) | unknown | {"programs": [STATUS.to_dict() | unknown]}
     assert changes == Changes.from_json(json.dumps(newer))
 
 
-def test_changes_survive_the_way_to_the_agent() -> None:
+def test_changes_round_trip() -> None:
     changes = Changes(boot="b", number=7, whole=True, programs=[STATUS])
     assert changes == Changes.from_json(changes.to_json())

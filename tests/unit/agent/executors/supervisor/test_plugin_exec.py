@@ -1,4 +1,4 @@
-"""What is said of a file that the kernel does not execute."""
+"""Tests for the explanations of exec failures."""
 
 import subprocess
 from pathlib import Path
@@ -8,34 +8,34 @@ import pytest
 from workers.agent.executors.supervisor.plugin.execute import explain, interpreter
 
 
-def refusal(file: Path, content: bytes) -> str:
+def explain_failure(file: Path, content: bytes) -> str:
     file.write_bytes(content)
     file.chmod(0o755)
-    with pytest.raises(OSError) as refused:  # noqa: PT011 - the kernel's, whichever it is
+    with pytest.raises(OSError) as caught:  # noqa: PT011 - the errno varies by case
         subprocess.run([file], check=False)
-    return explain(str(file), refused.value)
+    return explain(str(file), caught.value)
 
 
 @pytest.mark.parametrize(
-    ("content", "said"),
+    ("content", "expected"),
     [
         (
             b"#!/bin/sh\r\n",
-            r"its interpreter '/bin/sh\r' is not there: the file has Windows line ends",
+            r"its interpreter '/bin/sh\r' does not exist: the file has Windows line endings",
         ),
-        (b"#! /no/such/python3 -u\n", "its interpreter /no/such/python3 is not there"),
+        (b"#! /no/such/python3 -u\n", "its interpreter /no/such/python3 does not exist"),
         (b"\xef\xbb\xbf#!/bin/sh\n", "begins with a byte-order mark, which hides its #! line"),
-        (b"print(1)\n", "neither a program nor a script with a #! line"),
-        (b"\x7fELF" + bytes(60), "a program for another kind of processor"),
+        (b"print(1)\n", "neither a binary nor a script with a #! line"),
+        (b"\x7fELF" + bytes(60), "built for a different CPU architecture"),
     ],
 )
-def test_the_cause_is_named(tmp_path: Path, content: bytes, said: str) -> None:
-    assert said in refusal(tmp_path / "script", content)
+def test_cause_is_explained(tmp_path: Path, content: bytes, expected: str) -> None:
+    assert expected in explain_failure(tmp_path / "script", content)
 
 
-def test_a_program_for_another_libc_is_told_by_its_loader() -> None:
+def test_elf_loader_is_extracted() -> None:
     assert "/lib/ld-musl-x86_64.so.1" == interpreter(b"\x7fELF..\0/lib/ld-musl-x86_64.so.1\0")
 
 
-def test_an_interpreter_is_found_whatever_stands_around_it() -> None:
+def test_shebang_may_contain_tabs() -> None:
     assert "/usr/bin/env" == interpreter(b"#!\t/usr/bin/env\tpython3\n")

@@ -1,4 +1,4 @@
-"""The configuration and the socket of a supervisord of our own."""
+"""Tests for the configuration of the agent's private supervisord."""
 
 from configparser import RawConfigParser
 from pathlib import Path
@@ -6,7 +6,7 @@ from pathlib import Path
 from workers.agent.executors.supervisor.private_supervisord import configuration
 
 
-def test_the_configuration_has_the_plugin_and_the_paths() -> None:
+def test_configuration_includes_plugin_and_paths() -> None:
     parser = RawConfigParser()
     parser.read_string(configuration(Path("/a%b"), Path("/s.sock"), 1000, 4096))
     assert "/a%%b/supervisord.pid" == parser["supervisord"]["pidfile"]

@@ -1,4 +1,4 @@
-"""A task's spec becomes a program's settings, or is refused with the field and the reason."""
+"""Tests for validating task specs and converting them to program settings."""
 
 import resource
 import signal
@@ -19,7 +19,7 @@ ROOT = TaskContext(Account(uid=0, gid=0, groups=(0,), name="root", home="/root")
 Container = api.ContainerSpec
 
 
-def task_of(container: api.ContainerSpec, **spec: Any) -> api.Task:
+def make_task(container: api.ContainerSpec, **spec: Any) -> api.Task:
     service = builders.service(
         name="web", task_spec=api.TaskSpec(container=container, **spec), replicas=1
     )
@@ -44,21 +44,21 @@ def task_of(container: api.ContainerSpec, **spec: Any) -> api.Task:
         ("env", ["A=\0"]),
     ],
 )
-def test_what_no_host_process_can_have_is_refused_by_field(field: str, value: Any) -> None:
+def test_unsupported_field_is_rejected(field: str, value: Any) -> None:
     container = builders.container(**{field: value})
     with pytest.raises(RejectedError, match=rf"^{field}: "):
-        program.check(task_of(container), container)
+        program.check(make_task(container), container)
 
 
 @pytest.mark.parametrize("field", ["credential_spec", "selinux_context", "seccomp", "apparmor"])
-def test_privileges_are_refused_by_field(field: str) -> None:
+def test_container_privileges_are_rejected(field: str) -> None:
     container = builders.container()
     getattr(container.privileges, field).SetInParent()
     with pytest.raises(RejectedError, match=rf"^privileges.{field}: "):
-        program.check(task_of(container), container)
+        program.check(make_task(container), container)
 
 
-def on(name: str, driver: str) -> api.NetworkAttachment:
+def attachment(name: str, driver: str) -> api.NetworkAttachment:
     network = api.Network(
         spec=api.NetworkSpec(annotations=api.Annotations(name=name)),
         driver_state=api.Driver(name=driver),
@@ -66,28 +66,28 @@ def on(name: str, driver: str) -> api.NetworkAttachment:
     return api.NetworkAttachment(network=network)
 
 
-def test_a_process_is_on_its_hosts_network_and_on_those_that_nodes_carry() -> None:
-    task = task_of(builders.container())
-    task.networks.extend([on("host", "host"), on("front", "swarmd")])
+def test_only_host_and_swarmd_networks_are_allowed() -> None:
+    task = make_task(builders.container())
+    task.networks.extend([attachment("host", "host"), attachment("front", "swarmd")])
     program.check(task, task.spec.container)
-    task.networks.append(on("back", "overlay"))
+    task.networks.append(attachment("back", "overlay"))
     with pytest.raises(RejectedError, match=r"^networks: back: "):
         program.check(task, task.spec.container)
 
 
 @pytest.mark.parametrize("field", ["swap_bytes", "memory_swappiness"])
-def test_swap_settings_are_refused(field: str) -> None:
+def test_swap_settings_are_rejected(field: str) -> None:
     container = builders.container()
-    task = task_of(container)
+    task = make_task(container)
     getattr(task.spec.resources, field).value = 1
     with pytest.raises(RejectedError, match=rf"^resources.{field}: "):
         program.check(task, container)
 
 
-def test_a_chosen_port_is_told_to_the_process_and_to_others() -> None:
+def test_allocated_port_is_in_environment_and_status() -> None:
     container = builders.container(env=["PORT=8080"])
-    task = task_of(container)
-    for published in (8080, 8081):  # both lead to the one port of the process
+    task = make_task(container)
+    for published in (8080, 8081):  # Both map to the same target port.
         task.endpoint.ports.add(name="http", target_port=80, published_port=published)
     assert "20001" == program.environment(task, container, ROOT, port=20001)["PORT"]
     (port,) = program.port_status(task, 20001).ports
@@ -95,38 +95,38 @@ def test_a_chosen_port_is_told_to_the_process_and_to_others() -> None:
     assert None is program.port_status(task, 0)
 
 
-def test_a_log_driver_of_another_kind_is_refused() -> None:
+def test_unsupported_log_driver_is_rejected() -> None:
     container = builders.container()
     with pytest.raises(RejectedError, match=r"^log_driver: syslog is not for host processes"):
-        program.check(task_of(container, log_driver=api.Driver(name="syslog")), container)
+        program.check(make_task(container, log_driver=api.Driver(name="syslog")), container)
 
 
 @pytest.mark.parametrize(("image", "accepted"), [("host", True), ("nginx", False), ("", False)])
-def test_the_image_host_makes_a_task_a_host_process(image: str, accepted: bool) -> None:
-    assert accepted == program.accepts(task_of(builders.container(image=image)))
+def test_only_the_host_image_is_accepted(image: str, accepted: bool) -> None:
+    assert accepted == program.accepts(make_task(builders.container(image=image)))
 
 
-def test_a_program_is_named_for_its_service_slot_and_task() -> None:
-    assert ("web", "3.t1") == program.names(task_of(builders.container()))
+def test_program_name_contains_service_slot_and_task() -> None:
+    assert ("web", "3.t1") == program.names(make_task(builders.container()))
 
 
-def test_a_global_task_is_named_for_its_node() -> None:
-    task = task_of(builders.container())
+def test_global_task_name_contains_the_node_id() -> None:
+    task = make_task(builders.container())
     task.slot = 0
     task.service_annotations.name = "a b:c"
     assert ("a_b_c", "n1.t1") == program.names(task)
 
 
-def test_the_environment_is_little_and_the_spec_s_wins() -> None:
+def test_spec_overrides_the_default_environment() -> None:
     container = builders.container(env=["PATH=/opt", "A=", "B=x=y", "USER", "=z"])
-    found = program.environment(task_of(container), container, ROOT)
+    environment = program.environment(make_task(container), container, ROOT)
     expected = {"PATH": "/opt", "HOME": "/root", "LOGNAME": "root", "A": "", "B": "x=y"}
-    assert expected == found
+    assert expected == environment
 
 
-def test_generic_resources_are_told_as_dockerd_tells_them() -> None:
+def test_generic_resource_variables_match_docker() -> None:
     container = builders.container()
-    task = task_of(container)
+    task = make_task(container)
     for value in ("u1", "u2"):
         named = api.NamedGenericResource(kind="gpu", value=value)
         task.assigned_generic_resources.add(named_resource_spec=named)
@@ -144,17 +144,17 @@ def test_generic_resources_are_told_as_dockerd_tells_them() -> None:
         ("RTMAX-1", signal.SIGRTMAX - 1),
     ],
 )
-def test_a_stop_signal_is_a_name_or_a_number(name: str, number: int) -> None:
+def test_stop_signal_by_name_or_number(name: str, number: int) -> None:
     assert number == program.stop_signal(name)
 
 
 @pytest.mark.parametrize("name", ["SIGNONE", "0", "99", "RTMIN+99", "_DFL"])
-def test_what_is_no_signal_is_refused(name: str) -> None:
+def test_invalid_signal_is_rejected(name: str) -> None:
     with pytest.raises(RejectedError, match=r"^stop_signal: there is no signal "):
         program.stop_signal(name)
 
 
-def test_a_ulimit_without_a_hard_limit_has_the_soft_one() -> None:
+def test_hard_ulimit_defaults_to_soft() -> None:
     container = builders.container(ulimits=[Container.Ulimit(name="nofile", soft=64)])
     assert [(resource.RLIMIT_NOFILE, 64, 64)] == program.rlimits(container)
 
@@ -162,30 +162,32 @@ def test_a_ulimit_without_a_hard_limit_has_the_soft_one() -> None:
 @pytest.mark.parametrize(
     ("name", "soft", "hard"), [("nosuch", 1, 1), ("nofile", 2, 1), ("nofile", -1, 1)]
 )
-def test_an_unsound_ulimit_is_refused(name: str, soft: int, hard: int) -> None:
+def test_invalid_ulimit_is_rejected(name: str, soft: int, hard: int) -> None:
     container = builders.container(ulimits=[Container.Ulimit(name=name, soft=soft, hard=hard)])
     with pytest.raises(RejectedError, match=r"^ulimits: "):
         program.rlimits(container)
 
 
-def test_limits_are_in_whole_processors_and_bytes() -> None:
+def test_limits_are_converted_to_cpus_and_bytes() -> None:
     container = builders.container(pidsLimit=9)
-    asked = api.ResourceRequirements(limits=api.Resources(nano_cpus=1_500_000_000, memory_bytes=7))
-    task = task_of(container, resources=asked)
+    requested = api.ResourceRequirements(
+        limits=api.Resources(nano_cpus=1_500_000_000, memory_bytes=7)
+    )
+    task = make_task(container, resources=requested)
     assert Limits(cpus=1.5, memory_bytes=7, pids=9) == program.limits(task, container, {})
 
 
-def test_a_limit_that_this_host_cannot_hold_is_refused_with_its_reason() -> None:
+def test_unenforceable_limit_is_rejected() -> None:
     container = builders.container(pidsLimit=9)
     with pytest.raises(RejectedError, match=r"^pids limit: not mounted"):
-        program.limits(task_of(container), container, {"pids": "not mounted"})
-    with pytest.raises(RejectedError, match=r"only a node that runs as root can set one \(/sys"):
-        program.limits(task_of(container), container, {"pids": "/sys/x: Permission denied"})
+        program.limits(make_task(container), container, {"pids": "not mounted"})
+    with pytest.raises(RejectedError, match=r"requires a node that runs as root \(/sys"):
+        program.limits(make_task(container), container, {"pids": "/sys/x: Permission denied"})
 
 
-def test_a_task_without_limits_runs_where_there_are_no_cgroups() -> None:
+def test_task_without_limits_needs_no_cgroups() -> None:
     container = builders.container()
-    assert Limits() == program.limits(task_of(container), container, {"pids": "no", "cpu": "no"})
+    assert Limits() == program.limits(make_task(container), container, {"pids": "no", "cpu": "no"})
 
 
 @pytest.mark.parametrize(
@@ -198,10 +200,10 @@ def test_a_task_without_limits_runs_where_there_are_no_cgroups() -> None:
         ({"max-size": "10 MiB"}, (10 << 20, 3)),
         ({"max-size": "100", "max-file": "1"}, (100, 0)),
         ({"max-size": "1k", "max-file": "100"}, (1024, 99)),
-        ({"max-size": "1k", "max-file": "1000"}, (10240, 99)),  # as much, in fewer files
+        ({"max-size": "1k", "max-file": "1000"}, (10240, 99)),  # Same total size in fewer files.
     ],
 )
-def test_rotation_is_docker_s(options: dict[str, str], expected: tuple[int, int]) -> None:
+def test_docker_log_rotation_options(options: dict[str, str], expected: tuple[int, int]) -> None:
     assert expected == program.rotation(api.Driver(options=options))
 
 
@@ -215,23 +217,23 @@ def test_rotation_is_docker_s(options: dict[str, str], expected: tuple[int, int]
         {"max-file": "9" * 5000},
     ],
 )
-def test_an_unsound_rotation_is_refused(options: dict[str, str]) -> None:
+def test_invalid_log_rotation_is_rejected(options: dict[str, str]) -> None:
     with pytest.raises(RejectedError, match=r"^log_driver: "):
         program.rotation(api.Driver(options=options))
 
 
 def volume_mounts(*targets: str) -> api.ContainerSpec:
-    mounts = [{"type": api.Mount.CLUSTER, "source": "data", "target": x} for x in targets]
+    mounts = [{"type": api.Mount.CLUSTER, "source": "data", "target": target} for target in targets]
     return builders.container(mounts=mounts)
 
 
-def test_a_cluster_volume_is_mounted_at_its_target() -> None:
+def test_cluster_volume_mounts() -> None:
     container = volume_mounts("/a", "/b")
     container.mounts[1].readonly = True
-    program.check(task_of(container), container)
-    given = [MountedVolume("/csi/1"), MountedVolume("/csi/2")]
+    program.check(make_task(container), container)
+    volumes = [MountedVolume("/csi/1"), MountedVolume("/csi/2")]
     expected = [("/csi/1", "/a", False), ("/csi/2", "/b", True)]
-    assert expected == program.mounts(container, given, uid=0)
+    assert expected == program.mounts(container, volumes, uid=0)
 
 
 @pytest.mark.parametrize(
@@ -239,12 +241,10 @@ def test_a_cluster_volume_is_mounted_at_its_target() -> None:
     [
         ("data", 1, 0, "data: the target is not an absolute path"),
         ("/", 1, 0, "/: the target is not an absolute path"),
-        ("/d", 0, 0, "/d: the task was given no volume for it"),
-        ("/d", 1, 7, "/d: root alone can mount it .* supervisord runs as user 7"),
+        ("/d", 0, 0, "/d: no volume is assigned to this mount"),
+        ("/d", 1, 7, "/d: mounting a volume requires root, .* supervisord runs as user 7"),
     ],
 )
-def test_a_volume_that_cannot_be_mounted_is_refused(
-    target: str, count: int, uid: int, reason: str
-) -> None:
+def test_invalid_volume_mount_is_rejected(target: str, count: int, uid: int, reason: str) -> None:
     with pytest.raises(RejectedError, match=f"^mounts: {reason}$"):
         program.mounts(volume_mounts(target), [MountedVolume("/csi/1")] * count, uid)

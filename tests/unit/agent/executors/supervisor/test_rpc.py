@@ -1,4 +1,4 @@
-"""What many ask at once goes out together, and each gets its own answer."""
+"""Tests for batching concurrent requests to supervisord."""
 
 import asyncio
 
@@ -9,19 +9,19 @@ from workers.agent.executors.supervisor.rpc import UnreachableError, _Batch
 
 
 class Supervisord:
-    """Answers when it is let; refuses ids that begin with an x."""
+    """A fake that responds once `unblocked` is set, and fails IDs that start with "x"."""
 
     def __init__(self) -> None:
         self.calls: list[list[str]] = []
-        self.answers = asyncio.Event()
+        self.unblocked = asyncio.Event()
         self.fails = False
 
     async def send(self, ids: list[str]) -> dict[str, str]:
         self.calls.append(ids)
-        await self.answers.wait()
+        await self.unblocked.wait()
         if self.fails:
-            raise UnreachableError("it is gone")
-        return {one: one for one in ids if one.startswith("x")}
+            raise UnreachableError("connection refused")
+        return {task_id: task_id for task_id in ids if task_id.startswith("x")}
 
 
 @pytest.fixture
@@ -29,50 +29,50 @@ def supervisord() -> Supervisord:
     return Supervisord()
 
 
-async def asked(batch: _Batch, *ids: str) -> list[asyncio.Task[None]]:
-    asking = [asyncio.create_task(batch.submit(one)) for one in ids]
+async def submit(batch: _Batch, *ids: str) -> list[asyncio.Task[None]]:
+    requests = [asyncio.create_task(batch.submit(task_id)) for task_id in ids]
     await asyncio.sleep(0)
     await asyncio.sleep(0)
-    return asking
+    return requests
 
 
-async def test_what_is_asked_during_a_call_goes_out_as_one(supervisord: Supervisord) -> None:
+async def test_requests_during_a_call_are_batched(supervisord: Supervisord) -> None:
     batch = _Batch(supervisord.send)
-    asking = await asked(batch, "a") + await asked(batch, "b", "c", "d")
-    supervisord.answers.set()
-    await asyncio.gather(*asking)
+    requests = await submit(batch, "a") + await submit(batch, "b", "c", "d")
+    supervisord.unblocked.set()
+    await asyncio.gather(*requests)
     assert [["a"], ["b", "c", "d"]] == supervisord.calls
 
 
-async def test_one_refusal_is_one_task_s(supervisord: Supervisord) -> None:
-    supervisord.answers.set()
-    answers = await asyncio.gather(
-        *await asked(_Batch(supervisord.send), "a", "x", "b"), return_exceptions=True
+async def test_item_failure_affects_only_its_caller(supervisord: Supervisord) -> None:
+    supervisord.unblocked.set()
+    results = await asyncio.gather(
+        *await submit(_Batch(supervisord.send), "a", "x", "b"), return_exceptions=True
     )
-    assert [None, GoneError, None] == [answer and type(answer) for answer in answers]
+    assert [None, GoneError, None] == [result and type(result) for result in results]
 
 
-async def test_a_call_that_fails_fails_for_all_in_it(supervisord: Supervisord) -> None:
+async def test_call_failure_affects_the_whole_batch(supervisord: Supervisord) -> None:
     supervisord.fails = True
-    supervisord.answers.set()
-    for asking in await asked(_Batch(supervisord.send), "a", "b"):
+    supervisord.unblocked.set()
+    for request in await submit(_Batch(supervisord.send), "a", "b"):
         with pytest.raises(TemporaryError):
-            await asking
+            await request
 
 
-async def test_who_is_cancelled_while_sending_leaves_it_to_the_next(
+async def test_next_caller_resends_after_a_cancellation(
     supervisord: Supervisord,
 ) -> None:
     batch = _Batch(supervisord.send)
-    first, second = await asked(batch, "a") + await asked(batch, "b")
+    first, second = await submit(batch, "a") + await submit(batch, "b")
     first.cancel()
-    supervisord.answers.set()
+    supervisord.unblocked.set()
     await second
-    assert "a" in supervisord.calls[-1]  # it may have arrived or not: asking again is harmless
+    assert "a" in supervisord.calls[-1]  # It may not have arrived, and resending is harmless.
 
 
-async def test_a_thousand_go_out_in_calls_of_a_bounded_size(supervisord: Supervisord) -> None:
-    supervisord.answers.set()
-    await asyncio.gather(*await asked(_Batch(supervisord.send), *map(str, range(1000))))
+async def test_batch_size_is_bounded(supervisord: Supervisord) -> None:
+    supervisord.unblocked.set()
+    await asyncio.gather(*await submit(_Batch(supervisord.send), *map(str, range(1000))))
     assert 1000 == sum(len(call) for call in supervisord.calls)
     assert 200 >= max(len(call) for call in supervisord.calls)

@@ -1,4 +1,4 @@
-"""What a host process has to itself: a port that its node chose, and a resolv.conf."""
+"""Tests for the port allocation and resolver configuration of host processes."""
 
 import socket
 from pathlib import Path
@@ -11,25 +11,25 @@ from workers.agent.executors.supervisor import resolver
 from workers.agent.executors.supervisor.port_allocator import PortAllocator
 
 
-def test_each_task_gets_another_port_and_a_later_agent_knows_it(tmp_path: Path) -> None:
+def test_ports_are_unique_and_survive_a_restart(tmp_path: Path) -> None:
     ports = PortAllocator(tmp_path, Random(0))
-    chosen = {name: ports.allocate(tmp_path / name) for name in "abcdef"}
-    assert len(chosen) == len(set(chosen.values()))
-    later = PortAllocator(tmp_path, Random(0))
-    assert chosen == {name: later.allocate(tmp_path / name) for name in chosen}
-    assert later.allocate(tmp_path / "g") not in chosen.values()
+    allocated = {name: ports.allocate(tmp_path / name) for name in "abcdef"}
+    assert len(allocated) == len(set(allocated.values()))
+    restarted = PortAllocator(tmp_path, Random(0))
+    assert allocated == {name: restarted.allocate(tmp_path / name) for name in allocated}
+    assert restarted.allocate(tmp_path / "g") not in allocated.values()
 
 
-def test_a_port_that_somebody_listens_on_is_not_chosen(tmp_path: Path) -> None:
+def test_port_in_use_is_not_allocated(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as busy:
-        number = busy.getsockname()[1]
-        ports = PortAllocator(tmp_path, Random(0), range(number, number + 1))
-        with pytest.raises(TemporaryError, match="is free on this node"):
+        port = busy.getsockname()[1]
+        ports = PortAllocator(tmp_path, Random(0), range(port, port + 1))
+        with pytest.raises(TemporaryError, match=r"no free port in the range .* on this node"):
             ports.allocate(tmp_path / "a")
-    assert number == ports.allocate(tmp_path / "a")
+    assert port == ports.allocate(tmp_path / "a")
 
 
-def test_the_hosts_search_list_stays_and_its_servers_do_not() -> None:
+def test_resolv_conf_replaces_only_the_nameservers() -> None:
     text = resolver.render(
         "127.83.1.2", "nameserver 10.0.0.1\nsearch example.com\noptions rotate\n"
     )

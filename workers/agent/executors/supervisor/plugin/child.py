@@ -36,10 +36,8 @@ _ULIMITS: Final = {
     for name in dir(resource)
     if name.startswith("RLIMIT_") and name != "RLIMIT_OFILE"  # BSD's name for NOFILE
 }
-_IGNORED_SIGNALS: Final = (
-    signal.SIGPIPE,
-    signal.SIGXFSZ,
-)  # Ignored by Python; exec preserves that.
+# Ignored by Python; exec preserves that.
+_IGNORED_SIGNALS: Final = (signal.SIGPIPE, signal.SIGXFSZ)
 
 
 class ChildError(Exception):
