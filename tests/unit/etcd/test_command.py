@@ -1,4 +1,4 @@
-"""What etcd is started with."""
+"""Tests for the etcd command line."""
 
 import pytest
 
@@ -16,7 +16,7 @@ from workers.etcd.command import raft_timeouts
         (3_600, 3_601, (10_000, 50_000)),
     ],
 )
-def test_etcd_is_told_no_time_at_which_it_would_end(
+def test_raft_timeouts_are_clamped_to_etcd_limits(
     heartbeat: float, election: float, milliseconds: tuple[int, int]
 ) -> None:
     assert milliseconds == raft_timeouts(

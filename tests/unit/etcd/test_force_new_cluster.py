@@ -1,4 +1,4 @@
-"""--force-new-cluster: what it does before etcd runs, what it says, and what it refuses."""
+"""Tests for the preparation of --force-new-cluster."""
 
 from pathlib import Path
 
@@ -16,18 +16,18 @@ FILE = QuorumFile(node_id="a", members={"a": "10.0.0.1:4242", "b": "10.0.0.2:424
 
 
 @pytest.fixture
-def place(tmp_path: Path) -> StateDir:
-    place = StateDir(tmp_path)
-    (place.etcd / "data/member/wal").mkdir(parents=True)
-    FILE.save(place.quorum)
-    return place
+def state_dir(tmp_path: Path) -> StateDir:
+    state_dir = StateDir(tmp_path)
+    (state_dir.etcd / "data/member/wal").mkdir(parents=True)
+    FILE.save(state_dir.quorum)
+    return state_dir
 
 
 @pytest.fixture
-def log(place: StateDir) -> LogWriter:
-    """Three entries, of which this member has heard of one that it is committed."""
+def log(state_dir: StateDir) -> LogWriter:
+    """Write a log with three entries, of which only the first is known to be committed."""
     log = LogWriter(
-        place.etcd / "data/member/wal", LogOwner(member=7, cluster=1).SerializeToString()
+        state_dir.etcd / "data/member/wal", LogOwner(member=7, cluster=1).SerializeToString()
     )
     log.segment(0)
     log.snapshot(0, 0)
@@ -38,41 +38,41 @@ def log(place: StateDir) -> LogWriter:
     return log
 
 
-def test_it_says_who_is_gone_and_how_much_of_the_log_it_kept(place: StateDir, log: LogWriter):
-    quorum, told = prepare_quorum(place, force=True)
+def test_force_reports_lost_members_and_recovered_entries(state_dir: StateDir, log: LogWriter):
+    quorum, facts = prepare_quorum(state_dir, force=True)
     assert (FORCED, ["a"]) == (quorum.start, list(quorum.members))
-    assert quorum == QuorumFile.load(place.quorum)
+    assert quorum == QuorumFile.load(state_dir.quorum)
     assert {
-        "forced": "to go on without b at 10.0.0.2:4242, c at ?; kept 2 log entries not known"
+        "forced": "new cluster without b at 10.0.0.2:4242, c at ?; kept 2 log entries not known"
         " to be committed, up to 3"
-    } == told
+    } == facts
     assert [] == wal_recovery.read(log.directory).uncommitted
 
 
-def test_done_once_it_is_a_start_like_any_other(place: StateDir, log: LogWriter):
-    quorum, _ = prepare_quorum(place, force=True)
-    quorum.as_started().save(place.quorum)
-    written = log.path.read_bytes()
-    assert (quorum.as_started(), {}) == prepare_quorum(place, force=True)
-    assert written == log.path.read_bytes()
+def test_force_is_applied_only_once(state_dir: StateDir, log: LogWriter):
+    quorum, _ = prepare_quorum(state_dir, force=True)
+    quorum.as_started().save(state_dir.quorum)
+    contents = log.path.read_bytes()
+    assert (quorum.as_started(), {}) == prepare_quorum(state_dir, force=True)
+    assert contents == log.path.read_bytes()
 
 
-def test_an_ordinary_start_leaves_the_log_alone(place: StateDir, log: LogWriter):
-    written = log.path.read_bytes()
-    assert (FILE, {}) == prepare_quorum(place, force=False)
-    assert written == log.path.read_bytes()
+def test_normal_start_does_not_modify_log(state_dir: StateDir, log: LogWriter):
+    contents = log.path.read_bytes()
+    assert (FILE, {}) == prepare_quorum(state_dir, force=False)
+    assert contents == log.path.read_bytes()
 
 
-def test_who_has_nothing_of_the_cluster_does_not_begin_an_empty_one(place: StateDir):
-    with pytest.raises(CannotBootError, match=r"nothing of the cluster .* Take another one"):
-        prepare_quorum(place, force=True)
-    assert FILE == QuorumFile.load(place.quorum)
+def test_force_without_data_is_rejected(state_dir: StateDir):
+    with pytest.raises(CannotBootError, match=r"no cluster data .* Use another surviving manager"):
+        prepare_quorum(state_dir, force=True)
+    assert FILE == QuorumFile.load(state_dir.quorum)
 
 
-def test_a_damaged_log_is_named_and_nothing_is_changed(place: StateDir, log: LogWriter):
-    written = bytearray(log.path.read_bytes())
-    written[log.ends[3] + 200] ^= 1
-    log.path.write_bytes(written)
+def test_corrupt_log_is_reported_and_not_modified(state_dir: StateDir, log: LogWriter):
+    contents = bytearray(log.path.read_bytes())
+    contents[log.ends[3] + 200] ^= 1
+    log.path.write_bytes(contents)
     with pytest.raises(CannotBootError, match=f"{log.path}, at offset .* is damaged"):
-        prepare_quorum(place, force=True)
-    assert (FILE, bytes(written)) == (QuorumFile.load(place.quorum), log.path.read_bytes())
+        prepare_quorum(state_dir, force=True)
+    assert (FILE, bytes(contents)) == (QuorumFile.load(state_dir.quorum), log.path.read_bytes())

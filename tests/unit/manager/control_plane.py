@@ -24,11 +24,11 @@ def service(name="db", *, labels=None, replicas=1, **task):
 
 
 def job(name="migrate", mode="replicated_job"):
-    built = service(name, restart={"condition": Condition.NONE})
-    getattr(built.spec, mode).SetInParent()
+    svc = service(name, restart={"condition": Condition.NONE})
+    getattr(svc.spec, mode).SetInParent()
     if mode == "replicated_job":
-        built.spec.replicated_job.total_completions = built.spec.replicated_job.max_concurrent = 1
-    return built
+        svc.spec.replicated_job.total_completions = svc.spec.replicated_job.max_concurrent = 1
+    return svc
 
 
 def next_release(spec):
@@ -75,10 +75,10 @@ class ControlPlane(Cluster):
             self.agents[name] = agent
         await self.settle()
 
-    async def deploy(self, built):
-        await self.create(built)
+    async def deploy(self, svc):
+        await self.create(svc)
         await self.settle()
-        return built
+        return svc
 
     async def disconnect(self, name):
         """Stop the node's heartbeats until it is down."""
@@ -114,15 +114,15 @@ class ControlPlane(Cluster):
         request.updates.add(task_id=task.id, status=status)
         await self.dispatcher.UpdateTaskStatus(request, agent.context)
 
-    async def crash(self, built):
-        await self.report(self.running(built)[0], State.FAILED)
+    async def crash(self, svc):
+        await self.report(self.running(svc)[0], State.FAILED)
 
     def node(self, name):
         return self.store.view().nodes.get(name)
 
-    def nodes_of(self, built):
+    def nodes_of(self, svc):
         """Return the nodes of the service's running tasks, in slot order."""
-        return [task.node_id for task in self.desired(built) if tasks.is_running(task)]
+        return [task.node_id for task in self.desired(svc) if tasks.is_running(task)]
 
     async def _act_as_agent(self):
         self._count_running()

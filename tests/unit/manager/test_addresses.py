@@ -1,4 +1,4 @@
-"""What a manager tells others of where it is, and what it believes of them."""
+"""Tests for the advertised address and the validation of peer addresses."""
 
 import pytest
 
@@ -23,7 +23,7 @@ def config(listen: str, advertise: str = "") -> NodeConfig:
 
 
 @pytest.mark.parametrize(
-    ("listen", "advertise", "told"),
+    ("listen", "advertise", "expected"),
     [
         ("10.0.0.5:4242", "", "10.0.0.5:4242"),
         ("[fd00::5]:4242", "", "[fd00::5]:4242"),
@@ -34,13 +34,13 @@ def config(listen: str, advertise: str = "") -> NodeConfig:
         ("0.0.0.0:4242", "m1.example.org", "m1.example.org:4242"),
     ],
 )
-def test_an_address_that_was_given_is_told(listen, advertise, told):
-    assert told == configured_address(config(listen, advertise), 4242)
+def test_configured_address_is_advertised(listen, advertise, expected):
+    assert expected == configured_address(config(listen, advertise), 4242)
     assert not listens_everywhere(config(listen, advertise))
 
 
 @pytest.mark.parametrize(
-    ("listen", "advertise", "opened"),
+    ("listen", "advertise", "expected"),
     [
         ("0.0.0.0:4242", "[fd00::9]:4242", "[::]:4242"),
         ("0.0.0.0:4242", "fd00::9", "[::]:4242"),
@@ -48,36 +48,36 @@ def test_an_address_that_was_given_is_told(listen, advertise, told):
         ("10.0.0.5:4242", "[fd00::9]:4242", "10.0.0.5:4242"),
     ],
 )
-def test_who_is_found_at_an_ipv6_address_listens_there(listen, advertise, opened):
-    assert opened == listen_address(config(listen, advertise))
+def test_ipv6_advertise_address_enables_dual_stack_listener(listen, advertise, expected):
+    assert expected == listen_address(config(listen, advertise))
 
 
 @pytest.mark.parametrize("listen", ["0.0.0.0:4242", ":4242", "[::]:4242"])
-def test_of_a_port_on_every_address_nothing_is_said(listen):
+def test_wildcard_listener_has_no_configured_address(listen):
     assert listens_everywhere(config(listen))
     assert not configured_address(config(listen), 4242)
 
 
 @pytest.mark.parametrize(
-    ("current", "towards", "default", "told"),
+    ("current", "sources", "default", "expected"),
     [
         ("", [], "10.0.0.1", "10.0.0.1"),
         ("", ["10.0.0.1"], "172.16.0.1", "10.0.0.1"),  # a VPN has the default route
         ("10.0.0.1", ["10.0.0.1", "10.1.0.1"], "10.1.0.1", "10.0.0.1"),
-        ("10.0.0.1", ["10.0.0.9", "10.0.0.9"], "10.0.0.9", "10.0.0.9"),  # DHCP gave another one
+        ("10.0.0.1", ["10.0.0.9", "10.0.0.9"], "10.0.0.9", "10.0.0.9"),  # new DHCP lease
         ("10.0.0.1", ["", ""], "", "10.0.0.1"),  # the router is not up yet
         ("", [""], "", ""),
         ("", [LOOPBACK], "", LOOPBACK),  # all on one host
-        (LOOPBACK, [LOOPBACK, "10.0.0.1"], "", "10.0.0.1"),  # no longer
+        (LOOPBACK, [LOOPBACK, "10.0.0.1"], "", "10.0.0.1"),  # a remote manager joined
         (LOOPBACK, [], "", ""),
     ],
 )
-def test_others_are_told_the_address_by_which_they_are_reached(current, towards, default, told):
-    assert told == choose_host(current, towards, default)
+def test_choose_host_prefers_route_to_peers(current, sources, default, expected):
+    assert expected == choose_host(current, sources, default)
 
 
 @pytest.mark.parametrize(
-    ("address", "own", "believed"),
+    ("address", "own", "expected"),
     [
         ("10.0.0.2:4242", "10.0.0.1:4242", True),
         ("m2:4242", "10.0.0.1:4242", True),
@@ -88,12 +88,12 @@ def test_others_are_told_the_address_by_which_they_are_reached(current, towards,
         ("127.0.0.1:4242", "127.0.0.1:4242", False),
     ],
 )
-def test_what_leads_a_manager_to_itself_is_no_other_ones_address(address, own, believed):
-    assert believed == is_peer_address(address, own)
+def test_own_and_loopback_addresses_are_not_peer_addresses(address, own, expected):
+    assert expected == is_peer_address(address, own)
 
 
 @pytest.mark.parametrize(
-    ("told", "caller", "found"),
+    ("announced", "caller", "expected"),
     [
         ("127.0.0.1:4242", "10.0.0.2:51000", "10.0.0.2:4242"),
         ("127.0.0.1:4242", "[fd00::2]:51000", "[fd00::2]:4242"),
@@ -102,16 +102,16 @@ def test_what_leads_a_manager_to_itself_is_no_other_ones_address(address, own, b
         ("127.0.0.1:4242", "", "127.0.0.1:4242"),
     ],
 )
-def test_who_says_that_it_is_at_loopback_is_where_it_calls_from(told, caller, found):
-    assert found == replace_loopback(told, caller)
+def test_loopback_is_replaced_by_caller_host(announced, caller, expected):
+    assert expected == replace_loopback(announced, caller)
 
 
-async def test_a_manager_looks_again_and_keeps_what_others_knew_before(monkeypatch):
-    book = {"a": "10.0.0.1:4242", "b": "10.0.0.2:4242"}
+async def test_last_address_is_kept_until_route_appears(monkeypatch):
+    members = {"a": "10.0.0.1:4242", "b": "10.0.0.2:4242"}
     routes = {"10.0.0.2:4242": ""}
     monkeypatch.setattr(addresses, "default_route_host", lambda: "")
     monkeypatch.setattr(addresses, "source_host", routes.__getitem__)
-    own = AdvertiseAddress(config("0.0.0.0:4242"), 4242, "a", lambda: book, FakeClock())
-    assert "10.0.0.1:4242" == await own.refresh()
+    address = AdvertiseAddress(config("0.0.0.0:4242"), 4242, "a", lambda: members, FakeClock())
+    assert "10.0.0.1:4242" == await address.refresh()
     routes["10.0.0.2:4242"] = "10.0.0.7"
-    assert "10.0.0.7:4242" == await own.refresh() == own.text
+    assert "10.0.0.7:4242" == await address.refresh() == address.text

@@ -1,4 +1,4 @@
-"""Network keys: two subsystems, a ring of three each, the oldest replaced every twelve hours."""
+"""Tests for the creation and rotation of network keys."""
 
 import asyncio
 from random import Random
@@ -21,10 +21,10 @@ from workers.manager.key_manager import (
 
 
 def rings(keys):
-    return {one: [key for key in keys if key.subsystem == one] for one in SUBSYSTEMS}
+    return {name: [key for key in keys if key.subsystem == name] for name in SUBSYSTEMS}
 
 
-def test_first_keys_are_three_of_sixteen_bytes_for_each_subsystem():
+def test_each_subsystem_starts_with_three_aes128_keys():
     keys = initial_keys(Random(1))
     assert [3, 3] == [len(ring) for ring in rings(keys).values()]
     assert {16} == {len(key.key) for key in keys}
@@ -36,7 +36,7 @@ def test_lamport_times_differ_and_are_consecutive():
     assert list(range(times[0], times[0] + 6)) == times
 
 
-def test_rotation_drops_the_oldest_of_each_ring_and_adds_a_newer_one():
+def test_rotation_replaces_oldest_key():
     before = initial_keys(Random(1))
     after = rotate(before, latest_lamport_time(before), Random(2))
     for subsystem in SUBSYSTEMS:
@@ -45,7 +45,7 @@ def test_rotation_drops_the_oldest_of_each_ring_and_adds_a_newer_one():
         assert new[2].lamport_time > latest_lamport_time(before)
 
 
-def test_a_short_ring_grows_back():
+def test_short_keyring_is_refilled():
     before = initial_keys(Random(1))[:1]
     assert 4 >= len(rotate(before, latest_lamport_time(before), Random(2)))
     again = rotate(rotate(before, 1, Random(2)), 3, Random(2))
@@ -72,14 +72,14 @@ def keys(store):
     return list(cluster.network_bootstrap_keys)
 
 
-async def test_a_cluster_without_keys_gets_them(store, clock):
+async def test_missing_keys_are_created(store, clock):
     running = asyncio.create_task(KeyManager(store, clock, Random(1)).run())
     await clock.wait_sleepers()
     running.cancel()
     assert 6 == len(keys(store))
 
 
-async def test_keys_that_are_there_stay_for_twelve_hours(store, clock):
+async def test_keys_rotate_after_twelve_hours(store, clock):
     running = asyncio.create_task(KeyManager(store, clock, Random(1)).run())
     await clock.wait_sleepers()
     before = keys(store)
@@ -94,14 +94,14 @@ async def test_keys_that_are_there_stay_for_twelve_hours(store, clock):
     assert 6 == len(keys(store))
 
 
-async def test_a_store_that_refuses_the_keys_is_asked_again_and_ends_nothing(clock):
-    class FullAtFirst(MemoryBackend):
+async def test_failed_write_is_retried(clock):
+    class InitiallyFullBackend(MemoryBackend):
         async def commit(self, version, rows):
             if self.version == 1 and clock.monotonic() < 1:
                 raise ResourceExhaustedError("the disk is full")
             await super().commit(version, rows)
 
-    async with Store(FullAtFirst(), clock) as store:
+    async with Store(InitiallyFullBackend(), clock) as store:
         await store.update(lambda tx: tx.clusters.create(builders.cluster()))
         running = asyncio.create_task(KeyManager(store, clock, Random(1)).run())
         await clock.wait_sleepers()

@@ -30,12 +30,12 @@ def scale(replicas):
     return lambda spec: setattr(spec.replicated, "replicas", replicas)
 
 
-async def deploy_on_busy_node(plane, built):
+async def deploy_on_busy_node(plane, svc):
     """Run the service on node a, then add the empty node b, which the spread rule prefers."""
     await plane.deploy(service("other", replicas=3, placement={"constraints": ["node.id==a"]}))
-    await plane.deploy(built)
+    await plane.deploy(svc)
     await plane.connect("b")
-    return built
+    return svc
 
 
 async def drain(plane, name):
@@ -80,10 +80,10 @@ async def test_update_stays_on_the_node_without_overlap(plane, limit):
 
 async def test_replacement_waits_for_its_node_after_a_leader_change(plane):
     db = await deploy_on_busy_node(plane, service())
-    await plane.lead()
+    await plane.start_leader()
     await plane.connect("b")
     await plane.crash(db)
-    assert plane.wanted(db)[0].status.err == "waiting for a to reconnect"
+    assert plane.desired(db)[0].status.err == "waiting for a to reconnect"
     await plane.connect("a")
     assert plane.nodes_of(db) == ["a"]
 
@@ -104,14 +104,14 @@ async def test_task_that_cannot_move_survives_a_partition(plane, fields):
     await plane.disconnect("a")
     assert tasks.is_unreachable(plane.get(before))
     await plane.connect("a")
-    assert [(task.id, task.status.err) for task in plane.wanted(db)] == [(before.id, "")]
+    assert [(task.id, task.status.err) for task in plane.desired(db)] == [(before.id, "")]
 
 
 @pytest.mark.parametrize("outage", [ControlPlane.disconnect, ControlPlane.shut_down, drain])
 async def test_pinned_replica_waits_until_it_is_released(plane, outage):
     db = await deploy_on_busy_node(plane, service(labels=PIN))
     await outage(plane, "a")
-    (task,) = plane.wanted(db)
+    (task,) = plane.desired(db)
     assert task.status.err.startswith("pinned to a (d")
     assert task.status.err.endswith("swarmctl service update --label-rm swarmd.pin db")
     view = explain_api.Snapshot.capture(plane.store.view())
@@ -142,7 +142,7 @@ async def test_pins_outlive_tasks_leaders_and_updates(plane, image):
     await plane.update(db, scale(0))
     await plane.wait(5)
     assert not plane.tasks(db)
-    await plane.lead()
+    await plane.start_leader()
     await plane.connect("a", "b", "c")
     await plane.update(db, next_release)
     await plane.update(db, scale(3))
@@ -165,16 +165,16 @@ async def test_pinning_a_running_service_keeps_its_task(plane):
 async def test_nodes_without_the_directory_are_skipped_at_once(plane, build):
     await plane.connect(*"bcdefgh")
     plane.missing = {(name, "/srv/v1") for name in "abcdefg"}
-    built = await plane.deploy(build())
-    assert plane.nodes_of(built) == ["h"]
-    assert restarts.attempts_used(plane.running(built)[0]) == 0
+    svc = await plane.deploy(build())
+    assert plane.nodes_of(svc) == ["h"]
+    assert restarts.attempts_used(plane.running(svc)[0]) == 0
 
 
 async def test_directory_missing_everywhere_backs_off(plane):
     await plane.connect("b")
     plane.missing = {("a", "/srv/v1"), ("b", "/srv/v1")}
     db = await plane.deploy(service())
-    assert [task.desired_state for task in plane.wanted(db)] == [State.READY]
+    assert [task.desired_state for task in plane.desired(db)] == [State.READY]
 
 
 async def test_skipped_node_does_not_fail_an_update(plane):
@@ -207,4 +207,4 @@ async def test_node_that_would_ignore_an_option_is_not_used(plane):
 
     await plane.change(plane.node("a"), downgrade)
     db = await plane.deploy(service(labels={"swarmd.nice": "5"}))
-    assert "swarmd is too old for swarmd.nice on 1 node" in plane.wanted(db)[0].status.err
+    assert "swarmd is too old for swarmd.nice on 1 node" in plane.desired(db)[0].status.err

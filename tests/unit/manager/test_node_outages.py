@@ -40,7 +40,7 @@ async def test_service_resumes_without_using_an_attempt(plane, condition, replic
 async def test_interrupted_job_runs_again(plane, mode):
     migrate = await plane.deploy(job(mode=mode))
     await plane.shut_down("a")
-    await plane.lead()
+    await plane.start_leader()
     await plane.connect("a")
     assert [task.status.state for task in plane.tasks(migrate)] == [State.SHUTDOWN, State.RUNNING]
 
@@ -83,7 +83,7 @@ async def test_start_order_holds_after_a_reboot(plane):
     plane.behaviour = lambda task: State.STARTING if task.service_id == db.id else State.RUNNING
     await plane.connect("a")
     assert not plane.running(web)
-    await plane.report(plane.wanted(db)[0], State.RUNNING)
+    await plane.report(plane.desired(db)[0], State.RUNNING)
     assert plane.nodes_of(web) == ["a"]
 
 
@@ -105,8 +105,8 @@ async def fail_again(plane, migrate):
     await plane.crash(migrate)
 
 
-def releases(plane, built):
-    return [task.spec.container.dir for task in plane.running(built)]
+def releases(plane, svc):
+    return [task.spec.container.dir for task in plane.running(svc)]
 
 
 @pytest.mark.parametrize("replicas", [1, None])
@@ -179,7 +179,9 @@ async def test_node_that_stays_down_does_not_block_the_next_run(plane, overlap):
     await plane.wait(60)
     assert services.job_iteration(plane.get(backup)) == 2
     assert runs.is_running(plane.get(backup))
-    assert [task.node_id for task in plane.wanted(backup) if task.job_iteration.index == 2] == ["b"]
+    assert [task.node_id for task in plane.desired(backup) if task.job_iteration.index == 2] == [
+        "b"
+    ]
 
 
 async def test_dependency_change_reaches_running_tasks(plane):
@@ -192,6 +194,6 @@ async def test_dependency_change_reaches_running_tasks(plane):
     assert list(options.of_task(plane.get(task)).depends_on) == ["db"]
     await plane.stop()
     await plane.update(web, lambda spec: spec.annotations.labels.clear())
-    await plane.lead()
+    await plane.start_leader()
     assert not options.of_task(plane.get(task)).depends_on
     assert plane.running(web) == [plane.get(task)]

@@ -1,4 +1,4 @@
-"""The health service."""
+"""Tests for the Health service."""
 
 from swarmd import api
 from swarmd.errors import Status
@@ -13,11 +13,11 @@ async def check(health: HealthServicer, service: str = "") -> int:
     return (await health.Check(api.HealthCheckRequest(service=service), None)).status
 
 
-async def test_a_manager_that_answers_serves() -> None:
+async def test_manager_is_always_serving() -> None:
     assert SERVING == await check(HealthServicer())
 
 
-async def test_a_part_serves_when_it_says_so() -> None:
+async def test_service_status_can_be_set() -> None:
     health = HealthServicer()
     health.set(RAFT, serving=False)
     assert NOT_SERVING == await check(health, "Raft")
@@ -25,6 +25,6 @@ async def test_a_part_serves_when_it_says_so() -> None:
     assert SERVING == await check(health, "Raft")
 
 
-async def test_an_unknown_part_is_not_found() -> None:
-    told = await call_error(check(HealthServicer(), "raft"))
-    assert (Status.NOT_FOUND, "unknown service") == told
+async def test_unknown_service_is_not_found() -> None:
+    error = await call_error(check(HealthServicer(), "raft"))
+    assert (Status.NOT_FOUND, "unknown service") == error

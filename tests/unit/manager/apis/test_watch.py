@@ -1,4 +1,4 @@
-"""The change feed: what is sent for which entries, and what never is."""
+"""Tests for the Watch service."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -16,7 +16,7 @@ from workers.manager.apis.watch import WatchServicer
 
 CREATE, UPDATE, REMOVE = 1, 2, 4
 ALL = CREATE | UPDATE | REMOVE
-WORDS = {CREATE: "create", UPDATE: "update", REMOVE: "remove"}
+ACTION_NAMES = {CREATE: "create", UPDATE: "update", REMOVE: "remove"}
 DEADLINE_SECONDS = 60
 UNRECOGNIZED = "unrecognized action"
 CONFLICTING = "conflicting filters specified"
@@ -33,7 +33,7 @@ def entry(kind: str, action: int = ALL, *filters: dict[str, Any]) -> api.WatchRe
 
 
 class Stream:
-    """One call of Watch, after its first message."""
+    """A Watch call. Entering the context consumes the initial empty message."""
 
     def __init__(self, store: Store, *entries: Any, **fields: Any) -> None:
         request = api.WatchRequest(entries=entries, **fields)
@@ -55,43 +55,43 @@ class Stream:
         return event
 
 
-async def told(store: Store, *entries: Any, changes: Any) -> list[str]:
-    """What the entries let through of those changes, as `create web`."""
-    last = entry("network", CREATE)  # every stream is told of this one, and it ends the list
+async def collect_events(store: Store, *entries: Any, changes: Any) -> list[str]:
+    """Apply the changes and return the matching events, formatted like "create web"."""
+    sentinel = entry("network", CREATE)  # marks the end of the events
     seen: list[str] = []
-    async with Stream(store, *entries, last) as stream:
+    async with Stream(store, *entries, sentinel) as stream:
         await changes()
         await put(store, builders.network())
         while True:
             for event in (await stream.next()).events:
                 if event.object.WhichOneof("Object") == "network":
                     return seen
-                seen.append(f"{WORDS[event.action]} {name_of(event.object)}")
+                seen.append(f"{ACTION_NAMES[event.action]} {name_of(event.object)}")
 
 
-def name_of(told: api.Object) -> str:
-    one = getattr(told, told.WhichOneof("Object") or "")
-    annotations = one.annotations if isinstance(one, api.Resource) else one.spec.annotations
+def name_of(wrapper: api.Object) -> str:
+    obj = getattr(wrapper, wrapper.WhichOneof("Object") or "")
+    annotations = obj.annotations if isinstance(obj, api.Resource) else obj.spec.annotations
     return str(annotations.name)
 
 
 async def change(store: Store, table: str, object_id: str, edit: Any) -> Any:
     def update(tx: Any) -> Any:
-        own = getattr(tx, table).copy(object_id)
-        edit(own)
-        return getattr(tx, table).update(own)
+        copy = getattr(tx, table).copy(object_id)
+        edit(copy)
+        return getattr(tx, table).update(copy)
 
     return await store.update(update)
 
 
 async def label(store: Store, table: str, object_id: str) -> Any:
     return await change(
-        store, table, object_id, lambda one: one.spec.annotations.labels.update({"x": "y"})
+        store, table, object_id, lambda obj: obj.spec.annotations.labels.update({"x": "y"})
     )
 
 
-async def life(store: Store) -> None:
-    """Services aa and bb come, aa changes, a secret comes and goes, both go."""
+async def run_scenario(store: Store) -> None:
+    """Create services aa and bb, update aa, create and delete a secret, and delete both."""
     a, b, s = builders.service("aa"), builders.service("bb"), builders.secret("ss")
     await put(store, a)
     await put(store, b)
@@ -134,14 +134,12 @@ SERVICES = ["create aa", "create bb", "update aa", "remove aa", "remove bb"]
         ),
     ],
 )
-async def test_entries_choose_what_is_told(
-    store: Store, entries: list[Any], seen: list[str]
-) -> None:
-    assert seen == await told(store, *entries, changes=lambda: life(store))
+async def test_entries_select_events(store: Store, entries: list[Any], seen: list[str]) -> None:
+    assert seen == await collect_events(store, *entries, changes=lambda: run_scenario(store))
 
 
 @pytest.mark.parametrize(
-    ("wanted", "sentence"),
+    ("entries", "message"),
     [
         ([entry("")], "no kind of object specified"),
         ([entry("service", 0)], UNRECOGNIZED),
@@ -153,31 +151,29 @@ async def test_entries_choose_what_is_told(
         ([entry("node", 0, {"custom": {}}, {"custom_prefix": {}})], CONFLICTING),
     ],
 )
-async def test_an_entry_that_makes_no_sense_is_refused(
-    store: Store, wanted: list[Any], sentence: str
-) -> None:
-    assert (INVALID, sentence) == await call_error(Stream(store, *wanted).next())
+async def test_invalid_entry_is_rejected(store: Store, entries: list[Any], message: str) -> None:
+    assert (INVALID, message) == await call_error(Stream(store, *entries).next())
 
 
-async def test_ids_and_indices_are_selected_by(store: Store) -> None:
-    one, two = builders.service("one"), builders.service("two")
-    two.spec.annotations.indices.add(key="k", val="value")
+async def test_id_and_custom_index_filters(store: Store) -> None:
+    first, second = builders.service("one"), builders.service("two")
+    second.spec.annotations.indices.add(key="k", val="value")
     for filters, seen in (
-        ({"id": one.id}, ["create one"]),
-        ({"id_prefix": two.id[:20]}, ["create two"]),
+        ({"id": first.id}, ["create one"]),
+        ({"id_prefix": second.id[:20]}, ["create two"]),
         ({"custom": {"index": "k", "value": "value"}}, ["create two"]),
         ({"custom": {"index": "k", "value": "val"}}, []),
         ({"custom_prefix": {"index": "k", "value": "val"}}, ["create two"]),
     ):
         async with Store(MemoryBackend(), FakeClock()) as fresh:
             copies = [api.Service(), api.Service()]
-            for copy, original in zip(copies, (one, two), strict=True):
+            for copy, original in zip(copies, (first, second), strict=True):
                 copy.CopyFrom(original)
             entries = entry("service", ALL, filters)
-            assert seen == await told(fresh, entries, changes=lambda: put(fresh, *copies))  # noqa: B023
+            assert seen == await collect_events(fresh, entries, changes=lambda: put(fresh, *copies))  # noqa: B023
 
 
-async def test_nodes_are_selected_by_host_name_role_and_membership(store: Store) -> None:
+async def test_node_filters(store: Store) -> None:
     node = builders.node("box", role=api.NodeRole.MANAGER)
     for filters in (
         {"name": "box"},
@@ -194,7 +190,7 @@ async def test_nodes_are_selected_by_host_name_role_and_membership(store: Store)
             assert node.id == (await stream.event()).object.node.id
 
 
-async def test_tasks_are_selected_by_service_node_slot_and_desired_state(store: Store) -> None:
+async def test_task_filters(store: Store) -> None:
     pending = builders.task(service_id="s", slot=2)
     assigned = builders.task(
         service_id="s", slot=2, node_id="n", desired_state=api.TaskState.SHUTDOWN
@@ -204,7 +200,7 @@ async def test_tasks_are_selected_by_service_node_slot_and_desired_state(store: 
         ({"service_id": "s"}, ["pending", "assigned"]),
         ({"node_id": "n"}, ["assigned"]),
         ({"desired_state": api.TaskState.SHUTDOWN}, ["assigned"]),
-        ({"slot": {"service_id": "other", "slot": 2}}, ["pending"]),  # as Go has it
+        ({"slot": {"service_id": "other", "slot": 2}}, ["pending"]),  # as in SwarmKit
     ):
         async with Stream(store, entry("task", CREATE, filters)) as stream:
             copies = [api.Task(), api.Task()]
@@ -216,14 +212,14 @@ async def test_tasks_are_selected_by_service_node_slot_and_desired_state(store: 
         await store.update(lambda tx: [tx.tasks.delete(task_id) for task_id in known])
 
 
-async def test_resources_are_watched_by_the_name_of_their_kind(store: Store) -> None:
+async def test_resources_are_selected_by_kind(store: Store) -> None:
     async def changes() -> None:
         await put(store, builders.resource("disk", "d"), builders.resource("tape", "t"))
 
-    assert ["create d"] == await told(store, entry("disk"), changes=changes)
+    assert ["create d"] == await collect_events(store, entry("disk"), changes=changes)
 
 
-async def test_a_message_is_one_transaction_under_its_version(store: Store) -> None:
+async def test_each_message_is_one_transaction(store: Store) -> None:
     async with Stream(store, entry("config")) as stream:
         await put(store, builders.config("a"), builders.config("b"))
         first = await stream.next()
@@ -233,7 +229,7 @@ async def test_a_message_is_one_transaction_under_its_version(store: Store) -> N
     assert [store.version - 1, store.version] == [first.version.index, second.version.index]
 
 
-async def test_old_objects_are_told_when_asked_for(store: Store) -> None:
+async def test_old_object_is_included_on_request(store: Store) -> None:
     async with Stream(store, entry("config"), include_old_object=True) as stream:
         config = builders.config("c")
         await put(store, config)
@@ -246,7 +242,7 @@ async def test_old_objects_are_told_when_asked_for(store: Store) -> None:
     assert not removed.HasField("old_object")
 
 
-async def test_old_objects_are_not_told_else(store: Store) -> None:
+async def test_old_object_is_omitted_by_default(store: Store) -> None:
     async with Stream(store, entry("config", UPDATE)) as stream:
         config = builders.config("c")
         await put(store, config)
@@ -254,7 +250,7 @@ async def test_old_objects_are_not_told_else(store: Store) -> None:
         assert not (await stream.event()).HasField("old_object")
 
 
-async def test_a_secrets_data_is_never_told(store: Store) -> None:
+async def test_secret_data_is_redacted(store: Store) -> None:
     async with Stream(store, entry("secret"), include_old_object=True) as stream:
         secret = builders.secret("s", data=b"hidden")
         await put(store, secret)
@@ -267,7 +263,7 @@ async def test_a_secrets_data_is_never_told(store: Store) -> None:
     assert b"hidden" == secret.spec.data
 
 
-async def test_a_clusters_keys_are_never_told(store: Store) -> None:
+async def test_cluster_keys_are_redacted(store: Store) -> None:
     key = b"a key"
     root = api.RootCA(ca_cert=b"cert", ca_key=key, root_rotation={"ca_key": key})
     root.join_tokens.worker = "token"
@@ -284,7 +280,7 @@ async def test_a_clusters_keys_are_never_told(store: Store) -> None:
     assert key == cluster.root_ca.ca_key
 
 
-async def test_a_watch_resumes_after_the_version_it_names(store: Store) -> None:
+async def test_watch_resumes_after_version(store: Store) -> None:
     for name in ("a", "b", "c"):
         await put(store, builders.config(name))
     resume_from = api.Version(index=store.version - 2)
@@ -295,17 +291,17 @@ async def test_a_watch_resumes_after_the_version_it_names(store: Store) -> None:
     assert ["b", "c", "d"] == names
 
 
-async def test_a_watch_cannot_resume_from_the_future(store: Store) -> None:
+async def test_future_version_is_rejected(store: Store) -> None:
     stream = Stream(store, entry("config"), resume_from=api.Version(index=10**9))
     assert (Status.UNKNOWN, "versions are out of order") == await call_error(stream.next())
 
 
-async def test_volumes_are_watched_like_all_else(store: Store) -> None:
+async def test_volumes_can_be_watched(store: Store) -> None:
     async def changes() -> None:
-        await put(store, one := builders.volume("data"))
-        await label(store, "volumes", one.id)
-        await store.update(lambda tx: tx.volumes.delete(one.id))
+        await put(store, obj := builders.volume("data"))
+        await label(store, "volumes", obj.id)
+        await store.update(lambda tx: tx.volumes.delete(obj.id))
 
     expected = ["create data", "update data", "remove data"]
-    assert expected == await told(store, entry("volume"), changes=changes)
-    assert expected[:1] == await told(store, entry("volume", CREATE), changes=changes)
+    assert expected == await collect_events(store, entry("volume"), changes=changes)
+    assert expected[:1] == await collect_events(store, entry("volume", CREATE), changes=changes)

@@ -1,4 +1,4 @@
-"""A watch that resumes is told what one that stayed was told, whatever happened and was chosen."""
+"""A property test that a resumed watch receives the same messages as an uninterrupted one."""
 
 import asyncio
 
@@ -19,64 +19,66 @@ STEPS = st.lists(
     st.lists(st.tuples(st.sampled_from(KINDS), st.sampled_from(NAMES)), min_size=1, max_size=3),
     max_size=8,
 )
-CHOSEN = st.lists(
+SELECTORS = st.lists(
     st.tuples(st.sampled_from(KINDS), st.integers(1, ALL), st.sampled_from([None, *NAMES])),
     min_size=1,
     max_size=2,
-    unique_by=lambda one: one[0],
+    unique_by=lambda item: item[0],
 )
 
 
 def toggle(tx: WriteTx, kind: str, name: str) -> None:
-    """Make it; where it is there, change it, and where it was changed, remove it."""
+    """Advance an object through its lifecycle: create, update, delete."""
     table = getattr(tx, f"{kind}s")
-    found = next((one for one in table.find() if one.spec.annotations.name == name), None)
-    if found is None:
+    existing = next((item for item in table.find() if item.spec.annotations.name == name), None)
+    if existing is None:
         table.create(getattr(builders, kind)(name))
-    elif "changed" in found.spec.annotations.labels:
-        table.delete(found.id)
+    elif "changed" in existing.spec.annotations.labels:
+        table.delete(existing.id)
     else:
-        one = table.copy(found.id)
-        one.spec.annotations.labels["changed"] = "yes"
-        table.update(one)
+        copy = table.copy(existing.id)
+        copy.spec.annotations.labels["changed"] = "yes"
+        table.update(copy)
 
 
-def entries(chosen: list[tuple[str, int, str | None]]) -> list[api.WatchRequest.WatchEntry]:
-    made = [
-        entry(kind, action, *([{"name": name}] if name else [])) for kind, action, name in chosen
+def entries(selectors: list[tuple[str, int, str | None]]) -> list[api.WatchRequest.WatchEntry]:
+    selected = [
+        entry(kind, action, *([{"name": name}] if name else [])) for kind, action, name in selectors
     ]
-    return [*made, entry("secret")]  # tells the end
+    return [*selected, entry("secret")]  # a secret marks the end of the events
 
 
-async def told(stream: Stream) -> list[api.WatchMessage]:
-    """Up to the end."""
-    found = []
+async def read_all(stream: Stream) -> list[api.WatchMessage]:
+    """Return all messages before the end marker."""
+    messages = []
     while True:
         message = await stream.next()
         if any(event.object.HasField("secret") for event in message.events):
-            return found
-        found.append(message)
+            return messages
+        messages.append(message)
 
 
-async def play(
-    steps: list[list[tuple[str, str]]], chosen: list[tuple[str, int, str | None]], start: int
+async def check_resume(
+    steps: list[list[tuple[str, str]]], selectors: list[tuple[str, int, str | None]], start: int
 ) -> None:
     async with Store(MemoryBackend(), FakeClock()) as store:
         versions = [store.version]
-        async with Stream(store, *entries(chosen)) as stayed:
+        async with Stream(store, *entries(selectors)) as continuous:
             for step in steps:
-                await store.update(lambda tx, step=step: [toggle(tx, *one) for one in step])
+                await store.update(lambda tx, step=step: [toggle(tx, *item) for item in step])
                 versions.append(store.version)
             since = versions[start % len(versions)]
             await store.update(lambda tx: tx.secrets.create(builders.secret(LAST)))
-            live = [one for one in await told(stayed) if one.version.index > since]
-        async with Stream(store, *entries(chosen), resume_from=api.Version(index=since)) as resumed:
-            assert live == await told(resumed)
+            live = [item for item in await read_all(continuous) if item.version.index > since]
+        async with Stream(
+            store, *entries(selectors), resume_from=api.Version(index=since)
+        ) as resumed:
+            assert live == await read_all(resumed)
 
 
 @settings(max_examples=60, deadline=None)
-@given(STEPS, CHOSEN, st.integers(0, 8))
-def test_resuming_is_as_if_one_had_stayed(
-    steps: list[list[tuple[str, str]]], chosen: list[tuple[str, int, str | None]], start: int
+@given(STEPS, SELECTORS, st.integers(0, 8))
+def test_resumed_watch_matches_continuous_watch(
+    steps: list[list[tuple[str, str]]], selectors: list[tuple[str, int, str | None]], start: int
 ) -> None:
-    asyncio.run(play(steps, chosen, start))
+    asyncio.run(check_resume(steps, selectors, start))

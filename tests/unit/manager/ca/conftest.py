@@ -1,4 +1,4 @@
-"""A cluster in a store, and the CA's services on it."""
+"""Fixtures that provide a cluster and its CA services."""
 
 import asyncio
 from random import Random
@@ -34,7 +34,7 @@ def signer(store, clock):
 
 @pytest.fixture
 async def ca(store, signer):
-    """The services, with the signer at work."""
+    """Provide the CA services with a running signer."""
     running = asyncio.create_task(signer.run())
     yield CAServer(store, signer, Random(3))
     running.cancel()
@@ -43,5 +43,5 @@ async def ca(store, signer):
 
 @pytest.fixture
 def idle(store, signer):
-    """The services, on a manager that does not sign."""
+    """Provide the CA services without a running signer."""
     return CAServer(store, signer, Random(3))

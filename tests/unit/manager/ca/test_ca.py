@@ -1,4 +1,4 @@
-"""Requests come in, certificates go out: the CA and NodeCA services on a store."""
+"""Tests for the CA and NodeCA services."""
 
 import asyncio
 from random import Random
@@ -33,12 +33,12 @@ from workers.manager.ca.server import CAServer
 State = api.IssuanceStatus.State
 
 
-async def test_anyone_gets_the_root(idle, store):
+async def test_root_certificate_is_public(idle, store):
     response = await idle.GetRootCACertificate(api.GetRootCACertificateRequest(), ANONYMOUS)
     assert cluster_of(store).root_ca.ca_cert == response.certificate
 
 
-async def test_a_worker_token_makes_a_worker(ca, store):
+async def test_worker_token_creates_worker(ca, store):
     csr, key = new_request()
     joined = await ca.IssueNodeCertificate(request(store, "worker", csr), ANONYMOUS)
     assert api.NodeSpec.Membership.ACCEPTED == joined.node_membership
@@ -51,38 +51,38 @@ async def test_a_worker_token_makes_a_worker(ca, store):
     assert api.NodeRole.WORKER == store.view().nodes.get(joined.node_id).spec.desired_role
 
 
-async def test_a_manager_token_is_refused_where_there_can_be_one_manager_alone(store, signer):
+async def test_manager_token_is_rejected_in_single_manager_cluster(store, signer):
     ca = CAServer(store, signer, Random(3), lambda: "there is no etcd")
     with pytest.raises(FailedPreconditionError, match="there is no etcd"):
         await ca.IssueNodeCertificate(request(store, "manager"), ANONYMOUS)
     assert 0 == len(store.view().nodes)
 
 
-async def test_a_manager_token_makes_a_manager_of_a_node_that_can_be_one(ca, store):
-    with pytest.raises(FailedPreconditionError, match="of another kind"):
+async def test_manager_token_requires_quorum_support(ca, store):
+    with pytest.raises(FailedPreconditionError, match="only swarmd nodes can join as managers"):
         await ca.IssueNodeCertificate(request(store, "manager"), ANONYMOUS)
     joined = await ca.IssueNodeCertificate(request(store, "manager"), QUORUM_CAPABLE)
     assert api.NodeRole.MANAGER == store.view().nodes.get(joined.node_id).role
 
 
-async def test_a_manager_token_is_refused_to_a_node_that_says_why_it_can_be_none(ca, store):
-    lacking = anonymous(b"", (QUORUM_HEADER, "there is no etcd on PATH"))
+async def test_node_without_etcd_can_only_join_as_worker(ca, store):
+    without_etcd = anonymous(b"", (QUORUM_HEADER, "there is no etcd on PATH"))
     with pytest.raises(FailedPreconditionError, match="manager: there is no etcd on PATH"):
-        await ca.IssueNodeCertificate(request(store, "manager"), lacking)
+        await ca.IssueNodeCertificate(request(store, "manager"), without_etcd)
     assert 0 == len(store.view().nodes)
-    joined = await ca.IssueNodeCertificate(request(store, "worker"), lacking)
+    joined = await ca.IssueNodeCertificate(request(store, "worker"), without_etcd)
     assert api.NodeRole.WORKER == store.view().nodes.get(joined.node_id).role
 
 
-async def test_a_joining_node_says_its_availability(ca, store):
-    asked = request(store, "worker", availability=api.NodeSpec.Availability.DRAIN)
-    joined = await ca.IssueNodeCertificate(asked, ANONYMOUS)
+async def test_join_request_sets_availability(ca, store):
+    join_request = request(store, "worker", availability=api.NodeSpec.Availability.DRAIN)
+    joined = await ca.IssueNodeCertificate(join_request, ANONYMOUS)
     node = store.view().nodes.get(joined.node_id)
     assert api.NodeSpec.Availability.DRAIN == node.spec.availability
 
 
 @pytest.mark.parametrize("token", ["", "x", "SWMTKN-1-" + "0" * 50 + "-" + "0" * 25, "tökén"])
-async def test_a_wrong_token_is_refused(ca, store, token):
+async def test_invalid_token_is_rejected(ca, store, token):
     with pytest.raises(InvalidArgumentError, match="valid join token"):
         await ca.IssueNodeCertificate(request(store, token), ANONYMOUS)
     assert 0 == len(store.view().nodes)
@@ -91,13 +91,13 @@ async def test_a_wrong_token_is_refused(ca, store, token):
 @pytest.mark.parametrize(
     ("field", "value"), [("csr", b""), ("csr", b"x" * 65_537), ("availability", 77)]
 )
-async def test_an_unsound_request_is_refused_naming_the_field(ca, store, field, value):
+async def test_invalid_request_error_names_field(ca, store, field, value):
     with pytest.raises(InvalidArgumentError, match=f"^{field}: "):
         await ca.IssueNodeCertificate(request(store, "worker", **{field: value}), ANONYMOUS)
     assert 0 == len(store.view().nodes)
 
 
-async def test_a_garbage_request_is_accepted_and_ends_failed(ca, store):
+async def test_malformed_csr_is_accepted_and_then_fails(ca, store):
     joined = await ca.IssueNodeCertificate(request(store, "worker", csr=b"garbage"), ANONYMOUS)
     failed = await status(ca, joined.node_id)
     assert State.FAILED == failed.status.state
@@ -105,7 +105,7 @@ async def test_a_garbage_request_is_accepted_and_ends_failed(ca, store):
     assert b"" == failed.certificate.certificate
 
 
-async def test_a_certificate_renews_its_own_node(ca, store):
+async def test_authenticated_request_renews_certificate(ca, store):
     joined = await ca.IssueNodeCertificate(request(store, "worker"), ANONYMOUS)
     first = await status(ca, joined.node_id)
     renewed = await ca.IssueNodeCertificate(request(store), as_node(joined.node_id))
@@ -115,7 +115,7 @@ async def test_a_certificate_renews_its_own_node(ca, store):
     assert first.certificate.certificate != second.certificate.certificate
 
 
-async def test_a_renewal_follows_the_nodes_role(ca, store):
+async def test_renewal_uses_current_role(ca, store):
     node = builders.node(role=api.NodeRole.MANAGER)
     await store.update(lambda tx: tx.nodes.create(node))
     await ca.IssueNodeCertificate(request(store), as_node(node.id, WORKER))
@@ -124,12 +124,12 @@ async def test_a_renewal_follows_the_nodes_role(ca, store):
     assert f"CN={node.id},OU=swarm-manager,O={cluster_of(store).id}" == subject
 
 
-async def test_a_certificate_of_no_known_node_renews_nothing(ca, store):
+async def test_unknown_node_cannot_renew(ca, store):
     with pytest.raises(NotFoundError, match="node gone not found"):
         await ca.IssueNodeCertificate(request(store, "worker"), as_node("gone"))
 
 
-async def test_a_changed_expiry_reaches_the_next_certificate(ca, store, clock):
+async def test_changed_expiry_applies_to_next_certificate(ca, store, clock):
     def change(tx):
         cluster = tx.clusters.copy(cluster_of(store).id)
         cluster.spec.ca_config.node_cert_expiry.CopyFrom(times.duration(7200))
@@ -142,29 +142,31 @@ async def test_a_changed_expiry_reaches_the_next_certificate(ca, store, clock):
     assert clock.now() + 7200 == end.timestamp()
 
 
-async def test_requests_made_while_nobody_signed_are_signed_at_the_next_start(idle, store, signer):
-    asked = [await idle.IssueNodeCertificate(request(store, "worker"), ANONYMOUS) for _ in range(3)]
+async def test_pending_requests_are_signed_at_startup(idle, store, signer):
+    responses = [
+        await idle.IssueNodeCertificate(request(store, "worker"), ANONYMOUS) for _ in range(3)
+    ]
     running = asyncio.create_task(signer.run())
     await asyncio.sleep(0)
-    states = [(await status(idle, one.node_id)).status.state for one in asked]
+    states = [(await status(idle, response.node_id)).status.state for response in responses]
     running.cancel()
     assert [State.ISSUED] * 3 == states
 
 
-async def test_many_requests_are_signed_in_few_commits(idle, store, signer):
-    asked = [
+async def test_requests_are_committed_in_one_batch(idle, store, signer):
+    responses = [
         await idle.IssueNodeCertificate(request(store, "worker"), ANONYMOUS) for _ in range(100)
     ]
     before = store.version
     running = asyncio.create_task(signer.run())
     await asyncio.sleep(0)
-    for one in asked:
-        await status(idle, one.node_id)
+    for response in responses:
+        await status(idle, response.node_id)
     running.cancel()
     assert 1 == store.version - before
 
 
-async def test_a_node_that_is_not_accepted_waits(idle, store, signer):
+async def test_unaccepted_node_stays_pending(idle, store, signer):
     pending = builders.node(
         spec=api.NodeSpec(membership=api.NodeSpec.Membership.PENDING),
         certificate=api.Certificate(
@@ -180,23 +182,23 @@ async def test_a_node_that_is_not_accepted_waits(idle, store, signer):
     assert State.PENDING == node.certificate.status.state
 
 
-async def test_status_of_an_unknown_node_is_not_found(ca):
+async def test_status_of_unknown_node_is_not_found(ca):
     with pytest.raises(NotFoundError):
         await status(ca, "nobody")
 
 
-async def test_status_without_an_id_is_refused(ca):
+async def test_status_requires_node_id(ca):
     with pytest.raises(InvalidArgumentError, match="node_id"):
         await status(ca, "")
 
 
-async def test_status_does_not_wait_where_nobody_signs(idle, store):
+async def test_status_fails_without_running_signer(idle, store):
     joined = await idle.IssueNodeCertificate(request(store, "worker"), ANONYMOUS)
     with pytest.raises(UnavailableError):
         await status(idle, joined.node_id)
 
 
-async def test_waiting_ends_when_the_node_is_removed(ca, store):
+async def test_wait_fails_when_node_is_removed(ca, store):
     node = builders.node(
         spec=api.NodeSpec(membership=api.NodeSpec.Membership.PENDING),
         certificate=api.Certificate(status=api.IssuanceStatus(state=State.PENDING)),
@@ -210,7 +212,7 @@ async def test_waiting_ends_when_the_node_is_removed(ca, store):
         await waiting
 
 
-async def test_waiting_ends_when_this_manager_signs_no_more(store, signer):
+async def test_wait_fails_when_signer_stops(store, signer):
     node = builders.node(
         certificate=api.Certificate(status=api.IssuanceStatus(state=State.UNKNOWN))
     )
@@ -224,10 +226,10 @@ async def test_waiting_ends_when_this_manager_signs_no_more(store, signer):
         await waiting
 
 
-async def test_a_root_that_cannot_sign_is_tried_again(idle, store, signer, clock):
-    sound = cluster_of(store).root_ca.ca_key
+async def test_signing_is_retried_after_invalid_root_key(idle, store, signer, clock):
+    valid_key = cluster_of(store).root_ca.ca_key
 
-    def put(key):
+    def set_key(key):
         def change(tx):
             cluster = tx.clusters.copy(cluster_of(store).id)
             cluster.root_ca.ca_key = key
@@ -235,25 +237,25 @@ async def test_a_root_that_cannot_sign_is_tried_again(idle, store, signer, clock
 
         return store.update(change)
 
-    await put(b"garbage")
+    await set_key(b"garbage")
     joined = await idle.IssueNodeCertificate(request(store, "worker"), ANONYMOUS)
     running = asyncio.create_task(signer.run())
     await clock.wait_sleepers()
     waiting = asyncio.create_task(status(idle, joined.node_id))
-    await put(sound)
+    await set_key(valid_key)
     clock.advance(seconds=10)
     issued = await waiting
     running.cancel()
     assert State.ISSUED == issued.status.state
 
 
-async def test_the_unlock_key_is_empty_where_managers_are_not_locked(idle, store):
+async def test_unlock_key_is_empty_without_autolock(idle, store):
     response = await idle.GetUnlockKey(api.GetUnlockKeyRequest(), as_node("m", MANAGER))
     assert b"" == response.unlock_key
     assert cluster_of(store).meta.version == response.version
 
 
-async def test_what_a_node_is_now_is_known_by_the_store(store):
+async def test_current_role_comes_from_store(store):
     def change(tx):
         cluster = tx.clusters.copy(cluster_of(store).id)
         cluster.blacklisted_certificates["removed"].expiry.CopyFrom(times.timestamp(1))
@@ -263,5 +265,5 @@ async def test_what_a_node_is_now_is_known_by_the_store(store):
 
     await store.update(change)
     names = ("m", "w", "removed", "never there")
-    now = [current_role(store, name) for name in names]
-    assert [NodeStatus.MANAGER, NodeStatus.WORKER, NodeStatus.REMOVED, NodeStatus.UNKNOWN] == now
+    roles = [current_role(store, name) for name in names]
+    assert [NodeStatus.MANAGER, NodeStatus.WORKER, NodeStatus.REMOVED, NodeStatus.UNKNOWN] == roles

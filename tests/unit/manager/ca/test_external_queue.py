@@ -1,4 +1,4 @@
-"""An external CA that is silent, or has trouble with one request, holds up nobody else's."""
+"""Tests for the external CA signing queue."""
 
 import asyncio
 from random import Random
@@ -8,42 +8,42 @@ from tests.fakes.clock import FakeClock
 from workers.manager.ca.external_queue import ExternalSigningQueue
 
 
-class Asked:
-    """Signs for all but `awkward`, and says who came."""
+class FakeCA:
+    """An external CA that signs for every node except those in `failing`."""
 
-    def __init__(self, awkward: set[str]) -> None:
-        self.awkward = awkward
+    def __init__(self, failing: set[str]) -> None:
+        self.failing = failing
         self.signed: set[str] = set()
-        self.tries = 0
+        self.attempts = 0
 
-    async def ask(self, node_id: str) -> bool:
+    async def sign(self, node_id: str) -> bool:
         await asyncio.sleep(0)
         if node_id in self.signed:
             return True
-        self.tries += 1
-        if node_id in self.awkward:
-            raise UnavailableError("it answers with status 500")
+        self.attempts += 1
+        if node_id in self.failing:
+            raise UnavailableError("HTTP status 500")
         self.signed.add(node_id)
         return False
 
 
-async def turns() -> None:
+async def run_pending() -> None:
     for _ in range(200):
         await asyncio.sleep(0)
 
 
-async def test_one_that_cannot_be_signed_yet_is_tried_again_while_others_are_signed() -> None:
-    clock, asked = FakeClock(), Asked({"n3"})
-    async with ExternalSigningQueue(asked.ask, clock, Random(1)) as outside:
+async def test_failing_request_is_retried_without_blocking_others() -> None:
+    clock, ca = FakeClock(), FakeCA({"n3"})
+    async with ExternalSigningQueue(ca.sign, clock, Random(1)) as queue:
         for number in range(20):
-            outside.submit(f"n{number}")
-        await turns()
-        assert 19 == len(asked.signed)
-        before = asked.tries
-        outside.submit("n3")  # it is under way, and waits for its next try
-        await turns()
-        assert before == asked.tries
-        asked.awkward.clear()
+            queue.submit(f"n{number}")
+        await run_pending()
+        assert 19 == len(ca.signed)
+        before = ca.attempts
+        queue.submit("n3")  # already waiting for a retry
+        await run_pending()
+        assert before == ca.attempts
+        ca.failing.clear()
         clock.advance(seconds=1.0)
-        await turns()
-    assert 20 == len(asked.signed)
+        await run_pending()
+    assert 20 == len(ca.signed)

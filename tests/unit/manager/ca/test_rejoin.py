@@ -1,4 +1,4 @@
-"""A node whose certificate ran out: who gets back in under its id, and who does not."""
+"""Tests for rejoining with the same node ID after the certificate has expired."""
 
 import pytest
 
@@ -16,26 +16,26 @@ async def joined(ca, store):
     return await JoinedWorker(ca, store).join()
 
 
-async def test_a_node_whose_renewal_never_reached_it_gets_back_in_under_its_id(joined, store):
+async def test_node_rejoins_after_lost_renewals(joined, store):
     await joined.lose_renewal()
     await joined.lose_renewal()
     assert joined.node_id == await joined.rejoin()
     assert 1 == len(store.view().nodes)
 
 
-async def test_it_does_so_too_while_its_renewal_is_not_signed_yet(joined, store, ca):
+async def test_node_rejoins_while_renewal_is_pending(joined, store, ca):
     await store.update(lambda tx: request_renewal(tx, joined.node_id, new_request()[0]))
     assert joined.node_id == await joined.rejoin()
 
 
-async def test_an_older_key_than_the_one_that_renewed_last_proves_nothing(joined, clock, ca):
+async def test_superseded_key_is_rejected(joined, clock, ca):
     clock.advance(seconds=91 * 24 * 3600)
     await joined.lose_renewal()
-    with pytest.raises(FailedPreconditionError, match="has had a newer certificate"):
+    with pytest.raises(FailedPreconditionError, match="has been issued a newer certificate"):
         await joined.rejoin()
 
 
-async def test_what_does_not_prove_the_name_is_refused_and_makes_no_node(joined, ca, store):
+async def test_invalid_proof_is_rejected_without_creating_node(joined, ca, store):
     await joined.lose_renewal()
     other = await JoinedWorker(ca, store).join()
     foreign = RootCA.create(0).signer()
@@ -43,11 +43,11 @@ async def test_what_does_not_prove_the_name_is_refused_and_makes_no_node(joined,
     forged = foreign.sign(make_rejoin_request(joined.node_id, joined.key), identity, 3600, 0)
     claims = [
         {"key": new_request()[1]},
-        {"former": b""},
-        {"former": b"garbage"},
-        {"former": forged},
-        {"former": other.former},
-        {"former": other.former, "key": other.key},
+        {"old_certificate": b""},
+        {"old_certificate": b"garbage"},
+        {"old_certificate": forged},
+        {"old_certificate": other.old_certificate},
+        {"old_certificate": other.old_certificate, "key": other.key},
     ]
     for claim in claims:
         with pytest.raises(FailedPreconditionError, match="swarmd leave"):
@@ -55,26 +55,26 @@ async def test_what_does_not_prove_the_name_is_refused_and_makes_no_node(joined,
     assert 2 == len(store.view().nodes)
 
 
-async def test_a_node_that_the_cluster_knows_no_more_gets_a_new_id(joined, store):
+async def test_deleted_node_gets_new_id(joined, store):
     await store.update(lambda tx: tx.nodes.delete(joined.node_id))
     assert joined.node_id != await joined.rejoin()
 
 
-async def test_a_node_that_lost_its_certificates_time_gets_back_in_under_its_id(ca, store):
+async def test_node_rejoins_with_its_last_key(ca, store):
     csr, key = new_request()
     joined = await ca.IssueNodeCertificate(request(store, "worker", csr), ANONYMOUS)
     await status(ca, joined.node_id)
-    again = request(store, "worker", make_rejoin_request(joined.node_id, key))
-    assert joined.node_id == (await ca.IssueNodeCertificate(again, ANONYMOUS)).node_id
+    rejoin = request(store, "worker", make_rejoin_request(joined.node_id, key))
+    assert joined.node_id == (await ca.IssueNodeCertificate(rejoin, ANONYMOUS)).node_id
     issued = await status(ca, joined.node_id)
-    assert again.csr == issued.certificate.csr
+    assert rejoin.csr == issued.certificate.csr
     assert 1 == len(store.view().nodes)
 
 
-async def test_getting_back_in_takes_a_valid_token(ca, store):
+async def test_rejoin_requires_valid_token(ca, store):
     csr, key = new_request()
     joined = await ca.IssueNodeCertificate(request(store, "worker", csr), ANONYMOUS)
     await status(ca, joined.node_id)
-    again = request(store, "stale", make_rejoin_request(joined.node_id, key))
+    rejoin = request(store, "stale", make_rejoin_request(joined.node_id, key))
     with pytest.raises(InvalidArgumentError, match="valid join token"):
-        await ca.IssueNodeCertificate(again, ANONYMOUS)
+        await ca.IssueNodeCertificate(rejoin, ANONYMOUS)

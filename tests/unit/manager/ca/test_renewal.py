@@ -1,4 +1,4 @@
-"""The manager's own certificate: renewed in time, and with the root, without a gap."""
+"""Tests for the renewal of the manager's certificate."""
 
 import asyncio
 from random import Random
@@ -23,19 +23,19 @@ State = api.IssuanceStatus.State
 
 
 class Manager:
-    """The store, the signer and the keeper of one manager's certificate."""
+    """The store, signer and certificate renewer of one manager."""
 
     def __init__(self, store: Store, state_dir: StateDir, clock: FakeClock) -> None:
         self.store, self.state_dir, self.clock = store, state_dir, clock
-        self.shown: asyncio.Queue[NodeCertificates] = asyncio.Queue()
-        self.first = NodeCertificates.load(state_dir)
+        self.renewals: asyncio.Queue[NodeCertificates] = asyncio.Queue()
+        self.initial = NodeCertificates.load(state_dir)
         self.signer = Signer(store, clock, Random(1))
-        self.own = CertificateRenewer(
+        self.renewer = CertificateRenewer(
             store,
             self.signer,
-            self.first,
+            self.initial,
             state_dir,
-            on_change=self.shown.put_nowait,
+            on_change=self.renewals.put_nowait,
             clock=clock,
             rng=Random(1),
         )
@@ -43,11 +43,11 @@ class Manager:
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(self.signer.run())
-            group.create_task(self.own.run())
+            group.create_task(self.renewer.run())
 
     async def next(self) -> NodeCertificates:
         async with asyncio.timeout(60):
-            return await self.shown.get()
+            return await self.renewals.get()
 
     async def edit(self, change) -> None:
         def update(tx):
@@ -72,92 +72,94 @@ async def manager(tmp_path):
         await asyncio.gather(running, return_exceptions=True)
 
 
-async def until_renewed(manager: Manager) -> tuple[float, NodeCertificates]:
+async def advance_until_renewed(manager: Manager) -> tuple[float, NodeCertificates]:
     begin = manager.clock.now()
-    while manager.shown.empty():
+    while manager.renewals.empty():
         manager.clock.advance(seconds=DAY / 2)
         for _ in range(30):
             await asyncio.sleep(0.001)
         assert manager.clock.now() - begin < 90 * DAY
-    return manager.clock.now() - begin, manager.shown.get_nowait()
+    return manager.clock.now() - begin, manager.renewals.get_nowait()
 
 
-async def test_it_is_renewed_between_half_and_four_fifths_of_its_life(manager):
-    spent, renewed = await until_renewed(manager)
-    assert 45 * DAY <= spent <= 72.5 * DAY
-    assert manager.first.identity == renewed.identity
-    assert manager.first.key_pem != renewed.key_pem
+async def test_renewal_occurs_between_50_and_80_percent_of_validity(manager):
+    elapsed, renewed = await advance_until_renewed(manager)
+    assert 45 * DAY <= elapsed <= 72.5 * DAY
+    assert manager.initial.identity == renewed.identity
+    assert manager.initial.key_pem != renewed.key_pem
     assert renewed == NodeCertificates.load(manager.state_dir)
 
 
-async def test_a_changed_expiry_counts_from_the_next_certificate(manager):
-    def hour(cluster):
+async def test_changed_expiry_applies_to_next_certificate(manager):
+    def set_expiry(cluster):
         cluster.spec.ca_config.node_cert_expiry.CopyFrom(times.duration(3600))
 
-    await manager.edit(hour)
-    manager.own.mark_key_exposed()
+    await manager.edit(set_expiry)
+    manager.renewer.mark_key_exposed()
     renewed = await manager.next()
     assert 3600 == round(renewed.not_after.timestamp() - manager.clock.now())
 
 
-async def test_a_key_that_lay_open_is_replaced_at_once(manager):
-    manager.own.mark_key_exposed()
-    assert manager.first.key_pem != (await manager.next()).key_pem
+async def test_exposed_key_is_replaced_immediately(manager):
+    manager.renewer.mark_key_exposed()
+    assert manager.initial.key_pem != (await manager.next()).key_pem
 
 
 async def begin_rotation(manager) -> RootCA:
-    following = RootCA.create(manager.clock.now())
+    next_root = RootCA.create(manager.clock.now())
 
     def begin(cluster):
-        present = RootCA(cluster.root_ca.ca_cert, cluster.root_ca.ca_key).signer()
+        signer = RootCA(cluster.root_ca.ca_cert, cluster.root_ca.ca_key).signer()
         rotation = cluster.root_ca.root_rotation
-        rotation.ca_cert, rotation.ca_key = following.certificate_pem, following.key_pem
-        rotation.cross_signed_ca_cert = present.cross_sign(following.certificate_pem)
+        rotation.ca_cert, rotation.ca_key = next_root.certificate_pem, next_root.key_pem
+        rotation.cross_signed_ca_cert = signer.cross_sign(next_root.certificate_pem)
 
     await manager.edit(begin)
-    return following
+    return next_root
 
 
-async def test_a_certificate_whose_key_went_with_a_killed_manager_is_replaced_at_once(manager):
+async def test_certificate_with_lost_key_is_replaced_immediately(manager):
     await begin_rotation(manager)
     csr, _ = new_request()
-    await manager.store.update(lambda tx: request_renewal(tx, manager.first.identity.node_id, csr))
-    moved = await manager.next()
-    assert 2 == moved.certificate_pem.count(b"BEGIN CERTIFICATE")
+    await manager.store.update(
+        lambda tx: request_renewal(tx, manager.initial.identity.node_id, csr)
+    )
+    rotated = await manager.next()
+    assert 2 == rotated.certificate_pem.count(b"BEGIN CERTIFICATE")
     await asyncio.sleep(0.1)
-    assert manager.shown.empty()
+    assert manager.renewals.empty()
 
 
-async def test_it_moves_to_the_next_root_and_then_trusts_it(manager):
-    node_id = manager.first.identity.node_id
+async def test_rotation_renews_certificate_and_then_adopts_root(manager):
+    node_id = manager.initial.identity.node_id
 
-    def ask(tx):
+    def request_rotation(tx):
         node = tx.nodes.copy(node_id)
         node.certificate.status.state = State.ROTATE
         tx.nodes.update(node)
 
-    def end(cluster):
+    def finish_rotation(cluster):
         rotation = api.RootRotation.FromString(cluster.root_ca.root_rotation.SerializeToString())
         cluster.root_ca.CopyFrom(api.RootCA(ca_cert=rotation.ca_cert, ca_key=rotation.ca_key))
 
-    following = await begin_rotation(manager)
-    await manager.store.update(ask)
-    moved = await manager.next()
-    assert manager.first.root_pem == moved.root_pem
-    assert 2 == moved.certificate_pem.count(b"BEGIN CERTIFICATE")
-    await manager.edit(end)
-    trusts = await manager.next()
-    assert following.certificate_pem == trusts.root_pem
-    assert moved.certificate_pem == trusts.certificate_pem
-    assert moved.tls_info().cert_issuer_public_key == trusts.tls_info().cert_issuer_public_key
-    assert trusts == NodeCertificates.load(manager.state_dir)
+    next_root = await begin_rotation(manager)
+    await manager.store.update(request_rotation)
+    rotated = await manager.next()
+    assert manager.initial.root_pem == rotated.root_pem
+    assert 2 == rotated.certificate_pem.count(b"BEGIN CERTIFICATE")
+    await manager.edit(finish_rotation)
+    adopted = await manager.next()
+    assert next_root.certificate_pem == adopted.root_pem
+    assert rotated.certificate_pem == adopted.certificate_pem
+    assert rotated.tls_info().cert_issuer_public_key == adopted.tls_info().cert_issuer_public_key
+    assert adopted == NodeCertificates.load(manager.state_dir)
 
 
-async def test_a_killed_managers_files_follow_at_the_next_start(manager):
-    """The root changed in the store, the certificate moved before; the root's file did not."""
-    await test_it_moves_to_the_next_root_and_then_trusts_it(manager)
+async def test_stale_root_file_is_updated_at_startup(manager):
+    """Simulate a crash after the rotation finished but before the root file was saved."""
+    await test_rotation_renews_certificate_and_then_adopts_root(manager)
     state_dir, store, clock = manager.state_dir, manager.store, manager.clock
-    now = NodeCertificates.load(state_dir)
-    state_dir.root_ca.write_bytes(manager.first.root_pem)
+    current = NodeCertificates.load(state_dir)
+    state_dir.root_ca.write_bytes(manager.initial.root_pem)
     await bootstrap(store, state_dir, NodeConfig(hostname="h"), clock, Random(1))
-    assert now == NodeCertificates.load(state_dir)
+    assert current == NodeCertificates.load(state_dir)

@@ -1,4 +1,4 @@
-"""A change of root, node by node; killed anywhere, it goes on."""
+"""Tests for root CA rotation."""
 
 import asyncio
 from random import Random
@@ -40,7 +40,7 @@ async def store(clock):
         yield store
 
 
-def says(node: api.Node, root: RootCA) -> api.Node:
+def report_issuer(node: api.Node, root: RootCA) -> api.Node:
     subject, key = encode_issuer(parse_chain(root.certificate_pem)[0])
     node.description.tls_info.cert_issuer_subject = subject
     node.description.tls_info.cert_issuer_public_key = key
@@ -48,8 +48,8 @@ def says(node: api.Node, root: RootCA) -> api.Node:
     return node
 
 
-async def fill(store: Store, nodes: int) -> list[str]:
-    made = [says(builders.node(), OLD) for _ in range(nodes)]
+async def create_cluster(store: Store, nodes: int) -> list[str]:
+    members = [report_issuer(builders.node(), OLD) for _ in range(nodes)]
     cluster = api.Cluster(
         id="c1",
         spec=api.ClusterSpec(annotations=api.Annotations(name=defaults.CLUSTER_NAME)),
@@ -58,8 +58,8 @@ async def fill(store: Store, nodes: int) -> list[str]:
         ),
     )
     await store.update(lambda tx: tx.clusters.create(cluster))
-    await store.batch([lambda tx, node=node: tx.nodes.create(node) for node in made])
-    return [node.id for node in made]
+    await store.batch([lambda tx, node=node: tx.nodes.create(node) for node in members])
+    return [node.id for node in members]
 
 
 async def change(store: Store, node_id: str, edit) -> None:
@@ -71,7 +71,7 @@ async def change(store: Store, node_id: str, edit) -> None:
     await store.update(update)
 
 
-def asked(store: Store) -> int:
+def count_rotating(store: Store) -> int:
     nodes = store.view().nodes.find()
     return sum(node.certificate.status.state == State.ROTATE for node in nodes)
 
@@ -82,7 +82,7 @@ def root_of(store: Store) -> api.RootCA:
 
 @pytest.fixture
 async def run(store, clock):
-    """Starts a rotation's carrier; the end of the test stops all of them."""
+    """Provide a function that starts a RootRotation, and stop all instances afterwards."""
     tasks = []
 
     async def start():
@@ -97,7 +97,7 @@ async def run(store, clock):
 
 
 async def settle() -> None:
-    """Let everything run that waits for no time to pass."""
+    """Run all tasks that are not waiting for the clock."""
     for _ in range(100):
         await asyncio.sleep(0)
 
@@ -107,22 +107,22 @@ async def tick(clock: FakeClock, seconds: float = PERIOD_SECONDS) -> None:
     await settle()
 
 
-async def test_nodes_are_asked_batch_by_batch(store, clock, run):
-    await fill(store, BATCH_SIZE + 5)
+async def test_nodes_are_rotated_in_batches(store, clock, run):
+    await create_cluster(store, BATCH_SIZE + 5)
     await run()
-    assert BATCH_SIZE == asked(store)
+    assert BATCH_SIZE == count_rotating(store)
     await tick(clock)
-    assert BATCH_SIZE + 5 == asked(store)
+    assert BATCH_SIZE + 5 == count_rotating(store)
     assert root_of(store).HasField("root_rotation")
 
 
-async def test_the_root_changes_when_the_last_node_says_that_it_moved(store, clock, run):
-    first, second = await fill(store, 2)
+async def test_root_changes_after_last_node_reports_new_issuer(store, clock, run):
+    first, second = await create_cluster(store, 2)
     await run()
-    await change(store, first, lambda node: says(node, NEXT))
+    await change(store, first, lambda node: report_issuer(node, NEXT))
     await tick(clock)
     assert OLD.certificate_pem == root_of(store).ca_cert
-    await change(store, second, lambda node: says(node, NEXT))
+    await change(store, second, lambda node: report_issuer(node, NEXT))
     await tick(clock)
     root = root_of(store)
     assert (NEXT.certificate_pem, NEXT.key_pem) == (root.ca_cert, root.ca_key)
@@ -132,64 +132,64 @@ async def test_the_root_changes_when_the_last_node_says_that_it_moved(store, clo
         assert root.ca_cert_hash == join_tokens.parse(token).root_digest
 
 
-async def test_a_removed_node_holds_nothing_up(store, clock, run):
-    (only,) = await fill(store, 1)
+async def test_removed_node_does_not_block_rotation(store, clock, run):
+    (node_id,) = await create_cluster(store, 1)
     await run()
-    await store.update(lambda tx: tx.nodes.delete(only))
+    await store.update(lambda tx: tx.nodes.delete(node_id))
     await tick(clock)
     assert NEXT.certificate_pem == root_of(store).ca_cert
 
 
-async def test_a_node_that_asks_already_is_not_asked(store, run):
-    (only,) = await fill(store, 1)
+async def test_node_with_pending_request_is_skipped(store, run):
+    (node_id,) = await create_cluster(store, 1)
 
-    def renews(node):
+    def start_renewal(node):
         node.certificate.status.state = State.RENEW
 
-    await change(store, only, renews)
+    await change(store, node_id, start_renewal)
     await run()
-    assert 0 == asked(store)
+    assert 0 == count_rotating(store)
 
 
-async def test_a_node_with_a_fresh_certificate_has_a_minute_to_say_so(store, clock, run):
-    (only,) = await fill(store, 1)
+async def test_node_has_one_minute_to_report_new_certificate(store, clock, run):
+    (node_id,) = await create_cluster(store, 1)
 
-    def got_it(node, leaf=b"leaf\n"):
+    def issue(node, leaf=b"leaf\n"):
         node.certificate.certificate = leaf + ROTATION.cross_signed_ca_cert
         node.certificate.status.state = State.ISSUED
 
-    await change(store, only, got_it)
+    await change(store, node_id, issue)
     await run()
-    assert 0 == asked(store)
+    assert 0 == count_rotating(store)
     for _ in range(int(ADOPTION_TIMEOUT_SECONDS / PERIOD_SECONDS) + 1):
         await tick(clock)
-    assert 1 == asked(store)
-    await change(store, only, lambda node: got_it(node, b"another\n"))
+    assert 1 == count_rotating(store)
+    await change(store, node_id, lambda node: issue(node, b"another\n"))
     await tick(clock)
-    assert 0 == asked(store), "each certificate has a minute of its own"
+    assert 0 == count_rotating(store), "the timeout restarts for each certificate"
 
 
-async def test_another_manager_goes_on_where_one_was_killed(store, clock, run):
-    first, second = await fill(store, 2)
+async def test_new_leader_resumes_rotation(store, clock, run):
+    first, second = await create_cluster(store, 2)
     killed = await run()
-    await change(store, first, lambda node: says(node, NEXT))
+    await change(store, first, lambda node: report_issuer(node, NEXT))
     killed.cancel()
-    await change(store, second, lambda node: says(node, NEXT))
+    await change(store, second, lambda node: report_issuer(node, NEXT))
     await run()
     await tick(clock)
     assert NEXT.certificate_pem == root_of(store).ca_cert
 
 
-async def test_without_a_rotation_nothing_is_written(store, clock, run):
-    await fill(store, 1)
+async def test_nothing_is_written_without_rotation(store, clock, run):
+    await create_cluster(store, 1)
     await run()
 
-    def call_off(tx):
+    def cancel_rotation(tx):
         cluster = tx.clusters.copy("c1")
         cluster.root_ca.ClearField("root_rotation")
         tx.clusters.update(cluster)
 
-    await store.update(call_off)
+    await store.update(cancel_rotation)
     await tick(clock)
     version = store.version
     await tick(clock, 60.0)

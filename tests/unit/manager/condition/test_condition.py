@@ -1,4 +1,4 @@
-"""What the leader tells of nodes and managers, of backups and certificates."""
+"""Tests for the Condition service."""
 
 from collections.abc import AsyncIterator
 
@@ -22,51 +22,51 @@ from workers.manager.monitoring.lag import Lag
 async def store() -> AsyncIterator[Store]:
     async with Store(MemoryBackend(), FakeClock()) as store:
 
-        def begin(tx):
+        def populate(tx):
             tx.clusters.create(builders.cluster())
             for name in ("one", "two"):
                 node = builders.node(name, id=name, role=api.NodeRole.MANAGER)
                 kinds.describe(node.description)
                 tx.nodes.create(node)
 
-        await store.update(begin)
+        await store.update(populate)
         yield store
 
 
-async def ask(store: Store, *node_ids: str) -> GetConditionResponse:
+async def get_condition(store: Store, *node_ids: str) -> GetConditionResponse:
     vitals, lags = {"one": Vitals(40, 1 << 30, 0, 1_800_000_000)}, {"two": Lag(seconds=12.0)}
     condition = ConditionApi(store, FakeClock(), lambda: vitals, lambda: lags)
     return await condition.GetCondition(GetConditionRequest(node_ids=node_ids), None)
 
 
-async def test_it_tells_what_nodes_use_and_how_far_managers_are_behind(store):
-    one, two = (await ask(store)).nodes
-    assert (40, 1 << 30) == (one.use.cpu_percent, one.use.memory_bytes)
-    assert 1_800_000_000 == one.certificate_ends_at.seconds
-    assert not one.HasField("lag_seconds")
-    assert not two.HasField("use")
-    assert 12 == two.lag_seconds
-    assert ["two"] == [each.node_id for each in (await ask(store, "two")).nodes]
+async def test_reports_resource_usage_and_replication_lag(store):
+    first, second = (await get_condition(store)).nodes
+    assert (40, 1 << 30) == (first.use.cpu_percent, first.use.memory_bytes)
+    assert 1_800_000_000 == first.certificate_ends_at.seconds
+    assert not first.HasField("lag_seconds")
+    assert not second.HasField("use")
+    assert 12 == second.lag_seconds
+    assert ["two"] == [node.node_id for node in (await get_condition(store, "two")).nodes]
 
 
-async def test_hosts_of_one_name_are_told_apart(store):
+async def test_duplicate_hostnames_fall_back_to_node_id(store):
     def rename(tx):
-        two = tx.nodes.copy("two")
-        two.description.hostname = "one"
-        tx.nodes.update(two)
+        second = tx.nodes.copy("two")
+        second.description.hostname = "one"
+        tx.nodes.update(second)
 
     await store.update(rename)
-    sentences = [one.sentence for one in (await ask(store)).warnings]
-    assert any(one.startswith("manager two is 12 s behind") for one in sentences)
+    messages = [warning.sentence for warning in (await get_condition(store)).warnings]
+    assert any(message.startswith("manager two is 12 s behind") for message in messages)
 
 
-async def test_a_backup_counts_once_it_was_read_to_its_end(store):
+async def test_only_completed_backup_is_recorded(store):
     backup, clock = BackupApi(store, FakeClock()), FakeClock()
-    cut_short = backup.Take(TakeBackupRequest(), Context("one"))
-    await anext(cut_short)
-    await cut_short.aclose()
-    assert not (await ask(store)).HasField("last_backup_at")
+    aborted = backup.Take(TakeBackupRequest(), Context("one"))
+    await anext(aborted)
+    await aborted.aclose()
+    assert not (await get_condition(store)).HasField("last_backup_at")
     for _ in range(2):
         async for _ in backup.Take(TakeBackupRequest(), Context("one")):
             pass
-        assert clock.now() == times.seconds((await ask(store)).last_backup_at)
+        assert clock.now() == times.seconds((await get_condition(store)).last_backup_at)

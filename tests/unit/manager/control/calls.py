@@ -1,4 +1,4 @@
-"""Short ways to call a handler, and to say what it refused."""
+"""Helpers that call control API handlers and capture their errors."""
 
 from collections.abc import Awaitable
 from dataclasses import dataclass
@@ -18,11 +18,11 @@ INVALID_ARGUMENT = (INVALID, "invalid argument")
 
 @dataclass(frozen=True)
 class SingleManager:
-    """The managers as a group of one, which leads."""
+    """A `Members` implementation with one manager, which is the leader."""
 
     node_id: str
     addr: str = "10.0.0.1:4242"
-    reason: str = "this cluster's store is one manager's own"
+    reason: str = "this cluster is limited to one manager"
 
     def why_single_manager(self) -> str:
         return self.reason
@@ -35,14 +35,14 @@ class SingleManager:
 
 
 async def call_error(call: Awaitable[Any]) -> tuple[Status, str]:
-    """The status and the sentence with which the call is refused."""
+    """Return the status and message of the error that the call raises."""
     with pytest.raises(SwarmError) as caught:
         await call
     return caught.value.status, str(caught.value)
 
 
 def check_error(check: Any, *arguments: Any) -> tuple[Status, str] | None:
-    """The same of a plain check; None where it has no objection."""
+    """Return the status and message of a check's error, or None if it passes."""
     try:
         check(*arguments)
     except SwarmError as error:
@@ -51,29 +51,29 @@ def check_error(check: Any, *arguments: Any) -> tuple[Status, str] | None:
 
 
 def spec(name: str = "web", **fields: Any) -> api.ServiceSpec:
-    """A sound replicated service's; a field that is given replaces the whole field."""
-    sound: dict[str, Any] = {
+    """Build a valid replicated service spec. Each keyword replaces a whole field."""
+    defaults: dict[str, Any] = {
         "annotations": {"name": name},
         "task": {"container": {"image": "img:1"}},
         "replicated": {"replicas": 1},
     }
     if {"global", "global_job", "replicated_job", "mode"} & fields.keys():
-        del sound["replicated"]
+        del defaults["replicated"]
     fields.pop("mode", None)
-    return api.ServiceSpec(**(sound | fields))
+    return api.ServiceSpec(**(defaults | fields))
 
 
 def container(**fields: Any) -> dict[str, Any]:
-    """The task field of a service with that container."""
+    """Return the `task` keyword for a spec with these container fields."""
     return {"task": {"container": {"image": "img:1", **fields}}}
 
 
 async def put(store: Store, *objects: Any) -> None:
-    """Store them, each in the table of its kind."""
+    """Create the objects in the store in one transaction."""
 
     def create(tx: Any) -> None:
-        for one in objects:
-            getattr(tx, type(one).__name__.lower() + "s").create(one)
+        for obj in objects:
+            getattr(tx, type(obj).__name__.lower() + "s").create(obj)
 
     await store.update(create)
 
@@ -85,20 +85,20 @@ async def stored_service(store: Store, **fields: Any) -> api.Service:
 
 
 def names(objects: Any) -> list[str]:
-    """The sorted names of objects that have a spec."""
-    return sorted(one.spec.annotations.name for one in objects)
+    """Return the sorted spec names of the objects."""
+    return sorted(obj.spec.annotations.name for obj in objects)
 
 
 async def create_service(control: ControlServicer, **fields: Any) -> api.Service:
-    answer = await control.CreateService(api.CreateServiceRequest(spec=spec(**fields)), None)
-    return answer.service
+    response = await control.CreateService(api.CreateServiceRequest(spec=spec(**fields)), None)
+    return response.service
 
 
 def service_change(service: api.Service, **fields: Any) -> api.UpdateServiceRequest:
-    """A request for that service with these fields of its spec replaced."""
-    wanted = spec(**({"name": service.spec.annotations.name} | fields))
+    """Build an update request for the service with these spec fields."""
+    new_spec = spec(**({"name": service.spec.annotations.name} | fields))
     return api.UpdateServiceRequest(
-        service_id=service.id, service_version=service.meta.version, spec=wanted
+        service_id=service.id, service_version=service.meta.version, spec=new_spec
     )
 
 

@@ -1,4 +1,4 @@
-"""A control API over a store in memory, with the objects that every cluster has."""
+"""Fixtures that provide a control API on an in-memory store."""
 
 from collections.abc import AsyncIterator
 from random import Random
@@ -26,12 +26,12 @@ async def store(clock: FakeClock) -> AsyncIterator[Store]:
 
 @pytest.fixture
 async def cluster(store: Store) -> api.Cluster:
-    """The cluster as stored, with keys that nobody may see."""
+    """Store a cluster with keys that responses must not contain."""
     root = api.RootCA(ca_cert=b"root", ca_key=b"root key", ca_cert_hash="sha256:00")
     root.join_tokens.worker, root.join_tokens.manager = "worker token", "manager token"
     keys = [api.EncryptionKey(subsystem="networking:gossip", key=b"gossip")]
-    built = builders.cluster(root_ca=root, network_bootstrap_keys=keys, unlock_keys=keys)
-    return await store.update(lambda tx: tx.clusters.create(built))
+    cluster = builders.cluster(root_ca=root, network_bootstrap_keys=keys, unlock_keys=keys)
+    return await store.update(lambda tx: tx.clusters.create(cluster))
 
 
 @pytest.fixture
@@ -42,5 +42,5 @@ async def manager(store: Store) -> api.Node:
 
 @pytest.fixture
 def control(store: Store, clock: FakeClock, manager: api.Node) -> ControlServicer:
-    """With one manager."""
+    """Provide the control API of a single-manager cluster."""
     return ControlServicer(store, clock, Random(0), SingleManager(manager.id))

@@ -1,4 +1,4 @@
-"""Cluster calls."""
+"""Tests for the cluster handlers."""
 
 from typing import Any
 
@@ -16,8 +16,8 @@ UNIMPLEMENTED = Status.UNIMPLEMENTED
 PEM = b"-----BEGIN CERTIFICATE-----\n"
 
 
-def change(cluster: api.Cluster, **fields: Any) -> api.UpdateClusterRequest:
-    """A request with these fields of the spec merged in."""
+def update_request(cluster: api.Cluster, **fields: Any) -> api.UpdateClusterRequest:
+    """Build an update request with these fields merged into the spec."""
     request = api.UpdateClusterRequest(
         cluster_id=cluster.id, cluster_version=cluster.meta.version, spec=cluster.spec
     )
@@ -26,96 +26,94 @@ def change(cluster: api.Cluster, **fields: Any) -> api.UpdateClusterRequest:
 
 
 async def update(control: ControlServicer, cluster: api.Cluster, **fields: Any) -> api.Cluster:
-    return (await control.UpdateCluster(change(cluster, **fields), None)).cluster
+    return (await control.UpdateCluster(update_request(cluster, **fields), None)).cluster
 
 
-def stored(store: Store) -> api.Cluster:
+def stored_cluster(store: Store) -> api.Cluster:
     return store.view().clusters.find()[0]
 
 
-async def test_get_needs_an_id_that_exists(control: ControlServicer) -> None:
+async def test_get_requires_existing_id(control: ControlServicer) -> None:
     assert INVALID_ARGUMENT == await call_error(control.GetCluster(api.GetClusterRequest(), None))
-    told = await call_error(control.GetCluster(api.GetClusterRequest(cluster_id="default"), None))
-    assert (Status.NOT_FOUND, "cluster default not found") == told
+    error = await call_error(control.GetCluster(api.GetClusterRequest(cluster_id="default"), None))
+    assert (Status.NOT_FOUND, "cluster default not found") == error
 
 
-async def test_no_key_is_ever_shown(
+async def test_keys_are_redacted(
     control: ControlServicer, cluster: api.Cluster, store: Store
 ) -> None:
     rotation = api.RootRotation(ca_cert=b"next", ca_key=b"next key")
     signing = api.CAConfig(signing_ca_key=b"sign key", signing_ca_cert=b"sign")
 
-    def more_keys(tx: Any) -> None:
-        own = tx.clusters.copy(cluster.id)
-        own.root_ca.root_rotation.CopyFrom(rotation)
-        own.spec.ca_config.MergeFrom(signing)
-        tx.clusters.update(own)
+    def add_keys(tx: Any) -> None:
+        copy = tx.clusters.copy(cluster.id)
+        copy.root_ca.root_rotation.CopyFrom(rotation)
+        copy.spec.ca_config.MergeFrom(signing)
+        tx.clusters.update(copy)
 
-    await store.update(more_keys)
-    shown = [
+    await store.update(add_keys)
+    returned = [
         (await control.GetCluster(api.GetClusterRequest(cluster_id=cluster.id), None)).cluster,
         (await control.ListClusters(api.ListClustersRequest(), None)).clusters[0],
     ]
-    shown.append(await update(control, shown[0]))
-    for one in shown:
-        raw = one.SerializeToString()
+    returned.append(await update(control, returned[0]))
+    for result in returned:
+        raw = result.SerializeToString()
         assert not [key for key in (b"root key", b"next key", b"sign", b"gossip") if key in raw]
-        assert b"root" == one.root_ca.ca_cert
-        assert b"next" == one.root_ca.root_rotation.ca_cert
-        assert "worker token" == one.root_ca.join_tokens.worker
-    assert b"root key" == stored(store).root_ca.ca_key
+        assert b"root" == result.root_ca.ca_cert
+        assert b"next" == result.root_ca.root_rotation.ca_cert
+        assert "worker token" == result.root_ca.join_tokens.worker
+    assert b"root key" == stored_cluster(store).root_ca.ca_key
 
 
-async def test_addresses_are_shown_as_they_are_by_default(
+async def test_network_defaults_are_filled_in(
     control: ControlServicer, cluster: api.Cluster
 ) -> None:
-    (one,) = (await control.ListClusters(api.ListClustersRequest(), None)).clusters
-    assert ["10.0.0.0/8"] == list(one.defaultAddressPool)
-    assert (24, 4789) == (one.subnetSize, one.VXLANUDPPort)
+    (result,) = (await control.ListClusters(api.ListClustersRequest(), None)).clusters
+    assert ["10.0.0.0/8"] == list(result.defaultAddressPool)
+    assert (24, 4789) == (result.subnetSize, result.VXLANUDPPort)
 
 
-async def test_filters_of_several_kinds_must_all_be_met(
+async def test_list_requires_all_filters_to_match(
     control: ControlServicer, cluster: api.Cluster
 ) -> None:
-    async def listed(**filters: Any) -> list[str]:
-        answer = await control.ListClusters(api.ListClustersRequest(filters=filters), None)
-        return names(answer.clusters)
+    async def list_names(**filters: Any) -> list[str]:
+        response = await control.ListClusters(api.ListClustersRequest(filters=filters), None)
+        return names(response.clusters)
 
-    assert ["default"] == await listed(names=["default"], id_prefixes=[cluster.id[:9]])
-    assert ["default"] == await listed(name_prefixes=["def"])
-    assert [] == await listed(names=["Default"])
-    assert [] == await listed(labels={"a": ""})
+    assert ["default"] == await list_names(names=["default"], id_prefixes=[cluster.id[:9]])
+    assert ["default"] == await list_names(name_prefixes=["def"])
+    assert [] == await list_names(names=["Default"])
+    assert [] == await list_names(labels={"a": ""})
 
 
-async def test_an_update_replaces_the_spec(control: ControlServicer, cluster: api.Cluster) -> None:
+async def test_update_replaces_spec(control: ControlServicer, cluster: api.Cluster) -> None:
     updated = await update(control, cluster, orchestration={"task_history_retention_limit": -1})
     assert -1 == updated.spec.orchestration.task_history_retention_limit
     assert updated.meta.version.index > cluster.meta.version.index
 
 
-async def test_update_needs_id_version_and_spec(
+async def test_update_requires_id_version_and_spec(
     control: ControlServicer, cluster: api.Cluster
 ) -> None:
     for field in ("cluster_id", "cluster_version", "spec"):
-        request = change(cluster)
+        request = update_request(cluster)
         request.ClearField(field)
         assert INVALID_ARGUMENT == await call_error(control.UpdateCluster(request, None))
-    request = change(cluster)
+    request = update_request(cluster)
     request.cluster_id = "no"
-    told = await call_error(control.UpdateCluster(request, None))
-    assert (Status.NOT_FOUND, "cluster no not found") == told
+    error = await call_error(control.UpdateCluster(request, None))
+    assert (Status.NOT_FOUND, "cluster no not found") == error
 
 
-async def test_update_needs_the_version_that_it_changes(
-    control: ControlServicer, cluster: api.Cluster
-) -> None:
+async def test_update_rejects_stale_version(control: ControlServicer, cluster: api.Cluster) -> None:
     await update(control, cluster)
-    told = await call_error(update(control, cluster))
-    assert (Status.UNKNOWN, "update out of sequence") == told
+    error = await call_error(update(control, cluster))
+    assert (Status.UNKNOWN, "update out of sequence") == error
 
 
 @pytest.mark.parametrize(
-    ("fields", "sentence"),
+    ("fields", "message"),
     [
         ({"annotations": {"name": "other"}}, "modification of cluster name is not allowed"),
         (
@@ -138,10 +136,10 @@ async def test_update_needs_the_version_that_it_changes(
         ),
     ],
 )
-async def test_a_fault_is_an_invalid_argument(
-    control: ControlServicer, cluster: api.Cluster, fields: dict[str, Any], sentence: str
+async def test_invalid_spec_is_rejected(
+    control: ControlServicer, cluster: api.Cluster, fields: dict[str, Any], message: str
 ) -> None:
-    assert (INVALID, sentence) == await call_error(update(control, cluster, **fields))
+    assert (INVALID, message) == await call_error(update(control, cluster, **fields))
 
 
 @pytest.mark.parametrize(
@@ -152,17 +150,17 @@ async def test_a_fault_is_an_invalid_argument(
         {"dispatcher": {"heartbeat_period": {"seconds": 1}}},
     ],
 )
-async def test_what_is_sound_is_taken(
+async def test_valid_spec_is_accepted(
     control: ControlServicer, cluster: api.Cluster, fields: dict[str, Any]
 ) -> None:
     assert (await update(control, cluster, **fields)).id
 
 
 @pytest.mark.parametrize("role", ["worker", "manager"])
-async def test_one_join_token_is_rotated_at_a_time(
+async def test_join_tokens_rotate_independently(
     control: ControlServicer, cluster: api.Cluster, role: str
 ) -> None:
-    request = change(cluster)
+    request = update_request(cluster)
     setattr(request.rotation, f"{role}_join_token", True)
     tokens = (await control.UpdateCluster(request, None)).cluster.root_ca.join_tokens
     other = {"worker": "manager", "manager": "worker"}[role]
@@ -174,45 +172,45 @@ def manager_keys(cluster: api.Cluster) -> list[bytes]:
     return [key.key for key in cluster.unlock_keys if key.subsystem == "swarm-manager"]
 
 
-async def test_managers_have_an_unlock_key_while_they_lock(
+async def test_unlock_key_exists_only_with_autolock(
     control: ControlServicer, cluster: api.Cluster, store: Store
 ) -> None:
     others = [key for key in cluster.unlock_keys if key.subsystem != "swarm-manager"]
-    shown = await update(control, cluster, encryption_config={"auto_lock_managers": True})
-    assert [] == list(shown.unlock_keys)
-    (key,) = manager_keys(stored(store))
+    returned = await update(control, cluster, encryption_config={"auto_lock_managers": True})
+    assert [] == list(returned.unlock_keys)
+    (key,) = manager_keys(stored_cluster(store))
     assert 32 == len(key)
-    request = change(shown, encryption_config={"auto_lock_managers": True})
+    request = update_request(returned, encryption_config={"auto_lock_managers": True})
     await control.UpdateCluster(request, None)
-    assert [key] == manager_keys(stored(store))
-    request = change(stored(store), encryption_config={"auto_lock_managers": True})
+    assert [key] == manager_keys(stored_cluster(store))
+    request = update_request(stored_cluster(store), encryption_config={"auto_lock_managers": True})
     request.rotation.manager_unlock_key = True
     await control.UpdateCluster(request, None)
-    assert [key] != manager_keys(stored(store))
-    request = change(stored(store))
+    assert [key] != manager_keys(stored_cluster(store))
+    request = update_request(stored_cluster(store))
     request.spec.encryption_config.auto_lock_managers = False
     await control.UpdateCluster(request, None)
-    assert others == list(stored(store).unlock_keys)
+    assert others == list(stored_cluster(store).unlock_keys)
 
 
-async def test_rotating_the_unlock_key_where_there_is_none_changes_nothing(
+async def test_unlock_key_rotation_is_ignored_without_autolock(
     control: ControlServicer, cluster: api.Cluster, store: Store
 ) -> None:
-    request = change(cluster)
+    request = update_request(cluster)
     request.rotation.manager_unlock_key = True
     await control.UpdateCluster(request, None)
-    assert cluster.unlock_keys == stored(store).unlock_keys
+    assert cluster.unlock_keys == stored_cluster(store).unlock_keys
 
 
-async def test_an_update_forgets_nodes_removed_long_ago(
+async def test_update_prunes_expired_blacklist_entries(
     control: ControlServicer, cluster: api.Cluster, store: Store, clock: FakeClock
 ) -> None:
-    def refuse(tx: Any) -> Any:
-        own = tx.clusters.copy(cluster.id)
-        own.blacklisted_certificates["old"].expiry.seconds = int(START) - 8 * 24 * 3600
-        own.blacklisted_certificates["new"].expiry.seconds = int(START) - 6 * 24 * 3600
-        own.blacklisted_certificates["never"].SetInParent()
-        return tx.clusters.update(own)
+    def blacklist(tx: Any) -> Any:
+        copy = tx.clusters.copy(cluster.id)
+        copy.blacklisted_certificates["old"].expiry.seconds = int(START) - 8 * 24 * 3600
+        copy.blacklisted_certificates["new"].expiry.seconds = int(START) - 6 * 24 * 3600
+        copy.blacklisted_certificates["never"].SetInParent()
+        return tx.clusters.update(copy)
 
-    updated = await update(control, await store.update(refuse))
+    updated = await update(control, await store.update(blacklist))
     assert ["never", "new"] == sorted(updated.blacklisted_certificates)

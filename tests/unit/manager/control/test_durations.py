@@ -1,4 +1,4 @@
-"""Which durations are some."""
+"""Tests for duration validation."""
 
 import pytest
 from google.protobuf.duration_pb2 import Duration
@@ -9,11 +9,11 @@ from workers.manager.control.durations import nanos
 
 
 @pytest.mark.parametrize(
-    ("seconds", "fraction", "length"),
+    ("seconds", "fraction", "expected"),
     [(0, 0, 0), (1, 5, 1_000_000_005), (-1, -5, -1_000_000_005), (0, -7, -7)],
 )
-def test_a_duration_is_counted_in_nanoseconds(seconds: int, fraction: int, length: int) -> None:
-    assert length == nanos(Duration(seconds=seconds, nanos=fraction))
+def test_duration_is_converted_to_nanoseconds(seconds: int, fraction: int, expected: int) -> None:
+    assert expected == nanos(Duration(seconds=seconds, nanos=fraction))
 
 
 @pytest.mark.parametrize(
@@ -26,6 +26,6 @@ def test_a_duration_is_counted_in_nanoseconds(seconds: int, fraction: int, lengt
         (9_223_372_037, 0, "is out of range for time.Duration"),
     ],
 )
-def test_what_is_none_is_unknown(seconds: int, fraction: int, reason: str) -> None:
-    told = check_error(nanos, Duration(seconds=seconds, nanos=fraction))
-    assert (Status.UNKNOWN, f"duration: seconds: {seconds}, nanos: {fraction}: {reason}") == told
+def test_invalid_duration_has_unknown_status(seconds: int, fraction: int, reason: str) -> None:
+    error = check_error(nanos, Duration(seconds=seconds, nanos=fraction))
+    assert (Status.UNKNOWN, f"duration: seconds: {seconds}, nanos: {fraction}: {reason}") == error

@@ -1,4 +1,4 @@
-"""Extension and resource calls."""
+"""Tests for the extension and resource handlers."""
 
 from typing import Any
 
@@ -14,7 +14,7 @@ from workers.manager.control.server import ControlServicer
 PAYLOAD = {"type_url": "t", "value": b"v"}
 
 
-async def extend(control: ControlServicer, name: str = "disk") -> api.Extension:
+async def create_extension(control: ControlServicer, name: str = "disk") -> api.Extension:
     request = api.CreateExtensionRequest(annotations={"name": name}, description="words")
     return (await control.CreateExtension(request, None)).extension
 
@@ -26,9 +26,9 @@ async def create(
     return (await control.CreateResource(request, None)).resource
 
 
-async def update(control: ControlServicer, one: api.Resource, **fields: Any) -> api.Resource:
-    given = {"resource_id": one.id, "resource_version": one.meta.version} | fields
-    request = api.UpdateResourceRequest(**given)
+async def update(control: ControlServicer, resource: api.Resource, **fields: Any) -> api.Resource:
+    arguments = {"resource_id": resource.id, "resource_version": resource.meta.version} | fields
+    request = api.UpdateResourceRequest(**arguments)
     return (await control.UpdateResource(request, None)).resource
 
 
@@ -44,43 +44,43 @@ def remove_resource(control: ControlServicer, resource_id: str) -> Any:
 # extensions
 
 
-async def test_an_extension_is_created_as_sent(control: ControlServicer) -> None:
-    made = await extend(control)
-    request = api.GetExtensionRequest(extension_id=made.id)
-    shown = (await control.GetExtension(request, None)).extension
-    assert made == shown
-    assert ("disk", "words") == (shown.annotations.name, shown.description)
+async def test_create_extension(control: ControlServicer) -> None:
+    created = await create_extension(control)
+    request = api.GetExtensionRequest(extension_id=created.id)
+    fetched = (await control.GetExtension(request, None)).extension
+    assert created == fetched
+    assert ("disk", "words") == (fetched.annotations.name, fetched.description)
 
 
-async def test_an_extension_needs_a_name_that_nobody_has(control: ControlServicer) -> None:
-    told = await call_error(extend(control, ""))
-    assert (INVALID, "extension name must be provided") == told
-    await extend(control, "disk")
+async def test_extension_requires_unique_name(control: ControlServicer) -> None:
+    error = await call_error(create_extension(control, ""))
+    assert (INVALID, "extension name must be provided") == error
+    await create_extension(control, "disk")
     for name in ("DISK", "node", "service", "task", "secret", "resource", "volume"):
-        told = await call_error(extend(control, name))
-        assert (Status.ALREADY_EXISTS, f"extension {name} already exists") == told
-    assert (await extend(control, "Node")).id
+        error = await call_error(create_extension(control, name))
+        assert (Status.ALREADY_EXISTS, f"extension {name} already exists") == error
+    assert (await create_extension(control, "Node")).id
 
 
-async def test_an_extension_is_found_by_its_id(control: ControlServicer) -> None:
+async def test_extension_calls_require_existing_id(control: ControlServicer) -> None:
     no_id = INVALID, "extension ID must be provided"
     assert no_id == await call_error(control.GetExtension(api.GetExtensionRequest(), None))
     assert no_id == await call_error(remove_extension(control, ""))
     request = api.GetExtensionRequest(extension_id="no")
-    told = await call_error(control.GetExtension(request, None))
-    assert (Status.NOT_FOUND, "extension no not found") == told
-    told = await call_error(remove_extension(control, "no"))
-    assert (Status.NOT_FOUND, "could not find extension no") == told
+    error = await call_error(control.GetExtension(request, None))
+    assert (Status.NOT_FOUND, "extension no not found") == error
+    error = await call_error(remove_extension(control, "no"))
+    assert (Status.NOT_FOUND, "could not find extension no") == error
 
 
-async def test_an_extension_stays_while_there_are_resources_of_it(
+async def test_extension_with_resources_cannot_be_removed(
     control: ControlServicer, store: Store
 ) -> None:
-    extension = await extend(control)
+    extension = await create_extension(control)
     resource = await create(control)
-    status, sentence = await call_error(remove_extension(control, extension.id))
+    status, message = await call_error(remove_extension(control, extension.id))
     assert Status.UNKNOWN == status
-    assert sentence == (
+    assert message == (
         "cannot delete extension because objects of this type exist in the data store: resource d1"
     )
     await remove_resource(control, resource.id)
@@ -88,44 +88,44 @@ async def test_an_extension_stays_while_there_are_resources_of_it(
     assert [] == store.view().extensions.find()
 
 
-async def test_of_many_resources_ten_are_named(control: ControlServicer, store: Store) -> None:
-    extension = await extend(control)
+async def test_error_lists_at_most_ten_resources(control: ControlServicer, store: Store) -> None:
+    extension = await create_extension(control)
     await put(store, *(builders.resource("disk", f"d{n}") for n in range(12)))
-    _, sentence = await call_error(remove_extension(control, extension.id))
-    assert 10 == len(sentence.partition("resources ")[2].split(", "))
+    _, message = await call_error(remove_extension(control, extension.id))
+    assert 10 == len(message.partition("resources ")[2].split(", "))
 
 
 # resources
 
 
-async def test_a_resource_is_created_as_sent(control: ControlServicer, store: Store) -> None:
-    await extend(control)
-    made = await create(control, payload=PAYLOAD)
-    request = api.GetResourceRequest(resource_id=made.id)
-    assert made == (await control.GetResource(request, None)).resource
-    assert b"v" == made.payload.value
+async def test_create_resource(control: ControlServicer, store: Store) -> None:
+    await create_extension(control)
+    created = await create(control, payload=PAYLOAD)
+    request = api.GetResourceRequest(resource_id=created.id)
+    assert created == (await control.GetResource(request, None)).resource
+    assert b"v" == created.payload.value
     assert not (await create(control, "d2")).HasField("payload")
 
 
-async def test_a_resource_needs_a_name_and_a_kind(control: ControlServicer) -> None:
-    await extend(control)
-    told = await call_error(create(control, ""))
-    assert (INVALID, "Resource must have a name") == told
-    told = await call_error(create(control, kind=""))
-    assert (INVALID, "Resource must belong to an Extension") == told
-    told = await call_error(create(control, kind="tape"))
-    assert (INVALID, "Kind tape is not registered") == told
+async def test_resource_requires_name_and_kind(control: ControlServicer) -> None:
+    await create_extension(control)
+    error = await call_error(create(control, ""))
+    assert (INVALID, "Resource must have a name") == error
+    error = await call_error(create(control, kind=""))
+    assert (INVALID, "Resource must belong to an Extension") == error
+    error = await call_error(create(control, kind="tape"))
+    assert (INVALID, "Kind tape is not registered") == error
 
 
-async def test_names_are_unique_over_all_kinds(control: ControlServicer) -> None:
-    await extend(control, "disk")
-    await extend(control, "tape")
+async def test_resource_names_are_unique_across_kinds(control: ControlServicer) -> None:
+    await create_extension(control, "disk")
+    await create_extension(control, "tape")
     await create(control, "d1", "disk")
-    told = await call_error(create(control, "D1", "tape"))
-    assert (Status.ALREADY_EXISTS, "A resource with name D1 already exists") == told
+    error = await call_error(create(control, "D1", "tape"))
+    assert (Status.ALREADY_EXISTS, "A resource with name D1 already exists") == error
 
 
-async def test_a_resource_is_found_by_its_id(control: ControlServicer) -> None:
+async def test_resource_calls_require_existing_id(control: ControlServicer) -> None:
     no_id = INVALID, "resource ID must be present"
     assert no_id == await call_error(control.GetResource(api.GetResourceRequest(), None))
     assert no_id == await call_error(remove_resource(control, ""))
@@ -136,48 +136,48 @@ async def test_a_resource_is_found_by_its_id(control: ControlServicer) -> None:
 
 
 async def test_labels_and_payload_can_be_updated(control: ControlServicer) -> None:
-    await extend(control)
-    one = await create(control, payload=PAYLOAD)
-    labelled = await update(control, one, annotations={"name": "d1", "labels": {"a": "1"}})
+    await create_extension(control)
+    resource = await create(control, payload=PAYLOAD)
+    labelled = await update(control, resource, annotations={"name": "d1", "labels": {"a": "1"}})
     assert b"v" == labelled.payload.value
-    loaded = await update(control, labelled, payload={"value": b"w"})
-    assert b"w" == loaded.payload.value
-    assert {"a": "1"} == dict(loaded.annotations.labels)
+    updated = await update(control, labelled, payload={"value": b"w"})
+    assert b"w" == updated.payload.value
+    assert {"a": "1"} == dict(updated.annotations.labels)
 
 
-async def test_a_resource_keeps_its_name(control: ControlServicer) -> None:
-    await extend(control)
-    one = await create(control)
-    told = await call_error(update(control, one, annotations={"name": "d2"}))
-    assert (INVALID, "cannot change resource name") == told
+async def test_resource_cannot_be_renamed(control: ControlServicer) -> None:
+    await create_extension(control)
+    resource = await create(control)
+    error = await call_error(update(control, resource, annotations={"name": "d2"}))
+    assert (INVALID, "cannot change resource name") == error
 
 
-async def test_update_needs_id_and_the_version_that_it_changes(
+async def test_update_requires_id_and_current_version(
     control: ControlServicer,
 ) -> None:
-    await extend(control)
-    one = await create(control)
-    both = INVALID, "must include ID and version"
-    assert both == await call_error(update(control, one, resource_id=""))
-    request = api.UpdateResourceRequest(resource_id=one.id)
-    assert both == await call_error(control.UpdateResource(request, None))
-    told = await call_error(update(control, one, resource_id="no"))
-    assert (Status.NOT_FOUND, "resource no not found") == told
-    await update(control, one)
-    assert (INVALID, "update out of sequence") == await call_error(update(control, one))
+    await create_extension(control)
+    resource = await create(control)
+    required = INVALID, "must include ID and version"
+    assert required == await call_error(update(control, resource, resource_id=""))
+    request = api.UpdateResourceRequest(resource_id=resource.id)
+    assert required == await call_error(control.UpdateResource(request, None))
+    error = await call_error(update(control, resource, resource_id="no"))
+    assert (Status.NOT_FOUND, "resource no not found") == error
+    await update(control, resource)
+    assert (INVALID, "update out of sequence") == await call_error(update(control, resource))
 
 
-async def test_a_resource_of_no_kind_cannot_be_updated(
+async def test_resource_of_unregistered_kind_cannot_be_updated(
     control: ControlServicer, store: Store
 ) -> None:
-    one = builders.resource("gone")
-    await put(store, one)
-    told = await call_error(update(control, one))
-    assert (Status.UNKNOWN, "object kind is unregistered") == told
+    resource = builders.resource("gone")
+    await put(store, resource)
+    error = await call_error(update(control, resource))
+    assert (Status.UNKNOWN, "object kind is unregistered") == error
 
 
 @pytest.mark.parametrize(
-    ("filters", "found"),
+    ("filters", "expected"),
     [
         ({}, ["d1", "d2", "t1"]),
         ({"kind": "disk"}, ["d1", "d2"]),
@@ -189,12 +189,12 @@ async def test_a_resource_of_no_kind_cannot_be_updated(
     ],
 )
 async def test_filters_are_a_union_within_one_kind(
-    control: ControlServicer, filters: dict[str, Any], found: list[str]
+    control: ControlServicer, filters: dict[str, Any], expected: list[str]
 ) -> None:
-    await extend(control, "disk")
-    await extend(control, "tape")
+    await create_extension(control, "disk")
+    await create_extension(control, "tape")
     await create(control, "d1")
     await create(control, annotations={"name": "d2", "labels": {"a": "1"}})
     await create(control, "t1", "tape")
-    answer = await control.ListResources(api.ListResourcesRequest(filters=filters), None)
-    assert found == sorted(one.annotations.name for one in answer.resources)
+    response = await control.ListResources(api.ListResourcesRequest(filters=filters), None)
+    assert expected == sorted(resource.annotations.name for resource in response.resources)

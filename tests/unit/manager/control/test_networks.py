@@ -1,4 +1,4 @@
-"""Network calls."""
+"""Tests for the network handlers."""
 
 from typing import Any
 
@@ -25,11 +25,11 @@ INGRESS = {"annotations": {"name": "ingress"}, "ingress": True}
 
 async def create(control: ControlServicer, name: str = "net", **fields: Any) -> api.Network:
     spec = api.NetworkSpec(**({"annotations": {"name": name}} | fields))
-    answer = await control.CreateNetwork(api.CreateNetworkRequest(spec=spec), None)
-    return answer.network
+    response = await control.CreateNetwork(api.CreateNetworkRequest(spec=spec), None)
+    return response.network
 
 
-def removal(control: ControlServicer, network: api.Network) -> Any:
+def remove(control: ControlServicer, network: api.Network) -> Any:
     return control.RemoveNetwork(api.RemoveNetworkRequest(network_id=network.id), None)
 
 
@@ -37,19 +37,19 @@ def ipam(subnet: str, **fields: str) -> dict[str, Any]:
     return {"ipam": {"configs": [{"subnet": subnet, **fields}]}}
 
 
-async def test_a_network_is_created_as_sent(control: ControlServicer, store: Store) -> None:
+async def test_create_network(control: ControlServicer, store: Store) -> None:
     network = await create(control, **ipam("10.1.0.0/16", range="10.1.2.0/24", gateway="10.1.0.1"))
     assert network == store.view().networks.get(network.id)
 
 
 NO_DRIVER = (
-    "no node here has the network driver macvlan: services can be on their nodes' own"
-    " networks host, bridge and none"
+    "no node has the network driver macvlan: services can use the node-local networks host,"
+    " bridge and none"
 )
 
 
 @pytest.mark.parametrize(
-    ("fields", "sentence"),
+    ("fields", "message"),
     [
         ({"ingress": True, "attachable": True}, "ingress network cannot be attachable"),
         ({"name": ""}, "meta: name must be provided"),
@@ -77,118 +77,118 @@ NO_DRIVER = (
         ),
     ],
 )
-async def test_a_fault_is_an_invalid_argument(
-    control: ControlServicer, fields: dict[str, Any], sentence: str
+async def test_invalid_spec_is_rejected(
+    control: ControlServicer, fields: dict[str, Any], message: str
 ) -> None:
-    assert (INVALID, sentence) == await call_error(create(control, **fields))
+    assert (INVALID, message) == await call_error(create(control, **fields))
 
 
-async def test_create_needs_a_spec(control: ControlServicer) -> None:
-    told = await call_error(control.CreateNetwork(api.CreateNetworkRequest(), None))
-    assert INVALID_ARGUMENT == told
+async def test_create_requires_spec(control: ControlServicer) -> None:
+    error = await call_error(control.CreateNetwork(api.CreateNetworkRequest(), None))
+    assert INVALID_ARGUMENT == error
 
 
-async def test_addresses_of_both_families_are_taken(control: ControlServicer) -> None:
+async def test_ipv4_and_ipv6_subnets_are_accepted(control: ControlServicer) -> None:
     assert (await create(control, "four", **ipam("10.1.2.3/16", gateway="::ffff:10.1.0.1"))).id
     assert (await create(control, "six", **ipam("2001:db8::/64", gateway="2001:db8::1"))).id
 
 
-async def test_predefined_networks_are_not_made_by_users(control: ControlServicer) -> None:
+async def test_users_cannot_create_predefined_networks(control: ControlServicer) -> None:
     annotations = {"name": "host", "labels": {PREDEFINED: ""}}
     status, _ = await call_error(create(control, annotations=annotations))
     assert Status.PERMISSION_DENIED == status
 
 
-async def test_a_name_that_is_taken_is_unknown(control: ControlServicer) -> None:
+async def test_name_conflict_has_unknown_status(control: ControlServicer) -> None:
     await create(control, "net")
-    told = await call_error(create(control, "NET"))
-    assert (Status.UNKNOWN, "name conflicts with an existing object") == told
+    error = await call_error(create(control, "NET"))
+    assert (Status.UNKNOWN, "name conflicts with an existing object") == error
 
 
-async def test_there_is_one_ingress_network(control: ControlServicer) -> None:
+async def test_second_ingress_network_is_rejected(control: ControlServicer) -> None:
     first = await create(control, ingress=True)
-    sentence = f"ingress network ({first.id}) is already present"
-    told = await call_error(create(control, "other", ingress=True))
-    assert (Status.ALREADY_EXISTS, sentence) == told
+    message = f"ingress network ({first.id}) is already present"
+    error = await call_error(create(control, "other", ingress=True))
+    assert (Status.ALREADY_EXISTS, message) == error
 
 
-async def test_get_and_remove_need_an_id_that_exists(control: ControlServicer) -> None:
+async def test_get_and_remove_require_existing_id(control: ControlServicer) -> None:
     network = await create(control)
     request = api.GetNetworkRequest(network_id=network.id)
     assert network == (await control.GetNetwork(request, None)).network
-    await removal(control, network)
+    await remove(control, network)
     for method, kind in (
         (control.GetNetwork, api.GetNetworkRequest),
         (control.RemoveNetwork, api.RemoveNetworkRequest),
     ):
         assert INVALID_ARGUMENT == await call_error(method(kind(), None))
-        told = await call_error(method(kind(network_id=network.id), None))
-        assert (Status.NOT_FOUND, f"network {network.id} not found") == told
+        error = await call_error(method(kind(network_id=network.id), None))
+        assert (Status.NOT_FOUND, f"network {network.id} not found") == error
 
 
-async def test_a_network_in_use_stays(control: ControlServicer, store: Store) -> None:
+async def test_network_in_use_cannot_be_removed(control: ControlServicer, store: Store) -> None:
     network = await create(control)
     spec = {"container": {"image": "i"}, "networks": [{"target": network.id}]}
     service = await stored_service(store, task_spec=api.TaskSpec(**spec))
-    sentence = f"network {network.id} is in use by service {service.id}"
-    assert (PRECONDITION, sentence) == await call_error(removal(control, network))
+    message = f"network {network.id} is in use by service {service.id}"
+    assert (PRECONDITION, message) == await call_error(remove(control, network))
 
     await store.update(lambda tx: tx.services.delete(service.id))
     task = builders.task(spec=spec, state=api.TaskState.RUNNING)
     await put(store, task)
-    sentence = f"network {network.id} is in use by task {task.id}"
-    assert (PRECONDITION, sentence) == await call_error(removal(control, network))
+    message = f"network {network.id} is in use by task {task.id}"
+    assert (PRECONDITION, message) == await call_error(remove(control, network))
 
     await store.update(lambda tx: tx.tasks.delete(task.id))
     await put(store, builders.task(spec=spec, state=api.TaskState.SHUTDOWN))
-    await removal(control, network)
+    await remove(control, network)
     assert store.view().networks.get(network.id) is None
 
 
-async def test_the_ingress_network_stays_while_a_port_needs_it(
+async def test_ingress_network_in_use_cannot_be_removed(
     control: ControlServicer, store: Store
 ) -> None:
     network = await create(control, **INGRESS)
     service = await stored_service(store)
 
     def publish(tx: Any) -> Any:
-        own = tx.services.copy(service.id)
-        own.spec.endpoint.ports.add(target_port=80)
-        return tx.services.update(own)
+        copy = tx.services.copy(service.id)
+        copy.spec.endpoint.ports.add(target_port=80)
+        return tx.services.update(copy)
 
     await store.update(publish)
-    sentence = f"ingress network cannot be removed because service {service.id} depends on it"
-    assert (PRECONDITION, sentence) == await call_error(removal(control, network))
+    message = f"ingress network cannot be removed because service {service.id} depends on it"
+    assert (PRECONDITION, message) == await call_error(remove(control, network))
     await store.update(lambda tx: tx.services.delete(service.id))
-    await removal(control, network)
+    await remove(control, network)
     assert [] == store.view().networks.find()
 
 
-async def test_predefined_networks_stay(control: ControlServicer, store: Store) -> None:
+async def test_predefined_network_cannot_be_removed(control: ControlServicer, store: Store) -> None:
     network = builders.network("host", labels={PREDEFINED: "true"})
     await put(store, network)
-    sentence = f"network {network.id} (host) is a swarm predefined network and cannot be removed"
-    assert (PRECONDITION, sentence) == await call_error(removal(control, network))
+    message = f"network {network.id} (host) is a swarm predefined network and cannot be removed"
+    assert (PRECONDITION, message) == await call_error(remove(control, network))
 
 
-async def test_filters_of_several_kinds_must_all_be_met(control: ControlServicer) -> None:
+async def test_list_requires_all_filters_to_match(control: ControlServicer) -> None:
     web = await create(control, annotations={"name": "web", "labels": {"a": "1"}})
     await create(control, "db")
 
-    async def listed(**filters: Any) -> list[str]:
-        answer = await control.ListNetworks(api.ListNetworksRequest(filters=filters), None)
-        return names(answer.networks)
+    async def list_names(**filters: Any) -> list[str]:
+        response = await control.ListNetworks(api.ListNetworksRequest(filters=filters), None)
+        return names(response.networks)
 
-    assert ["db", "web"] == await listed()
-    assert ["web"] == await listed(names=["web"], labels={"a": ""})
-    assert [] == await listed(names=["WEB"])
-    assert ["db"] == await listed(name_prefixes=["d"])
-    assert [] == await listed(name_prefixes=["d"], id_prefixes=[web.id])
+    assert ["db", "web"] == await list_names()
+    assert ["web"] == await list_names(names=["web"], labels={"a": ""})
+    assert [] == await list_names(names=["WEB"])
+    assert ["db"] == await list_names(name_prefixes=["d"])
+    assert [] == await list_names(name_prefixes=["d"], id_prefixes=[web.id])
 
 
 @pytest.fixture
 async def engine(store: Store) -> None:
-    """One that carries networks, as a node."""
+    """Add a Docker Engine node with the standard network drivers."""
     node = builders.node()
     for name in ("bridge", "host", "macvlan", "null", "overlay"):
         node.description.engine.plugins.add(type="Network", name=name)
@@ -196,24 +196,24 @@ async def engine(store: Store) -> None:
 
 
 @pytest.mark.usefixtures("engine")
-async def test_engines_make_networks_of_their_own_drivers_themselves(
+async def test_engine_driver_config_is_passed_through(
     control: ControlServicer,
 ) -> None:
     driver = {"name": "macvlan", "options": {"parent": "eth1"}}
-    made = await create(control, driver_config=driver, network="cards", **ipam("192.0.2.0/24"))
-    assert (driver["name"], "cards") == (made.driver_state.name, made.spec.network)
-    assert driver["options"] == dict(made.driver_state.options)
-    assert made.ipam.HasField("driver")  # an engine ends without a look at that
-    assert ["192.0.2.0/24"] == [one.subnet for one in made.ipam.configs]
+    network = await create(control, driver_config=driver, network="cards", **ipam("192.0.2.0/24"))
+    assert (driver["name"], "cards") == (network.driver_state.name, network.spec.network)
+    assert driver["options"] == dict(network.driver_state.options)
+    assert network.ipam.HasField("driver")  # Docker Engine crashes if this is unset
+    assert ["192.0.2.0/24"] == [config.subnet for config in network.ipam.configs]
 
 
 @pytest.mark.usefixtures("engine")
 @pytest.mark.parametrize("name", ["null", "weave"])
-async def test_a_driver_that_no_engine_has_is_refused_with_those_there(
+async def test_unknown_driver_error_lists_available_drivers(
     control: ControlServicer, name: str
 ) -> None:
-    sentence = (
-        f"no Docker Engine here has the network driver {name}, but bridge, host, macvlan and"
+    message = (
+        f"no Docker Engine has the network driver {name}; available: bridge, host, macvlan and"
         " overlay"
     )
-    assert (INVALID, sentence) == await call_error(create(control, driver_config={"name": name}))
+    assert (INVALID, message) == await call_error(create(control, driver_config={"name": name}))

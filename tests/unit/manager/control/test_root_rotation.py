@@ -1,4 +1,4 @@
-"""What a request for another root CA makes of the cluster's, and when it is refused."""
+"""Tests for root CA changes in cluster updates."""
 
 import pytest
 from cryptography import x509
@@ -21,19 +21,19 @@ OLD, NEXT, OTHER = (RootCA.create(START) for _ in range(3))
 URL = "https://ca.example:8888/api/v1/cfssl/sign"
 
 
-def cluster(root: RootCA = OLD, *, key: bool = True, following: RootCA | None = None):
-    made = api.Cluster(
+def cluster(root: RootCA = OLD, *, key: bool = True, next_root: RootCA | None = None):
+    result = api.Cluster(
         root_ca=api.RootCA(
             ca_cert=root.certificate_pem, ca_key=root.key_pem if key else b"", ca_cert_hash="h"
         )
     )
-    if following is not None:
-        made.root_ca.root_rotation.ca_cert = following.certificate_pem
-        made.root_ca.root_rotation.ca_key = following.key_pem
-    return made
+    if next_root is not None:
+        result.root_ca.root_rotation.ca_cert = next_root.certificate_pem
+        result.root_ca.root_rotation.ca_key = next_root.key_pem
+    return result
 
 
-def given(root: RootCA, *, key: bool = True, **fields) -> api.CAConfig:
+def signing_config(root: RootCA, *, key: bool = True, **fields) -> api.CAConfig:
     return api.CAConfig(
         signing_ca_cert=root.certificate_pem,
         signing_ca_key=root.key_pem if key else b"",
@@ -41,8 +41,8 @@ def given(root: RootCA, *, key: bool = True, **fields) -> api.CAConfig:
     )
 
 
-def same_key(root: RootCA) -> bytes:
-    """Another certificate of the same root's key."""
+def reissue(root: RootCA) -> bytes:
+    """Return a new certificate for the same root key."""
     key, old = load_pem_private_key(root.key_pem, None), parse_chain(root.certificate_pem)[0]
     builder = x509.CertificateBuilder(
         old.subject, old.subject, key.public_key(), old.serial_number + 1
@@ -54,86 +54,86 @@ def same_key(root: RootCA) -> bytes:
     return builder.sign(key, hashes.SHA256()).public_bytes(Encoding.PEM)
 
 
-def test_a_request_that_says_nothing_changes_nothing():
-    present = cluster()
-    assert present.root_ca == desired_root(present, api.CAConfig(), [], START)
+def test_empty_config_keeps_root():
+    current = cluster()
+    assert current.root_ca == desired_root(current, api.CAConfig(), [], START)
 
 
-def test_a_forced_rotation_begins_with_a_root_made_here():
+def test_forced_rotation_generates_root():
     root = desired_root(cluster(), api.CAConfig(force_rotate=3), [], START)
-    following = root.root_rotation
+    next_root = root.root_rotation
     assert (OLD.certificate_pem, 3) == (root.ca_cert, root.last_forced_rotation)
-    assert following.ca_cert not in (b"", OLD.certificate_pem)
-    RootCA(following.ca_cert, following.ca_key).signer()
+    assert next_root.ca_cert not in (b"", OLD.certificate_pem)
+    RootCA(next_root.ca_cert, next_root.ca_key).signer()
 
 
-def test_the_intermediate_leads_from_the_next_root_to_the_present_one():
-    root = desired_root(cluster(), given(NEXT), [], START)
+def test_intermediate_chains_new_root_to_current_root():
+    root = desired_root(cluster(), signing_config(NEXT), [], START)
     intermediate = parse_chain(root.root_rotation.cross_signed_ca_cert)
     check_chain(intermediate, parse_chain(OLD.certificate_pem))
     assert parse_chain(NEXT.certificate_pem)[0].public_key() == intermediate[0].public_key()
 
 
-def test_white_space_around_a_root_is_no_other_root():
-    config = given(NEXT)
+def test_whitespace_around_certificate_is_ignored():
+    config = signing_config(NEXT)
     config.signing_ca_cert = b"\n\n" + config.signing_ca_cert + b"\n"
     root = desired_root(cluster(), config, [], START)
     assert NEXT.certificate_pem == root.root_rotation.ca_cert
 
 
-def test_the_present_root_calls_a_rotation_off():
-    root = desired_root(cluster(following=NEXT), given(OLD), [], START)
+def test_current_root_cancels_rotation():
+    root = desired_root(cluster(next_root=NEXT), signing_config(OLD), [], START)
     assert not root.HasField("root_rotation")
     assert OLD.key_pem == root.ca_key
 
 
-def test_the_next_root_again_lets_the_rotation_go_on():
-    present = desired_root(cluster(), given(NEXT), [], START)
-    again = desired_root(api.Cluster(root_ca=present), given(NEXT), [], START)
-    assert present == again
+def test_pending_root_continues_rotation():
+    current = desired_root(cluster(), signing_config(NEXT), [], START)
+    again = desired_root(api.Cluster(root_ca=current), signing_config(NEXT), [], START)
+    assert current == again
 
 
-def test_another_root_takes_the_place_of_the_next():
-    root = desired_root(cluster(following=NEXT), given(OTHER), [], START)
+def test_different_root_replaces_pending_root():
+    root = desired_root(cluster(next_root=NEXT), signing_config(OTHER), [], START)
     assert OTHER.certificate_pem == root.root_rotation.ca_cert
 
 
-def test_a_key_that_arrives_makes_an_external_root_our_own():
-    root = desired_root(cluster(key=False), given(OLD), [], START)
+def test_key_can_be_added_to_external_root():
+    root = desired_root(cluster(key=False), signing_config(OLD), [], START)
     assert OLD.key_pem == root.ca_key
 
 
 @pytest.mark.parametrize(
-    ("config", "words"),
+    ("config", "message"),
     [
         (api.CAConfig(signing_ca_key=OLD.key_pem), "signing CA cert must also be provided"),
         (api.CAConfig(signing_ca_cert=b"garbage"), "not a certificate"),
-        (given(RootCA(NEXT.certificate_pem, OTHER.key_pem)), "does not belong"),
-        (given(RootCA(NEXT.certificate_pem + OTHER.certificate_pem, b"x")), "multiple"),
-        (given(NEXT, key=False), "reachable external CA corresponding to the desired"),
-        (given(RootCA.create(START - 19.5 * 365 * 24 * 3600)), "expires too soon"),
-        (given(RootCA.create(START + 7200)), "not valid yet"),
-        (given(RootCA(same_key(OLD), OLD.key_pem)), "identical key"),
+        (signing_config(RootCA(NEXT.certificate_pem, OTHER.key_pem)), "does not belong"),
+        (signing_config(RootCA(NEXT.certificate_pem + OTHER.certificate_pem, b"x")), "multiple"),
+        (signing_config(NEXT, key=False), "reachable external CA corresponding to the desired"),
+        (signing_config(RootCA.create(START - 19.5 * 365 * 24 * 3600)), "expires too soon"),
+        (signing_config(RootCA.create(START + 7200)), "not valid yet"),
+        (signing_config(RootCA(reissue(OLD), OLD.key_pem)), "identical key"),
         (
             api.CAConfig(external_cas=[api.ExternalCA(url=URL)]),
             "reachable external CA corresponding to the current",
         ),
     ],
 )
-def test_what_could_not_work_is_refused(config: api.CAConfig, words: str):
-    with pytest.raises(InvalidArgumentError, match=words):
+def test_invalid_config_is_rejected(config: api.CAConfig, message: str):
+    with pytest.raises(InvalidArgumentError, match=message):
         desired_root(cluster(), config, [], START)
 
 
-def test_a_node_certificate_makes_no_root():
+def test_leaf_certificate_is_rejected_as_root():
     leaf = make_certificates(OLD, START)
     config = api.CAConfig(signing_ca_cert=leaf.certificate_pem, signing_ca_key=leaf.key_pem)
     with pytest.raises(InvalidArgumentError, match="was not signed by"):
         desired_root(cluster(), config, [], START)
 
 
-def test_an_external_ca_that_answers_is_taken():
-    config = given(NEXT, key=False)
+def test_reachable_external_ca_is_accepted():
+    config = signing_config(NEXT, key=False)
     config.external_cas.add(url=URL, ca_cert=NEXT.certificate_pem)
     reachable = endpoints(config.external_cas, OLD.certificate_pem)
     assert [(URL, NEXT.certificate_pem)] == reachable
@@ -141,15 +141,17 @@ def test_an_external_ca_that_answers_is_taken():
     assert (NEXT.certificate_pem, b"") == (root.root_rotation.ca_cert, root.root_rotation.ca_key)
 
 
-def test_from_one_external_ca_to_another_there_is_no_way():
-    config = given(NEXT, key=False)
+def test_rotation_between_external_cas_is_rejected():
+    config = signing_config(NEXT, key=False)
     reachable = [(URL, OLD.certificate_pem), (URL, NEXT.certificate_pem)]
     with pytest.raises(InvalidArgumentError, match="from one external CA to a different"):
         desired_root(cluster(key=False), config, reachable, START)
 
 
-def test_an_external_ca_is_asked_to_cross_sign_where_the_present_key_is_not_here():
+def test_missing_root_key_requires_external_cross_signing():
     reachable = [(URL, OLD.certificate_pem)]
-    root = desired_root(cluster(key=False), given(NEXT), reachable, START)
+    root = desired_root(cluster(key=False), signing_config(NEXT), reachable, START)
     assert needs_external_cross_signing(root)
-    assert not needs_external_cross_signing(desired_root(cluster(), given(NEXT), [], START))
+    assert not needs_external_cross_signing(
+        desired_root(cluster(), signing_config(NEXT), [], START)
+    )

@@ -1,4 +1,4 @@
-"""Which service specs are refused, with which status and sentence."""
+"""Tests for the status codes and messages of service spec validation."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ CONFIG = {"config_id": "i", "config_name": "n", "file": {"name": "f"}}
 SECRET = {"secret_id": "i", "secret_name": "n", "file": {"name": "f"}}
 PAYLOAD = {"type_url": "type.x/y", "value": b"v"}
 MALFORMED = {"seconds": 1, "nanos": -1}
-MALFORMED_TOLD = "duration: seconds: 1, nanos: -1: seconds and nanos have different signs"
+MALFORMED_ERROR = "duration: seconds: 1, nanos: -1: seconds and nanos have different signs"
 NOT_LISTED = "but that config isn't in config references with RuntimeTarget"
 RATIO = "TaskSpec: update-maxfailureratio cannot be less than 0 or bigger than 1"
 
@@ -45,7 +45,7 @@ def too_short(name: str) -> str:
     return f"ContainerSpec: {name} in HealthConfig cannot be less than 1ms"
 
 
-REFUSED: list[tuple[dict[str, Any], str]] = [
+INVALID_SPECS: list[tuple[dict[str, Any], str]] = [
     # names
     ({"name": ""}, "meta: name must be provided"),
     ({"name": "a.b"}, "name must be valid as a DNS name component"),
@@ -163,22 +163,22 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
 ]
 
 
-@pytest.mark.parametrize(("fields", "sentence"), REFUSED)
-def test_a_fault_is_an_invalid_argument(fields: dict[str, Any], sentence: str) -> None:
-    assert (INVALID, sentence) == check_error(check_service_spec, spec(**fields))
+@pytest.mark.parametrize(("fields", "message"), INVALID_SPECS)
+def test_invalid_spec_is_rejected(fields: dict[str, Any], message: str) -> None:
+    assert (INVALID, message) == check_error(check_service_spec, spec(**fields))
 
 
 @pytest.mark.parametrize(
-    ("fields", "status", "sentence"),
+    ("fields", "status", "message"),
     [
-        (restart(delay=MALFORMED), Status.UNKNOWN, MALFORMED_TOLD),
-        (restart(window=MALFORMED), Status.UNKNOWN, MALFORMED_TOLD),
-        (health(timeout=MALFORMED), Status.UNKNOWN, MALFORMED_TOLD),
-        ({"update": {"monitor": MALFORMED}}, Status.UNKNOWN, MALFORMED_TOLD),
+        (restart(delay=MALFORMED), Status.UNKNOWN, MALFORMED_ERROR),
+        (restart(window=MALFORMED), Status.UNKNOWN, MALFORMED_ERROR),
+        (health(timeout=MALFORMED), Status.UNKNOWN, MALFORMED_ERROR),
+        ({"update": {"monitor": MALFORMED}}, Status.UNKNOWN, MALFORMED_ERROR),
         (
             {"rollback": {"delay": MALFORMED}},
             Status.INTERNAL,
-            f"error unmarshalling request: {MALFORMED_TOLD}",
+            f"error unmarshalling request: {MALFORMED_ERROR}",
         ),
         (
             placement("node.id"),
@@ -193,10 +193,10 @@ def test_a_fault_is_an_invalid_argument(fields: dict[str, Any], sentence: str) -
         ),
     ],
 )
-def test_some_faults_have_statuses_of_their_own(
-    fields: dict[str, Any], status: Status, sentence: str
+def test_some_errors_use_other_status_codes(
+    fields: dict[str, Any], status: Status, message: str
 ) -> None:
-    assert (status, sentence) == check_error(check_service_spec, spec(**fields))
+    assert (status, message) == check_error(check_service_spec, spec(**fields))
 
 
 @pytest.mark.parametrize(
@@ -230,26 +230,26 @@ def test_some_faults_have_statuses_of_their_own(
         {"networks": [{"target": "nosuchnet"}]},
     ],
 )
-def test_whatever_clients_send_and_swarmkit_takes_is_taken(fields: dict[str, Any]) -> None:
+def test_specs_accepted_by_swarmkit_are_accepted(fields: dict[str, Any]) -> None:
     assert check_error(check_service_spec, spec(**fields)) is None
 
 
-def test_the_first_of_several_faults_is_told() -> None:
+def test_first_problem_is_reported() -> None:
     ports = endpoint({"published_port": 1}, {"published_port": 1})
-    faulty = spec(**container(image=""), update={"max_failure_ratio": 3}, **ports)
-    told = [check_error(check_service_spec, faulty)]
-    faulty.task.container.image = "img"
-    told.append(check_error(check_service_spec, faulty))
-    faulty.update.max_failure_ratio = 0
-    told.append(check_error(check_service_spec, faulty))
+    invalid = spec(**container(image=""), update={"max_failure_ratio": 3}, **ports)
+    errors = [check_error(check_service_spec, invalid)]
+    invalid.task.container.image = "img"
+    errors.append(check_error(check_service_spec, invalid))
+    invalid.update.max_failure_ratio = 0
+    errors.append(check_error(check_service_spec, invalid))
     assert [
         (INVALID, "ContainerSpec: image reference must be provided"),
         (INVALID, RATIO),
         (INVALID, "EndpointSpec: duplicate published ports provided"),
-    ] == told
+    ] == errors
 
 
-def test_references_are_looked_at_one_after_the_other() -> None:
+def test_references_are_validated_in_order() -> None:
     first, second = {"secret_id": "i", "secret_name": "n"}, {"secret_id": "i"}
-    told = check_error(check_service_spec, spec(**container(secrets=[first, second])))
-    assert (INVALID, "malformed secret reference, no target provided") == told
+    error = check_error(check_service_spec, spec(**container(secrets=[first, second])))
+    assert (INVALID, "malformed secret reference, no target provided") == error

@@ -1,4 +1,4 @@
-"""A store, a volume manager over it, and a real plugin, for the tests of this folder."""
+"""A test cluster with a store, a volume manager and a real CSI plugin."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -22,104 +22,108 @@ RUNNING = api.TaskState.RUNNING
 
 
 def volume(name: str = "data", **fields: Any) -> api.Volume:
-    """Of the plugin `dirs`, for one task on one node, unless told otherwise."""
+    """Build a volume for the `dirs` plugin, by default for one task on one node."""
     mode = {"scope": Scope.SINGLE_NODE, "sharing": Sharing.NONE, "mount": {}}
     spec = {"driver": {"name": "dirs"}, "access_mode": mode, **fields}
-    built = builders.volume(name)
-    built.spec.MergeFrom(api.VolumeSpec(**spec))
-    return built
+    result = builders.volume(name)
+    result.spec.MergeFrom(api.VolumeSpec(**spec))
+    return result
 
 
 def node(name: str = "n1") -> api.Node:
-    """A node that reports the plugin, which calls it csi-NAME."""
-    built = builders.node(name)
-    built.id = name
-    built.description.csi_info.add(plugin_name="dirs", node_id=f"csi-{name}")
-    return built
+    """Build a node that reports the plugin, with the CSI node ID csi-NAME."""
+    result = builders.node(name)
+    result.id = name
+    result.description.csi_info.add(plugin_name="dirs", node_id=f"csi-{name}")
+    return result
 
 
-def task(of: api.Volume, on: str = "n1", state: int = RUNNING) -> api.Task:
-    """A task that was given the volume."""
-    mount = {"type": api.Mount.Type.CLUSTER, "source": of.spec.annotations.name, "target": "/d"}
+def task(source: api.Volume, on: str = "n1", state: int = RUNNING) -> api.Task:
+    """Build a task that uses the volume."""
+    mount = {"type": api.Mount.Type.CLUSTER, "source": source.spec.annotations.name, "target": "/d"}
     spec = api.TaskSpec(container=builders.container(mounts=[mount]))
-    built = builders.task(state=state, node_id=on, spec=spec)
-    built.volumes.add(id=of.id, source=of.spec.annotations.name, target="/d")
-    return built
+    result = builders.task(state=state, node_id=on, spec=spec)
+    result.volumes.add(id=source.id, source=source.spec.annotations.name, target="/d")
+    return result
 
 
 class Cluster:
-    """What a test sees and does."""
+    """Helpers that inspect and modify the store and the plugin."""
 
     def __init__(self, store: Store, driver: CsiDriver) -> None:
         self.store = store
         self.driver = driver
 
-    def volume(self, one: api.Volume) -> api.Volume | None:
-        return self.store.view().volumes.get(one.id)
+    def volume(self, volume: api.Volume) -> api.Volume | None:
+        return self.store.view().volumes.get(volume.id)
 
-    def states(self, one: api.Volume) -> dict[str, int]:
-        """Node id to publish state."""
-        found = self.volume(one)
-        return {} if found is None else {x.node_id: x.state for x in found.publish_status}
+    def states(self, volume: api.Volume) -> dict[str, int]:
+        """Return the volume's publish states by node ID."""
+        current = self.volume(volume)
+        return (
+            {}
+            if current is None
+            else {status.node_id: status.state for status in current.publish_status}
+        )
 
-    def message(self, one: api.Volume) -> str:
-        found = self.volume(one)
-        assert found is not None
-        return found.publish_status[0].message
+    def message(self, volume: api.Volume) -> str:
+        current = self.volume(volume)
+        assert current is not None
+        return current.publish_status[0].message
 
-    def failure(self, one: api.Volume) -> str:
-        found = self.volume(one)
-        assert found is not None
-        return "".join(each.val for each in found.spec.annotations.indices)
+    def failure(self, volume: api.Volume) -> str:
+        current = self.volume(volume)
+        assert current is not None
+        return "".join(index.val for index in current.spec.annotations.indices)
 
     def attached(self, name: str = "data") -> list[str]:
-        """To which nodes, as the plugin calls them."""
-        found = self.driver.volumes.get(f"vol-{name}", {})
-        return list(found.get("nodes", ()))
+        """Return the CSI node IDs that the volume is attached to."""
+        current = self.driver.volumes.get(f"vol-{name}", {})
+        return list(current.get("nodes", ()))
 
     async def add(self, *objects: Any) -> None:
         await store_helpers.add(self.store, *objects)
 
-    async def edit(self, one: Any, how: Callable[[Any], object]) -> None:
-        await store_helpers.edit(self.store, one, how)
+    async def edit(self, obj: Any, change: Callable[[Any], object]) -> None:
+        await store_helpers.edit(self.store, obj, change)
 
-    async def complete(self, one: api.Task) -> None:
-        await self.edit(one, lambda own: setattr(own.status, "state", api.TaskState.COMPLETE))
+    async def complete(self, task: api.Task) -> None:
+        await self.edit(task, lambda copy: setattr(copy.status, "state", api.TaskState.COMPLETE))
 
-    async def remove(self, one: Any) -> None:
-        await self.store.update(lambda tx: store_helpers.table(tx, one).delete(one.id))
+    async def remove(self, obj: Any) -> None:
+        await self.store.update(lambda tx: store_helpers.table(tx, obj).delete(obj.id))
 
-    async def report_unpublished(self, one: api.Volume, node_id: str = "n1") -> None:
-        """Say what the dispatcher says once the node reported it."""
+    async def report_unpublished(self, volume: api.Volume, node_id: str = "n1") -> None:
+        """Update the volume as the dispatcher does when a node has unpublished it."""
 
-        def change(own: api.Volume) -> None:
-            for status in own.publish_status:
+        def change(copy: api.Volume) -> None:
+            for status in copy.publish_status:
                 if status.node_id == node_id:
                     status.state = State.PENDING_UNPUBLISH
 
-        await self.edit(one, change)
+        await self.edit(volume, change)
 
     async def wait(self, condition: Callable[[], bool]) -> None:
         async with asyncio.timeout(60):
-            while not condition():  # noqa: ASYNC110  a plugin of another loop turn tells nobody
+            while not condition():  # noqa: ASYNC110 - the plugin has no event to wait for
                 await asyncio.sleep(0.005)
 
-    async def wait_states(self, one: api.Volume, **states: int) -> None:
-        await self.wait(lambda: self.states(one) == states)
+    async def wait_states(self, volume: api.Volume, **states: int) -> None:
+        await self.wait(lambda: self.states(volume) == states)
 
-    async def wait_deleted(self, one: api.Volume) -> None:
-        await self.wait(lambda: self.volume(one) is None)
+    async def wait_deleted(self, volume: api.Volume) -> None:
+        await self.wait(lambda: self.volume(volume) is None)
 
-    async def wait_created(self, one: api.Volume) -> None:
-        def is_made() -> bool:
-            found = self.volume(one)
-            return found is not None and found.HasField("volume_info")
+    async def wait_created(self, volume: api.Volume) -> None:
+        def is_created() -> bool:
+            current = self.volume(volume)
+            return current is not None and current.HasField("volume_info")
 
-        await self.wait(is_made)
+        await self.wait(is_created)
 
     @asynccontextmanager
     async def leading(self, linger_seconds: float = 0.1) -> AsyncIterator[None]:
-        """With a leader, which is killed in the end."""
+        """Run a volume manager, and cancel it when the block exits."""
         drivers = Drivers([f"dirs={self.driver.socket}"])
         manager = VolumeManager(
             self.store, drivers, SystemClock(), Random(0), linger_seconds=linger_seconds
@@ -134,7 +138,7 @@ class Cluster:
 
 @asynccontextmanager
 async def cluster(path: Path) -> AsyncIterator[Cluster]:
-    """Nobody leads yet; the plugin answers."""
+    """Provide a cluster with a running plugin but no leader."""
     async with (
         Store(MemoryBackend(), SystemClock()) as store,
         CsiDriver(path, path / "csi.sock") as driver,

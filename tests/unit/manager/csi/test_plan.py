@@ -1,4 +1,4 @@
-"""What a volume needs next, walked at random: tasks move, nodes go, calls are lost."""
+"""Property tests for volume planning with moving tasks, removed nodes and lost responses."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -11,8 +11,8 @@ from workers.manager.csi.plan import Action
 NODES = ("n1", "n2", "n3")
 
 
-class World:
-    """A volume in the store, where it really is attached, and where it is mounted."""
+class Model:
+    """A stored volume and the nodes on which it is actually attached and mounted."""
 
     def __init__(self, scope: int) -> None:
         self.volume = volume(access_mode={"scope": scope, "sharing": Sharing.ALL, "mount": {}})
@@ -23,14 +23,14 @@ class World:
         self.mounted: set[str] = set()
 
     def settle(self) -> bool:
-        """Whether that changed anything."""
+        """Update the publish statuses and return whether they changed."""
         before = list(self.volume.publish_status)
-        wanted = plan.publish_statuses(self.volume, self.needed, self.nodes.__contains__)
-        outcomes.set_statuses(self.volume, wanted)
-        return before != wanted
+        statuses = plan.publish_statuses(self.volume, self.needed, self.nodes.__contains__)
+        outcomes.set_statuses(self.volume, statuses)
+        return before != statuses
 
-    def act(self, *, answer_lost: bool = False) -> bool:
-        """Make the first call that is due; whether there was one."""
+    def act(self, *, response_lost: bool = False) -> bool:
+        """Execute the first pending call and return whether there was one."""
         steps = plan.steps(self.volume)
         if not steps:
             return False
@@ -38,23 +38,23 @@ class World:
         match step.action:
             case Action.CREATE:
                 self.exists = True
-                if not answer_lost:
+                if not response_lost:
                     outcomes.mark_created(self.volume, api.VolumeInfo(volume_id="disk"))
             case Action.PUBLISH:
                 self.attached.add(step.node_id)
-                if not answer_lost:
+                if not response_lost:
                     outcomes.mark_published(self.volume, step.node_id, {})
             case Action.UNPUBLISH:
-                assert step.node_id not in self.mounted, "detached under a node that has it mounted"
+                assert step.node_id not in self.mounted, "detached while still mounted"
                 self.attached.discard(step.node_id)
-                if not answer_lost:
+                if not response_lost:
                     outcomes.mark_unpublished(self.volume, step.node_id)
             case Action.DELETE:
-                raise AssertionError("nobody asked for it")
+                raise AssertionError("unexpected deletion")
         return True
 
-    def agents(self) -> bool:
-        """What agents do of what they were told, and report; whether that changed anything."""
+    def run_agents(self) -> bool:
+        """Mount and unmount as agents would, and return whether anything changed."""
         before = (set(self.mounted), self.volume.SerializeToString(deterministic=True))
         for status in self.volume.publish_status:
             if status.node_id in self.nodes and status.state == State.PUBLISHED:
@@ -65,62 +65,62 @@ class World:
         return before != (self.mounted, self.volume.SerializeToString(deterministic=True))
 
     def move(self, node_id: str) -> None:
-        """As the scheduler would: of a single scope, to one node at a time."""
+        """Add or remove a task on the node, respecting single-node scope like the scheduler."""
         if node_id in self.needed:
             self.needed.discard(node_id)
         elif node_id in self.nodes:
             is_single = self.volume.spec.access_mode.scope == Scope.SINGLE_NODE
             self.needed = {node_id} if is_single else self.needed | {node_id}
 
-    def lose(self, node_id: str) -> None:
+    def remove_node(self, node_id: str) -> None:
         self.nodes.discard(node_id)
         self.needed.discard(node_id)
         self.mounted.discard(node_id)
 
 
 MOVES = st.tuples(
-    st.sampled_from(["settle", "act", "lost answer", "agents", "move", "lose"]),
+    st.sampled_from(["settle", "act", "lost response", "agents", "move", "lose"]),
     st.sampled_from(NODES),
 )
 
 
 @settings(max_examples=200)
 @given(st.sampled_from([Scope.SINGLE_NODE, Scope.MULTI_NODE]), st.lists(MOVES, max_size=40))
-def test_it_is_where_it_is_needed_in_the_end_and_of_a_single_scope_never_in_two_places(
+def test_plan_converges_and_never_attaches_single_node_volume_twice(
     scope: int, moves: list[tuple[str, str]]
 ) -> None:
-    world = World(scope)
+    model = Model(scope)
     for move, node_id in moves:
         match move:
             case "settle":
-                world.settle()
+                model.settle()
             case "act":
-                world.act()
-            case "lost answer":
-                world.act(answer_lost=True)
+                model.act()
+            case "lost response":
+                model.act(response_lost=True)
             case "agents":
-                world.agents()
+                model.run_agents()
             case "move":
-                world.move(node_id)
+                model.move(node_id)
             case "lose":
-                world.lose(node_id)
-        assert scope == Scope.MULTI_NODE or len(world.attached) <= 1
+                model.remove_node(node_id)
+        assert scope == Scope.MULTI_NODE or len(model.attached) <= 1
     rounds = 0
-    while any([world.settle(), world.act(), world.agents()]):
+    while any([model.settle(), model.act(), model.run_agents()]):
         rounds += 1
-        assert rounds < 50, "it never comes to rest"
-        assert scope == Scope.MULTI_NODE or len(world.attached) <= 1
-    assert world.exists
-    assert {(x.node_id, x.state) for x in world.volume.publish_status} == {
-        (node_id, State.PUBLISHED) for node_id in world.needed
+        assert rounds < 50, "the plan did not converge"
+        assert scope == Scope.MULTI_NODE or len(model.attached) <= 1
+    assert model.exists
+    assert {(x.node_id, x.state) for x in model.volume.publish_status} == {
+        (node_id, State.PUBLISHED) for node_id in model.needed
     }
-    assert world.needed == world.attached == world.mounted
+    assert model.needed == model.attached == model.mounted
 
 
-def test_only_tasks_that_may_touch_it_need_it() -> None:
+def test_only_active_tasks_need_volume() -> None:
     data = volume()
     states = api.TaskState
-    found = {
+    in_use = {
         state: bool(plan.nodes_in_use([task(data, state=state)]))
         for state in (states.PENDING, states.ASSIGNED, states.RUNNING, states.COMPLETE)
     }
@@ -130,4 +130,4 @@ def test_only_tasks_that_may_touch_it_need_it() -> None:
         states.RUNNING: True,
         states.COMPLETE: False,
     }
-    assert expected == found
+    assert expected == in_use

@@ -1,4 +1,4 @@
-"""Volumes made, attached, detached and deleted at a real plugin."""
+"""Tests for the volume manager against a real CSI plugin."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -26,12 +26,12 @@ SHARED = {"scope": Scope.MULTI_NODE, "sharing": Sharing.ALL, "mount": {}}
 
 
 @pytest.fixture
-async def here(tmp_path: Path) -> AsyncIterator[Cluster]:
-    async with cluster(tmp_path) as found:
-        yield found
+async def env(tmp_path: Path) -> AsyncIterator[Cluster]:
+    async with cluster(tmp_path) as env:
+        yield env
 
 
-async def test_a_volume_is_made_as_its_spec_says(here: Cluster) -> None:
+async def test_volume_is_created_from_spec(env: Cluster) -> None:
     secret = builders.secret("password")
     secret.spec.data = b"1234"
     data = volume(
@@ -40,221 +40,219 @@ async def test_a_volume_is_made_as_its_spec_says(here: Cluster) -> None:
         secrets=[{"key": "pass", "secret": secret.id}],
         AccessibilityRequirements={"requisite": [{"segments": {"zone": "a"}}]},
     )
-    await here.add(secret, data)
-    async with here.leading():
-        await here.wait_created(data)
-    made = here.driver.volumes["vol-data"]
-    assert {"speed": "high"} == made["parameters"]
-    assert {"pass": "1234"} == made["secrets"]
-    assert ["a"] == made["zones"]
-    found = here.volume(data)
-    assert found is not None
-    info = found.volume_info
+    await env.add(secret, data)
+    async with env.leading():
+        await env.wait_created(data)
+    created = env.driver.volumes["vol-data"]
+    assert {"speed": "high"} == created["parameters"]
+    assert {"pass": "1234"} == created["secrets"]
+    assert ["a"] == created["zones"]
+    current = env.volume(data)
+    assert current is not None
+    info = current.volume_info
     assert ("vol-data", 1 << 30) == (info.volume_id, info.capacity_bytes)
     assert {"made": "yes"} == dict(info.volume_context)
-    assert [{"zone": "a"}] == [dict(one.segments) for one in info.accessible_topology]
+    assert [{"zone": "a"}] == [dict(topology.segments) for topology in info.accessible_topology]
 
 
-async def test_it_is_attached_where_a_task_needs_it_and_detached_when_none_does(
-    here: Cluster,
+async def test_volume_is_attached_and_detached_with_task(
+    env: Cluster,
 ) -> None:
     data = volume()
     web = task(data)
-    await here.add(node(), data, web)
-    async with here.leading():
-        await here.wait_states(data, n1=State.PUBLISHED)
-        assert ["csi-n1"] == here.attached()
-        found = here.volume(data)
-        assert found is not None
-        assert {"on": "csi-n1"} == dict(found.publish_status[0].publish_context)
-        await here.complete(web)
-        await here.wait_states(data, n1=State.PENDING_NODE_UNPUBLISH)
-        assert ["csi-n1"] == here.attached()  # the node has it mounted
-        await here.report_unpublished(data)
-        await here.wait_states(data)
-        assert [] == here.attached()
+    await env.add(node(), data, web)
+    async with env.leading():
+        await env.wait_states(data, n1=State.PUBLISHED)
+        assert ["csi-n1"] == env.attached()
+        current = env.volume(data)
+        assert current is not None
+        assert {"on": "csi-n1"} == dict(current.publish_status[0].publish_context)
+        await env.complete(web)
+        await env.wait_states(data, n1=State.PENDING_NODE_UNPUBLISH)
+        assert ["csi-n1"] == env.attached()  # the node has it mounted
+        await env.report_unpublished(data)
+        await env.wait_states(data)
+        assert [] == env.attached()
 
 
-async def test_a_task_that_is_restarted_on_its_node_finds_it_there_still(here: Cluster) -> None:
+async def test_volume_stays_published_across_task_restart(env: Cluster) -> None:
     data = volume()
     first = task(data)
-    await here.add(node(), data, first)
-    async with here.leading(linger_seconds=60):
-        await here.wait_states(data, n1=State.PUBLISHED)
-        await here.complete(first)
-        await here.add(task(data))
-        await here.add(other := volume("other"))
-        await here.wait_created(other)  # time has passed
-        assert {"n1": State.PUBLISHED} == here.states(data)
-        assert 1 == here.driver.calls.count("ControllerPublishVolume")
+    await env.add(node(), data, first)
+    async with env.leading(linger_seconds=60):
+        await env.wait_states(data, n1=State.PUBLISHED)
+        await env.complete(first)
+        await env.add(task(data))
+        await env.add(other := volume("other"))
+        await env.wait_created(other)  # time has passed
+        assert {"n1": State.PUBLISHED} == env.states(data)
+        assert 1 == env.driver.calls.count("ControllerPublishVolume")
 
 
-async def test_one_for_a_single_node_waits_until_the_other_node_let_go(here: Cluster) -> None:
+async def test_single_node_volume_waits_for_release(env: Cluster) -> None:
     data = volume()
     first, second = task(data), task(data, on="n2")
-    await here.add(node(), node("n2"), data, first)
-    async with here.leading():
-        await here.wait_states(data, n1=State.PUBLISHED)
-        await here.complete(first)
-        await here.add(second)
-        await here.wait_states(data, n1=State.PENDING_NODE_UNPUBLISH, n2=State.PENDING_PUBLISH)
-        await here.report_unpublished(data)
-        await here.wait_states(data, n2=State.PUBLISHED)
-        assert ["csi-n2"] == here.attached()
+    await env.add(node(), node("n2"), data, first)
+    async with env.leading():
+        await env.wait_states(data, n1=State.PUBLISHED)
+        await env.complete(first)
+        await env.add(second)
+        await env.wait_states(data, n1=State.PENDING_NODE_UNPUBLISH, n2=State.PENDING_PUBLISH)
+        await env.report_unpublished(data)
+        await env.wait_states(data, n2=State.PUBLISHED)
+        assert ["csi-n2"] == env.attached()
 
 
-async def test_one_for_many_nodes_is_attached_to_each_and_one_failure_holds_up_no_other(
-    here: Cluster,
+async def test_publish_failure_does_not_block_other_nodes(
+    env: Cluster,
 ) -> None:
     data = volume(access_mode=SHARED)
-    strange = builders.node("n2")
-    strange.id = "n2"  # it reports no plugin
-    nodes = [node(), strange, node("n3")]
-    await here.add(*nodes, data, *(task(data, on=one.id) for one in nodes))
-    async with here.leading():
-        await here.wait(lambda: ["csi-n1", "csi-n3"] == here.attached())
-        await here.wait(lambda: here.states(data).get("n2") == State.PENDING_PUBLISH)
-        late = here.volume(data)
+    without_plugin = builders.node("n2")
+    without_plugin.id = "n2"
+    nodes = [node(), without_plugin, node("n3")]
+    await env.add(*nodes, data, *(task(data, on=host.id) for host in nodes))
+    async with env.leading():
+        await env.wait(lambda: ["csi-n1", "csi-n3"] == env.attached())
+        await env.wait(lambda: env.states(data).get("n2") == State.PENDING_PUBLISH)
+        late = env.volume(data)
         assert late is not None
-        await here.wait(lambda: "node n2 does not report plugin dirs" in str(here.volume(data)))
-        await here.edit(
-            strange,
-            lambda own: own.description.csi_info.add(plugin_name="dirs", node_id="csi-n2"),
+        await env.wait(lambda: "node n2 does not report plugin dirs" in str(env.volume(data)))
+        await env.edit(
+            without_plugin,
+            lambda copy: copy.description.csi_info.add(plugin_name="dirs", node_id="csi-n2"),
         )
-        await here.wait(lambda: here.states(data)["n2"] == State.PUBLISHED)
+        await env.wait(lambda: env.states(data)["n2"] == State.PUBLISHED)
 
 
-async def test_what_failed_is_said_and_tried_again(here: Cluster) -> None:
+async def test_failures_are_recorded_and_retried(env: Cluster) -> None:
     data = volume()
-    await here.add(node(), data, task(data))
-    here.driver.set_faults(CreateVolume={"fails": "RESOURCE_EXHAUSTED"})
-    async with here.leading():
-        await here.wait(lambda: bool(here.failure(data)))
+    await env.add(node(), data, task(data))
+    env.driver.set_faults(CreateVolume={"fails": "RESOURCE_EXHAUSTED"})
+    async with env.leading():
+        await env.wait(lambda: bool(env.failure(data)))
         assert (
             "error creating volume: CSI plugin dirs refused CreateVolume: told to fail"
-            == here.failure(data)
+            == env.failure(data)
         )
-        here.driver.set_faults(ControllerPublishVolume={"fails": "INTERNAL"})
-        await here.wait(lambda: bool(here.states(data)) and bool(here.message(data)))
-        assert "" == here.failure(data)
-        here.driver.set_faults()
-        await here.wait_states(data, n1=State.PUBLISHED)
-        assert "" == here.message(data)
+        env.driver.set_faults(ControllerPublishVolume={"fails": "INTERNAL"})
+        await env.wait(lambda: bool(env.states(data)) and bool(env.message(data)))
+        assert "" == env.failure(data)
+        env.driver.set_faults()
+        await env.wait_states(data, n1=State.PUBLISHED)
+        assert "" == env.message(data)
 
 
-async def test_a_removed_volume_is_deleted_once_nobody_has_it(here: Cluster) -> None:
+async def test_removed_volume_is_deleted(env: Cluster) -> None:
     data = volume()
-    await here.add(data)
-    async with here.leading():
-        await here.wait_created(data)
-        here.driver.set_faults(DeleteVolume={"fails": "UNAVAILABLE"})
-        await here.edit(data, lambda own: setattr(own, "pending_delete", True))
-        await here.wait(lambda: "error deleting volume" in here.failure(data))
-        here.driver.set_faults()
-        await here.wait_deleted(data)
-    assert {} == here.driver.volumes
+    await env.add(data)
+    async with env.leading():
+        await env.wait_created(data)
+        env.driver.set_faults(DeleteVolume={"fails": "UNAVAILABLE"})
+        await env.edit(data, lambda copy: setattr(copy, "pending_delete", True))
+        await env.wait(lambda: "error deleting volume" in env.failure(data))
+        env.driver.set_faults()
+        await env.wait_deleted(data)
+    assert {} == env.driver.volumes
 
 
-async def test_a_volume_that_can_never_be_made_can_be_removed(here: Cluster) -> None:
+async def test_volume_that_failed_to_create_can_be_removed(env: Cluster) -> None:
     data = volume()
-    here.driver.set_faults(CreateVolume={"fails": "INVALID_ARGUMENT"})
-    await here.add(data)
-    async with here.leading():
-        await here.wait(lambda: bool(here.failure(data)))
-        await here.edit(data, lambda own: setattr(own, "pending_delete", True))
-        await here.wait_deleted(data)
+    env.driver.set_faults(CreateVolume={"fails": "INVALID_ARGUMENT"})
+    await env.add(data)
+    async with env.leading():
+        await env.wait(lambda: bool(env.failure(data)))
+        await env.edit(data, lambda copy: setattr(copy, "pending_delete", True))
+        await env.wait_deleted(data)
 
 
-async def test_a_node_that_is_removed_lets_go_by_that(here: Cluster) -> None:
+async def test_removed_node_releases_volume(env: Cluster) -> None:
     data, first = volume(), node()
     web = task(data)
-    await here.add(first, node("n2"), data, web)
-    async with here.leading():
-        await here.wait_states(data, n1=State.PUBLISHED)
-        await here.complete(web)
-        await here.remove(first)
-        await here.wait_states(data)
-    assert [] == here.attached()
+    await env.add(first, node("n2"), data, web)
+    async with env.leading():
+        await env.wait_states(data, n1=State.PUBLISHED)
+        await env.complete(web)
+        await env.remove(first)
+        await env.wait_states(data)
+    assert [] == env.attached()
 
 
-async def test_a_new_leader_detaches_the_last_node_also_when_it_does_not_know_it(
-    here: Cluster,
+async def test_new_leader_detaches_unknown_last_node(
+    env: Cluster,
 ) -> None:
     data, first = volume(), node()
     web = task(data)
-    await here.add(first, data, web)
-    async with here.leading():
-        await here.wait_states(data, n1=State.PUBLISHED)
-    await here.remove(first)
-    await here.remove(web)
-    async with here.leading():
-        await here.wait_states(data)
-    assert [] == here.attached()
+    await env.add(first, data, web)
+    async with env.leading():
+        await env.wait_states(data, n1=State.PUBLISHED)
+    await env.remove(first)
+    await env.remove(web)
+    async with env.leading():
+        await env.wait_states(data)
+    assert [] == env.attached()
 
 
 @pytest.mark.parametrize(
     "method",
     ["CreateVolume", "ControllerPublishVolume", "ControllerUnpublishVolume", "DeleteVolume"],
 )
-async def test_a_leader_killed_in_the_middle_of_a_call_is_taken_over_from(
-    here: Cluster, method: str
-) -> None:
+async def test_new_leader_resumes_interrupted_call(env: Cluster, method: str) -> None:
     data = volume()
     web = task(data)
-    await here.add(node(), data, web)
+    await env.add(node(), data, web)
 
-    async def live() -> None:
-        await here.wait_states(data, n1=State.PUBLISHED)
-        await here.complete(web)
-        await here.wait_states(data, n1=State.PENDING_NODE_UNPUBLISH)
-        await here.report_unpublished(data)
-        await here.wait_states(data)
-        await here.edit(data, lambda own: setattr(own, "pending_delete", True))
-        await here.wait_deleted(data)
+    async def run_lifecycle() -> None:
+        await env.wait_states(data, n1=State.PUBLISHED)
+        await env.complete(web)
+        await env.wait_states(data, n1=State.PENDING_NODE_UNPUBLISH)
+        await env.report_unpublished(data)
+        await env.wait_states(data)
+        await env.edit(data, lambda copy: setattr(copy, "pending_delete", True))
+        await env.wait_deleted(data)
 
-    here.driver.set_faults(**{method: {"hangs": 60}})
-    living = asyncio.create_task(live())
-    async with here.leading():
-        await here.wait(lambda: method in here.driver.calls)
-    here.driver.set_faults()
-    async with here.leading():
-        await living
-    assert {} == here.driver.volumes
+    env.driver.set_faults(**{method: {"hangs": 60}})
+    lifecycle = asyncio.create_task(run_lifecycle())
+    async with env.leading():
+        await env.wait(lambda: method in env.driver.calls)
+    env.driver.set_faults()
+    async with env.leading():
+        await lifecycle
+    assert {} == env.driver.volumes
 
 
-async def test_a_plugin_that_is_gone_and_back_is_found_again(here: Cluster, tmp_path: Path) -> None:
+async def test_manager_reconnects_to_restarted_plugin(env: Cluster, tmp_path: Path) -> None:
     data = volume()
-    async with here.leading():
-        await here.driver.__aexit__()
-        await here.add(data)
-        await here.wait(lambda: bool(here.failure(data)))
-        assert f"CSI plugin dirs does not answer at {tmp_path}/csi.sock" in here.failure(data)
-        async with here.driver:
-            await here.wait_created(data)
+    async with env.leading():
+        await env.driver.__aexit__()
+        await env.add(data)
+        await env.wait(lambda: bool(env.failure(data)))
+        assert f"CSI plugin dirs does not answer at {tmp_path}/csi.sock" in env.failure(data)
+        async with env.driver:
+            await env.wait_created(data)
 
 
-async def test_what_the_store_does_not_take_is_written_once_it_does(here: Cluster) -> None:
+async def test_failed_store_write_is_retried(env: Cluster) -> None:
     data = volume()
-    await here.add(data)
-    disk = here.store._backend
-    taken = disk.commit
+    await env.add(data)
+    disk = env.store._backend
+    commit = disk.commit
 
     async def full(*_: object) -> None:
         raise ResourceExhaustedError("the disk is full")
 
     disk.commit = full  # type: ignore[method-assign]
-    async with here.leading():
-        await here.wait(lambda: here.driver.calls.count("CreateVolume") > 1)
-        disk.commit = taken  # type: ignore[method-assign]
-        await here.wait_created(data)
+    async with env.leading():
+        await env.wait(lambda: env.driver.calls.count("CreateVolume") > 1)
+        disk.commit = commit  # type: ignore[method-assign]
+        await env.wait_created(data)
 
 
-async def test_a_plugin_that_nobody_named_is_told_by_name(here: Cluster) -> None:
+async def test_unknown_plugin_is_reported(env: Cluster) -> None:
     data = volume(driver={"name": "ebs"})
-    await here.add(data)
-    async with here.leading():
-        await here.wait(lambda: bool(here.failure(data)))
-    assert "no CSI plugin ebs on this host: start swarmd with --csi-plugin ebs=" in here.failure(
+    await env.add(data)
+    async with env.leading():
+        await env.wait(lambda: bool(env.failure(data)))
+    assert "no CSI plugin ebs on this host: start swarmd with --csi-plugin ebs=" in env.failure(
         data
     )
-    assert "(known: dirs)" in here.failure(data)
+    assert "(known: dirs)" in env.failure(data)

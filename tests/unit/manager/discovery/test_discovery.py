@@ -1,4 +1,4 @@
-"""What nodes are told of networks, nodes, services and tasks, and that they are told all of it."""
+"""Tests for the Discovery service."""
 
 import asyncio
 
@@ -16,89 +16,89 @@ from workers.manager.discovery.server import DiscoveryApi
 RUNNING, SHUTDOWN = api.TaskState.RUNNING, api.TaskState.SHUTDOWN
 
 
-def network(name: str = "front", carrier: str = networks.NODES, **spec) -> api.Network:
-    made = builders.network(name, **spec)
-    made.driver_state.name = carrier
-    return made
+def network(name: str = "front", driver: str = networks.NODES, **spec) -> api.Network:
+    result = builders.network(name, **spec)
+    result.driver_state.name = driver
+    return result
 
 
-def attachment(on: api.Network, address: str) -> api.NetworkAttachment:
-    return api.NetworkAttachment(network=on, addresses=[f"{address}/24"])
+def attachment(overlay: api.Network, address: str) -> api.NetworkAttachment:
+    return api.NetworkAttachment(network=overlay, addresses=[f"{address}/24"])
 
 
-def running(service: api.Service, slot: int, on: api.Network, **fields) -> api.Task:
+def running_task(service: api.Service, slot: int, overlay: api.Network, **fields) -> api.Task:
     task = builders.task(service=service, slot=slot, node_id="n1", **fields)
     task.status.state = task.desired_state = RUNNING
-    task.networks.append(attachment(on, f"10.0.1.{slot}"))
+    task.networks.append(attachment(overlay, f"10.0.1.{slot}"))
     return task
 
 
-class Follower:
-    """A node that follows, and what it knows by now."""
+class Subscriber:
+    """A client of the Follow stream and the records that it has received."""
 
     def __init__(self, discovery: DiscoveryApi) -> None:
         self._messages = discovery.Follow(FollowRequest(), None)
-        self.known: dict[str, object] = {}
+        self.records: dict[str, object] = {}
         self.complete = 0
 
-    async def hear(self) -> None:
-        """The next message, and those that belong to it."""
+    async def receive(self) -> None:
+        """Receive one update, which may span several messages."""
         more = True
         while more:
             async with asyncio.timeout(60):
                 message = await anext(self._messages)
             if message.complete:
-                self.known.clear()
+                self.records.clear()
                 self.complete += 1
             for kind in (message.networks, message.nodes, message.services, message.tasks):
-                self.known |= {one.id: one for one in kind}
+                self.records |= {obj.id: obj for obj in kind}
             for key in message.removed:
-                del self.known[key]
+                del self.records[key]
             more = message.more
 
 
-class World:
+class Harness:
     def __init__(self) -> None:
         self.clock = FakeClock()
         self.store = Store(MemoryBackend(), self.clock)
         self.discovery = DiscoveryApi(self.store, self.clock)
         self.loop: asyncio.Task[None] | None = None
 
-    async def follow(self) -> Follower:
-        """A manager that starts with what is there, and what a node hears first."""
+    async def follow(self) -> Subscriber:
+        """Start the service and return a subscriber that has received the snapshot."""
         self.loop = asyncio.create_task(self.discovery.run())
-        follower = Follower(self.discovery)
-        await follower.hear()
-        return follower
+        subscriber = Subscriber(self.discovery)
+        await subscriber.receive()
+        return subscriber
 
     async def add(self, kind: str, *objects) -> None:
-        await self.store.update(lambda tx: [getattr(tx, kind).create(one) for one in objects])
+        await self.store.update(lambda tx: [getattr(tx, kind).create(obj) for obj in objects])
 
     async def change(self, kind: str, key: str, **fields) -> None:
         def change(tx):
             table = getattr(tx, kind)
-            one = table.copy(key)
-            one.MergeFrom(type(one)(**fields))
-            table.update(one)
+            obj = table.copy(key)
+            obj.MergeFrom(type(obj)(**fields))
+            table.update(obj)
 
         await self.store.update(change)
 
     async def pause(self) -> None:
-        """Until the next batch may go."""
+        """Advance the clock past the batch interval."""
         await self.clock.wait_sleepers(1)
         self.clock.advance(seconds=1)
 
 
 @pytest.fixture
-async def world():
-    made = World()
-    async with made.store:
-        yield made
-        made.loop.cancel()
-        await asyncio.wait([made.loop])
+async def harness():
+    result = Harness()
+    async with result.store:
+        yield result
+        result.loop.cancel()
+        await asyncio.wait([result.loop])
 
 
-async def test_a_node_learns_where_a_service_is_and_when_it_moves(world):
+async def test_subscriber_receives_snapshot_and_task_changes(harness):
     front = network()
     web = builders.service("shop_web", labels={"com.docker.stack.namespace": "shop"})
     web.spec.task.networks.add(target=front.id, aliases=["web"])
@@ -106,81 +106,87 @@ async def test_a_node_learns_where_a_service_is_and_when_it_moves(world):
     node.status.addr = "192.168.0.5"
     node.attachments.append(attachment(front, "10.0.1.200"))
     node.description.engine.plugins.add(type=networks.WIREGUARD, name="its key")
-    await world.add("networks", front)
-    await world.add("services", web)
-    await world.add("nodes", node)
-    first = running(web, 1, front)
-    await world.add("tasks", first)
-    follower = await world.follow()
-    assert {front.id, web.id, node.id, first.id} == follower.known.keys()
-    there = follower.known[node.id]
-    assert ("192.168.0.5", "its key") == (there.host, there.wireguard_key)
-    assert {front.id: "10.0.1.200"} == dict(follower.known[node.id].addresses)
-    told = follower.known[web.id]
-    assert ("shop_web", "shop", ["web"]) == (told.name, told.stack, told.networks[0].aliases)
-    assert {front.id: "10.0.1.1"} == dict(follower.known[first.id].addresses)
+    await harness.add("networks", front)
+    await harness.add("services", web)
+    await harness.add("nodes", node)
+    first = running_task(web, 1, front)
+    await harness.add("tasks", first)
+    subscriber = await harness.follow()
+    assert {front.id, web.id, node.id, first.id} == subscriber.records.keys()
+    node_record = subscriber.records[node.id]
+    assert ("192.168.0.5", "its key") == (node_record.host, node_record.wireguard_key)
+    assert {front.id: "10.0.1.200"} == dict(subscriber.records[node.id].addresses)
+    service_record = subscriber.records[web.id]
+    assert ("shop_web", "shop", ["web"]) == (
+        service_record.name,
+        service_record.stack,
+        service_record.networks[0].aliases,
+    )
+    assert {front.id: "10.0.1.1"} == dict(subscriber.records[first.id].addresses)
 
-    second = running(web, 2, front)
-    await world.add("tasks", second)
-    await follower.hear()
-    await world.pause()
-    await world.change("tasks", first.id, desired_state=SHUTDOWN)
-    await follower.hear()
-    assert second.id in follower.known
-    assert first.id not in follower.known, "what is to stop takes no new connections"
+    second = running_task(web, 2, front)
+    await harness.add("tasks", second)
+    await subscriber.receive()
+    await harness.pause()
+    await harness.change("tasks", first.id, desired_state=SHUTDOWN)
+    await subscriber.receive()
+    assert second.id in subscriber.records
+    assert first.id not in subscriber.records, "a stopping task must not get new connections"
 
 
-async def test_what_engines_carry_or_is_on_no_network_is_not_told(world):
-    theirs = network("engines", carrier=networks.OVERLAY)
+async def test_objects_outside_swarmd_networks_are_omitted(harness):
+    docker_network = network("engines", driver=networks.OVERLAY)
     web, plain = builders.service("web"), builders.service("plain")
-    web.spec.task.networks.add(target=theirs.id)
-    await world.add("networks", theirs)
-    await world.add("services", web, plain)
-    await world.add("tasks", running(web, 1, theirs), builders.task(service=plain, slot=1))
-    await world.add("nodes", builders.node())
-    follower = await world.follow()
-    assert {} == follower.known
+    web.spec.task.networks.add(target=docker_network.id)
+    await harness.add("networks", docker_network)
+    await harness.add("services", web, plain)
+    await harness.add(
+        "tasks", running_task(web, 1, docker_network), builders.task(service=plain, slot=1)
+    )
+    await harness.add("nodes", builders.node())
+    subscriber = await harness.follow()
+    assert {} == subscriber.records
 
 
-async def test_a_service_is_named_once_its_network_is_carried(world):
-    front = network(carrier="")
+async def test_service_appears_once_its_network_is_allocated(harness):
+    front = network(driver="")
     web = builders.service("web")
     web.spec.task.networks.add(target=front.id)
-    await world.add("networks", front)
-    await world.add("services", web)
-    follower = await world.follow()
-    assert {} == follower.known
-    await world.change("networks", front.id, driver_state=api.Driver(name=networks.NODES))
-    await follower.hear()
-    assert {front.id, web.id} == follower.known.keys()
+    await harness.add("networks", front)
+    await harness.add("services", web)
+    subscriber = await harness.follow()
+    assert {} == subscriber.records
+    await harness.change("networks", front.id, driver_state=api.Driver(name=networks.NODES))
+    await subscriber.receive()
+    assert {front.id, web.id} == subscriber.records.keys()
 
 
-async def test_a_host_process_says_which_port_it_chose(world):
+async def test_task_record_includes_dynamic_ports(harness):
     front, web = network(), builders.service("web")
-    task = running(web, 1, front)
+    task = running_task(web, 1, front)
     task.status.port_status.ports.add(target_port=80, published_port=41_234)
-    await world.add("networks", front)
-    await world.add("tasks", task)
-    follower = await world.follow()
-    assert {80: 41_234} == dict(follower.known[task.id].chosen_ports)
+    await harness.add("networks", front)
+    await harness.add("tasks", task)
+    subscriber = await harness.follow()
+    assert {80: 41_234} == dict(subscriber.records[task.id].chosen_ports)
 
 
-async def test_a_follower_that_falls_behind_is_told_everything(world, monkeypatch):
+async def test_slow_subscriber_receives_new_snapshot(harness, monkeypatch):
     front, web = network(), builders.service("web")
-    follower = await world.follow()
-    await world.add("networks", front)
-    for slot in range(1, 2 + server._KEPT_BATCHES):
-        await world.pause()
-        await world.add("tasks", running(web, slot, front))
-    await world.pause()
-    await follower.hear()
-    assert (2, 2 + server._KEPT_BATCHES) == (follower.complete, len(follower.known))
+    subscriber = await harness.follow()
+    await harness.add("networks", front)
+    for slot in range(1, 2 + server._MAX_BATCHES):
+        await harness.pause()
+        await harness.add("tasks", running_task(web, slot, front))
+    await harness.pause()
+    await subscriber.receive()
+    assert (2, 2 + server._MAX_BATCHES) == (subscriber.complete, len(subscriber.records))
 
 
-async def test_a_large_cluster_comes_in_messages_that_belong_together(world, monkeypatch):
-    monkeypatch.setattr(server, "_MOST_IN_A_MESSAGE", 10)
+async def test_large_snapshot_is_split_into_messages(harness, monkeypatch):
+    monkeypatch.setattr(server, "_MAX_RECORDS_PER_MESSAGE", 10)
     front, web = network(), builders.service("web")
-    await world.add("networks", front)
-    await world.add("tasks", *(running(web, slot, front) for slot in range(1, 25)))
-    follower = await world.follow()
-    assert (1, 25) == (follower.complete, len(follower.known))
+    await harness.add("networks", front)
+    await harness.add("tasks", *(running_task(web, slot, front) for slot in range(1, 25)))
+    subscriber = await harness.follow()
+    assert (1, 25) == (subscriber.complete, len(subscriber.records))

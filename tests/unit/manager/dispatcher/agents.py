@@ -1,4 +1,4 @@
-"""A store with a dispatcher at work on it, and agents to talk to it."""
+"""A dispatcher on an in-memory store, and fake agents that call it."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -25,7 +25,7 @@ INCREMENTAL = api.AssignmentsMessage.Type.INCREMENTAL
 
 
 class Context:
-    """As much of a call's context as the dispatcher asks for."""
+    """The parts of a call context that the dispatcher uses."""
 
     def __init__(self, node_id: str) -> None:
         self.caller = Caller(node_id, WORKER, "cluster", "10.0.0.7:4711", local=False)
@@ -36,7 +36,7 @@ class Context:
 
 
 class Agent:
-    """One node's side of the conversation."""
+    """A fake agent for one node."""
 
     def __init__(self, dispatcher: Dispatcher, node_id: str) -> None:
         self.dispatcher = dispatcher
@@ -62,30 +62,30 @@ class Agent:
         return self.dispatcher.Assignments(request, self.context)
 
     def streams(self, call: str) -> Any:
-        """Assignments, or Tasks as old agents ask for them."""
+        """Open an Assignments stream or a legacy Tasks stream."""
         request = {"Assignments": api.AssignmentsRequest, "Tasks": api.TasksRequest}[call]
         return getattr(self.dispatcher, call)(request(session_id=self.session_id), self.context)
 
     async def report(self, *updates: tuple[api.Task, int]) -> None:
         request = api.UpdateTaskStatusRequest(session_id=self.session_id)
         for task, state in updates:
-            status = api.TaskStatus(state=api.TaskState.ValueType(state), message="told")
+            status = api.TaskStatus(state=api.TaskState.ValueType(state), message="reported")
             request.updates.add(task_id=task.id, status=status)
         await self.dispatcher.UpdateTaskStatus(request, self.context)
 
 
 class Cluster:
-    """A store with a dispatcher at work on it."""
+    """A store and its dispatcher."""
 
     def __init__(self, store: Store, clock: FakeClock) -> None:
         self.store = store
         self.clock = clock
-        self.drain_calls = no_pending_calls  # tests put calls here that are yet to be taken
-        self.work: asyncio.Task[None] | None = None
+        self.drain_calls = no_pending_calls  # tests replace this to simulate pending calls
+        self.runner: asyncio.Task[None] | None = None
         self.make_dispatcher()
 
     def make_dispatcher(self, wildcard_port: int = 0) -> None:
-        async def hear() -> None:
+        async def drain_calls() -> None:
             await self.drain_calls()
 
         self.dispatcher = Dispatcher(
@@ -94,47 +94,47 @@ class Cluster:
             Random(0),
             "manager",
             wildcard_port=wildcard_port,
-            drain_calls=hear,
+            drain_calls=drain_calls,
         )
 
     async def start(self) -> None:
-        self.work = asyncio.create_task(self.dispatcher.run())
+        self.runner = asyncio.create_task(self.dispatcher.run())
         await with_timeout(wait_running(self.dispatcher))
 
     async def stop(self) -> None:
-        if self.work is not None:
-            self.work.cancel()
-            await asyncio.gather(self.work, return_exceptions=True)
-            self.work = None
+        if self.runner is not None:
+            self.runner.cancel()
+            await asyncio.gather(self.runner, return_exceptions=True)
+            self.runner = None
 
     async def change(self, change: Callable[[WriteTx], object]) -> None:
         await self.store.update(change)
 
     async def create(self, table: str, *objects: Any) -> None:
         def change(tx: WriteTx) -> None:
-            for each in objects:
-                getattr(tx, table).create(each)
+            for obj in objects:
+                getattr(tx, table).create(obj)
 
         await self.store.update(change)
-        await asyncio.sleep(0)  # the dispatcher hears of a change after its writer
+        await asyncio.sleep(0)  # watchers are notified after the writer resumes
 
     async def edit(self, table: str, object_id: str, edit: Callable[[Any], object]) -> None:
         def change(tx: WriteTx) -> None:
-            own = getattr(tx, table).copy(object_id)
-            edit(own)
-            getattr(tx, table).update(own)
+            copy = getattr(tx, table).copy(object_id)
+            edit(copy)
+            getattr(tx, table).update(copy)
 
         await self.store.update(change)
 
     def node(self, node_id: str) -> api.Node:
-        found = self.store.view().nodes.get(node_id)
-        assert found is not None
-        return found
+        stored = self.store.view().nodes.get(node_id)
+        assert stored is not None
+        return stored
 
     def task(self, task: api.Task) -> api.Task:
-        found = self.store.view().tasks.get(task.id)
-        assert found is not None
-        return found
+        stored = self.store.view().tasks.get(task.id)
+        assert stored is not None
+        return stored
 
     async def wait(self, condition: Callable[[], bool]) -> None:
         async with asyncio.timeout(60):
@@ -143,14 +143,14 @@ class Cluster:
                     await watcher.next()
 
     async def advance(self, seconds: float) -> None:
-        """Let it pass in small steps, so that what is due happens in order."""
-        await run_pending()  # whoever is about to sleep does so at the old time
+        """Advance the clock in small steps, so that timers fire in order."""
+        await run_pending()  # let tasks start their timers first
         for _ in range(round(seconds)):
             self.clock.advance(seconds=1)
             await run_pending()
 
     async def agent(self, name: str = "n1", *, state: int = UNKNOWN) -> Agent:
-        """An agent of a node that is in the store."""
+        """Create a node and return its agent."""
         node = builders.node(name, state=state)
         node.id = name
         node.status.ClearField("addr")

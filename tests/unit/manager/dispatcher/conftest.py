@@ -1,4 +1,4 @@
-"""Every test of this folder has its own store and dispatcher."""
+"""Fixtures that provide a stopped or running dispatcher."""
 
 from collections.abc import AsyncIterator
 

@@ -1,4 +1,4 @@
-"""What an agent is sent, and when."""
+"""Tests for the content and timing of the Assignments stream."""
 
 import asyncio
 
@@ -17,7 +17,7 @@ from tests.unit.manager.dispatcher.agents import (
 )
 
 
-async def test_first_message_is_complete_and_those_after_it_are_chained(
+async def test_complete_message_is_followed_by_incremental_messages(
     cluster: Cluster,
 ) -> None:
     agent = await cluster.agent()
@@ -30,9 +30,9 @@ async def test_first_message_is_complete_and_those_after_it_are_chained(
     assert {first.id} == sent_task_ids(full)
     cluster.clock.advance(seconds=1)
     await cluster.create("tasks", second)
-    more = await with_timeout(anext(stream))
-    assert (INCREMENTAL, "1", "2") == (more.type, more.applies_to, more.results_in)
-    assert {second.id} == sent_task_ids(more)
+    update = await with_timeout(anext(stream))
+    assert (INCREMENTAL, "1", "2") == (update.type, update.applies_to, update.results_in)
+    assert {second.id} == sent_task_ids(update)
 
 
 async def test_task_is_sent_when_it_gets_assigned(cluster: Cluster) -> None:
@@ -44,14 +44,14 @@ async def test_task_is_sent_when_it_gets_assigned(cluster: Cluster) -> None:
     assert set() == sent_task_ids(await with_timeout(anext(stream)))
     cluster.clock.advance(seconds=1)
 
-    def assign(own: api.Task) -> None:
-        own.node_id, own.status.state = "n1", ASSIGNED
+    def assign(copy: api.Task) -> None:
+        copy.node_id, copy.status.state = "n1", ASSIGNED
 
     await cluster.edit("tasks", task.id, assign)
     assert {task.id} == sent_task_ids(await with_timeout(anext(stream)))
 
 
-async def test_changes_soon_after_a_message_go_in_one(cluster: Cluster) -> None:
+async def test_rapid_changes_are_batched(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     stream = agent.assignments()
@@ -66,7 +66,7 @@ async def test_changes_soon_after_a_message_go_in_one(cluster: Cluster) -> None:
     assert {task.id for task in tasks} == sent_task_ids(await with_timeout(waiting))
 
 
-async def test_hundred_changes_are_sent_without_a_pause(cluster: Cluster) -> None:
+async def test_full_batch_is_sent_immediately(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     stream = agent.assignments()
@@ -82,7 +82,7 @@ async def test_hundred_changes_are_sent_without_a_pause(cluster: Cluster) -> Non
     assert {task.id for task in tasks} == sent_task_ids(first) | sent_task_ids(rest)
 
 
-async def test_status_that_the_agent_reported_does_not_come_back_to_it(cluster: Cluster) -> None:
+async def test_reported_status_is_not_sent_back(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     task, other = assigned(), assigned()
@@ -96,7 +96,7 @@ async def test_status_that_the_agent_reported_does_not_come_back_to_it(cluster: 
     assert {other.id} == sent_task_ids(await with_timeout(anext(stream)))
 
 
-async def test_secret_goes_with_its_task_and_is_taken_back_when_that_ends(
+async def test_secret_is_sent_with_task_and_removed_when_it_finishes(
     cluster: Cluster,
 ) -> None:
     agent = await cluster.agent()
@@ -113,13 +113,13 @@ async def test_secret_goes_with_its_task_and_is_taken_back_when_that_ends(
     await agent.report((task, api.TaskState.COMPLETE))
     await cluster.wait(lambda: cluster.task(task).status.state == api.TaskState.COMPLETE)
     cluster.clock.advance(seconds=1)
-    more = await with_timeout(anext(stream))
-    gone = [c.assignment.secret.id for c in more.changes]
-    assert [secret.id] == gone
-    assert api.AssignmentChange.AssignmentAction.REMOVE == more.changes[0].action
+    update = await with_timeout(anext(stream))
+    removed = [c.assignment.secret.id for c in update.changes]
+    assert [secret.id] == removed
+    assert api.AssignmentChange.AssignmentAction.REMOVE == update.changes[0].action
 
 
-async def test_deprecated_stream_gives_all_tasks_at_each_change(cluster: Cluster) -> None:
+async def test_legacy_stream_sends_all_tasks_on_each_change(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     first, second = assigned(), assigned()
@@ -129,5 +129,5 @@ async def test_deprecated_stream_gives_all_tasks_at_each_change(cluster: Cluster
     assert [first.id] == [task.id for task in (await with_timeout(anext(stream))).tasks]
     cluster.clock.advance(seconds=1)
     await cluster.create("tasks", second)
-    got = {task.id for task in (await with_timeout(anext(stream))).tasks}
-    assert {first.id, second.id} == got
+    task_ids = {task.id for task in (await with_timeout(anext(stream))).tasks}
+    assert {first.id, second.id} == task_ids

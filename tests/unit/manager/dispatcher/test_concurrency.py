@@ -1,29 +1,29 @@
-"""Work that many ask for at once is done a few at a time."""
+"""Tests for ConcurrencyLimit."""
 
 import asyncio
 
 from workers.manager.dispatcher.concurrency import MAX_PER_ITERATION, ConcurrencyLimit
 
 
-async def test_no_more_than_a_few_work_in_one_pass_of_the_loop() -> None:
-    limit, done = ConcurrencyLimit(), 0
+async def test_work_per_iteration_is_limited() -> None:
+    limit, completed = ConcurrencyLimit(), 0
 
     async def work() -> None:
-        nonlocal done
+        nonlocal completed
         async with limit:
-            done += 1
+            completed += 1
 
     async with asyncio.TaskGroup() as group:
         for _ in range(10 * MAX_PER_ITERATION):
             group.create_task(work())
         before = 0
-        while done < 10 * MAX_PER_ITERATION:
+        while completed < 10 * MAX_PER_ITERATION:
             await asyncio.sleep(0)
-            assert done - before <= MAX_PER_ITERATION
-            before = done
+            assert completed - before <= MAX_PER_ITERATION
+            before = completed
 
 
-async def test_cancelled_one_gives_its_place_back() -> None:
+async def test_cancelled_task_releases_slot() -> None:
     limit = ConcurrencyLimit(1)
 
     async def work() -> None:

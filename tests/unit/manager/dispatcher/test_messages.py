@@ -1,4 +1,4 @@
-"""What Docker Engines read unchecked is in every message, whatever the store has."""
+"""Tests that messages contain the fields that Docker Engine reads without a nil check."""
 
 from types import SimpleNamespace
 
@@ -12,42 +12,46 @@ from workers.manager.log_broker.subscriptions import Subscription
 BARE = api.NetworkAttachment(network=api.Network(id="i"))
 
 
-def is_whole(attachment: api.NetworkAttachment) -> bool:
+def is_complete(attachment: api.NetworkAttachment) -> bool:
     network = attachment.network
     return bool(network.driver_state.name) and network.ipam.HasField("driver")
 
 
-def test_a_tasks_networks_have_drivers():
+def test_task_networks_have_drivers():
     task = builders.task(node_id="n", state=api.TaskState.ASSIGNED, networks=[BARE, {}])
     view = SimpleNamespace(tasks={task.id: task}, secrets={}, configs={}, volumes={})
     (change,) = AssignmentSet("n").update(view, [task.id])
-    assert [True, True] == [is_whole(one) for one in change.assignment.task.networks]
-    assert BARE == task.networks[0], "what is stored stays as it is"
+    assert [True, True] == [
+        is_complete(attachment) for attachment in change.assignment.task.networks
+    ]
+    assert BARE == task.networks[0], "the stored task must not be modified"
 
 
-def test_a_task_of_another_runtime_has_a_payload():
+def test_generic_task_has_payload():
     task = builders.task(spec=api.TaskSpec(generic=api.GenericRuntimeSpec(kind="plugin")))
     assert prepare_task(task).spec.generic.HasField("payload")
 
 
-def test_a_nodes_own_networks_have_drivers():
+def test_node_networks_have_drivers():
     node = builders.node(attachments=[BARE], attachment=BARE)
     nodes = SimpleNamespace(get=lambda _: node, find=lambda _: [])
     view = SimpleNamespace(clusters=SimpleNamespace(find=list), nodes=nodes)
-    told = session_message(view, Caller(node.id, WORKER, "c", "", local=False), "s", "m", 0).node
-    assert [True, True] == [is_whole(one) for one in (*told.attachments, told.attachment)]
+    sent = session_message(view, Caller(node.id, WORKER, "c", "", local=False), "s", "m", 0).node
+    assert [True, True] == [
+        is_complete(attachment) for attachment in (*sent.attachments, sent.attachment)
+    ]
 
 
-def test_a_volume_has_a_driver_and_an_access_mode():
+def test_volume_has_driver_and_access_mode():
     published = api.VolumePublishStatus(node_id="n", state=api.VolumePublishStatus.State.PUBLISHED)
     volume = api.Volume(id="v", publish_status=[published])
     view = SimpleNamespace(tasks={}, secrets={}, configs={}, volumes={"v": volume})
     (change,) = AssignmentSet("n").update(view, ["v"])
-    told = change.assignment.volume
-    assert (True, True) == (told.HasField("driver"), told.HasField("access_mode"))
+    sent = change.assignment.volume
+    assert (True, True) == (sent.HasField("driver"), sent.HasField("access_mode"))
 
 
-def test_who_asks_for_logs_without_options_asks_with_the_usual_ones():
+def test_log_subscription_has_default_options():
     request = api.SubscribeLogsRequest(selector=api.LogSelector(service_ids=["s"]))
-    asked = Subscription("id", request.selector, request.options).message("n")
-    assert (True, True) == (asked.HasField("selector"), asked.HasField("options"))
+    message = Subscription("id", request.selector, request.options).message("n")
+    assert (True, True) == (message.HasField("selector"), message.HasField("options"))

@@ -1,4 +1,4 @@
-"""Silent nodes: down, unknown, and their orphans."""
+"""Tests for missed heartbeats, leader changes and orphaned tasks."""
 
 import pytest
 
@@ -21,49 +21,51 @@ from workers.manager.dispatcher.sessions import (
 )
 
 
-async def test_heartbeat_answers_with_the_period_of_the_cluster(cluster: Cluster) -> None:
+async def test_heartbeat_returns_cluster_period(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     assert 4.5 <= await agent.heartbeat() <= 5.5
-    found = cluster.store.view().clusters.find()[0]
-    ten = times.duration(10)
+    stored = cluster.store.view().clusters.find()[0]
+    period = times.duration(10)
     await cluster.edit(
-        "clusters", found.id, lambda own: own.spec.dispatcher.heartbeat_period.CopyFrom(ten)
+        "clusters", stored.id, lambda copy: copy.spec.dispatcher.heartbeat_period.CopyFrom(period)
     )
     assert 9.5 <= await agent.heartbeat() <= 10.5
 
 
-async def test_no_period_is_so_short_that_all_nodes_would_be_down(cluster: Cluster) -> None:
+async def test_heartbeat_period_has_minimum(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
-    found = cluster.store.view().clusters.find()[0]
+    stored = cluster.store.view().clusters.find()[0]
     await cluster.edit(
-        "clusters", found.id, lambda own: own.spec.dispatcher.heartbeat_period.FromNanoseconds(1)
+        "clusters", stored.id, lambda copy: copy.spec.dispatcher.heartbeat_period.FromNanoseconds(1)
     )
     assert await agent.heartbeat() > 0.1
 
 
-async def test_a_node_has_as_long_as_it_was_told_when_the_period_gets_shorter(
+async def test_shorter_period_applies_after_next_heartbeat(
     cluster: Cluster,
 ) -> None:
-    """Whatever else it says meanwhile: only a heartbeat's answer tells it of the new one."""
+    """Other calls must not shorten the deadline, because they do not return the new period."""
     agent = await cluster.agent()
     await agent.register()
-    told = await agent.heartbeat()
-    found = cluster.store.view().clusters.find()[0]
-    one = times.duration(1)
+    period = await agent.heartbeat()
+    stored = cluster.store.view().clusters.find()[0]
+    short_period = times.duration(1)
     await cluster.edit(
-        "clusters", found.id, lambda own: own.spec.dispatcher.heartbeat_period.CopyFrom(one)
+        "clusters",
+        stored.id,
+        lambda copy: copy.spec.dispatcher.heartbeat_period.CopyFrom(short_period),
     )
     await agent.report()
-    await cluster.advance(told)
+    await cluster.advance(period)
     assert READY == cluster.node("n1").status.state
     assert await agent.heartbeat() <= 1.5
     await cluster.advance(5)
     await cluster.wait(lambda: state_of(cluster.node("n1")) == (DOWN, "heartbeat failure"))
 
 
-async def test_node_that_beats_stays_ready(cluster: Cluster) -> None:
+async def test_heartbeats_keep_node_ready(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     for _ in range(10):
@@ -72,7 +74,7 @@ async def test_node_that_beats_stays_ready(cluster: Cluster) -> None:
     assert READY == cluster.node("n1").status.state
 
 
-async def test_silent_node_is_down_after_three_periods_and_its_streams_end(
+async def test_node_is_down_after_three_missed_periods(
     cluster: Cluster,
 ) -> None:
     agent = await cluster.agent()
@@ -92,16 +94,16 @@ async def test_new_leader_moves_nodes_to_unknown_and_after_six_periods_to_down(
 ) -> None:
     await idle.agent(state=READY)
     await idle.start()
-    sentence = 'Node moved to "unknown" state due to leadership change in cluster'
-    assert (UNKNOWN, sentence) == state_of(idle.node("n1"))
+    message = 'Node moved to "unknown" state due to leadership change in cluster'
+    assert (UNKNOWN, message) == state_of(idle.node("n1"))
     await idle.advance(26)
     assert UNKNOWN == idle.node("n1").status.state
     await idle.advance(8)
-    sentence = 'heartbeat failure for node in "unknown" state'
-    await idle.wait(lambda: state_of(idle.node("n1")) == (DOWN, sentence))
+    message = 'heartbeat failure for node in "unknown" state'
+    await idle.wait(lambda: state_of(idle.node("n1")) == (DOWN, message))
 
 
-async def test_node_that_comes_back_to_a_new_leader_is_ready(idle: Cluster) -> None:
+async def test_node_is_ready_after_registering_with_new_leader(idle: Cluster) -> None:
     agent = await idle.agent(state=READY)
     await idle.start()
     with pytest.raises(SessionInvalidError):
@@ -116,10 +118,10 @@ async def test_down_node_stays_down_for_a_new_leader(idle: Cluster) -> None:
     assert DOWN == idle.node("n1").status.state
 
 
-async def test_tasks_of_a_node_that_is_down_for_a_day_are_orphans(idle: Cluster) -> None:
+async def test_tasks_are_orphaned_after_one_day(idle: Cluster) -> None:
     await idle.agent(state=DOWN)
-    running, ended = assigned(state=RUNNING), assigned(state=api.TaskState.FAILED)
-    await idle.create("tasks", running, ended)
+    running, finished = assigned(state=RUNNING), assigned(state=api.TaskState.FAILED)
+    await idle.create("tasks", running, finished)
     await idle.start()
     await run_pending()
     idle.clock.advance(seconds=24 * 3600 - 1)
@@ -127,10 +129,10 @@ async def test_tasks_of_a_node_that_is_down_for_a_day_are_orphans(idle: Cluster)
     assert RUNNING == idle.task(running).status.state
     idle.clock.advance(seconds=1)
     await idle.wait(lambda: idle.task(running).status.state == api.TaskState.ORPHANED)
-    assert api.TaskState.FAILED == idle.task(ended).status.state
+    assert api.TaskState.FAILED == idle.task(finished).status.state
 
 
-async def test_node_that_came_back_keeps_its_tasks(idle: Cluster) -> None:
+async def test_reconnected_node_keeps_tasks(idle: Cluster) -> None:
     agent = await idle.agent(state=DOWN)
     task = assigned(state=RUNNING)
     await idle.create("tasks", task)

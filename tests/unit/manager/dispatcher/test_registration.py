@@ -1,4 +1,4 @@
-"""Registering: who may, what the session tells, and what ends it."""
+"""Tests for agent registration and the Session stream."""
 
 from dataclasses import replace
 
@@ -35,18 +35,18 @@ async def test_registered_node_is_ready_with_its_address_and_description(
     assert node == message.node
 
 
-async def test_session_tells_managers_keys_and_root_ca(cluster: Cluster) -> None:
+async def test_session_includes_managers_keys_and_root_ca(cluster: Cluster) -> None:
     manager = builders.node("m1", role=api.NodeRole.MANAGER)
     manager.manager_status.addr = "10.0.0.1:4242"
     await cluster.create("nodes", manager)
     key = api.EncryptionKey(subsystem="gossip", key=b"k")
-    found = cluster.store.view().clusters.find()[0]
+    stored = cluster.store.view().clusters.find()[0]
 
-    def edit(own: api.Cluster) -> None:
-        own.root_ca.ca_cert = b"root"
-        own.network_bootstrap_keys.append(key)
+    def edit(copy: api.Cluster) -> None:
+        copy.root_ca.ca_cert = b"root"
+        copy.network_bootstrap_keys.append(key)
 
-    await cluster.edit("clusters", found.id, edit)
+    await cluster.edit("clusters", stored.id, edit)
     message = await (await cluster.agent()).register()
     peer = api.Peer(node_id=manager.id, addr="10.0.0.1:4242")
     assert [api.WeightedPeer(peer=peer, weight=10)] == list(message.managers)
@@ -54,10 +54,10 @@ async def test_session_tells_managers_keys_and_root_ca(cluster: Cluster) -> None
     assert b"root" == message.RootCA
 
 
-async def test_an_agent_is_told_the_address_by_which_it_reached_this_manager(
+async def test_wildcard_manager_is_listed_at_address_used_by_agent(
     cluster: Cluster,
 ) -> None:
-    """Where the manager listens on every address of its host; others are told as they are."""
+    """The addresses of the other managers are not rewritten."""
     for name in ("manager", "other"):
         manager = builders.node(name, role=api.NodeRole.MANAGER)
         manager.id = name
@@ -67,47 +67,47 @@ async def test_an_agent_is_told_the_address_by_which_it_reached_this_manager(
     cluster.make_dispatcher(wildcard_port=4242)
     await cluster.start()
     agent = await cluster.agent()
-    for host, told in (("192.168.7.1", "192.168.7.1:4242"), ("fd00::1", "[fd00::1]:4242")):
+    for host, expected in (("192.168.7.1", "192.168.7.1:4242"), ("fd00::1", "[fd00::1]:4242")):
         agent.context.caller = replace(agent.context.caller, server_host=host)
         message = await agent.register()
-        assert {told, "10.0.0.1:5"} == {each.peer.addr for each in message.managers}
+        assert {expected, "10.0.0.1:5"} == {entry.peer.addr for entry in message.managers}
 
 
-async def test_an_agent_of_another_host_is_never_told_of_loopback(cluster: Cluster) -> None:
+async def test_remote_agent_never_receives_loopback_address(cluster: Cluster) -> None:
     for name, addr in (("manager", "127.0.0.1:4242"), ("m2", "localhost:1"), ("m3", "10.0.0.3:1")):
         manager = builders.node(name, role=api.NodeRole.MANAGER)
         manager.id, manager.manager_status.addr = name, addr
         await cluster.create("nodes", manager)
     agent = await cluster.agent()
-    found = {}
-    for own, reached in (("10.0.0.7", "10.0.0.1"), ("127.0.0.1", "127.0.0.1")):
-        came = replace(agent.context.caller, remote_addr=f"{own}:5000", server_host=reached)
-        agent.context.caller = came
-        found[own] = {each.peer.addr for each in (await agent.register()).managers}
-    assert {"10.0.0.1:4242", "10.0.0.3:1"} == found["10.0.0.7"]
-    assert {"127.0.0.1:4242", "localhost:1", "10.0.0.3:1"} == found["127.0.0.1"]
+    addresses = {}
+    for source, reached in (("10.0.0.7", "10.0.0.1"), ("127.0.0.1", "127.0.0.1")):
+        caller = replace(agent.context.caller, remote_addr=f"{source}:5000", server_host=reached)
+        agent.context.caller = caller
+        addresses[source] = {entry.peer.addr for entry in (await agent.register()).managers}
+    assert {"10.0.0.1:4242", "10.0.0.3:1"} == addresses["10.0.0.7"]
+    assert {"127.0.0.1:4242", "localhost:1", "10.0.0.3:1"} == addresses["127.0.0.1"]
 
 
-async def test_session_tells_what_changes_about_the_node_and_the_cluster(
+async def test_session_streams_node_and_cluster_changes(
     cluster: Cluster,
 ) -> None:
     agent = await cluster.agent()
     await agent.register()
     drain = api.NodeSpec.Availability.DRAIN
-    await cluster.edit("nodes", "n1", lambda own: setattr(own.spec, "availability", drain))
+    await cluster.edit("nodes", "n1", lambda copy: setattr(copy.spec, "availability", drain))
     assert drain == (await with_timeout(anext(agent.session))).node.spec.availability
-    found = cluster.store.view().clusters.find()[0]
-    await cluster.edit("clusters", found.id, lambda own: setattr(own.root_ca, "ca_cert", b"new"))
+    stored = cluster.store.view().clusters.find()[0]
+    await cluster.edit("clusters", stored.id, lambda copy: setattr(copy.root_ca, "ca_cert", b"new"))
     message = await with_timeout(anext(agent.session))
     assert (b"new", agent.session_id) == (message.RootCA, message.session_id)
 
 
-async def test_node_that_is_not_in_the_cluster_is_not_found(cluster: Cluster) -> None:
+async def test_unknown_node_is_not_found(cluster: Cluster) -> None:
     with pytest.raises(NodeNotFoundError):
-        await Agent(cluster.dispatcher, "stranger").register()
+        await Agent(cluster.dispatcher, "unknown").register()
 
 
-async def test_unregistered_node_is_not_found_and_a_wrong_session_is_invalid(
+async def test_calls_require_valid_session(
     cluster: Cluster,
 ) -> None:
     agent = await cluster.agent()
@@ -123,14 +123,14 @@ async def test_unregistered_node_is_not_found_and_a_wrong_session_is_invalid(
         await agent.report()
 
 
-async def test_session_that_is_still_valid_is_taken_up_again(cluster: Cluster) -> None:
+async def test_valid_session_is_resumed(cluster: Cluster) -> None:
     agent = await cluster.agent()
     first = (await agent.register(hostname="old")).session_id
     assert first == (await agent.register(first, hostname="new")).session_id
     assert "new" == cluster.node("n1").description.hostname
 
 
-async def test_new_session_ends_the_streams_of_the_old_one(cluster: Cluster) -> None:
+async def test_new_session_closes_old_streams(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     old_session, old_stream = agent.session, agent.assignments()
@@ -161,20 +161,20 @@ async def test_closed_stream_leaves_the_node_ready_until_heartbeats_fail(
     await cluster.wait(lambda: state_of(cluster.node("n1")) == (DOWN, "heartbeat failure"))
 
 
-async def test_session_of_a_removed_node_ends(cluster: Cluster) -> None:
+async def test_node_removal_closes_session(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     stream = agent.assignments()
     await anext(stream)
     await cluster.change(lambda tx: tx.nodes.delete("n1"))
-    for each in (agent.session, stream):
+    for open_stream in (agent.session, stream):
         with pytest.raises(NodeNotRegisteredError):
-            await drain_stream(each)
+            await drain_stream(open_stream)
     with pytest.raises(NodeNotFoundError):
         await agent.register()
 
 
-async def test_everything_is_refused_before_the_start_and_after_the_stop(idle: Cluster) -> None:
+async def test_stopped_dispatcher_rejects_calls(idle: Cluster) -> None:
     agent = await idle.agent()
     with pytest.raises(DispatcherStoppedError, match="dispatcher is stopped"):
         await agent.register()
@@ -183,14 +183,14 @@ async def test_everything_is_refused_before_the_start_and_after_the_stop(idle: C
     stream = agent.assignments()
     await anext(stream)
     await idle.stop()
-    for each in (agent.session, stream):
+    for open_stream in (agent.session, stream):
         with pytest.raises(DispatcherStoppedError):
-            await drain_stream(each)
+            await drain_stream(open_stream)
     with pytest.raises(DispatcherStoppedError):
         await agent.heartbeat()
 
 
-async def test_dispatcher_runs_again_when_this_manager_leads_again(idle: Cluster) -> None:
+async def test_dispatcher_can_be_restarted(idle: Cluster) -> None:
     agent = await idle.agent()
     for _ in range(2):
         await idle.start()
@@ -199,12 +199,12 @@ async def test_dispatcher_runs_again_when_this_manager_leads_again(idle: Cluster
         await idle.stop()
 
 
-async def test_a_name_that_another_node_has_is_told_in_the_log(
+async def test_duplicate_hostname_is_logged(
     cluster: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A worker can call itself as it likes, and get what is placed by host name."""
+    """A worker can claim any hostname and so receive tasks that are constrained to it."""
     for name in ("n1", "n2"):
         agent = await cluster.agent(name)
-        assert "same host name" not in caplog.text
+        assert "same hostname" not in caplog.text
         await agent.register(hostname="db")
-    assert "two nodes have the same host name" in caplog.text
+    assert "two nodes have the same hostname" in caplog.text

@@ -1,4 +1,4 @@
-"""What an agent reports, and what becomes of it."""
+"""Tests for task, node and volume reports from agents."""
 
 import asyncio
 from collections.abc import Sequence
@@ -24,7 +24,7 @@ from tests.unit.manager.dispatcher.agents import (
 )
 
 
-async def test_reported_status_reaches_the_store_with_who_applied_it(cluster: Cluster) -> None:
+async def test_status_is_stored_with_applied_by(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     task = assigned()
@@ -32,11 +32,11 @@ async def test_reported_status_reaches_the_store_with_who_applied_it(cluster: Cl
     await agent.report((task, RUNNING))
     await cluster.wait(lambda: cluster.task(task).status.state == RUNNING)
     status = cluster.task(task).status
-    assert ("told", "manager") == (status.message, status.applied_by)
+    assert ("reported", "manager") == (status.message, status.applied_by)
     assert int(cluster.clock.now()) == status.applied_at.seconds
 
 
-async def test_status_never_goes_back(cluster: Cluster) -> None:
+async def test_state_never_regresses(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     task, probe = assigned(state=RUNNING), assigned()
@@ -46,7 +46,7 @@ async def test_status_never_goes_back(cluster: Cluster) -> None:
     assert RUNNING == cluster.task(task).status.state
 
 
-async def test_newest_of_several_reports_wins_and_the_furthest_state(cluster: Cluster) -> None:
+async def test_most_advanced_state_in_batch_wins(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     task = assigned()
@@ -56,18 +56,18 @@ async def test_newest_of_several_reports_wins_and_the_furthest_state(cluster: Cl
     assert RUNNING == cluster.task(task).status.state
 
 
-async def test_foreign_task_refuses_the_whole_batch(cluster: Cluster) -> None:
+async def test_foreign_task_fails_whole_request(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
-    own, foreign = assigned(), assigned("n2")
-    await cluster.create("tasks", own, foreign)
+    local, foreign = assigned(), assigned("n2")
+    await cluster.create("tasks", local, foreign)
     with pytest.raises(PermissionDeniedError, match="not assigned this node"):
-        await agent.report((own, RUNNING), (foreign, RUNNING))
+        await agent.report((local, RUNNING), (foreign, RUNNING))
     await run_pending()
-    assert ASSIGNED == cluster.task(own).status.state
+    assert ASSIGNED == cluster.task(local).status.state
 
 
-async def test_deleted_task_and_missing_status_are_passed_over(cluster: Cluster) -> None:
+async def test_deleted_task_and_missing_status_are_ignored(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     task = assigned()
@@ -80,7 +80,7 @@ async def test_deleted_task_and_missing_status_are_passed_over(cluster: Cluster)
     await cluster.wait(lambda: cluster.task(task).status.state == RUNNING)
 
 
-async def test_state_that_does_not_exist_is_ignored(cluster: Cluster) -> None:
+async def test_unknown_state_is_ignored(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     task, probe = assigned(), assigned()
@@ -90,7 +90,7 @@ async def test_state_that_does_not_exist_is_ignored(cluster: Cluster) -> None:
     assert ASSIGNED == cluster.task(task).status.state
 
 
-async def test_same_status_again_writes_nothing(cluster: Cluster) -> None:
+async def test_duplicate_status_is_not_written(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     task, probe = assigned(), assigned()
@@ -103,27 +103,27 @@ async def test_same_status_again_writes_nothing(cluster: Cluster) -> None:
     assert version == cluster.task(task).meta.version.index
 
 
-async def test_a_report_of_any_length_is_told_shortened_and_holds_up_nobody(
+async def test_long_status_is_truncated(
     cluster: Cluster,
 ) -> None:
     agent = await cluster.agent()
     await agent.register()
-    talkative, other = assigned(), assigned()
-    await cluster.create("tasks", talkative, other)
+    verbose, other = assigned(), assigned()
+    await cluster.create("tasks", verbose, other)
     status = api.TaskStatus(state=api.TaskState.FAILED, err="begins " + "x" * 3_900_000 + " ends")
     request = api.UpdateTaskStatusRequest(session_id=agent.session_id)
-    request.updates.add(task_id=talkative.id, status=status)
+    request.updates.add(task_id=verbose.id, status=status)
     request.updates.add(task_id=other.id, status=api.TaskStatus(state=RUNNING))
     await cluster.dispatcher.UpdateTaskStatus(request, agent.context)
     await cluster.wait(lambda: cluster.task(other).status.state == RUNNING)
-    told = cluster.task(talkative).status
-    assert api.TaskState.FAILED == told.state
-    assert told.err.startswith("begins ")
-    assert told.err.endswith(" ends")
-    assert len(told.err) < 5_000
+    stored = cluster.task(verbose).status
+    assert api.TaskState.FAILED == stored.state
+    assert stored.err.startswith("begins ")
+    assert stored.err.endswith(" ends")
+    assert len(stored.err) < 5_000
 
 
-async def test_a_report_that_no_store_can_take_is_dropped(cluster: Cluster) -> None:
+async def test_status_too_large_for_store_is_dropped(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     large, other = assigned(), assigned()
@@ -131,24 +131,24 @@ async def test_a_report_that_no_store_can_take_is_dropped(cluster: Cluster) -> N
     await cluster.create("tasks", large)
     await cluster.create("tasks", other)
     await agent.report((large, RUNNING))
-    told = api.TaskStatus(state=RUNNING, message="x" * 4_000)
+    status = api.TaskStatus(state=RUNNING, message="x" * 4_000)
     request = api.UpdateTaskStatusRequest(session_id=agent.session_id)
-    request.updates.add(task_id=large.id, status=told)
+    request.updates.add(task_id=large.id, status=status)
     await cluster.dispatcher.UpdateTaskStatus(request, agent.context)
     await agent.report((other, RUNNING))
     await cluster.wait(lambda: cluster.task(other).status.state == RUNNING)
     assert "x" not in cluster.task(large).status.message
 
 
-async def test_a_node_that_says_too_much_of_itself_is_refused(cluster: Cluster) -> None:
+async def test_oversized_description_is_rejected(cluster: Cluster) -> None:
     agent = await cluster.agent()
     engine = api.EngineDescription(labels={"a": "x" * 600_000})
-    with pytest.raises(InvalidArgumentError, match="too large: 524288 is the most"):
+    with pytest.raises(InvalidArgumentError, match="too large: the maximum is 524288"):
         await agent.register(engine=engine)
 
 
 class FullDisk(MemoryBackend):
-    """Takes nothing while it is full."""
+    """A backend that rejects commits while `full` is set."""
 
     full = False
 
@@ -158,7 +158,7 @@ class FullDisk(MemoryBackend):
         await super().commit(version, rows)
 
 
-async def test_a_report_that_the_store_refuses_is_written_once_it_takes_it() -> None:
+async def test_failed_status_write_is_retried() -> None:
     clock, disk = FakeClock(), FullDisk()
     async with Store(disk, clock) as store:
         cluster = Cluster(store, clock)
@@ -172,7 +172,7 @@ async def test_a_report_that_the_store_refuses_is_written_once_it_takes_it() -> 
         await agent.report((first, api.TaskState.PREPARING), (second, RUNNING))
         await clock.wait_sleepers()
         await run_pending()
-        await agent.report((first, RUNNING))  # later than what waits, and what waits stays
+        await agent.report((first, RUNNING))  # merged into the batch that awaits a retry
         disk.full = False
         await cluster.advance(10)
         await cluster.wait(lambda: cluster.task(first).status.state == RUNNING)
@@ -180,26 +180,26 @@ async def test_a_report_that_the_store_refuses_is_written_once_it_takes_it() -> 
         await cluster.stop()
 
 
-async def test_unpublished_volume_waits_to_be_unpublished(cluster: Cluster) -> None:
+async def test_node_unpublish_report_advances_volume_state(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
     volume = builders.volume()
-    published = api.VolumePublishStatus.State.PENDING_NODE_UNPUBLISH
+    unpublishing = api.VolumePublishStatus.State.PENDING_NODE_UNPUBLISH
     for node_id in ("n1", "n2"):
-        volume.publish_status.add(node_id=node_id, state=published)
+        volume.publish_status.add(node_id=node_id, state=unpublishing)
     await cluster.create("volumes", volume)
     request = api.UpdateVolumeStatusRequest(session_id=agent.session_id)
     request.updates.add(id=volume.id, unpublished=True)
     await cluster.dispatcher.UpdateVolumeStatus(request, agent.context)
     for _ in range(5):
         await run_pending()
-    found = cluster.store.view().volumes.get(volume.id)
-    assert found is not None
-    states = [each.state for each in found.publish_status]
-    assert [api.VolumePublishStatus.State.PENDING_UNPUBLISH, published] == states
+    stored = cluster.store.view().volumes.get(volume.id)
+    assert stored is not None
+    states = [status.state for status in stored.publish_status]
+    assert [api.VolumePublishStatus.State.PENDING_UNPUBLISH, unpublishing] == states
 
 
-async def test_registering_again_with_nothing_new_writes_nothing(cluster: Cluster) -> None:
+async def test_unchanged_registration_is_not_written(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register(hostname="web-1")
     version = cluster.node("n1").meta.version.index
@@ -213,7 +213,7 @@ async def test_many_nodes_register_at_once(cluster: Cluster) -> None:
     assert all(READY == node.status.state for node in cluster.store.view().nodes.find())
 
 
-async def test_a_heartbeat_says_how_the_node_fares(cluster):
+async def test_heartbeat_reports_vitals(cluster):
     agent = await cluster.agent()
     await agent.register()
     agent.context.metadata = (vitals.to_metadata(Vitals(35, 1 << 30, 7, 8)),)
@@ -225,7 +225,7 @@ async def test_a_heartbeat_says_how_the_node_fares(cluster):
     "text",
     ["", "35", "101 1 1 1", "-1 1 1 1", "1 99999999999999999999 1 1", "a b c d", "1 1 1 1 1"],
 )
-async def test_nonsense_about_that_counts_as_nothing(cluster, text):
+async def test_malformed_vitals_are_ignored(cluster, text):
     agent = await cluster.agent()
     await agent.register()
     agent.context.metadata = (("swarmd-vitals", text),)

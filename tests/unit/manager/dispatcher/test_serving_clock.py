@@ -1,4 +1,4 @@
-"""A manager that is late itself takes no node for lost."""
+"""Tests that a stalled manager does not mark healthy nodes as down."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -9,17 +9,17 @@ from tests.unit.manager.dispatcher.agents import DOWN, READY, Cluster, run_pendi
 
 
 @pytest.fixture
-async def attentive(cluster: Cluster) -> AsyncIterator[Cluster]:
-    """A cluster whose dispatcher notices when its loop is late."""
-    work = asyncio.create_task(cluster.dispatcher.serving_clock.run())
+async def monitored(cluster: Cluster) -> AsyncIterator[Cluster]:
+    """Provide a cluster whose dispatcher detects event loop stalls."""
+    runner = asyncio.create_task(cluster.dispatcher.serving_clock.run())
     await run_pending()
     yield cluster
-    work.cancel()
-    await asyncio.gather(work, return_exceptions=True)
+    runner.cancel()
+    await asyncio.gather(runner, return_exceptions=True)
 
 
-async def pass_time(cluster: Cluster, seconds: float) -> None:
-    """In steps that a loop in time would take."""
+async def advance_smoothly(cluster: Cluster, seconds: float) -> None:
+    """Advance the clock in steps that are too small to count as stalls."""
     for _ in range(round(seconds * 2)):
         cluster.clock.advance(seconds=0.5)
         await run_pending()
@@ -29,46 +29,45 @@ def state(cluster: Cluster) -> int:
     return cluster.node("n1").status.state
 
 
-async def test_time_in_which_the_loop_stood_still_is_not_silence(attentive: Cluster) -> None:
-    await (await attentive.agent()).register()
-    attentive.clock.advance(seconds=60)  # nothing ran meanwhile, no heartbeat could be taken
+async def test_stall_does_not_count_towards_deadline(monitored: Cluster) -> None:
+    await (await monitored.agent()).register()
+    monitored.clock.advance(seconds=60)  # simulates a stalled event loop
     await run_pending()
-    await pass_time(attentive, 10)
-    assert READY == state(attentive)
+    await advance_smoothly(monitored, 10)
+    assert READY == state(monitored)
 
 
-async def test_node_that_is_silent_after_the_loop_stood_still_is_down_in_time(
-    attentive: Cluster,
+async def test_deadline_still_expires_after_stall(
+    monitored: Cluster,
 ) -> None:
-    await (await attentive.agent()).register()
-    attentive.clock.advance(seconds=60)
+    await (await monitored.agent()).register()
+    monitored.clock.advance(seconds=60)
     await run_pending()
-    await pass_time(attentive, 17)
-    await attentive.wait(lambda: state(attentive) == DOWN)
+    await advance_smoothly(monitored, 17)
+    await monitored.wait(lambda: state(monitored) == DOWN)
 
 
-async def test_heartbeat_that_waits_to_be_taken_keeps_its_node(cluster: Cluster) -> None:
-    """It came in time: the manager takes it before it judges."""
+async def test_pending_heartbeat_is_handled_before_deadline_expires(cluster: Cluster) -> None:
     agent = await cluster.agent()
     await agent.register()
 
-    async def take_what_waits() -> None:
+    async def deliver_heartbeat() -> None:
         await agent.heartbeat()
 
-    cluster.drain_calls = take_what_waits
+    cluster.drain_calls = deliver_heartbeat
     await cluster.advance(40)
     assert READY == state(cluster)
 
 
-async def test_node_gets_more_time_while_calls_wait_long(cluster: Cluster) -> None:
-    """Whoever gave a call up meanwhile has to come back first."""
+async def test_slow_calls_extend_deadlines(cluster: Cluster) -> None:
+    """An agent whose call timed out needs time to retry."""
     await (await cluster.agent()).register()
-    calls = iter([5.0, 0.0])
+    delays = iter([5.0, 0.0])
 
-    async def hear() -> None:
-        await cluster.clock.sleep(next(calls))
+    async def drain_slowly() -> None:
+        await cluster.clock.sleep(next(delays))
 
-    cluster.drain_calls = hear
+    cluster.drain_calls = drain_slowly
     await cluster.advance(24)
     assert READY == state(cluster)
     await cluster.advance(10)
@@ -76,7 +75,7 @@ async def test_node_gets_more_time_while_calls_wait_long(cluster: Cluster) -> No
 
 
 @pytest.mark.parametrize("call", ["Assignments", "Tasks", "UpdateTaskStatus"])
-async def test_any_call_of_its_session_is_a_sign_of_life(cluster: Cluster, call: str) -> None:
+async def test_any_session_call_counts_as_heartbeat(cluster: Cluster, call: str) -> None:
     agent = await cluster.agent()
     await agent.register()
     for _ in range(4):

@@ -1,4 +1,4 @@
-"""Who is registered, and how often one may try."""
+"""Tests for sessions, the registration rate limit and clone detection."""
 
 from random import Random
 
@@ -29,20 +29,20 @@ def register(sessions: Sessions) -> str:
     return sessions.register("n1")
 
 
-def test_session_is_valid_until_the_node_registers_anew(sessions: Sessions) -> None:
+def test_new_registration_invalidates_session(sessions: Sessions) -> None:
     first = register(sessions)
     sessions.check("n1", first)
     second = register(sessions)
     sessions.check("n1", second)
-    with pytest.raises(SessionInvalidError, match="session invalid") as refused:
+    with pytest.raises(SessionInvalidError, match="session invalid") as caught:
         sessions.check("n1", first)
-    assert Status.INVALID_ARGUMENT == refused.value.status
+    assert Status.INVALID_ARGUMENT == caught.value.status
 
 
 def test_node_that_never_registered_is_not_found(sessions: Sessions) -> None:
-    with pytest.raises(NodeNotRegisteredError, match="node not registered") as refused:
+    with pytest.raises(NodeNotRegisteredError, match="node not registered") as caught:
         sessions.check("n1", "any")
-    assert Status.NOT_FOUND == refused.value.status
+    assert Status.NOT_FOUND == caught.value.status
 
 
 @pytest.mark.parametrize("session_id", ["", "made-up"])
@@ -73,14 +73,14 @@ def test_refused_attempts_do_not_prolong_the_wait(sessions: Sessions, clock: Fak
     register(sessions)
 
 
-def test_lost_node_starts_with_a_clean_slate(sessions: Sessions) -> None:
+def test_removal_resets_rate_limit(sessions: Sessions) -> None:
     for _ in range(4):
         register(sessions)
     sessions.remove("n1")
     register(sessions)
 
 
-def test_feed_keeps_what_was_not_taken() -> None:
+def test_feed_keeps_remaining_changes() -> None:
     feeds = Feeds()
     with feeds.open("n1") as feed:
         feeds.wake("n1", "a", "b", "a", "c")
@@ -90,7 +90,7 @@ def test_feed_keeps_what_was_not_taken() -> None:
     assert "n1" not in feeds
 
 
-async def test_feed_without_news_waits_and_any_wake_ends_that() -> None:
+async def test_wake_all_wakes_empty_feed() -> None:
     feeds = Feeds()
     with feeds.open("n1") as feed:
         feeds.wake_all(lost=True)
@@ -100,57 +100,55 @@ async def test_feed_without_news_waits_and_any_wake_ends_that() -> None:
 
 
 class Hosts:
-    """Of one node id: each is an agent that keeps the id of its newest session."""
+    """Hosts that share one node ID. Each remembers its latest session ID."""
 
     def __init__(self, sessions: Sessions) -> None:
         self.sessions = sessions
-        self.have: dict[str, str] = {}
+        self.session_ids: dict[str, str] = {}
 
-    def come(self, host: str) -> str:
-        """Register, and use the session; or where the node runs, for a copy of it."""
-        first = self.sessions.find_original("n1", self.have.get(host, ""), host)
-        if not first:
-            self.have[host] = self.sessions.register("n1", host)
+    def connect(self, host: str) -> str:
+        """Register and use a session. Returns the original host if `host` is a clone."""
+        original = self.sessions.find_original("n1", self.session_ids.get(host, ""), host)
+        if not original:
+            self.session_ids[host] = self.sessions.register("n1", host)
             self.sessions.touch("n1")
-        return first
+        return original
 
 
-def test_of_two_hosts_with_one_node_id_the_first_keeps_it(
-    sessions: Sessions, clock: FakeClock
-) -> None:
+def test_original_host_keeps_node_id(sessions: Sessions, clock: FakeClock) -> None:
     hosts = Hosts(sessions)
-    assert not hosts.come("first")
+    assert not hosts.connect("first")
     clock.advance(seconds=3600)
-    assert not hosts.come("copy")  # it may be the same, after a restart elsewhere
-    assert not hosts.come("first")
-    assert "first" == hosts.come("copy")
-    hosts.have["copy"] = ""  # its agent starts again
-    assert "first" == hosts.come("copy")
+    assert not hosts.connect("copy")  # the node may simply have moved
+    assert not hosts.connect("first")
+    assert "first" == hosts.connect("copy")
+    hosts.session_ids["copy"] = ""  # its agent restarts
+    assert "first" == hosts.connect("copy")
 
 
-def test_a_new_leader_knows_the_first_by_the_address_in_the_store(sessions: Sessions) -> None:
+def test_new_leader_identifies_original_by_stored_address(sessions: Sessions) -> None:
     hosts = Hosts(sessions)
-    hosts.have = {"first": "of the leader before", "copy": "of the leader before"}
+    hosts.session_ids = {"first": "old-session", "copy": "old-session"}
     sessions.expect("n1", "first")
-    assert not hosts.come("copy")
-    assert not hosts.come("first")
-    assert "first" == hosts.come("copy")
+    assert not hosts.connect("copy")
+    assert not hosts.connect("first")
+    assert "first" == hosts.connect("copy")
 
 
-def test_a_node_whose_address_changes_is_no_copy(sessions: Sessions, clock: FakeClock) -> None:
+def test_address_change_is_not_treated_as_clone(sessions: Sessions, clock: FakeClock) -> None:
     hosts = Hosts(sessions)
-    hosts.come("10.0.0.1")
+    hosts.connect("10.0.0.1")
     for host in ("10.0.0.2", "10.0.0.1", "10.0.0.3"):
-        session = hosts.have["10.0.0.1"]  # one agent, whichever way it comes
+        session = hosts.session_ids["10.0.0.1"]  # the same session from each address
         assert not sessions.find_original("n1", session, host)
         sessions.resume("n1", host)
         clock.advance(seconds=1)
 
 
-def test_once_the_first_is_lost_another_host_may_be_the_node(sessions: Sessions) -> None:
+def test_clone_can_register_after_original_is_down(sessions: Sessions) -> None:
     hosts = Hosts(sessions)
     for host in ("first", "copy", "first"):
-        hosts.come(host)
-    assert hosts.come("copy")
+        hosts.connect(host)
+    assert hosts.connect("copy")
     sessions.remove("n1")
-    assert not hosts.come("copy")
+    assert not hosts.connect("copy")

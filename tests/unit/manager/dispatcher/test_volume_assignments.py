@@ -1,4 +1,4 @@
-"""What an agent is told of volumes, and what its word on them changes."""
+"""Tests for volume assignments and unpublish reports."""
 
 from swarmd import api
 from tests.support import builders
@@ -8,21 +8,21 @@ State = api.VolumePublishStatus.State
 Action = api.AssignmentChange.AssignmentAction
 
 
-def volume(*secrets: api.Secret, **on: int) -> api.Volume:
-    """One with these publish states, by node."""
-    built = builders.volume()
-    built.spec.driver.name = "d"
-    built.volume_info.volume_id = "disk"
-    built.volume_info.volume_context["made"] = "yes"
+def volume(*secrets: api.Secret, **states: int) -> api.Volume:
+    """Build a volume with these publish states by node ID."""
+    result = builders.volume()
+    result.spec.driver.name = "d"
+    result.volume_info.volume_id = "disk"
+    result.volume_info.volume_context["made"] = "yes"
     for secret in secrets:
-        built.spec.secrets.add(key="k", secret=secret.id)
-    for node_id, state in on.items():
-        built.publish_status.add(node_id=node_id, state=state, publish_context={"on": node_id})
-    return built
+        result.spec.secrets.add(key="k", secret=secret.id)
+    for node_id, state in states.items():
+        result.publish_status.add(node_id=node_id, state=state, publish_context={"on": node_id})
+    return result
 
 
-def told(message: api.AssignmentsMessage) -> list[str]:
-    """+ or -, and of which kind it is: the secrets before the volume that needs them."""
+def summarize(message: api.AssignmentsMessage) -> list[str]:
+    """Format each change as "+kind" or "-kind"."""
     return [
         ("-" if change.action == Action.REMOVE else "+")
         + (change.assignment.WhichOneof("item") or "")
@@ -30,87 +30,91 @@ def told(message: api.AssignmentsMessage) -> list[str]:
     ]
 
 
-async def move(cluster: Cluster, one: api.Volume, state: int | None, on: str = "n1") -> None:
-    """Give it that publish state on the node; None: none."""
+async def set_state(
+    cluster: Cluster, target: api.Volume, state: int | None, on: str = "n1"
+) -> None:
+    """Set the volume's publish state on a node, or remove it if `state` is None."""
 
-    def change(own: api.Volume) -> None:
-        kept = [each for each in own.publish_status if each.node_id != on]
-        del own.publish_status[:]
-        own.publish_status.extend(kept)
+    def change(copy: api.Volume) -> None:
+        kept = [entry for entry in copy.publish_status if entry.node_id != on]
+        del copy.publish_status[:]
+        copy.publish_status.extend(kept)
         if state is not None:
-            own.publish_status.add(node_id=on, state=state)
+            copy.publish_status.add(node_id=on, state=state)
 
-    await cluster.edit("volumes", one.id, change)
+    await cluster.edit("volumes", target.id, change)
 
 
-async def registered(cluster: Cluster) -> Agent:
+async def register_agent(cluster: Cluster) -> Agent:
     agent = await cluster.agent()
     await agent.register()
     return agent
 
 
-async def test_a_volume_is_sent_once_it_is_published_and_taken_back_with_all_of_it(
+async def test_volume_assignment_follows_publish_state(
     cluster: Cluster,
 ) -> None:
-    agent, secret = await registered(cluster), builders.secret()
+    agent, secret = await register_agent(cluster), builders.secret()
     data = volume(secret, n1=State.PENDING_PUBLISH, n2=State.PUBLISHED)
     await cluster.create("secrets", secret)
     await cluster.create("volumes", data)
     stream = agent.assignments()
-    assert [] == told(await with_timeout(anext(stream)))
+    assert [] == summarize(await with_timeout(anext(stream)))
     cluster.clock.advance(seconds=1)
-    await move(cluster, data, State.PUBLISHED)
+    await set_state(cluster, data, State.PUBLISHED)
     message = await with_timeout(anext(stream))
-    assert ["+secret", "+volume"] == sorted(told(message))
+    assert ["+secret", "+volume"] == sorted(summarize(message))
     assigned = next(x.assignment.volume for x in message.changes if x.assignment.volume.id)
     assert (data.id, "disk", "d") == (assigned.id, assigned.volume_id, assigned.driver.name)
     assert {"made": "yes"} == dict(assigned.volume_context)
     cluster.clock.advance(seconds=1)
-    await move(cluster, data, State.PENDING_NODE_UNPUBLISH)
+    await set_state(cluster, data, State.PENDING_NODE_UNPUBLISH)
     message = await with_timeout(anext(stream))
-    assert ["-volume"] == told(message)
+    assert ["-volume"] == summarize(message)
     assert "disk" == message.changes[0].assignment.volume.volume_id
     cluster.clock.advance(seconds=1)
-    await move(cluster, data, State.PENDING_UNPUBLISH)
-    assert ["-secret"] == told(await with_timeout(anext(stream)))
+    await set_state(cluster, data, State.PENDING_UNPUBLISH)
+    assert ["-secret"] == summarize(await with_timeout(anext(stream)))
 
 
-async def test_a_new_stream_says_what_is_published_and_what_is_to_go(cluster: Cluster) -> None:
-    agent = await registered(cluster)
-    here, going = volume(n1=State.PUBLISHED), volume(n1=State.PENDING_NODE_UNPUBLISH)
-    gone, far = volume(n1=State.PENDING_UNPUBLISH), volume(n2=State.PUBLISHED)
-    await cluster.create("volumes", here, going, gone, far)
+async def test_new_stream_includes_published_and_unpublishing_volumes(cluster: Cluster) -> None:
+    agent = await register_agent(cluster)
+    published, unpublishing = volume(n1=State.PUBLISHED), volume(n1=State.PENDING_NODE_UNPUBLISH)
+    released, elsewhere = volume(n1=State.PENDING_UNPUBLISH), volume(n2=State.PUBLISHED)
+    await cluster.create("volumes", published, unpublishing, released, elsewhere)
     message = await with_timeout(anext(agent.assignments()))
-    assert ["+volume", "-volume"] == told(message)
-    assert [here.id, going.id] == [each.assignment.volume.id for each in message.changes]
+    assert ["+volume", "-volume"] == summarize(message)
+    assert [published.id, unpublishing.id] == [
+        entry.assignment.volume.id for entry in message.changes
+    ]
     assert "n1" == message.changes[0].assignment.volume.publish_context["on"]
 
 
-async def test_a_volume_removed_by_force_is_taken_back(cluster: Cluster) -> None:
-    agent, data = await registered(cluster), volume(n1=State.PUBLISHED)
+async def test_force_removed_volume_is_unassigned(cluster: Cluster) -> None:
+    agent, data = await register_agent(cluster), volume(n1=State.PUBLISHED)
     await cluster.create("volumes", data)
     stream = agent.assignments()
-    assert ["+volume"] == told(await with_timeout(anext(stream)))
+    assert ["+volume"] == summarize(await with_timeout(anext(stream)))
     cluster.clock.advance(seconds=1)
     await cluster.change(lambda tx: tx.volumes.delete(data.id))
-    assert ["-volume"] == told(await with_timeout(anext(stream)))
+    assert ["-volume"] == summarize(await with_timeout(anext(stream)))
 
 
-async def test_what_changes_for_other_nodes_is_not_told(cluster: Cluster) -> None:
-    agent, data = await registered(cluster), volume(n1=State.PUBLISHED)
+async def test_changes_on_other_nodes_are_not_sent(cluster: Cluster) -> None:
+    agent, data = await register_agent(cluster), volume(n1=State.PUBLISHED)
     other = volume(n1=State.PENDING_PUBLISH)
     await cluster.create("volumes", data, other)
     stream = agent.assignments()
-    assert ["+volume"] == told(await with_timeout(anext(stream)))
+    assert ["+volume"] == summarize(await with_timeout(anext(stream)))
     cluster.clock.advance(seconds=1)
-    await move(cluster, data, State.PUBLISHED, on="n2")
-    await move(cluster, other, State.PUBLISHED)
+    await set_state(cluster, data, State.PUBLISHED, on="n2")
+    await set_state(cluster, other, State.PUBLISHED)
     message = await with_timeout(anext(stream))
-    assert [other.id] == [each.assignment.volume.id for each in message.changes]
+    assert [other.id] == [entry.assignment.volume.id for entry in message.changes]
 
 
-async def test_a_late_word_on_an_earlier_round_changes_nothing(cluster: Cluster) -> None:
-    agent, data = await registered(cluster), volume(n1=State.PUBLISHED)
+async def test_stale_unpublish_report_is_ignored(cluster: Cluster) -> None:
+    agent, data = await register_agent(cluster), volume(n1=State.PUBLISHED)
     probe = volume(n1=State.PENDING_NODE_UNPUBLISH)
     await cluster.create("volumes", data, probe)
     request = api.UpdateVolumeStatusRequest(session_id=agent.session_id)
@@ -119,10 +123,10 @@ async def test_a_late_word_on_an_earlier_round_changes_nothing(cluster: Cluster)
     request.updates.add(id="gone", unpublished=True)
     await cluster.dispatcher.UpdateVolumeStatus(request, agent.context)
 
-    def state(one: api.Volume) -> int:
-        found = cluster.store.view().volumes.get(one.id)
-        assert found is not None
-        return found.publish_status[0].state
+    def state(target: api.Volume) -> int:
+        stored = cluster.store.view().volumes.get(target.id)
+        assert stored is not None
+        return stored.publish_status[0].state
 
     for _ in range(5):
         await run_pending()

@@ -1,4 +1,4 @@
-"""Tasks leave volumes that are drained."""
+"""Tests for the volume enforcer."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -33,14 +33,14 @@ async def settle() -> None:
         await asyncio.sleep(0)
 
 
-async def make(store: Store, volume: api.Volume, availability: int) -> None:
+async def set_availability(store: Store, volume: api.Volume, availability: int) -> None:
     await store_helpers.edit(
-        store, volume, lambda own: setattr(own.spec, "availability", availability)
+        store, volume, lambda copy: setattr(copy.spec, "availability", availability)
     )
     await settle()
 
 
-def on(volume: api.Volume, **fields: Any) -> api.Task:
+def task_using(volume: api.Volume, **fields: Any) -> api.Task:
     return builders.task(**{"state": State.RUNNING, "volumes": [{"id": volume.id}], **fields})
 
 
@@ -48,44 +48,44 @@ def states(store: Store) -> dict[str, int]:
     return {task.id: task.status.state for task in store.view().tasks.find()}
 
 
-async def test_a_drained_volume_rejects_its_live_tasks_alone_and_says_why() -> None:
+async def test_drain_rejects_only_active_tasks_of_volume() -> None:
     data, other = builders.volume(), builders.volume()
-    live, done = on(data), on(data, state=State.COMPLETE)
-    stopping, elsewhere = on(data, desired_state=State.SHUTDOWN), on(other)
-    async with enforcing(data, other, live, done, stopping, elsewhere) as store:
-        await make(store, data, Availability.PAUSE)
+    live, finished = task_using(data), task_using(data, state=State.COMPLETE)
+    stopping, elsewhere = task_using(data, desired_state=State.SHUTDOWN), task_using(other)
+    async with enforcing(data, other, live, finished, stopping, elsewhere) as store:
+        await set_availability(store, data, Availability.PAUSE)
         assert State.RUNNING == states(store)[live.id]
-        await make(store, data, Availability.DRAIN)
+        await set_availability(store, data, Availability.DRAIN)
         expected = {
             live.id: State.REJECTED,
-            done.id: State.COMPLETE,
+            finished.id: State.COMPLETE,
             stopping.id: State.RUNNING,
             elsewhere.id: State.RUNNING,
         }
         assert expected == states(store)
-        told = store.view().tasks.get(live.id)
-        assert told is not None
-        assert "task rejected by volume enforcer" == told.status.message
-        assert "attached to volume which is being drained" == told.status.err
-        assert State.RUNNING == told.desired_state
+        rejected = store.view().tasks.get(live.id)
+        assert rejected is not None
+        assert "task rejected by volume enforcer" == rejected.status.message
+        assert "attached to volume which is being drained" == rejected.status.err
+        assert State.RUNNING == rejected.desired_state
 
 
-async def test_what_was_drained_before_we_led_is_seen_too() -> None:
+async def test_drained_volume_is_enforced_at_startup() -> None:
     data = builders.volume()
     data.spec.availability = Availability.DRAIN
-    async with enforcing(data, live := on(data)) as store:
+    async with enforcing(data, live := task_using(data)) as store:
         assert {live.id: State.REJECTED} == states(store)
 
 
-async def test_a_task_that_is_given_it_in_the_last_moment_is_rejected() -> None:
+async def test_task_assigned_after_drain_is_rejected() -> None:
     data = builders.volume()
     data.spec.availability = Availability.DRAIN
     late = builders.task(state=State.PENDING)
     async with enforcing(data, late) as store:
 
-        def assign(own: api.Task) -> None:
-            own.status.state = State.ASSIGNED
-            own.volumes.add(id=data.id)
+        def assign(copy: api.Task) -> None:
+            copy.status.state = State.ASSIGNED
+            copy.volumes.add(id=data.id)
 
         await store_helpers.edit(store, late, assign)
         await settle()

@@ -1,4 +1,4 @@
-"""When a manager looks for memory to give back."""
+"""Tests for the memory trim threshold."""
 
 import pytest
 
@@ -8,9 +8,9 @@ MEBIBYTE = 1 << 20
 
 
 @pytest.mark.parametrize(
-    ("resident", "busy", "due"),
+    ("resident", "cpu_load", "expected"),
     [(900, 0.01, True), (900, 0.9, False), (100, 0.01, False), (60, 0.0, False)],
-    ids=["after a burst", "within it", "as ever", "less than ever"],
+    ids=["after a burst", "during a burst", "near baseline", "below baseline"],
 )
-def test_it_is_after_a_burst_and_when_little_goes_on(resident: int, busy: float, due: bool) -> None:
-    assert due == should_trim(resident * MEBIBYTE, 66 * MEBIBYTE, busy)
+def test_trim_runs_when_idle_after_burst(resident: int, cpu_load: float, expected: bool) -> None:
+    assert expected == should_trim(resident * MEBIBYTE, 66 * MEBIBYTE, cpu_load)

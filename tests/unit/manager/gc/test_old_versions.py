@@ -1,4 +1,4 @@
-"""Which versions of configs are removed."""
+"""Tests for the removal of unused config versions."""
 
 import asyncio
 from random import Random
@@ -20,7 +20,7 @@ def config(name: str, of: str = "") -> api.Config:
     return api.Config(id=name, spec={"annotations": {"name": name, "labels": labels}})
 
 
-def reading(name: str) -> api.TaskSpec:
+def spec_using(name: str) -> api.TaskSpec:
     container = builders.container()
     container.configs.add(config_id=name, config_name=name)
     return api.TaskSpec(container=container)
@@ -34,23 +34,23 @@ async def store():
         yield store
 
 
-def names(store: Store, later: float = MIN_AGE_SECONDS + 1) -> list[str]:
+def names(store: Store, age: float = MIN_AGE_SECONDS + 1) -> list[str]:
     tx = store.view()
-    made = times.seconds(tx.configs.find()[0].meta.created_at)
-    return sorted(one.id for one in find_unused(tx, "config", made + later))
+    created_at = times.seconds(tx.configs.find()[0].meta.created_at)
+    return sorted(version.id for version in find_unused(tx, "config", created_at + age))
 
 
-async def test_the_first_and_the_newest_stay_and_all_do_for_a_while(store):
+async def test_first_latest_and_recent_versions_are_kept(store):
     assert ["site.2", "site.3", "site.4", "site.5"] == names(store)
     assert [] == names(store, 10)
 
 
-async def test_what_a_service_or_a_task_reads_or_could_go_back_to_stays(store):
-    service = builders.service(task_spec=reading("site.5"))
-    service.previous_spec.task.CopyFrom(reading("site.4"))
-    running = builders.task(spec=reading("site.3"), state=State.RUNNING)
-    ended = builders.task(spec=reading("site.2"), state=State.SHUTDOWN)
-    await store_helpers.add(store, service, running, ended)
+async def test_referenced_and_rollback_versions_are_kept(store):
+    service = builders.service(task_spec=spec_using("site.5"))
+    service.previous_spec.task.CopyFrom(spec_using("site.4"))
+    running = builders.task(spec=spec_using("site.3"), state=State.RUNNING)
+    finished = builders.task(spec=spec_using("site.2"), state=State.SHUTDOWN)
+    await store_helpers.add(store, service, running, finished)
     assert ["site.2"] == names(store)
 
 

@@ -1,3 +1,5 @@
+"""Tests for the task reaper."""
+
 import asyncio
 from contextlib import asynccontextmanager
 from itertools import chain
@@ -18,10 +20,10 @@ State = api.TaskState
 Update = api.UpdateStatus.UpdateState
 
 
-def past(service, count, slot=1, state=State.FAILED, **fields):
-    """Ended tasks, the oldest first."""
+def finished_tasks(service, count, slot=1, state=State.FAILED, **fields):
+    """Build finished tasks, oldest first."""
     return [
-        at(
+        with_timestamp(
             builders.task(service, state=state, desired_state=State.SHUTDOWN, slot=slot, **fields),
             n,
         )
@@ -29,20 +31,20 @@ def past(service, count, slot=1, state=State.FAILED, **fields):
     ]
 
 
-def at(task, moment):
-    task.status.applied_at.CopyFrom(times.timestamp(moment))
+def with_timestamp(task, seconds):
+    task.status.applied_at.CopyFrom(times.timestamp(seconds))
     return task
 
 
 def job(total=3):
-    built = builders.service()
-    built.spec.replicated_job.total_completions = total
-    built.job_status.job_iteration.index = 2
-    return built
+    service = builders.service()
+    service.spec.replicated_job.total_completions = total
+    service.job_status.job_iteration.index = 2
+    return service
 
 
 @asynccontextmanager
-async def opened(*objects, history=5):
+async def open_store(*objects, history=5):
     clock = FakeClock()
     cluster = builders.cluster()
     cluster.spec.orchestration.task_history_retention_limit = history
@@ -53,7 +55,7 @@ async def opened(*objects, history=5):
 
 @asynccontextmanager
 async def reaping(*objects, history=5):
-    async with opened(*objects, history=history) as (store, clock):
+    async with open_store(*objects, history=history) as (store, clock):
         running = asyncio.create_task(Reaper(store, clock, Random(0)).run())
         await sweep(clock)
         yield store, clock
@@ -69,162 +71,164 @@ async def sweep(clock):
         await asyncio.sleep(0)
 
 
-def left(store):
+def remaining_ids(store):
     return {task.id for task in store.view().tasks.find()}
 
 
-def ids(found):
-    return {task.id for task in found}
+def ids(tasks):
+    return {task.id for task in tasks}
 
 
-async def test_a_slot_keeps_the_newest_five_the_running_one_included():
+async def test_history_limit_includes_running_task():
     web = builders.service()
-    old = past(web, 7)
+    old = finished_tasks(web, 7)
     async with reaping(web, *old) as (store, clock):
-        assert ids(old[2:]) == left(store)
+        assert ids(old[2:]) == remaining_ids(store)
         await add(store, running := builders.task(web, state=State.RUNNING))
         await sweep(clock)
-        assert ids([*old[3:], running]) == left(store)
+        assert ids([*old[3:], running]) == remaining_ids(store)
 
 
-async def test_each_slot_has_a_history_of_its_own():
+async def test_history_is_per_slot():
     web = builders.service()
-    async with reaping(web, *past(web, 4, slot=1), *past(web, 4, slot=2), history=3) as (store, _):
+    async with reaping(
+        web, *finished_tasks(web, 4, slot=1), *finished_tasks(web, 4, slot=2), history=3
+    ) as (store, _):
         assert [1, 1, 1, 2, 2, 2] == sorted(task.slot for task in store.view().tasks.find())
 
 
-async def test_each_node_has_a_history_of_a_global_service():
+async def test_global_service_history_is_per_node():
     web = builders.service(replicas=None)
-    a = past(web, 3, slot=0, node_id="a")
-    b = past(web, 1, slot=0, node_id="b")
+    a = finished_tasks(web, 3, slot=0, node_id="a")
+    b = finished_tasks(web, 1, slot=0, node_id="b")
     async with reaping(web, *a, *b, history=2) as (store, _):
-        assert ids(a[1:]) | ids(b) == left(store)
+        assert ids(a[1:]) | ids(b) == remaining_ids(store)
 
 
-async def test_attempts_that_must_be_counted_are_kept():
+async def test_max_attempts_overrides_history_limit():
     web = builders.service()
     web.spec.task.restart.max_attempts = 7
-    old = past(web, 10)
+    old = finished_tasks(web, 10)
     async with reaping(web, *old, history=2) as (store, _):
-        assert ids(old[2:]) == left(store)
+        assert ids(old[2:]) == remaining_ids(store)
 
 
-async def test_a_negative_limit_keeps_all():
+async def test_negative_limit_keeps_all_tasks():
     web = builders.service()
-    async with reaping(web, *past(web, 30), history=-1) as (store, _):
-        assert 30 == len(left(store))
+    async with reaping(web, *finished_tasks(web, 30), history=-1) as (store, _):
+        assert 30 == len(remaining_ids(store))
 
 
-async def test_a_lower_limit_reaches_the_history_that_is_there():
+async def test_lowered_limit_applies_to_existing_history():
     web = builders.service()
-    old = past(web, 5)
+    old = finished_tasks(web, 5)
     async with reaping(web, *old) as (store, clock):
         cluster = store.view().clusters.find()[0]
         await edit(
             store,
             cluster,
-            lambda own: setattr(own.spec.orchestration, "task_history_retention_limit", 1),
+            lambda copy: setattr(copy.spec.orchestration, "task_history_retention_limit", 1),
         )
         await sweep(clock)
-        assert ids(old[4:]) == left(store)
+        assert ids(old[4:]) == remaining_ids(store)
 
 
-async def test_what_runs_is_never_forgotten():
+async def test_running_tasks_are_never_deleted():
     web = builders.service()
     running = [builders.task(web, state=State.RUNNING) for _ in range(4)]
     async with reaping(web, *running, history=0) as (store, _):
-        assert ids(running) == left(store)
+        assert ids(running) == remaining_ids(store)
 
 
-async def test_a_slot_in_which_several_run_is_looked_at_again():
+async def test_slot_with_several_running_tasks_is_rechecked():
     web = builders.service()
-    running = [at(builders.task(web, state=State.RUNNING), n) for n in range(3)]
+    running = [with_timestamp(builders.task(web, state=State.RUNNING), n) for n in range(3)]
     async with reaping(web, *running, history=1) as (store, clock):
-        await edit(store, running[0], lambda own: setattr(own.status, "state", State.SHUTDOWN))
+        await edit(store, running[0], lambda copy: setattr(copy.status, "state", State.SHUTDOWN))
         await add(store, builders.task(web, slot=2))
         await sweep(clock)
-        assert running[0].id not in left(store)
-        assert running[1].id in left(store)
+        assert running[0].id not in remaining_ids(store)
+        assert running[1].id in remaining_ids(store)
 
 
-async def test_what_never_ran_and_never_will_counts_as_ended():
+async def test_tasks_that_will_never_run_count_as_finished():
     web = builders.service()
-    idle = past(web, 3, state=State.PENDING)
+    idle = finished_tasks(web, 3, state=State.PENDING)
     async with reaping(web, *idle, history=1) as (store, _):
-        assert ids(idle[2:]) == left(store)
+        assert ids(idle[2:]) == remaining_ids(store)
 
 
-async def test_what_is_to_be_removed_goes_once_it_has_stopped():
+async def test_removed_task_is_deleted_after_it_stops():
     web = builders.service()
-    waits = builders.task(web, state=State.PENDING, desired_state=State.REMOVE)
-    runs = builders.task(web, state=State.RUNNING, desired_state=State.REMOVE)
-    async with reaping(web, waits, runs) as (store, clock):
-        assert {runs.id} == left(store)
-        await edit(store, runs, lambda own: setattr(own.status, "state", State.SHUTDOWN))
+    pending = builders.task(web, state=State.PENDING, desired_state=State.REMOVE)
+    running = builders.task(web, state=State.RUNNING, desired_state=State.REMOVE)
+    async with reaping(web, pending, running) as (store, clock):
+        assert {running.id} == remaining_ids(store)
+        await edit(store, running, lambda copy: setattr(copy.status, "state", State.SHUTDOWN))
         await sweep(clock)
-        assert set() == left(store)
+        assert set() == remaining_ids(store)
 
 
-async def test_orphans_go_at_once_if_no_service_has_them():
+async def test_orphan_without_service_is_deleted_immediately():
     web = builders.service()
-    mine = builders.task(web, state=State.ORPHANED)
+    service_task = builders.task(web, state=State.ORPHANED)
     attachment = builders.task(state=State.ORPHANED)
-    async with reaping(web, mine, attachment) as (store, _):
-        assert {mine.id} == left(store)
+    async with reaping(web, service_task, attachment) as (store, _):
+        assert {service_task.id} == remaining_ids(store)
 
 
-async def test_a_jobs_history_is_short_too():
+async def test_history_limit_applies_to_jobs():
     batch = job()
-    old = past(batch, 8, slot=0, job_iteration={"index": 2})
+    old = finished_tasks(batch, 8, slot=0, job_iteration={"index": 2})
     async with reaping(batch, *old) as (store, _):
-        assert ids(old[3:]) == left(store)
+        assert ids(old[3:]) == remaining_ids(store)
 
 
-async def test_what_a_job_waits_to_run_is_no_history():
+async def test_pending_job_task_is_kept():
     batch = job()
     lost = builders.task(
         batch, slot=0, node_id="down", state=State.ASSIGNED, desired_state=State.SHUTDOWN
     )
-    waits = builders.task(batch, slot=0, state=State.PENDING, desired_state=State.COMPLETE)
-    async with reaping(batch, lost, waits, history=1) as (store, _):
-        assert ids([lost, waits]) == left(store)
+    pending = builders.task(batch, slot=0, state=State.PENDING, desired_state=State.COMPLETE)
+    async with reaping(batch, lost, pending, history=1) as (store, _):
+        assert ids([lost, pending]) == remaining_ids(store)
 
 
-async def test_a_jobs_results_are_kept_while_they_count():
+async def test_completed_task_of_current_iteration_is_kept():
     batch = job()
-    result = past(batch, 1, slot=0, state=State.COMPLETE, job_iteration={"index": 2})
-    before = past(batch, 3, slot=0, state=State.COMPLETE, job_iteration={"index": 1})
+    result = finished_tasks(batch, 1, slot=0, state=State.COMPLETE, job_iteration={"index": 2})
+    before = finished_tasks(batch, 3, slot=0, state=State.COMPLETE, job_iteration={"index": 1})
     async with reaping(batch, *before, *result, history=0) as (store, _):
-        assert ids(result) == left(store)
+        assert ids(result) == remaining_ids(store)
 
 
-async def test_a_job_with_a_schedule_keeps_the_tasks_of_so_many_ended_runs():
+async def test_scheduled_job_keeps_configured_number_of_runs():
     nightly = job()
     nightly.spec.annotations.labels.update({"swarmd.cron": "@daily", "swarmd.cron.keep": "2"})
     nightly.job_status.job_iteration.index = 4
     nightly.update_status.state = Update.UPDATING
-    of_run = {
-        run: past(nightly, 7 if run == 4 else 2, slot=0, job_iteration={"index": run})
+    by_run = {
+        run: finished_tasks(nightly, 7 if run == 4 else 2, slot=0, job_iteration={"index": run})
         for run in range(1, 5)
     }
-    async with reaping(nightly, *chain(*of_run.values())) as (store, clock):
-        assert ids([*of_run[2], *of_run[3], *of_run[4][2:]]) == left(store)
-        await edit(store, nightly, lambda own: setattr(own.update_status, "state", Update.PAUSED))
+    async with reaping(nightly, *chain(*by_run.values())) as (store, clock):
+        assert ids([*by_run[2], *by_run[3], *by_run[4][2:]]) == remaining_ids(store)
+        await edit(store, nightly, lambda copy: setattr(copy.update_status, "state", Update.PAUSED))
         await sweep(clock)
-        assert ids([*of_run[3], *of_run[4][2:]]) == left(store)
+        assert ids([*by_run[3], *by_run[4][2:]]) == remaining_ids(store)
 
 
-async def test_many_are_forgotten_without_a_wait():
+async def test_full_batch_is_deleted_without_delay():
     web = builders.service()
-    gone = [builders.task(web, slot=n, desired_state=State.REMOVE) for n in range(1100)]
+    removed = [builders.task(web, slot=n, desired_state=State.REMOVE) for n in range(1100)]
     async with reaping(web) as (store, _):
-        await add(store, *gone)
+        await add(store, *removed)
         for _ in range(200):
             await asyncio.sleep(0)
-        assert set() == left(store)
+        assert set() == remaining_ids(store)
 
 
-async def test_a_task_that_is_gone_already_is_no_trouble():
+async def test_already_deleted_task_is_ignored():
     web = builders.service()
     task = builders.task(web, desired_state=State.REMOVE)
     async with reaping(web) as (store, clock):
@@ -232,21 +236,23 @@ async def test_a_task_that_is_gone_already_is_no_trouble():
         await asyncio.sleep(0)
         await store.update(lambda tx: tx.tasks.delete(task.id))
         await sweep(clock)
-        assert set() == left(store)
+        assert set() == remaining_ids(store)
 
 
 @given(
     states=st.lists(st.sampled_from([State.RUNNING, State.FAILED, State.COMPLETE]), max_size=10),
     limit=st.integers(-1, 6),
 )
-def test_the_history_is_as_long_as_asked_and_loses_the_oldest(states, limit):
+def test_oldest_finished_tasks_expire_first(states, limit):
     async def check():
         web = builders.service()
-        there = [at(builders.task(web, state=state), n) for n, state in enumerate(states)]
-        async with opened(web, *there, history=limit) as (store, _):
-            gone, _ = find_expired(store.view(), (web.id, 1, ""))
-            ended = [task for task in there if task.status.state != State.RUNNING]
-            surplus = max(0, len(there) - limit) if limit >= 0 else 0
-            assert ids(ended[:surplus]) == ids(gone)
+        tasks = [
+            with_timestamp(builders.task(web, state=state), n) for n, state in enumerate(states)
+        ]
+        async with open_store(web, *tasks, history=limit) as (store, _):
+            removed, _ = find_expired(store.view(), (web.id, 1, ""))
+            finished = [task for task in tasks if task.status.state != State.RUNNING]
+            surplus = max(0, len(tasks) - limit) if limit >= 0 else 0
+            assert ids(finished[:surplus]) == ids(removed)
 
     asyncio.run(check())

@@ -1,4 +1,4 @@
-"""Engines as their gossip sees each other, and their messages as they write them."""
+"""Fake Docker Engine gossip peers, and encoders for their messages."""
 
 from collections.abc import Iterable, Mapping
 
@@ -8,16 +8,16 @@ ALIVE, DEAD = 0, 2
 
 
 def pack(value) -> bytes:
-    """MessagePack of the old kind, with the widths that engines choose."""
+    """Encode a value as old-format MessagePack, with the widths that Docker Engine uses."""
     match value:
         case None | bool():
             return {None: b"\xc0", False: b"\xc2", True: b"\xc3"}[value]
         case int():
-            return _number(value)
+            return _pack_int(value)
         case dict():
             size = len(value)
             start = bytes([0x80 | size]) if size < 16 else b"\xde" + size.to_bytes(2)
-            return start + b"".join(pack(name) + pack(one) for name, one in value.items())
+            return start + b"".join(pack(name) + pack(item) for name, item in value.items())
     data = value.encode() if isinstance(value, str) else value
     if len(data) < 32:
         return bytes([0xA0 | len(data)]) + data
@@ -25,7 +25,7 @@ def pack(value) -> bytes:
     return (b"\xdb" if long else b"\xda") + len(data).to_bytes(4 if long else 2) + data
 
 
-def _number(value: int) -> bytes:
+def _pack_int(value: int) -> bytes:
     if value < 0:
         return b"\xd3" + value.to_bytes(8, signed=True)
     if value < 128:
@@ -35,54 +35,56 @@ def _number(value: int) -> bytes:
 
 
 def compress(data: bytes) -> bytes:
-    """LZW, as engines write it: a clear first, and whenever the table is full."""
+    """Compress with LZW like Docker Engine: a clear code first and whenever the table is full."""
     packed = bytearray()
     codes: dict[bytes, int] = {}
-    waiting = bits = 0
-    width, newest = 9, 257
+    buffer = bits = 0
+    width, last_code = 9, 257
 
     def write(code: int) -> None:
-        nonlocal waiting, bits
-        waiting |= code << bits
+        nonlocal buffer, bits
+        buffer |= code << bits
         bits += width
         while bits >= 8:
-            packed.append(waiting & 255)
-            waiting >>= 8
+            packed.append(buffer & 255)
+            buffer >>= 8
             bits -= 8
 
-    def count() -> None:
-        nonlocal width, newest
-        newest += 1
-        if newest == 1 << width:
+    def next_code() -> None:
+        nonlocal width, last_code
+        last_code += 1
+        if last_code == 1 << width:
             width += 1
-        if newest == 4095:
+        if last_code == 4095:
             write(256)
             codes.clear()
-            width, newest = 9, 257
+            width, last_code = 9, 257
 
-    before = b""
+    prefix = b""
     write(256)
     for value in data:
-        longer = before + bytes([value])
+        longer = prefix + bytes([value])
         if len(longer) == 1 or longer in codes:
-            before = longer
+            prefix = longer
             continue
-        write(codes[before] if len(before) > 1 else before[0])
-        count()
-        if newest > 257:
-            codes[longer] = newest
-        before = longer[-1:]
-    if before:
-        write(codes[before] if len(before) > 1 else before[0])
-        count()
+        write(codes[prefix] if len(prefix) > 1 else prefix[0])
+        next_code()
+        if last_code > 257:
+            codes[longer] = last_code
+        prefix = longer[-1:]
+    if prefix:
+        write(codes[prefix] if len(prefix) > 1 else prefix[0])
+        next_code()
     write(257)
-    return bytes(packed) + bytes([waiting] if bits else [])
+    return bytes(packed) + bytes([buffer] if bits else [])
 
 
-def members(listed: Mapping[str, bytes], dead: Iterable[str] = (), networks: bytes = b"") -> bytes:
-    """Names and addresses, as one engine tells them to another."""
-    header = {"Nodes": len(listed), "UserStateLen": len(networks), "Join": False}
-    each = (
+def members(
+    addresses: Mapping[str, bytes], dead: Iterable[str] = (), networks: bytes = b""
+) -> bytes:
+    """Encode a member list from names and packed addresses."""
+    header = {"Nodes": len(addresses), "UserStateLen": len(networks), "Join": False}
+    entries = (
         {
             "Name": name,
             "Addr": address,
@@ -92,9 +94,9 @@ def members(listed: Mapping[str, bytes], dead: Iterable[str] = (), networks: byt
             "State": DEAD if name in dead else ALIVE,
             "Vsn": bytes([1, 5, 2, 0, 0, 0]),
         }
-        for name, address in listed.items()
+        for name, address in addresses.items()
     )
-    return b"\x06" + pack(header) + b"".join(map(pack, each)) + networks
+    return b"\x06" + pack(header) + b"".join(map(pack, entries)) + networks
 
 
 def address_of(host: str) -> bytes:
@@ -102,16 +104,16 @@ def address_of(host: str) -> bytes:
 
 
 class Engine:
-    """At one address, under one name; `knows` is its list, with itself in it."""
+    """A gossip peer. Its member list includes itself."""
 
     def __init__(self, host: str, generation: int = 1) -> None:
         self.name = f"{host}-{generation}"
         self.members = {self.name: address_of(host)}
 
-    def push_pull(self, told: bytes) -> Members:
-        """Its list as it was, while it adds what it is told."""
-        answer = parse_members(members(self.members))
-        for name in parse_members(told).names:
-            found = name.decode()
-            self.members[found] = address_of(found.rpartition("-")[0])
-        return answer
+    def push_pull(self, message: bytes) -> Members:
+        """Merge a received member list and return the previous list."""
+        previous = parse_members(members(self.members))
+        for name in parse_members(message).names:
+            member = name.decode()
+            self.members[member] = address_of(member.rpartition("-")[0])
+        return previous

@@ -1,4 +1,4 @@
-"""A question over TCP, to what answers as an engine does, and to what does not."""
+"""Tests for the gossip exchange over TCP."""
 
 import asyncio
 from random import Random
@@ -11,36 +11,38 @@ from workers.manager.gossip.messages import EMPTY_MEMBER_LIST, HEADER
 from workers.manager.key_manager import initial_keys
 
 KEYS = messages.keyring(initial_keys(Random(1)))
-LISTED = members({"one": bytes([10, 0, 0, 1])})
+MEMBER_LIST = members({"one": bytes([10, 0, 0, 1])})
 
 
 @pytest.fixture
-async def port(monkeypatch):
-    """Of a server that opens what it is sent, and answers with `reply`."""
-    made = {"reply": messages.encrypt(LISTED, KEYS[0], bytes(12)), "heard": b""}
+async def engine(monkeypatch):
+    """Run a server that decrypts the request and sends the configured reply."""
+    state = {"reply": messages.encrypt(MEMBER_LIST, KEYS[0], bytes(12)), "received": b""}
 
     async def serve(reader, writer):
-        head = await reader.readexactly(HEADER.size)
-        sealed = await reader.readexactly(messages.body_length(head))
-        made["heard"] = messages.decrypt(head, sealed, KEYS)
-        writer.write(made["reply"])
+        header = await reader.readexactly(HEADER.size)
+        body = await reader.readexactly(messages.body_length(header))
+        state["received"] = messages.decrypt(header, body, KEYS)
+        writer.write(state["reply"])
         writer.close()
 
     server = await asyncio.start_server(serve, "127.0.0.1", 0)
     monkeypatch.setattr(exchange, "PORT", server.sockets[0].getsockname()[1])
-    yield made
+    yield state
     server.close()
 
 
-async def test_an_engine_hears_and_answers(port):
-    found = await exchange.exchange("127.0.0.1", EMPTY_MEMBER_LIST, KEYS)
-    assert (EMPTY_MEMBER_LIST, {"10.0.0.1"}) == (port["heard"], found.hosts)
+async def test_exchange_sends_and_receives_member_lists(engine):
+    response = await exchange.exchange("127.0.0.1", EMPTY_MEMBER_LIST, KEYS)
+    assert (EMPTY_MEMBER_LIST, {"10.0.0.1"}) == (engine["received"], response.hosts)
 
 
 @pytest.mark.parametrize(
-    "reply", [b"", b"HTTP/1.1 400 Bad Request", messages.encrypt(LISTED, bytes(16), bytes(12))]
+    "reply", [b"", b"HTTP/1.1 400 Bad Request", messages.encrypt(MEMBER_LIST, bytes(16), bytes(12))]
 )
-async def test_another_answer_is_an_error_that_says_what_came(port, reply):
-    port["reply"] = reply
-    with pytest.raises((OSError, ValueError), match=r"without an answer|not encrypted|another key"):
+async def test_invalid_response_raises_descriptive_error(engine, reply):
+    engine["reply"] = reply
+    with pytest.raises(
+        (OSError, ValueError), match=r"without a response|not encrypted|unknown key"
+    ):
         await exchange.exchange("127.0.0.1", EMPTY_MEMBER_LIST, KEYS)

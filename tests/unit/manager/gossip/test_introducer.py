@@ -1,4 +1,4 @@
-"""Who is introduced, when, with which keys; and what is said of an engine that does not answer."""
+"""Tests for the scheduling of gossip syncs."""
 
 import asyncio
 import logging
@@ -25,25 +25,25 @@ def engine_node(host: str, state=READY, plugin: str = "overlay") -> api.Node:
     return node
 
 
-class World:
-    """A store with its leader's introducer, and engines at addresses."""
+class Harness:
+    """A store and a set of fake engines for an Introducer."""
 
     def __init__(self) -> None:
         self.clock = FakeClock()
         self.store = Store(MemoryBackend(), self.clock)
         self.engines: dict[str, Engine] = {}
-        self.asked: list[str] = []
+        self.contacted: list[str] = []
         self.keys: list[bytes] = []
 
     async def exchange(self, host, message, keys):
-        self.asked.append(host)
+        self.contacted.append(host)
         self.keys = list(keys)
         if host not in self.engines:
             raise ConnectionRefusedError("refused")
         return self.engines[host].push_pull(message)
 
     async def add(self, kind: str, *objects) -> None:
-        await self.store.update(lambda tx: [getattr(tx, kind).create(one) for one in objects])
+        await self.store.update(lambda tx: [getattr(tx, kind).create(obj) for obj in objects])
 
     async def join(self, host: str) -> Engine:
         self.engines[host] = Engine(host)
@@ -54,72 +54,74 @@ class World:
         for _ in range(50):
             await asyncio.sleep(0)
 
-    async def pass_time(self, seconds: float) -> None:
+    async def advance(self, seconds: float) -> None:
         for _ in range(int(seconds)):
             self.clock.advance(seconds=1)
             await self.settle()
 
 
 @pytest.fixture
-async def world():
-    made = World()
-    async with made.store:
-        await made.add("clusters", builders.cluster(network_bootstrap_keys=initial_keys(Random(1))))
-        introducer = Introducer(made.store, made.clock, Random(1), made.exchange)
+async def harness():
+    harness = Harness()
+    async with harness.store:
+        await harness.add(
+            "clusters", builders.cluster(network_bootstrap_keys=initial_keys(Random(1)))
+        )
+        introducer = Introducer(harness.store, harness.clock, Random(1), harness.exchange)
         running = asyncio.create_task(introducer.run())
-        await made.settle()
-        yield made
+        await harness.settle()
+        yield harness
         running.cancel()
         await asyncio.wait([running])
 
 
-async def test_engines_meet_as_soon_as_they_are_ready(world):
-    one = await world.join("10.0.0.1")
-    await world.settle()
-    assert [] == world.asked, "it has nobody to meet"
-    other = await world.join("10.0.0.2")
-    await world.settle()
-    assert {one.name, other.name} == one.knows.keys() == other.knows.keys()
+async def test_engines_are_introduced_when_ready(harness):
+    first = await harness.join("10.0.0.1")
+    await harness.settle()
+    assert [] == harness.contacted, "a single engine needs no sync"
+    second = await harness.join("10.0.0.2")
+    await harness.settle()
+    assert {first.name, second.name} == first.members.keys() == second.members.keys()
 
 
-async def test_engines_that_lost_each_other_meet_again(world):
-    one, other = await world.join("10.0.0.1"), await world.join("10.0.0.2")
-    await world.settle()
-    del one.knows[other.name], other.knows[one.name]
-    await world.pass_time(20)
-    assert {one.name, other.name} == one.knows.keys() == other.knows.keys()
+async def test_partitioned_engines_are_reintroduced(harness):
+    first, second = await harness.join("10.0.0.1"), await harness.join("10.0.0.2")
+    await harness.settle()
+    del first.members[second.name], second.members[first.name]
+    await harness.advance(20)
+    assert {first.name, second.name} == first.members.keys() == second.members.keys()
 
 
-async def test_the_keys_are_those_of_now(world):
-    await world.join("10.0.0.1")
-    await world.join("10.0.0.2")
-    await world.settle()
-    cluster = world.store.view().clusters.find()[0]
+async def test_current_keys_are_used(harness):
+    await harness.join("10.0.0.1")
+    await harness.join("10.0.0.2")
+    await harness.settle()
+    cluster = harness.store.view().clusters.find()[0]
     before = list(cluster.network_bootstrap_keys)
-    assert keyring(before) == world.keys
+    assert keyring(before) == harness.keys
     after = rotate(before, latest_lamport_time(before), Random(2))
 
     def change(tx):
-        own = tx.clusters.copy(cluster.id)
-        del own.network_bootstrap_keys[:]
-        own.network_bootstrap_keys.extend(after)
-        tx.clusters.update(own)
+        copy = tx.clusters.copy(cluster.id)
+        del copy.network_bootstrap_keys[:]
+        copy.network_bootstrap_keys.extend(after)
+        tx.clusters.update(copy)
 
-    await world.store.update(change)
-    await world.pass_time(20)
-    assert keyring(after) == world.keys
+    await harness.store.update(change)
+    await harness.advance(20)
+    assert keyring(after) == harness.keys
 
 
-async def test_an_engine_that_never_answers_is_named_once_and_holds_up_nobody(world, caplog):
+async def test_unreachable_engine_is_logged_once_and_does_not_block_others(harness, caplog):
     caplog.set_level(logging.WARNING)
-    await world.add("nodes", engine_node("10.0.0.9"))
-    one, other = await world.join("10.0.0.1"), await world.join("10.0.0.2")
-    await world.settle()
-    assert other.name in one.knows
+    await harness.add("nodes", engine_node("10.0.0.9"))
+    first, second = await harness.join("10.0.0.1"), await harness.join("10.0.0.2")
+    await harness.settle()
+    assert second.name in first.members
     assert "" == caplog.text, "its port may open a moment later"
-    await world.pass_time(200)
-    (told,) = caplog.records
-    assert "Is port 7946, TCP and UDP, open between all nodes?" in told.getMessage()
+    await harness.advance(200)
+    (record,) = caplog.records
+    assert "port 7946 (TCP and UDP) is open between all nodes" in record.getMessage()
 
 
 @pytest.mark.parametrize(
@@ -133,5 +135,5 @@ async def test_an_engine_that_never_answers_is_named_once_and_holds_up_nobody(wo
         ("", READY, "overlay", ""),
     ],
 )
-def test_who_is_an_engine_to_be_introduced(address, state, plugin, host):
+def test_engine_address(address, state, plugin, host):
     assert host == engine_address(engine_node(address, state, plugin))

@@ -1,4 +1,4 @@
-"""What engines say to each other can be read, whoever of them says it; nothing else is."""
+"""Tests for decoding and encrypting gossip messages."""
 
 import contextlib
 from random import Random
@@ -27,46 +27,48 @@ hosts = st.dictionaries(names, st.binary(min_size=4, max_size=4), max_size=20)
 
 
 @given(st.dictionaries(names, values, max_size=40))
-def test_a_map_is_read_as_it_was_written(written):
-    expected = {name.encode(): value for name, value in written.items()}
-    assert expected == Reader(pack(written)).map()
+def test_msgpack_round_trip(mapping):
+    expected = {name.encode(): value for name, value in mapping.items()}
+    assert expected == Reader(pack(mapping)).map()
 
 
 @given(st.binary(max_size=600) | st.text("ab", max_size=600).map(str.encode))
-def test_what_was_compressed_comes_out(data):
+def test_lzw_round_trip(data):
     assert data == decompress(compress(data), len(data))
 
 
-def test_a_table_that_is_full_is_begun_anew():
+def test_lzw_resets_full_table():
     data = Random(1).randbytes(60_000)
     assert data == decompress(compress(data), len(data))
 
 
-def test_a_small_message_does_not_become_a_huge_one():
+def test_decompressed_size_is_limited():
     with pytest.raises(ValueError, match="more than 1000 bytes"):
         decompress(compress(bytes(100_000)), 1000)
 
 
 @given(hosts, st.data(), st.binary(max_size=50), st.booleans())
-def test_the_living_members_are_found_in_a_list(listed, data, networks, is_compressed):
-    dead = data.choose_behaviour(st.sets(st.sampled_from(sorted(listed)))) if listed else set()
-    plain = members(listed, dead, networks)
+def test_member_list_yields_live_members(addresses, data, networks, is_compressed):
+    dead = (
+        data.choose_behaviour(st.sets(st.sampled_from(sorted(addresses)))) if addresses else set()
+    )
+    plain = members(addresses, dead, networks)
     sent = b"\x09" + pack({"Algo": 0, "Buf": compress(plain)}) if is_compressed else plain
-    found = messages.parse_members(sent)
-    living = {name: address for name, address in listed.items() if name not in dead}
-    assert {name.encode() for name in living} == found.names
-    assert {".".join(map(str, address)) for address in living.values()} == found.hosts
-    assert plain == found.message, "it can be passed on as it is"
+    parsed = messages.parse_members(sent)
+    alive = {name: address for name, address in addresses.items() if name not in dead}
+    assert {name.encode() for name in alive} == parsed.names
+    assert {".".join(map(str, address)) for address in alive.values()} == parsed.hosts
+    assert plain == parsed.message, "the raw message is kept for relaying"
 
 
-def test_who_knows_nobody_has_an_empty_list():
+def test_empty_member_list():
     assert frozenset() == messages.parse_members(EMPTY_MEMBER_LIST).names
 
 
 @given(st.binary(max_size=200))
-def test_what_is_no_list_is_refused(data):
+def test_invalid_message_raises_only_value_error(data):
     for kind in (b"", b"\x06", b"\x09"):
-        with contextlib.suppress(ValueError):  # and no other error
+        with contextlib.suppress(ValueError):
             assert data in messages.parse_members(kind + data).message
 
 
@@ -78,43 +80,43 @@ def test_what_is_no_list_is_refused(data):
         (b"\xfd" + bytes(14) + b"\x01", "fd00::1"),
     ],
 )
-def test_an_address_is_read_in_each_form_that_engines_write(packed, host):
+def test_address_formats(packed, host):
     assert {host} == messages.parse_members(members({"one": packed})).hosts
 
 
 @given(st.binary(max_size=500), st.integers(0, 5), st.integers(0, 2))
-def test_engines_that_are_a_rotation_apart_understand_each_other(message, seed, rotations):
+def test_keyrings_one_rotation_apart_are_compatible(message, seed, rotations):
     old = initial_keys(Random(seed))
     new = old
-    for turn in range(min(rotations, 1)):
-        new = rotate(new, latest_lamport_time(new), Random(seed + turn + 100))
+    for rotation in range(min(rotations, 1)):
+        new = rotate(new, latest_lamport_time(new), Random(seed + rotation + 100))
     for sender, receiver in ((old, new), (new, old)):
         sent = messages.encrypt(message, messages.keyring(sender)[0], NONCE)
-        head, rest = sent[: HEADER.size], sent[HEADER.size :]
-        assert len(rest) == messages.body_length(head)
-        assert message == messages.decrypt(head, rest, messages.keyring(receiver))
+        header, body = sent[: HEADER.size], sent[HEADER.size :]
+        assert len(body) == messages.body_length(header)
+        assert message == messages.decrypt(header, body, messages.keyring(receiver))
 
 
-def test_the_key_in_use_is_the_second_oldest_of_the_gossips():
+def test_primary_key_is_second_oldest():
     keys = initial_keys(Random(1))
     assert [keys[1].key, keys[0].key, keys[2].key] == messages.keyring(reversed(keys))
     assert [keys[0].key] == messages.keyring(keys[:1])
 
 
 @given(st.binary(max_size=100), st.integers(0, 1000))
-def test_a_message_that_was_changed_or_is_a_strangers_is_refused(message, place):
+def test_tampered_message_or_unknown_key_is_rejected(message, position):
     keys, others = (messages.keyring(initial_keys(Random(seed))) for seed in (1, 2))
     sent = bytearray(messages.encrypt(message, keys[0], NONCE))
-    with pytest.raises(ValueError, match="another key"):
+    with pytest.raises(ValueError, match="unknown key"):
         messages.decrypt(bytes(sent[: HEADER.size]), bytes(sent[HEADER.size :]), others)
-    sent[place % len(sent)] ^= 1
+    sent[position % len(sent)] ^= 1
     with pytest.raises(ValueError, match="encrypted"):
         messages.decrypt(bytes(sent[: HEADER.size]), bytes(sent[HEADER.size :]), keys)
 
 
 @pytest.mark.parametrize(
-    ("head", "reason"), [((6, 20), "not encrypted"), ((10, MAX_BYTES + 1), "too many")]
+    ("header", "reason"), [((6, 20), "not encrypted"), ((10, MAX_BYTES + 1), "too large")]
 )
-def test_a_head_tells_what_will_not_be_read(head, reason):
+def test_invalid_header_is_rejected(header, reason):
     with pytest.raises(ValueError, match=reason):
-        messages.body_length(HEADER.pack(*head))
+        messages.body_length(HEADER.pack(*header))

@@ -1,4 +1,4 @@
-"""After a meeting every engine is in one gossip, however they were split before it."""
+"""Tests that a sync connects all engines, however they were partitioned."""
 
 import asyncio
 from collections.abc import Iterable
@@ -11,68 +11,72 @@ from workers.manager.gossip.sync import sync_members
 
 
 class Cluster:
-    """Engines by address, of which some do not answer; it counts the questions."""
+    """Fake engines by address, some of them unreachable, with a count of exchanges."""
 
-    def __init__(self, engines: Iterable[Engine], silent: Iterable[str] = ()) -> None:
+    def __init__(self, engines: Iterable[Engine], unreachable: Iterable[str] = ()) -> None:
         self.engines = {engine.name.rpartition("-")[0]: engine for engine in engines}
-        self.silent = set(silent)
-        self.questions = 0
+        self.unreachable = set(unreachable)
+        self.exchanges = 0
 
-    async def tell(self, host, message):
-        self.questions += 1
-        return None if host in self.silent else self.engines[host].push_pull(message)
+    async def push_pull(self, host, message):
+        self.exchanges += 1
+        return None if host in self.unreachable else self.engines[host].push_pull(message)
 
-    def meet(self, order: Iterable[str]) -> set[str]:
-        return asyncio.run(sync_members(order, self.tell))
+    def sync(self, order: Iterable[str]) -> set[str]:
+        return asyncio.run(sync_members(order, self.push_pull))
 
     def gossip_from(self, start: str) -> set[str]:
-        """All that hear what one of them says, by and by: who is known to someone hears it."""
-        heard: set[str] = set()
-        waiting = {start}
-        while waiting:
-            host = waiting.pop()
-            heard.add(host)
+        """Return the hosts that gossip from `start` eventually reaches."""
+        reached: set[str] = set()
+        pending = {start}
+        while pending:
+            host = pending.pop()
+            reached.add(host)
             names = {name.rpartition("-")[0] for name in self.engines[host].members}
-            waiting |= names - heard - self.silent
-        return heard
+            pending |= names - reached - self.unreachable
+        return reached
 
 
 @given(st.data())
-def test_all_that_answer_are_in_one_gossip(data):
+def test_all_reachable_engines_are_connected(data):
     hosts = [
         f"10.0.0.{number}" for number in range(1, data.choose_behaviour(st.integers(2, 9)) + 1)
     ]
-    silent = data.choose_behaviour(st.sets(st.sampled_from(hosts), max_size=len(hosts) - 1))
-    cluster = Cluster([Engine(host) for host in hosts], silent)
+    unreachable = data.choose_behaviour(st.sets(st.sampled_from(hosts), max_size=len(hosts) - 1))
+    cluster = Cluster([Engine(host) for host in hosts], unreachable)
     for group in data.choose_behaviour(
         st.lists(st.lists(st.sampled_from(hosts), min_size=2), max_size=4)
     ):
-        for host in group:  # of some, each knows all others already
+        for host in group:  # these engines are already connected
             for other in group:
                 name = cluster.engines[other].name
                 cluster.engines[host].members[name] = address_of(other)
-    assert cluster.meet(data.choose_behaviour(st.permutations(hosts))) <= silent
-    answering = set(hosts) - silent
-    for host in answering:
-        assert answering == cluster.gossip_from(host)
+    assert cluster.sync(data.choose_behaviour(st.permutations(hosts))) <= unreachable
+    reachable = set(hosts) - unreachable
+    for host in reachable:
+        assert reachable == cluster.gossip_from(host)
 
 
-def test_few_are_asked_where_all_know_each_other():
+def test_connected_cluster_needs_few_exchanges():
     engines = [Engine(f"10.0.{number}.1") for number in range(200)]
-    everyone = {engine.name: engine.members[engine.name] for engine in engines}
+    all_members = {engine.name: engine.members[engine.name] for engine in engines}
     for engine in engines:
-        engine.members = dict(everyone)
+        engine.members = dict(all_members)
     cluster = Cluster(engines)
-    assert set() == cluster.meet(list(cluster.engines))
-    assert 3 == cluster.questions
+    assert set() == cluster.sync(list(cluster.engines))
+    assert 3 == cluster.exchanges
 
 
-def test_an_engine_that_started_again_is_known_by_its_new_name():
-    """The others have its old one in their lists for a while, at the same address."""
-    one, other, again = Engine("10.0.0.1"), Engine("10.0.0.2"), Engine("10.0.0.3", generation=2)
-    listed = one.members | other.members | Engine("10.0.0.3", generation=1).members
-    one.members, other.members = dict(listed), dict(listed)
-    cluster = Cluster([one, other, again])
-    cluster.meet(["10.0.0.1", "10.0.0.2", "10.0.0.3"])
-    assert again.name in one.members
-    assert {one.name, other.name} <= again.members.keys()
+def test_restarted_engine_is_introduced_under_new_name():
+    """The other engines still list its old name at the same address."""
+    first, other, restarted = (
+        Engine("10.0.0.1"),
+        Engine("10.0.0.2"),
+        Engine("10.0.0.3", generation=2),
+    )
+    stale = first.members | other.members | Engine("10.0.0.3", generation=1).members
+    first.members, other.members = dict(stale), dict(stale)
+    cluster = Cluster([first, other, restarted])
+    cluster.sync(["10.0.0.1", "10.0.0.2", "10.0.0.3"])
+    assert restarted.name in first.members
+    assert {first.name, other.name} <= restarted.members.keys()

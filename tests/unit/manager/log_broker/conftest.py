@@ -1,4 +1,4 @@
-"""Every test of this folder has its own store and broker."""
+"""A fixture that provides a log broker on an in-memory store."""
 
 from collections.abc import AsyncIterator
 
@@ -10,9 +10,9 @@ from tests.unit.manager.log_broker.helpers import BrokerHarness
 
 
 @pytest.fixture
-async def talk() -> AsyncIterator[BrokerHarness]:
+async def harness() -> AsyncIterator[BrokerHarness]:
     clock = FakeClock()
     async with Store(MemoryBackend(), clock) as store:
-        conversation = BrokerHarness(store, clock)
-        yield conversation
-        await conversation.close()
+        harness = BrokerHarness(store, clock)
+        yield harness
+        await harness.close()

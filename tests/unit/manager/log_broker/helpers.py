@@ -1,4 +1,4 @@
-"""Both sides of a log broker: a subscriber, and agents that have output to publish."""
+"""Fake subscribers and agents for the log broker tests."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
@@ -18,7 +18,7 @@ DOWN = api.NodeStatus.State.DOWN
 
 
 class Context:
-    """As much of a call's context as the broker asks for."""
+    """The parts of a call context that the broker uses."""
 
     def __init__(self, node_id: str) -> None:
         self.caller = Caller(node_id, WORKER, "cluster", "10.0.0.7:4711", local=False)
@@ -34,14 +34,14 @@ class BrokerHarness:
         self.calls: list[asyncio.Task[Any]] = []
 
     async def create(self, table: str, *objects: Any) -> None:
-        for each in objects:
-            await self.store.update(lambda tx, one=each: getattr(tx, table).create(one))
+        for obj in objects:
+            await self.store.update(lambda tx, item=obj: getattr(tx, table).create(item))
 
     async def edit(self, table: str, object_id: str, **fields: Any) -> None:
         def change(tx: Any) -> None:
-            own = getattr(tx, table).copy(object_id)
-            own.MergeFrom(type(own)(**fields))
-            getattr(tx, table).update(own)
+            copy = getattr(tx, table).copy(object_id)
+            copy.MergeFrom(type(copy)(**fields))
+            getattr(tx, table).update(copy)
 
         await self.store.update(change)
 
@@ -52,7 +52,7 @@ class BrokerHarness:
         return task
 
     async def agent(self, node_id: str) -> "Agent":
-        """An agent of a node that is in the store, and listens."""
+        """Create the node if needed and return an agent that listens for subscriptions."""
         if self.store.view().nodes.get(node_id) is None:
             node = builders.node(f"host-{node_id}")
             node.id = node_id
@@ -79,29 +79,29 @@ class BrokerHarness:
 
 
 class Subscriber:
-    """One call of SubscribeLogs, read by its test."""
+    """A client of SubscribeLogs."""
 
     def __init__(
-        self, conversation: BrokerHarness, selector: Any, options: api.LogSubscriptionOptions
+        self, harness: BrokerHarness, selector: Any, options: api.LogSubscriptionOptions
     ) -> None:
         request = api.SubscribeLogsRequest(selector=api.LogSelector(**selector), options=options)
-        self._stream = conversation.broker.SubscribeLogs(request, Context("user"))
-        self._first = conversation.spawn(self._next())  # the call is under way from here on
+        self._stream = harness.broker.SubscribeLogs(request, Context("user"))
+        self._first = harness.spawn(self._next())  # starts the call
 
     async def next(self) -> list[bytes]:
-        """What the next message has; raises what ends the stream."""
+        """Return the lines of the next message, or raise the stream's error."""
         first, self._first = self._first, None
         message = await with_timeout(first or self._next())
-        return [one.data for one in message.messages]
+        return [entry.data for entry in message.messages]
 
     async def read_all(self) -> list[bytes]:
-        """All to the end; raises the stream's error."""
-        found: list[bytes] = []
+        """Return all remaining lines, or raise the stream's error."""
+        lines: list[bytes] = []
         try:
             while True:
-                found += await self.next()
+                lines += await self.next()
         except EndOfStreamError:
-            return found
+            return lines
 
     async def close(self) -> None:
         if self._first is not None:
@@ -117,24 +117,24 @@ class Subscriber:
 
 
 class EndOfStreamError(Exception):
-    """For StopAsyncIteration, which no coroutine can raise."""
+    """A replacement for StopAsyncIteration that can propagate through tasks."""
 
 
 class Agent:
-    """One node's side."""
+    """A fake agent for one node."""
 
-    def __init__(self, conversation: BrokerHarness, node_id: str) -> None:
+    def __init__(self, harness: BrokerHarness, node_id: str) -> None:
         self.node_id = node_id
-        self._conversation = conversation
+        self._harness = harness
         self.subscriptions: asyncio.Queue[api.SubscriptionMessage] = asyncio.Queue()
         self.listening: asyncio.Task[None] | None = None
 
     def listen(self) -> None:
-        self.listening = self._conversation.spawn(self._listen())
+        self.listening = self._harness.spawn(self._listen())
 
     async def _listen(self) -> None:
         request = api.ListenSubscriptionsRequest()
-        stream = self._conversation.broker.ListenSubscriptions(request, Context(self.node_id))
+        stream = self._harness.broker.ListenSubscriptions(request, Context(self.node_id))
         try:
             async for message in stream:
                 self.subscriptions.put_nowait(message)
@@ -157,19 +157,19 @@ class Agent:
     def build_messages(
         self, subscription_id: str, *texts: bytes, close: bool = True
     ) -> list[api.PublishLogsMessage]:
-        found = [
+        messages = [
             api.PublishLogsMessage(subscription_id=subscription_id, messages=[self.line(text)])
             for text in texts
         ]
         if close:
-            found.append(api.PublishLogsMessage(subscription_id=subscription_id, close=True))
-        return found
+            messages.append(api.PublishLogsMessage(subscription_id=subscription_id, close=True))
+        return messages
 
     async def publish(self, messages: Iterable[api.PublishLogsMessage]) -> None:
         await with_timeout(self.publishing(_stream(messages)))
 
     def publishing(self, messages: AsyncIterator[api.PublishLogsMessage]) -> Any:
-        return self._conversation.broker.PublishLogs(messages, Context(self.node_id))
+        return self._harness.broker.PublishLogs(messages, Context(self.node_id))
 
 
 async def _stream(

@@ -1,4 +1,4 @@
-"""The pages of a manager stay open to a reader, whoever crowds them."""
+"""Tests for the connection and request limits of the manager's HTTP endpoints."""
 
 import asyncio
 import socket
@@ -12,23 +12,23 @@ from tests.fakes.clock import FakeClock
 from tests.support.cluster import free_port
 from workers.manager.monitoring.http_pages import HttpPages, _serve
 
-CROWD = 100
+IDLE_CONNECTIONS = 100
 
 
 def read(port: int) -> str:
     url = f"http://127.0.0.1:{port}/debug/stacks"
-    with urllib.request.urlopen(url, timeout=4) as reply:  # sooner than the silent are left
+    with urllib.request.urlopen(url, timeout=4) as reply:  # less than the idle timeout
         return str(reply.read().decode())
 
 
-async def test_a_crowd_that_says_nothing_makes_room_for_a_reader() -> None:
+async def test_idle_connections_are_evicted_for_new_client() -> None:
     port = free_port()
     async with Store(MemoryBackend(), FakeClock()) as store:
         pages = HttpPages(NodeConfig(listen_debug=f"127.0.0.1:{port}"), store)
         serving = asyncio.create_task(pages.run())
         await asyncio.sleep(0)
         with ExitStack() as stack:
-            for _ in range(CROWD):
+            for _ in range(IDLE_CONNECTIONS):
                 stack.enter_context(socket.create_connection(("127.0.0.1", port)))
             assert "MainThread" in await asyncio.to_thread(read, port)
         serving.cancel()

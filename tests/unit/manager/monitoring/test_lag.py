@@ -1,22 +1,22 @@
-"""How old a manager's copy of the store is."""
+"""Tests for replication lag estimation."""
 
 from workers.manager.monitoring.lag import Lag
 
 
-def test_a_manager_that_has_what_the_leader_had_is_not_behind():
+def test_up_to_date_manager_has_no_lag():
     lag = Lag()
     lag.update(7, 7, 0)
     assert 0 == lag.seconds
 
 
-def test_one_that_is_always_a_moment_behind_is_not_late():
+def test_lag_below_poll_interval_is_ignored():
     lag = Lag()
     for second in range(10):
         lag.update(version=100 * second, newest=100 * second + 1, now=second)
     assert 0 == lag.seconds
 
 
-def test_one_that_hangs_gets_later_and_later_and_is_well_once_it_is_back():
+def test_lag_grows_while_stalled_and_resets_on_recovery():
     lag = Lag()
     for second in range(10):
         lag.update(version=5, newest=6 + second, now=second)
@@ -25,7 +25,7 @@ def test_one_that_hangs_gets_later_and_later_and_is_well_once_it_is_back():
     assert 0 == lag.seconds
 
 
-def test_one_that_follows_slowly_stays_late():
+def test_slow_follower_keeps_its_lag():
     lag = Lag()
     for second in range(30):
         lag.update(version=max(0, second - 8), newest=second + 1, now=second)

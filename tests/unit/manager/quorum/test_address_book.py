@@ -1,4 +1,4 @@
-"""What a manager writes down of where the others are."""
+"""Tests for the manager addresses in quorum.json."""
 
 import pytest
 
@@ -11,25 +11,25 @@ FILE = QuorumFile(
 
 
 @pytest.mark.parametrize(
-    ("told", "written"),
+    ("reported", "expected"),
     [
         ({"a": "10.0.0.9:4242"}, {"a": "10.0.0.9:4242"}),
         ({"a": ""}, {"a": "10.0.0.1:4242"}),
         ({"b": "10.0.0.8:4242", "d": "m4:4242"}, {"b": "10.0.0.8:4242", "d": "m4:4242"}),
         ({"b": ""}, {"b": "10.0.0.2:4242"}),
         ({"b": "127.0.0.1:4242"}, {"b": "10.0.0.2:4242"}),
-        ({"c": ""}, {"c": ""}),  # as a release before had it written
+        ({"c": ""}, {"c": ""}),  # an older release stored a loopback address
         (dict.fromkeys("ab", "127.0.0.1:4242"), {"a": "127.0.0.1:4242", "b": "10.0.0.2:4242"}),
     ],
 )
-def test_an_address_that_leads_to_oneself_or_nowhere_replaces_none(told, written):
-    assert written == merge_addresses(told, FILE)
+def test_empty_or_self_address_does_not_replace_known_address(reported, expected):
+    assert expected == merge_addresses(reported, FILE)
 
 
-def test_a_member_is_looked_for_where_it_was_reached_too():
-    found = FILE.with_reached("b", "10.0.0.2:4242").with_reached("c", "10.0.0.3:4242")
+def test_last_reached_address_is_also_tried():
+    file = FILE.with_reached("b", "10.0.0.2:4242").with_reached("c", "10.0.0.3:4242")
     assert {
         "a": ["10.0.0.1:4242"],
         "b": ["10.0.0.2:4242"],
         "c": ["127.0.0.1:4242", "10.0.0.3:4242"],
-    } == found.candidate_addresses()
+    } == file.candidate_addresses()

@@ -1,4 +1,4 @@
-"""A manager says to the others where it is, as often as that changes."""
+"""Tests for the announcement of address changes between managers."""
 
 import random
 from collections.abc import Callable
@@ -15,125 +15,125 @@ from tests.fakes.clock import FakeClock
 from workers.manager.quorum import addresses
 from workers.manager.quorum.addresses import AddressBook, AddressExchange
 
-HERE, THERE, OTHER = "10.0.0.1:4242", "10.0.0.81:4242", "10.0.0.2:4242"
-LEFT, MOVED_TO = "10.0.0.3:4242", "10.0.0.83:4242"
+OLD_ADDRESS, NEW_ADDRESS, PEER = "10.0.0.1:4242", "10.0.0.81:4242", "10.0.0.2:4242"
+MOVED_FROM, MOVED_TO = "10.0.0.3:4242", "10.0.0.83:4242"
 
 
 @pytest.fixture
-def told(book: AddressBook, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The addresses of ours that the other manager was told."""
-    found: list[str] = []
+def announcements(book: AddressBook, monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Record the addresses that are announced to the peer."""
+    received: list[str] = []
 
-    async def meet(at: str, own: str, _: Any) -> MeetResponse:
-        assert book.members["other"] == at
-        found.append(own)
+    async def exchange(target: str, own_address: str, _: Any) -> MeetResponse:
+        assert book.members["other"] == target
+        received.append(own_address)
         return MeetResponse(node_id="other")
 
-    monkeypatch.setattr(addresses, "exchange_addresses", meet)
-    return found
+    monkeypatch.setattr(addresses, "exchange_addresses", exchange)
+    return received
 
 
 @pytest.fixture
 def book(tmp_path: Path) -> AddressBook:
     state_dir = StateDir(tmp_path)
     state_dir.etcd.mkdir()
-    QuorumFile(node_id="own", members={"own": HERE, "other": OTHER}).save(state_dir.quorum)
+    QuorumFile(node_id="own", members={"own": OLD_ADDRESS, "other": PEER}).save(state_dir.quorum)
     return AddressBook(state_dir)
 
 
 @pytest.fixture
 def announce(book: AddressBook) -> Callable[[str], Any]:
-    """Have this manager be at that address, and say so."""
-    now = SimpleNamespace(text=HERE)
+    """Provide a function that sets this manager's address and runs one round."""
+    current = SimpleNamespace(text=OLD_ADDRESS)
 
-    async def look(*_: str) -> str:
-        return now.text
+    async def refresh(*_: str) -> str:
+        return current.text
 
     certificates = SimpleNamespace(identity=SimpleNamespace(node_id="own"))
-    meeting = AddressExchange(
+    exchange = AddressExchange(
         book,
-        SimpleNamespace(look=look),
+        SimpleNamespace(refresh=refresh),
         lambda: certificates,
         interval=(1, 1),
         clock=FakeClock(),
         rng=random.Random(0),
     )
 
-    async def announced(address: str) -> None:
-        now.text = address
-        await meeting._round()
+    async def announce_from(address: str) -> None:
+        current.text = address
+        await exchange._run_round()
 
-    return announced
-
-
-async def test_an_address_is_told_once(told, announce):
-    await announce(HERE)
-    await announce(HERE)
-    assert [HERE] == told
+    return announce_from
 
 
-async def test_one_that_it_has_again_is_told_again(told, announce):
-    for address in (HERE, THERE, HERE):
+async def test_address_is_announced_once(announcements, announce):
+    await announce(OLD_ADDRESS)
+    await announce(OLD_ADDRESS)
+    assert [OLD_ADDRESS] == announcements
+
+
+async def test_previous_address_is_announced_again(announcements, announce):
+    for address in (OLD_ADDRESS, NEW_ADDRESS, OLD_ADDRESS):
         await announce(address)
-    assert [HERE, THERE, HERE] == told
+    assert [OLD_ADDRESS, NEW_ADDRESS, OLD_ADDRESS] == announcements
 
 
-async def test_after_an_answer_that_was_lost_the_old_one_is_told_again(
-    told, announce, monkeypatch: pytest.MonkeyPatch
+async def test_old_address_is_announced_again_after_lost_response(
+    announcements, announce, monkeypatch: pytest.MonkeyPatch
 ):
-    await announce(HERE)
-    with monkeypatch.context() as lost:
+    await announce(OLD_ADDRESS)
+    with monkeypatch.context() as patch:
 
-        async def unanswered(_: str, own: str, __: Any) -> None:
-            told.append(own)
+        async def drop_response(_: str, own_address: str, __: Any) -> None:
+            announcements.append(own_address)
 
-        lost.setattr(addresses, "exchange_addresses", unanswered)
-        await announce(THERE)
-    await announce(HERE)
-    assert [HERE, THERE, HERE] == told
+        patch.setattr(addresses, "exchange_addresses", drop_response)
+        await announce(NEW_ADDRESS)
+    await announce(OLD_ADDRESS)
+    assert [OLD_ADDRESS, NEW_ADDRESS, OLD_ADDRESS] == announcements
 
 
-async def test_the_others_are_asked_until_a_manager_that_moved_too_is_found(
+async def test_peers_are_queried_until_moved_manager_is_found(
     book, announce, monkeypatch: pytest.MonkeyPatch
 ):
-    await book.follow({"own": HERE, "other": OTHER, "third": LEFT})
-    answers = {
-        OTHER: MeetResponse(node_id="other", members={"third": LEFT}),
+    await book.set_members({"own": OLD_ADDRESS, "other": PEER, "third": MOVED_FROM})
+    responses = {
+        PEER: MeetResponse(node_id="other", members={"third": MOVED_FROM}),
         MOVED_TO: MeetResponse(node_id="third"),
     }
-    asked = []
+    contacted = []
 
-    async def meet(at: str, *_: Any) -> MeetResponse | None:
-        asked.append(at)
-        return answers.get(at)
+    async def exchange(target: str, *_: Any) -> MeetResponse | None:
+        contacted.append(target)
+        return responses.get(target)
 
-    monkeypatch.setattr(addresses, "exchange_addresses", meet)
-    await announce(THERE)
-    answers[OTHER].members["third"] = MOVED_TO
-    await announce(THERE)
+    monkeypatch.setattr(addresses, "exchange_addresses", exchange)
+    await announce(NEW_ADDRESS)
+    responses[PEER].members["third"] = MOVED_TO
+    await announce(NEW_ADDRESS)
     assert MOVED_TO == book.members["third"]
-    await announce(THERE)
-    assert MOVED_TO in asked
-    asked.clear()
-    await announce(THERE)
-    assert [] == asked
+    await announce(NEW_ADDRESS)
+    assert MOVED_TO in contacted
+    contacted.clear()
+    await announce(NEW_ADDRESS)
+    assert [] == contacted
 
 
-async def test_what_a_manager_says_during_a_round_counts_more_than_its_earlier_answer(
+async def test_announcement_during_round_overrides_response(
     book, announce, monkeypatch: pytest.MonkeyPatch
 ):
-    async def answers_and_moves(*_: Any) -> MeetResponse:
-        await book.learn({"other": MOVED_TO})
+    async def respond_and_move(*_: Any) -> MeetResponse:
+        await book.update_addresses({"other": MOVED_TO})
         return MeetResponse(node_id="other")
 
-    monkeypatch.setattr(addresses, "exchange_addresses", answers_and_moves)
-    await announce(HERE)
+    monkeypatch.setattr(addresses, "exchange_addresses", respond_and_move)
+    await announce(OLD_ADDRESS)
     assert MOVED_TO == book.members["other"]
 
 
-async def test_a_manager_that_is_back_at_its_old_address_is_told_again(told, book, announce):
-    await announce(HERE)
-    for own, other in ((THERE, MOVED_TO), (HERE, OTHER)):
-        await book.learn({"other": other})
-        await announce(own)
-    assert [HERE, THERE, HERE] == told
+async def test_peer_returning_to_old_address_is_notified_again(announcements, book, announce):
+    await announce(OLD_ADDRESS)
+    for own_address, other in ((NEW_ADDRESS, MOVED_TO), (OLD_ADDRESS, PEER)):
+        await book.update_addresses({"other": other})
+        await announce(own_address)
+    assert [OLD_ADDRESS, NEW_ADDRESS, OLD_ADDRESS] == announcements

@@ -1,4 +1,4 @@
-"""When etcd's file is written anew, and when its past is dropped."""
+"""Tests for the defragmentation and compaction thresholds."""
 
 import pytest
 
@@ -10,33 +10,33 @@ QUOTA = 1_000 * MIB
 
 
 @pytest.mark.parametrize(
-    ("size", "used", "leads", "wanted"),
+    ("size", "used", "is_leader", "expected"),
     [
         (60, 1, False, False),  # too small to matter
         (200, 110, False, False),
         (200, 90, False, True),
-        (200, 90, True, False),  # the others first
+        (200, 90, True, False),  # followers go first
         (200, 70, True, True),
-        (1_010, 900, False, True),  # over the quota, each bit counts
+        (1_010, 900, False, True),  # the threshold is lower above the quota
         (1_010, 950, False, False),
     ],
 )
-def test_a_file_is_written_anew_for_its_air(size: int, used: int, leads: bool, wanted: bool):
-    assert wanted == should_defragment(size * MIB, used * MIB, QUOTA, is_leader=leads)
+def test_should_defragment(size: int, used: int, is_leader: bool, expected: bool):
+    assert expected == should_defragment(size * MIB, used * MIB, QUOTA, is_leader=is_leader)
 
 
 @pytest.mark.parametrize(
-    ("used", "left", "news", "wanted"),
+    ("used", "baseline", "has_writes", "expected"),
     [
-        (700, 0, True, False),  # there is room
+        (700, 0, True, False),  # far below the quota
         (760, 0, True, True),
-        (760, 755, True, False),  # it was done, and that is what is there
+        (760, 755, True, False),  # little growth since the last compaction
         (766, 755, True, True),
-        (910, 910, True, True),  # each removal is to count
+        (910, 910, True, True),  # near the quota, any write counts
         (910, 910, False, False),
     ],
 )
-def test_the_past_is_dropped_where_it_takes_room(used: int, left: int, news: bool, wanted: bool):
-    assert wanted == should_compact(
-        QuotaUsage(quota=QUOTA).with_used(used * MIB), left * MIB, has_writes=news
+def test_should_compact(used: int, baseline: int, has_writes: bool, expected: bool):
+    assert expected == should_compact(
+        QuotaUsage(quota=QUOTA).with_used(used * MIB), baseline * MIB, has_writes=has_writes
     )

@@ -1,4 +1,4 @@
-"""The key file follows the cluster, and a kill at any step leaves what the next start finishes."""
+"""Tests for key file encryption and its crash recovery."""
 
 import asyncio
 from pathlib import Path
@@ -24,41 +24,41 @@ CONFIG = NodeConfig(hostname="h")
 
 
 class Killed(BaseException):
-    """The process dies here."""
+    """A simulated crash."""
 
 
 class Manager:
-    """A manager's store and its key file, as one process after the other has them."""
+    """A manager's store and key file, which persist across simulated restarts."""
 
     def __init__(self, directory: Path) -> None:
         self.state_dir = StateDir(directory)
         self.state_dir.make()
         self.path = self.state_dir.node_key
         self.clock = FakeClock()
-        self.told: list[bytes] = []
+        self.reported_keys: list[bytes] = []
         self.exposed = asyncio.Event()
 
-    def keeper(self, store: Store, backend: SqliteBackend) -> Autolock:
+    def create_autolock(self, store: Store, backend: SqliteBackend) -> Autolock:
         return Autolock(
             store,
             self.path,
             reencrypt=backend.reencrypt,
-            on_change=self.told.append,
+            on_change=self.reported_keys.append,
             on_key_exposed=self.exposed.set,
             clock=self.clock,
             rng=Random(1),
         )
 
-    async def settle(self, key: bytes | None = None, reseal=None) -> api.StoreSnapshot:
-        """One life of the process: it may change the cluster's key, and follows it."""
+    async def run_once(self, key: bytes | None = None, reencrypt=None) -> api.StoreSnapshot:
+        """Start the manager, optionally set the unlock key, and apply the autolock setting."""
         backend = await open_backend(self.state_dir)
         async with Store(backend, self.clock) as store:
             await bootstrap(store, self.state_dir, CONFIG, self.clock, Random(1))
             if key is not None:
                 await store.update(lambda tx: _set_key(tx, key))
-            keeper = self.keeper(store, backend)
-            keeper._reseal = reseal or keeper._reseal
-            await keeper.reconcile()
+            autolock = self.create_autolock(store, backend)
+            autolock._reencrypt = reencrypt or autolock._reencrypt
+            await autolock.reconcile()
             return store_helpers.dump_store(store)
 
 
@@ -76,80 +76,80 @@ def manager(tmp_path):
     return Manager(tmp_path)
 
 
-async def test_locking_seals_the_file_and_the_store_under_keys_that_were_never_open(manager):
-    await manager.settle()
+async def test_enabling_autolock_encrypts_key_file_and_rotates_data_key(manager):
+    await manager.run_once()
     before = data_key.ensure_data_keys(manager.path)
-    whole = await manager.settle(KEY)
+    snapshot = await manager.run_once(KEY)
     assert key_file.is_encrypted(manager.path)
-    assert [KEY] == manager.told
+    assert [KEY] == manager.reported_keys
     assert manager.exposed.is_set()
     after = data_key.ensure_data_keys(manager.path)
     assert after.current != before.current
     assert not after.pending
-    assert whole.clusters == (await manager.settle()).clusters
+    assert snapshot.clusters == (await manager.run_once()).clusters
     unlock_key.cache(manager.path, OTHER)
     with pytest.raises(key_file.LockedError):
         await open_backend(manager.state_dir)
 
 
-async def test_nothing_is_told_where_nothing_changes(manager):
-    await manager.settle()
-    await manager.settle(KEY)
+async def test_unchanged_key_is_not_reported_again(manager):
+    await manager.run_once()
+    await manager.run_once(KEY)
     before = manager.path.read_bytes()
-    await manager.settle()
-    assert ([KEY], before) == (manager.told, manager.path.read_bytes())
+    await manager.run_once()
+    assert ([KEY], before) == (manager.reported_keys, manager.path.read_bytes())
 
 
-async def test_another_key_leaves_the_store_as_it_is(manager):
-    await manager.settle(KEY)
+async def test_unlock_key_rotation_keeps_data_key(manager):
+    await manager.run_once(KEY)
     keys = data_key.ensure_data_keys(manager.path)
-    await manager.settle(OTHER)
-    assert ([KEY, OTHER], keys) == (manager.told, data_key.ensure_data_keys(manager.path))
-    await manager.settle(b"")
+    await manager.run_once(OTHER)
+    assert ([KEY, OTHER], keys) == (manager.reported_keys, data_key.ensure_data_keys(manager.path))
+    await manager.run_once(b"")
     assert not key_file.is_encrypted(manager.path)
-    assert [KEY, OTHER, b""] == manager.told
+    assert [KEY, OTHER, b""] == manager.reported_keys
 
 
-async def test_a_kill_before_the_store_is_sealed_anew_is_made_up_for(manager):
+async def test_crash_before_reencryption_is_recovered(manager):
     async def kill(_: object) -> None:
         raise Killed
 
     with pytest.raises(Killed):
-        await manager.settle(KEY, reseal=kill)
+        await manager.run_once(KEY, reencrypt=kill)
     pending = data_key.ensure_data_keys(manager.path).pending
     assert pending
-    await manager.settle()
+    await manager.run_once()
     assert data_key.DataKeys(pending) == data_key.ensure_data_keys(manager.path)
 
 
-async def test_a_kill_after_the_store_is_sealed_anew_is_made_up_for(manager, monkeypatch):
+async def test_crash_after_reencryption_is_recovered(manager, monkeypatch):
     def kill(_: object) -> None:
         raise Killed
 
     monkeypatch.setattr(data_key, "finish_rotation", kill)
     with pytest.raises(Killed):
-        await manager.settle(KEY)
+        await manager.run_once(KEY)
     monkeypatch.undo()
     pending = data_key.ensure_data_keys(manager.path).pending
-    await manager.settle()
+    await manager.run_once()
     assert data_key.DataKeys(pending) == data_key.ensure_data_keys(manager.path)
 
 
-async def test_a_full_disk_is_tried_again(manager):
+async def test_reencryption_is_retried_after_full_disk(manager):
     backend = await open_backend(manager.state_dir)
     async with Store(backend, manager.clock) as store:
         await bootstrap(store, manager.state_dir, CONFIG, manager.clock, Random(1))
         await store.update(lambda tx: _set_key(tx, KEY))
-        keeper = manager.keeper(store, backend)
+        autolock = manager.create_autolock(store, backend)
         failures = iter([UnavailableError("the disk is full")])
 
-        async def reseal(sealer) -> None:
+        async def reencrypt(cipher) -> None:
             for error in failures:
                 raise error
-            await backend.reencrypt(sealer)
+            await backend.reencrypt(cipher)
 
-        keeper._reseal = reseal
-        running = asyncio.create_task(keeper.run())
+        autolock._reencrypt = reencrypt
+        running = asyncio.create_task(autolock.run())
         await manager.clock.wait_sleepers()
         assert not manager.exposed.is_set()
         manager.clock.advance(seconds=60.0)
@@ -159,8 +159,8 @@ async def test_a_full_disk_is_tried_again(manager):
         await asyncio.gather(running, return_exceptions=True)
 
 
-async def test_a_lost_key_file_is_told_with_both_names(manager):
-    await manager.settle()
+async def test_lost_key_file_error_names_both_files(manager):
+    await manager.run_once()
     manager.path.unlink()
     with pytest.raises(Exception, match=r"swarm\.db was sealed with another data key .*node\.key"):
-        await manager.settle()
+        await manager.run_once()

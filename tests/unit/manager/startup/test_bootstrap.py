@@ -1,4 +1,4 @@
-"""The first start of a cluster, cut anywhere; and what every later start insists on."""
+"""Tests for cluster creation, its crash recovery and the checks on later starts."""
 
 from random import Random
 
@@ -24,7 +24,7 @@ NINETY_DAYS = 90 * 24 * 3600
 
 
 class Crash(BaseException):
-    """The process dies here."""
+    """A simulated crash."""
 
 
 @pytest.fixture
@@ -47,7 +47,7 @@ async def store(clock):
 
 @pytest.fixture
 def start(store, state_dir, clock):
-    """One start of the manager."""
+    """Provide a function that bootstraps the manager."""
 
     async def start(config=CONFIG):
         return await bootstrap(store, state_dir, config, clock, Random(1))
@@ -60,13 +60,13 @@ def cluster_of(store):
     return cluster
 
 
-async def test_the_first_start_makes_a_manager_of_a_new_cluster(start, store, state_dir):
+async def test_first_start_creates_cluster(start, store, state_dir):
     identity = await start()
     assert Identity(identity.node_id, MANAGER, cluster_of(store).id) == identity
     assert identity == NodeCertificates.load(state_dir).identity
 
 
-async def test_the_cluster_has_swarmkits_defaults(start, store):
+async def test_cluster_has_swarmkit_defaults(start, store):
     await start()
     spec = cluster_of(store).spec
     assert "default" == spec.annotations.name
@@ -85,7 +85,7 @@ async def test_the_cluster_has_swarmkits_defaults(start, store):
     assert spec.HasField("encryption_config")
 
 
-async def test_the_cluster_holds_root_tokens_and_six_network_keys(start, store, state_dir):
+async def test_cluster_has_root_tokens_and_network_keys(start, store, state_dir):
     await start()
     cluster = cluster_of(store)
     ca = cluster.root_ca
@@ -97,7 +97,7 @@ async def test_the_cluster_holds_root_tokens_and_six_network_keys(start, store, 
     assert 6 == len(cluster.network_bootstrap_keys)
 
 
-async def test_the_nodes_own_object_is_an_accepted_manager_with_a_certificate(start, store):
+async def test_own_node_is_accepted_manager(start, store):
     identity = await start()
     node = store.view().nodes.get(identity.node_id)
     assert api.NodeRole.MANAGER == node.role == node.spec.desired_role
@@ -105,14 +105,14 @@ async def test_the_nodes_own_object_is_an_accepted_manager_with_a_certificate(st
     assert api.IssuanceStatus.State.ISSUED == node.certificate.status.state
 
 
-async def test_a_second_start_changes_nothing(start, store, state_dir):
+async def test_second_start_changes_nothing(start, store, state_dir):
     first = await start()
     version, files = store.version, NodeCertificates.load(state_dir)
     assert first == await start()
     assert (version, files) == (store.version, NodeCertificates.load(state_dir))
 
 
-async def test_a_crash_before_the_store_leaves_nothing_behind(start, store, monkeypatch):
+async def test_crash_before_commit_leaves_no_state(start, store, monkeypatch):
     async def crash(change):
         raise Crash
 
@@ -124,26 +124,26 @@ async def test_a_crash_before_the_store_leaves_nothing_behind(start, store, monk
     assert 1 == len(store.view().nodes)
 
 
-@pytest.mark.parametrize("written", range(5))
-async def test_a_crash_between_store_and_files_is_made_good(
-    start, store, state_dir, monkeypatch, written
+@pytest.mark.parametrize("files_written", range(5))
+async def test_crash_while_writing_files_is_recovered(
+    start, store, state_dir, monkeypatch, files_written
 ):
-    """`written` files made it: root, waiting certificate, key, and at last all."""
-    left = iter(range(written))
+    """The steps are the root, the staged certificate, the key and the final rename."""
+    remaining = iter(range(files_written))
 
-    def cut(module, name):
+    def inject_crash(module, name):
         real = getattr(module, name)
 
         def replace(*args):
-            if next(left, None) is None:
+            if next(remaining, None) is None:
                 raise Crash
             return real(*args)
 
         monkeypatch.setattr(module, name, replace)
 
-    cut(certificates, "replace_file")
-    cut(key_file, "replace_file")
-    if written < 3:
+    inject_crash(certificates, "replace_file")
+    inject_crash(key_file, "replace_file")
+    if files_written < 3:
         with pytest.raises(Crash):
             await start()
         cluster_id = cluster_of(store).id
@@ -153,7 +153,7 @@ async def test_a_crash_between_store_and_files_is_made_good(
     else:
         await start()
         monkeypatch.undo()
-        if written == 3:  # the key is there, its certificate still waits
+        if files_written == 3:  # the certificate is still staged
             state_dir.node_certificate.rename(
                 state_dir.node_certificate.with_name(".swarm-node.crt")
             )
@@ -162,15 +162,15 @@ async def test_a_crash_between_store_and_files_is_made_good(
     assert NodeCertificates.load(state_dir).identity.cluster_id == cluster_of(store).id
 
 
-async def test_a_certificate_that_ran_out_is_replaced(start, state_dir, clock):
+async def test_expired_certificate_is_replaced(start, state_dir, clock):
     first = await start()
     clock.advance(seconds=NINETY_DAYS + 1)
     assert first == await start()
     assert not NodeCertificates.load(state_dir).is_expired(clock.now())
 
 
-async def test_a_certificate_of_a_time_to_come_is_replaced(start, store, state_dir, clock):
-    """The clock was ahead when it was made, and was put right since."""
+async def test_not_yet_valid_certificate_is_replaced(start, store, state_dir, clock):
+    """The clock was ahead when the certificate was issued and has since been corrected."""
     clock.advance(seconds=5 * 3600.0)
     first = await start()
     behind = FakeClock()
@@ -179,19 +179,19 @@ async def test_a_certificate_of_a_time_to_come_is_replaced(start, store, state_d
     assert NodeCertificates.load(state_dir).is_valid(behind.now())
 
 
-async def test_a_given_root_is_the_clusters(start, store, tmp_path, clock):
-    given = RootCA.create(clock.now())
+async def test_custom_root_is_used(start, store, tmp_path, clock):
+    custom = RootCA.create(clock.now())
     certificate, key = tmp_path / "ca.crt", tmp_path / "ca.key"
-    certificate.write_bytes(given.certificate_pem)
-    key.write_bytes(given.key_pem)
+    certificate.write_bytes(custom.certificate_pem)
+    key.write_bytes(custom.key_pem)
     config = NodeConfig(hostname="host1", root_ca_cert=str(certificate), root_ca_key=str(key))
     await start(config)
     root = cluster_of(store).root_ca
-    assert (given.certificate_pem, given.key_pem) == (root.ca_cert, root.ca_key)
+    assert (custom.certificate_pem, custom.key_pem) == (root.ca_cert, root.ca_key)
 
 
 @pytest.mark.parametrize("content", [b"", b"garbage"])
-async def test_a_given_root_that_is_none_is_named(start, tmp_path, content):
+async def test_invalid_custom_root_is_reported(start, tmp_path, content):
     certificate = tmp_path / "ca.crt"
     certificate.write_bytes(content)
     config = NodeConfig(
@@ -201,26 +201,26 @@ async def test_a_given_root_that_is_none_is_named(start, tmp_path, content):
         await start(config)
 
 
-async def test_external_cas_given_at_the_first_start_are_the_clusters(start, store):
+async def test_external_ca_option_is_stored(start, store):
     text = "protocol=cfssl,url=https://ca.example/sign,profile=node"
     await start(NodeConfig(hostname="host1", external_ca=(text,)))
-    (one,) = cluster_of(store).spec.ca_config.external_cas
-    assert ("https://ca.example/sign", {"profile": "node"}) == (one.url, dict(one.options))
+    (ca,) = cluster_of(store).spec.ca_config.external_cas
+    assert ("https://ca.example/sign", {"profile": "node"}) == (ca.url, dict(ca.options))
 
 
-async def test_an_external_ca_that_cannot_be_read_is_named(start):
+async def test_invalid_external_ca_option_is_reported(start):
     with pytest.raises(CannotBootError, match="--external-ca x: "):
         await start(NodeConfig(hostname="host1", external_ca=("x",)))
 
 
-async def test_a_lost_node_object_is_made_again(start, store):
+async def test_missing_node_object_is_recreated(start, store):
     identity = await start()
     await store.update(lambda tx: tx.nodes.delete(identity.node_id))
     await start()
     assert identity.node_id == store.view().nodes.get(identity.node_id).id
 
 
-async def test_lost_files_among_many_managers_are_not_guessed(start, store, state_dir):
+async def test_missing_certificate_with_multiple_managers_fails(start, store, state_dir):
     await start()
     await store.update(lambda tx: tx.nodes.create(builders.node(role=api.NodeRole.MANAGER)))
     state_dir.node_certificate.unlink()
@@ -229,7 +229,7 @@ async def test_lost_files_among_many_managers_are_not_guessed(start, store, stat
 
 
 @pytest.mark.parametrize("kept", ["root_ca", "node_certificate"])
-async def test_files_without_their_store_are_not_overwritten(start, state_dir, clock, kept):
+async def test_certificates_without_store_are_not_overwritten(start, state_dir, clock, kept):
     make_certificates(RootCA.create(clock.now()), clock.now()).save(state_dir)
     for name in {"root_ca", "node_certificate", "node_key"} - {kept}:
         getattr(state_dir, name).unlink()
@@ -239,14 +239,14 @@ async def test_files_without_their_store_are_not_overwritten(start, state_dir, c
     assert getattr(state_dir, kept).exists()
 
 
-async def test_files_of_another_cluster_are_named(start, state_dir, clock):
+async def test_certificate_from_other_cluster_is_rejected(start, state_dir, clock):
     await start()
     make_certificates(RootCA.create(clock.now()), clock.now()).save(state_dir)
     with pytest.raises(CorruptStateError, match="one of them comes from another node"):
         await start()
 
 
-async def test_another_root_is_named(start, store, state_dir, clock):
+async def test_mismatched_root_is_rejected(start, store, state_dir, clock):
     identity = await start()
     other = RootCA.create(clock.now())
     make_certificates(other, clock.now(), cluster_id=identity.cluster_id).save(state_dir)
@@ -254,7 +254,7 @@ async def test_another_root_is_named(start, store, state_dir, clock):
         await start()
 
 
-async def test_a_workers_certificate_makes_no_manager(start, store, state_dir, clock):
+async def test_worker_certificate_is_rejected(start, store, state_dir, clock):
     identity = await start()
     ca = cluster_of(store).root_ca
     root = RootCA(ca.ca_cert, ca.ca_key)
@@ -265,27 +265,27 @@ async def test_a_workers_certificate_makes_no_manager(start, store, state_dir, c
         await start()
 
 
-async def test_a_corrupt_file_is_named(start, state_dir):
+async def test_corrupt_key_file_is_reported(start, state_dir):
     await start()
     state_dir.node_key.write_bytes(b"garbage")
     with pytest.raises(CorruptStateError, match=r"swarm-node\.key"):
         await start()
 
 
-async def test_a_directory_that_cannot_be_written_cannot_boot(start, state_dir):
+async def test_unwritable_directory_is_reported(start, state_dir):
     state_dir.root_ca.parent.rmdir()
     with pytest.raises(CannotBootError, match=r"cannot write to .*certificates"):
         await start()
 
 
-async def test_autolock_gives_a_new_cluster_its_unlock_key(start, store):
+async def test_autolock_option_creates_unlock_key(start, store):
     await start(NodeConfig(hostname="host1", autolock=True))
     cluster = cluster_of(store)
     assert cluster.spec.encryption_config.auto_lock_managers
-    assert [(MANAGER, 32)] == [(one.subsystem, len(one.key)) for one in cluster.unlock_keys]
+    assert [(MANAGER, 32)] == [(key.subsystem, len(key.key)) for key in cluster.unlock_keys]
 
 
-async def test_autolock_at_a_later_start_changes_nothing(start, store):
+async def test_autolock_option_is_ignored_for_existing_cluster(start, store):
     await start()
     await start(NodeConfig(hostname="host1", autolock=True))
     assert not cluster_of(store).spec.encryption_config.auto_lock_managers
