@@ -3,14 +3,12 @@
 from typing import Final
 
 import click
-from click.shell_completion import get_completion_class
 
 from swarmd import __version__
 from swarmd.ctl.click_extensions import PROCESS_MANAGER_COMMANDS, AliasedGroup, LazyCommand
 from swarmd.ctl.settings import DEFAULT_SOCKET, Settings
+from swarmd.shell_completion import completion_command
 
-_SHELLS: Final = ("bash", "zsh", "fish")
-_ZSH_COMPINIT: Final = "(( $+functions[compdef] )) || { autoload -Uz compinit && compinit }\n"
 _PACKAGE: Final = "swarmd.ctl.commands"
 _WORKLOADS: Final = "Workloads"
 _MONITORING: Final = "Monitoring"
@@ -113,18 +111,4 @@ def help_command(ctx: click.Context, names: tuple[str, ...]) -> None:
     click.echo(command.get_help(current))
 
 
-@click.command()
-@click.argument("shell", type=click.Choice(_SHELLS))
-def completion(shell: str) -> None:
-    """Generate a shell completion script
-
-    To enable completion in Bash, run `eval "$(swarmctl completion bash)"`.
-    """
-    completer = get_completion_class(shell)
-    if completer is None:
-        raise click.ClickException(f"completion is not supported for {shell}")
-    source = completer(main, {}, "swarmctl", "_SWARMCTL_COMPLETE").source()
-    if shell == "zsh":
-        first, _, rest = source.partition("\n")  # compinit requires #compdef on the first line
-        source = f"{first}\n{_ZSH_COMPINIT}{rest}"
-    click.echo(source)
+completion = completion_command("swarmctl")
