@@ -1,9 +1,5 @@
-"""What SwarmKit's own programs are and answer, as facts that tests hold ours to.
+"""Reference data from SwarmKit, and tools that compare swarmd with it.
 
-wire.json     every message, field, enum, service and method of its protocol
-check_wire    compares a compiled descriptor set with them
-wirekit       messages and stubs made from them, beside the project's own
-cli.json      the commands and flags of its swarmd and swarmctl
-answers.json  what its manager answered to the probes
-compare       asks another manager the same
+wire.json describes its protocol, cli.json its commands and flags, and answers.json its manager's
+responses to the probes.
 """

@@ -1,4 +1,4 @@
-"""SwarmKit message classes and gRPC stubs, built at run time from the wire facts table.
+"""SwarmKit message classes and gRPC stubs, built at run time from wire.json.
 
     from tests.swarmkit import wirekit as wk
     ServiceSpec = wk.msg("docker.swarmkit.v1.ServiceSpec")
@@ -7,12 +7,11 @@
     control = wk.stub(channel, "docker.swarmkit.v1.Control")
     reply = control.ListNodes(wk.msg("docker.swarmkit.v1.ListNodesRequest")())
 
-A manager's control socket speaks TLS, as its remote port does, but takes a caller that shows
-no certificate; Go's swarmctl does not verify the socket's certificate, nor does credentials().
+The control socket uses TLS but requires no client certificate. Like SwarmKit's swarmctl,
+credentials() does not verify the server's certificate.
 
-Every type lives in a descriptor pool of its own, so a program may import this beside
-generated modules of the same proto packages. The well-known google.protobuf types are in
-that pool too: take them from msg(), not from google.protobuf's own modules.
+All types are in a private descriptor pool, so they can coexist with generated modules for the same
+proto packages. That includes the well-known types: get them from msg(), not from google.protobuf.
 """
 
 import functools
@@ -41,7 +40,7 @@ _PACKED_BY_DEFAULT = {"proto2": False, "proto3": True}
 
 
 class WireKit:
-    """The types and services of one facts table."""
+    """The types and services in one protocol description."""
 
     def __init__(self, path=TABLE):
         self.table = json.loads(path.read_text(encoding="utf-8"))
@@ -50,54 +49,54 @@ class WireKit:
         self.enums = {n: e for p in packages for n, e in p["enums"].items()}
         self.services = {n: s for p in packages for n, s in p["services"].items()}
         self.pool = descriptor_pool.DescriptorPool()
-        self._home = {}  # full type name -> the file that defines it
+        self._file_by_type = {}  # full type name -> the file that defines it
         for module in _WELL_KNOWN:
             self.pool.AddSerializedFile(module.DESCRIPTOR.serialized_pb)
             for name in module.DESCRIPTOR.message_types_by_name:
-                self._home[f"google.protobuf.{name}"] = module.DESCRIPTOR.name
+                self._file_by_type[f"google.protobuf.{name}"] = module.DESCRIPTOR.name
         for name, entry in {**self.messages, **self.enums}.items():
-            self._home[name] = entry["file"]
+            self._file_by_type[name] = entry["file"]
         self._add_files()
 
     def msg(self, name):
-        """The message class with that full name."""
+        """Return the message class with this full name."""
         return message_factory.GetMessageClass(self.pool.FindMessageTypeByName(name))
 
     def enum(self, name):
-        """The enum with that full name, with Value(), Name(), keys() and items()."""
+        """Return the enum wrapper with this full name."""
         return enum_type_wrapper.EnumTypeWrapper(self.pool.FindEnumTypeByName(name))
 
     def method(self, service, name):
-        """The table's entry of one method: types, streaming and authorization."""
+        """Return a method's types, streaming flags and authorization."""
         for entry in self.services[service]["methods"]:
             if entry["name"] == name:
                 return entry
         raise KeyError(f"{service} has no method {name}")
 
     def stub(self, channel, service):
-        """An object with one callable for each method of the service, over that channel."""
+        """Create a stub for a service on a channel."""
         return Stub(self, channel, service)
 
     def _add_files(self):
         files = {}
-        for short, about in self.table["files"].items():
-            files[short] = descriptor_pb2.FileDescriptorProto(
-                name=short, package=about["package"], syntax=about["syntax"]
+        for file_name, info in self.table["files"].items():
+            files[file_name] = descriptor_pb2.FileDescriptorProto(
+                name=file_name, package=info["package"], syntax=info["syntax"]
             )
         built = {}  # full name -> DescriptorProto; a parent sorts before its children
         for name in sorted(self.messages):
-            parent, _, simple = name.rpartition(".")
+            parent, _, short_name = name.rpartition(".")
             entry = self.messages[name]
             if parent in built:
-                proto = built[parent].nested_type.add(name=simple)
+                proto = built[parent].nested_type.add(name=short_name)
             else:
-                proto = files[entry["file"]].message_type.add(name=simple)
+                proto = files[entry["file"]].message_type.add(name=short_name)
             built[name] = proto
             self._fill_message(proto, name, entry)
         for name, entry in self.enums.items():
-            parent, _, simple = name.rpartition(".")
+            parent, _, short_name = name.rpartition(".")
             scope = built[parent] if parent in built else files[entry["file"]]
-            proto = scope.enum_type.add(name=simple)
+            proto = scope.enum_type.add(name=short_name)
             for value, number in entry["values"].items():
                 proto.value.add(name=value, number=number)
         for name, entry in self.services.items():
@@ -110,20 +109,20 @@ class WireKit:
                     client_streaming=method["client_streaming"],
                     server_streaming=method["server_streaming"],
                 )
-        needs = self._needs()
+        imports = self._find_imports()
         added = set()
 
-        def add(short):
-            if short in added or short not in files:
+        def add(file_name):
+            if file_name in added or file_name not in files:
                 return
-            added.add(short)
-            for other in sorted(needs[short]):
+            added.add(file_name)
+            for other in sorted(imports[file_name]):
                 add(other)
-            files[short].dependency.extend(sorted(needs[short]))
-            self.pool.Add(files[short])
+            files[file_name].dependency.extend(sorted(imports[file_name]))
+            self.pool.Add(files[file_name])
 
-        for short in files:
-            add(short)
+        for file_name in files:
+            add(file_name)
 
     def _fill_message(self, proto, name, entry):
         syntax = self.table["files"][entry["file"]]["syntax"]
@@ -132,15 +131,19 @@ class WireKit:
             fd = proto.field.add(name=field["name"], number=field["number"])
             fd.label = _Field.Label.Value("LABEL_" + field["label"].upper())
             if field["type"] == "map":
-                simple = _camel(field["name"]) + "Entry"
-                pair = proto.nested_type.add(name=simple)
+                short_name = _camel(field["name"]) + "Entry"
+                pair = proto.nested_type.add(name=short_name)
                 pair.options.map_entry = True
                 for number, part in enumerate(("key", "value"), start=1):
-                    half = pair.field.add(name=part, number=number, label=_Field.LABEL_OPTIONAL)
-                    _set_type(
-                        half, field[part], field.get("type_name") if part == "value" else None
+                    entry_field = pair.field.add(
+                        name=part, number=number, label=_Field.LABEL_OPTIONAL
                     )
-                _set_type(fd, "message", f"{name}.{simple}")
+                    _set_type(
+                        entry_field,
+                        field[part],
+                        field.get("type_name") if part == "value" else None,
+                    )
+                _set_type(fd, "message", f"{name}.{short_name}")
             else:
                 _set_type(fd, field["type"], field.get("type_name"))
             if field.get("packed", _PACKED_BY_DEFAULT[syntax]) != _PACKED_BY_DEFAULT[syntax]:
@@ -151,30 +154,33 @@ class WireKit:
                     proto.oneof_decl.add(name=field["oneof"])
                 fd.oneof_index = oneofs[field["oneof"]]
 
-    def _needs(self):
-        """For each file, the files whose types it uses."""
-        needs = {short: set() for short in self.table["files"]}
+    def _find_imports(self):
+        """Map each file to the files whose types it uses."""
+        imports = {file_name: set() for file_name in self.table["files"]}
         for entry in self.messages.values():
             for field in entry["fields"]:
                 if "type_name" in field:
-                    needs[entry["file"]].add(self._home[field["type_name"]])
+                    imports[entry["file"]].add(self._file_by_type[field["type_name"]])
         for entry in self.services.values():
             for method in entry["methods"]:
-                needs[entry["file"]] |= {self._home[method["input"]], self._home[method["output"]]}
-        for short, others in needs.items():
-            others.discard(short)
-        return needs
+                imports[entry["file"]] |= {
+                    self._file_by_type[method["input"]],
+                    self._file_by_type[method["output"]],
+                }
+        for file_name, others in imports.items():
+            others.discard(file_name)
+        return imports
 
 
 class Stub:
-    """The methods of one service as attributes, each a callable of the channel's own kind."""
+    """A service stub whose methods are synchronous or asynchronous, depending on the channel."""
 
     def __init__(self, kit, channel, service):
         for method in kit.services[service]["methods"]:
             sends = "stream" if method["client_streaming"] else "unary"
             returns = "stream" if method["server_streaming"] else "unary"
-            make = getattr(channel, f"{sends}_{returns}")
-            call = make(
+            make_callable = getattr(channel, f"{sends}_{returns}")
+            call = make_callable(
                 f"/{service}/{method['name']}",
                 request_serializer=kit.msg(method["input"]).SerializeToString,
                 response_deserializer=kit.msg(method["output"]).FromString,
@@ -193,49 +199,49 @@ def _camel(name):
 
 
 def credentials(target, key=None, chain=None):
-    """Channel credentials and options that trust whatever certificate the target shows now.
+    """Return channel credentials and options that trust the target's current certificate.
 
-    target is "unix:PATH" or "HOST:PORT"; key and chain are the caller's own, in PEM bytes,
-    for the methods that want a role.
+    `target` is "unix:PATH" or "HOST:PORT". `key` and `chain` are the client's PEM credentials, for
+    methods that require a role.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     context.set_alpn_protocols(["h2"])
     if target.startswith("unix:"):
-        plain = socket.socket(socket.AF_UNIX)
-        plain.settimeout(10)
-        plain.connect(target.removeprefix("unix:"))
+        sock = socket.socket(socket.AF_UNIX)
+        sock.settimeout(10)
+        sock.connect(target.removeprefix("unix:"))
     else:
         host, _, port = target.rpartition(":")
-        plain = socket.create_connection((host, int(port)), timeout=10)
-    with plain, context.wrap_socket(plain) as secured:
-        shown = ssl.DER_cert_to_PEM_cert(secured.getpeercert(binary_form=True)).encode()
+        sock = socket.create_connection((host, int(port)), timeout=10)
+    with sock, context.wrap_socket(sock) as tls_socket:
+        certificate = ssl.DER_cert_to_PEM_cert(tls_socket.getpeercert(binary_form=True)).encode()
     options = [("grpc.ssl_target_name_override", MANAGER_NAME)]
-    return grpc.ssl_channel_credentials(shown, key, chain), options
+    return grpc.ssl_channel_credentials(certificate, key, chain), options
 
 
 @functools.cache
 def kit():
-    """The kit of the table beside this file."""
+    """Return the shared WireKit for wire.json."""
     return WireKit()
 
 
 def msg(name):
-    """The message class with that full name."""
+    """Return the message class with this full name."""
     return kit().msg(name)
 
 
 def enum(name):
-    """The enum with that full name."""
+    """Return the enum wrapper with this full name."""
     return kit().enum(name)
 
 
 def method(service, name):
-    """The table's entry of one method."""
+    """Return a method's entry in wire.json."""
     return kit().method(service, name)
 
 
 def stub(channel, service):
-    """A stub of the service over a grpc or grpc.aio channel."""
+    """Create a stub for a service on a grpc or grpc.aio channel."""
     return kit().stub(channel, service)

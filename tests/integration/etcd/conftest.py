@@ -1,4 +1,4 @@
-"""A quorum of three real members for each test, and stores on it."""
+"""Fixtures that run real etcd clusters."""
 
 import random
 import tempfile
@@ -35,8 +35,8 @@ async def quorum(etcd_root: Path) -> AsyncIterator[Quorum]:
 
 
 @pytest.fixture
-def alone(etcd_root: Path) -> Iterator[Member]:
-    """The only member of one."""
+def single_member(etcd_root: Path) -> Iterator[Member]:
+    """Yield the member of a single-member cluster."""
     if skip_reason():
         pytest.skip(skip_reason())
     quorum = Quorum(etcd_root, 1)
@@ -45,9 +45,9 @@ def alone(etcd_root: Path) -> Iterator[Member]:
 
 
 def make_store(member: Member, seconds: int = 2) -> Store:
-    """A manager's store over that member, as a manager of that name."""
-    clock, chance = SystemClock(), random.Random(0)
+    """Create a store on this member, using its name as the node ID and `seconds` as the TTL."""
+    clock, rng = SystemClock(), random.Random(0)
     client = EtcdClient(member.socket)
-    lease = EtcdLease(client, member.name, seconds, clock, chance)
-    sealer = RecordCipher(b"k" * 32, Path("the key's file"))
-    return Store(EtcdBackend(client, lease, sealer, clock, chance), clock)
+    lease = EtcdLease(client, member.name, seconds, clock, rng)
+    cipher = RecordCipher(b"k" * 32, Path("swarm-node.key"))
+    return Store(EtcdBackend(client, lease, cipher, clock, rng), clock)

@@ -1,4 +1,4 @@
-"""A store of several managers, on a real quorum."""
+"""Tests for the replicated store on a real three-member etcd cluster."""
 
 import asyncio
 import contextlib
@@ -13,7 +13,7 @@ from swarmd.store import Committed, Created, Deleted, Row, Select, Store, Update
 from tests.integration.etcd.conftest import make_store
 from tests.support.etcd import Quorum
 
-# ruff: noqa: SIM117  one manager's block lies in the other's
+# ruff: noqa: SIM117 - nested blocks show the lifetime of each manager
 pytestmark = pytest.mark.timeout(120)
 
 
@@ -45,8 +45,8 @@ async def wait_for(store: Store, version: int) -> None:
 
 
 @contextlib.asynccontextmanager
-async def following(store: Store) -> AsyncIterator[None]:
-    """It would lead, and follows as long as another does."""
+async def run_follower(store: Store) -> AsyncIterator[None]:
+    """Campaign in the background, which follows the leader until the block ends."""
 
     async def campaign() -> None:
         async with store.lead():
@@ -58,80 +58,80 @@ async def following(store: Store) -> AsyncIterator[None]:
     await asyncio.wait([task])
 
 
-async def test_what_the_leader_commits_its_followers_see_in_order(quorum: Quorum):
-    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
-        async with one.lead():
-            async with following(two), two.watch(Select(api.Config)) as watcher:
-                await one.update(create("a"))
-                await one.update(relabel("a", "1"))
-                await one.update(remove("a"))
-                seen: list[type] = []
+async def test_followers_see_commits_in_order(quorum: Quorum):
+    async with make_store(quorum.members[0]) as first, make_store(quorum.members[1]) as second:
+        async with first.lead():
+            async with run_follower(second), second.watch(Select(api.Config)) as watcher:
+                await first.update(create("a"))
+                await first.update(relabel("a", "1"))
+                await first.update(remove("a"))
+                event_types: list[type] = []
                 async with asyncio.timeout(60):
-                    while Deleted not in seen:
-                        seen += [type(event) for event in await watcher.next()]
-            kinds = [kind for kind in seen if kind in {Created, Updated, Deleted}]
+                    while Deleted not in event_types:
+                        event_types += [type(event) for event in await watcher.next()]
+            kinds = [kind for kind in event_types if kind in {Created, Updated, Deleted}]
             assert [Created, Updated, Deleted] == kinds
-            assert one.version == two.version
+            assert first.version == second.version
 
 
-async def test_a_follower_writes_nothing(quorum: Quorum):
-    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
-        async with one.lead():
+async def test_follower_rejects_writes(quorum: Quorum):
+    async with make_store(quorum.members[0]) as first, make_store(quorum.members[1]) as second:
+        async with first.lead():
             with pytest.raises(NotLeaderError):
-                await two.update(create("a"))
+                await second.update(create("a"))
 
 
-async def test_a_new_leader_has_all_that_was_acknowledged(quorum: Quorum):
-    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
-        async with one.lead():
-            await one.batch([create(f"n{number}") for number in range(500)])
-        async with two.lead():
-            assert 500 == len(two.view().configs)
-            await two.update(create("after"))
-        async with make_store(quorum.members[2]) as three:
-            assert 501 == len(three.view().configs)
+async def test_new_leader_has_all_acknowledged_writes(quorum: Quorum):
+    async with make_store(quorum.members[0]) as first, make_store(quorum.members[1]) as second:
+        async with first.lead():
+            await first.batch([create(f"n{number}") for number in range(500)])
+        async with second.lead():
+            assert 500 == len(second.view().configs)
+            await second.update(create("after"))
+        async with make_store(quorum.members[2]) as third:
+            assert 501 == len(third.view().configs)
 
 
-async def test_what_a_newer_leader_stores_harms_no_older_manager_and_stays(quorum: Quorum):
+async def test_older_manager_preserves_unknown_kinds(quorum: Quorum):
     async with make_store(quorum.members[0]) as newer, make_store(quorum.members[1]) as older:
         async with newer.lead():
-            async with following(older):
-                row = Row("sidecar", "s1", newer.version + 1, b"what only it knows")
+            async with run_follower(older):
+                row = Row("sidecar", "s1", newer.version + 1, b"opaque data")
                 await newer._backend.commit(row.version, [row])
                 await wait_for(older, row.version)
                 assert [row] == older.unknown_rows
         async with older.lead():
             await older.update(create("after"))
-        async with make_store(quorum.members[2]) as three:
-            assert [row] == three.unknown_rows
+        async with make_store(quorum.members[2]) as third:
+            assert [row] == third.unknown_rows
 
 
-async def test_a_deposed_leader_that_wakes_writes_nothing(quorum: Quorum):
-    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
-        async with one.lead():
-            await one.update(create("before"))
-            # As after a long stop: it still takes itself for the leader, while another leads.
-            revoke = one._backend._client.revoke  # type: ignore[attr-defined]
-            await revoke(await lease_of(one))
-            async with two.lead():
-                await two.update(create("theirs"))
+async def test_deposed_leader_cannot_write(quorum: Quorum):
+    async with make_store(quorum.members[0]) as first, make_store(quorum.members[1]) as second:
+        async with first.lead():
+            await first.update(create("before"))
+            # Simulate a long suspension: the lease is gone, but the manager has not noticed.
+            revoke = first._backend._client.revoke  # type: ignore[attr-defined]
+            await revoke(await get_lease_id(first))
+            async with second.lead():
+                await second.update(create("theirs"))
                 with pytest.raises(UnavailableError, match="no longer the leader"):
-                    await one.update(create("mine"))
-                assert one.lease.lost.is_set()
-                assert ["before", "theirs"] == names(two)
+                    await first.update(create("mine"))
+                assert first.lease.lost.is_set()
+                assert ["before", "theirs"] == names(second)
 
 
-async def lease_of(store: Store) -> int:
-    found, _ = await store._backend._client.get(b"leader")  # type: ignore[attr-defined]
-    assert found is not None
-    return found.lease
+async def get_lease_id(store: Store) -> int:
+    entry, _ = await store._backend._client.get(b"leader")  # type: ignore[attr-defined]
+    assert entry is not None
+    return entry.lease
 
 
 def names(store: Store) -> list[str]:
-    return sorted(one.spec.annotations.name for one in store.view().configs.find())
+    return sorted(config.spec.annotations.name for config in store.view().configs.find())
 
 
-async def test_writes_wait_while_etcd_chooses_a_leader(quorum: Quorum):
+async def test_writes_wait_for_etcd_election(quorum: Quorum):
     async with make_store(quorum.members[0], seconds=10) as store, store.lead():
         for member in quorum.members[1:]:
             member.signal(signal.SIGSTOP)
@@ -144,17 +144,17 @@ async def test_writes_wait_while_etcd_chooses_a_leader(quorum: Quorum):
         assert ["a"] == names(store)
 
 
-async def test_an_answer_that_was_lost_is_no_second_write(quorum: Quorum):
+async def test_retry_after_lost_response_commits_once(quorum: Quorum):
     async with make_store(quorum.members[0]) as store, store.lead():
         client = store._backend._client  # type: ignore[attr-defined]
         txn, lost = client.txn, []
 
         async def lossy(request, seconds):
-            answer = await txn(request, seconds)
+            response = await txn(request, seconds)
             if not lost:
-                lost.append(answer)
-                raise UnavailableError("the answer was lost")
-            return answer
+                lost.append(response)
+                raise UnavailableError("the response was lost")
+            return response
 
         client.txn = lossy
         config = await store.update(create("a"))
@@ -162,13 +162,13 @@ async def test_an_answer_that_was_lost_is_no_second_write(quorum: Quorum):
         assert (1, 2) == (config.meta.version.index, store.version)
 
 
-async def test_a_write_that_got_lost_is_sent_again_long_before_the_lease_is_over(quorum: Quorum):
+async def test_dropped_write_is_retried_before_lease_expires(quorum: Quorum):
     async with make_store(quorum.members[0], seconds=60) as store, store.lead():
         client = store._backend._client  # type: ignore[attr-defined]
         txn, lost = client.txn, []
 
         async def dropped(request, seconds):
-            if not lost:  # as by a member whose lead of the raft goes to another: no word of it
+            if not lost:  # etcd can silently drop a request when its Raft leader changes
                 lost.append(request)
                 await asyncio.sleep(seconds)
                 raise UnavailableError("Deadline Exceeded")
@@ -180,28 +180,28 @@ async def test_a_write_that_got_lost_is_sent_again_long_before_the_lease_is_over
         assert ["a"] == names(store)
 
 
-async def test_a_leader_that_is_cut_off_stops_before_another_leads(quorum: Quorum):
-    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
-        async with one.lead():
+async def test_isolated_leader_loses_lease_before_another_is_elected(quorum: Quorum):
+    async with make_store(quorum.members[0]) as first, make_store(quorum.members[1]) as second:
+        async with first.lead():
             quorum.members[0].signal(signal.SIGSTOP)
-            async with asyncio.timeout(30), two.lead():
-                assert not one.lease.held
+            async with asyncio.timeout(30), second.lead():
+                assert not first.lease.held
             quorum.members[0].signal(signal.SIGCONT)
 
 
-async def test_a_follower_that_missed_what_was_compacted_reads_everything_again(quorum: Quorum):
-    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
-        async with one.lead():
-            await one.batch([create("a"), create("b")])
-            await one.update(remove("a"))
-            _, revision = await one._backend._client.get(b"leader")  # type: ignore[attr-defined]
-            await one._backend._client.compact(revision)  # type: ignore[attr-defined]
-            async with following(two):
-                await wait_for(two, one.version)
-            assert ["b"] == names(two)
+async def test_follower_reloads_after_compaction(quorum: Quorum):
+    async with make_store(quorum.members[0]) as first, make_store(quorum.members[1]) as second:
+        async with first.lead():
+            await first.batch([create("a"), create("b")])
+            await first.update(remove("a"))
+            _, revision = await first._backend._client.get(b"leader")  # type: ignore[attr-defined]
+            await first._backend._client.compact(revision)  # type: ignore[attr-defined]
+            async with run_follower(second):
+                await wait_for(second, first.version)
+            assert ["b"] == names(second)
 
 
-async def test_what_lies_in_etcd_is_sealed(quorum: Quorum):
+async def test_values_are_encrypted_on_disk(quorum: Quorum):
     async with make_store(quorum.members[0]) as store, store.lead():
         await store.update(create("a", b"the-secret-payload"))
     data = b"".join(
@@ -211,10 +211,10 @@ async def test_what_lies_in_etcd_is_sealed(quorum: Quorum):
     assert b"store/objects/config/id-a" in data
 
 
-async def test_all_members_killed_keep_what_was_acknowledged(quorum: Quorum):
+async def test_acknowledged_writes_survive_killing_all_members(quorum: Quorum):
     async with make_store(quorum.members[0]) as store, store.lead():
         acknowledged = []
-        writing = asyncio.create_task(write_on(store, acknowledged))
+        writing = asyncio.create_task(write_until_error(store, acknowledged))
         await wait_for(store, 50)
         quorum.kill()
         writing.cancel()
@@ -225,7 +225,7 @@ async def test_all_members_killed_keep_what_was_acknowledged(quorum: Quorum):
         assert set() == set(acknowledged) - set(names(store))
 
 
-async def write_on(store: Store, acknowledged: list[str]) -> None:
+async def write_until_error(store: Store, acknowledged: list[str]) -> None:
     number = 0
     while True:
         try:

@@ -1,4 +1,4 @@
-"""One of three real members is left, and is forced to go on alone: what it has, it keeps."""
+"""Tests that forcing a new cluster from one surviving etcd member loses no data."""
 
 import asyncio
 import contextlib
@@ -22,7 +22,7 @@ WRITES = 20
 
 
 @asynccontextmanager
-async def client_of(member: Member) -> AsyncIterator[EtcdClient]:
+async def connect(member: Member) -> AsyncIterator[EtcdClient]:
     client = EtcdClient(member.socket)
     try:
         yield client
@@ -31,41 +31,41 @@ async def client_of(member: Member) -> AsyncIterator[EtcdClient]:
 
 
 async def write(client: EtcdClient, key: bytes) -> None:
-    """Acknowledged, once this returns."""
+    """Write a key and wait for the acknowledgement."""
     put = etcd.RequestOp(request_put=etcd.PutRequest(key=key, value=b"v"))
     await client.txn(etcd.TxnRequest(success=[put]), 30)
 
 
-async def keys_of(member: Member) -> list[bytes]:
-    async with client_of(member) as client:
-        answer = await client.get_page(b"k", b"k", 0, 1000)
-    return [one.key for one in answer.kvs]
+async def read_keys(member: Member) -> list[bytes]:
+    async with connect(member) as client:
+        response = await client.get_page(b"k", b"k", 0, 1000)
+    return [entry.key for entry in response.kvs]
 
 
-async def pair_left(quorum: Quorum) -> tuple[Member, Member]:
-    """Who leads, and who has to acknowledge everything with it: the third is gone."""
+async def reduce_to_two(quorum: Quorum) -> tuple[Member, Member]:
+    """Kill one member, so that every write needs both others. Return (leader, follower)."""
     first, second, third = quorum.members
     third.kill()
-    async with client_of(first) as client:
-        while not await has_quorum(client):  # noqa: ASYNC110  etcd tells nobody
+    async with connect(first) as client:
+        while not await has_quorum(client):  # noqa: ASYNC110 - etcd must be polled
             await asyncio.sleep(0.05)
         status = await client.call(client.maintenance.Status, etcd.StatusRequest())
-    leads = status.leader == status.header.member_id
-    return (first, second) if leads else (second, first)
+    is_leader = status.leader == status.header.member_id
+    return (first, second) if is_leader else (second, first)
 
 
 async def has_quorum(client: EtcdClient) -> bool:
-    """Not while another one is being elected."""
+    """Return whether a linearizable read succeeds, which it does not during an election."""
     with contextlib.suppress(UnavailableError):
         await client.get(b"any")
         return True
     return False
 
 
-async def lose_all_but(survivor: Member, leader: Member) -> list[bytes]:
-    """Write, and kill both as soon as the last write is acknowledged; the keys that are."""
+async def write_and_kill(survivor: Member, leader: Member) -> list[bytes]:
+    """Write keys, kill both members right after the last acknowledgement, and return the keys."""
     keys = [b"k%03d" % number for number in range(WRITES)]
-    async with client_of(leader) as client:
+    async with connect(leader) as client:
         for key in keys:
             await write(client, key)
         for member in (survivor, leader):
@@ -75,36 +75,36 @@ async def lose_all_but(survivor: Member, leader: Member) -> list[bytes]:
     return keys
 
 
-async def test_all_that_was_acknowledged_is_there_which_etcd_alone_would_have_dropped(
+async def test_recovery_keeps_acknowledged_writes_that_etcd_would_drop(
     quorum: Quorum, tmp_path: Path
 ) -> None:
-    leader, survivor = await pair_left(quorum)
-    keys = await lose_all_but(survivor, leader)
+    leader, survivor = await reduce_to_two(quorum)
+    keys = await write_and_kill(survivor, leader)
     shutil.copytree(survivor.directory / "data", tmp_path / "data")
     survivor.start("--force-new-cluster")
-    dropped = set(keys) - set(await keys_of(survivor))
+    dropped = set(keys) - set(await read_keys(survivor))
     survivor.kill()
     shutil.rmtree(survivor.directory / "data")
     shutil.copytree(tmp_path / "data", survivor.directory / "data")
 
     wal_recovery.commit_all(wal_recovery.read(survivor.wal_dir))
     survivor.start("--force-new-cluster")
-    assert keys == await keys_of(survivor)
-    assert {keys[-1]} <= dropped  # or this test shows nothing
-    async with client_of(survivor) as client:
+    assert keys == await read_keys(survivor)
+    assert {keys[-1]} <= dropped  # otherwise recovery was not needed
+    async with connect(survivor) as client:
         members = await client.call(client.cluster.MemberList, etcd.MemberListRequest())
         await write(client, b"k999")
-    assert [survivor.name] == [one.name for one in members.members]
+    assert [survivor.name] == [member.name for member in members.members]
     survivor.kill()
-    survivor.start()  # from here on as any other
-    assert [*keys, b"k999"] == await keys_of(survivor)
+    survivor.start()  # a normal restart
+    assert [*keys, b"k999"] == await read_keys(survivor)
 
 
-async def test_who_was_about_to_be_removed_stays(alone: Member) -> None:
-    async with client_of(alone) as client:
+async def test_pending_removal_of_survivor_is_ignored(single_member: Member) -> None:
+    async with connect(single_member) as client:
         await write(client, b"k000")
-    alone.kill()
-    log = wal_recovery.read(alone.wal_dir)
+    single_member.kill()
+    log = wal_recovery.read(single_member.wal_dir)
     change = raftpb.ConfChange(id=0, type=raftpb.ConfChangeRemoveNode, node_id=log.owner)
     entry = raftpb.Entry(
         Type=raftpb.EntryConfChange,
@@ -113,36 +113,36 @@ async def test_who_was_about_to_be_removed_stays(alone: Member) -> None:
         Data=change.SerializeToString(),
     )
     wal.append(log.end, [(wal.ENTRY, entry.SerializeToString())])
-    wal_recovery.commit_all(wal_recovery.read(alone.wal_dir))
-    alone.start("--force-new-cluster")
-    assert [b"k000"] == await keys_of(alone)
+    wal_recovery.commit_all(wal_recovery.read(single_member.wal_dir))
+    single_member.start("--force-new-cluster")
+    assert [b"k000"] == await read_keys(single_member)
 
 
-async def test_who_only_learned_has_a_vote(alone: Member, etcd_root: Path) -> None:
-    learner = Member(etcd_root, "m1", [alone.name, "m1"])
-    (alone.directory / "m1:0").symlink_to(learner.directory / "m1:0")
+async def test_surviving_learner_becomes_voter(single_member: Member, etcd_root: Path) -> None:
+    learner = Member(etcd_root, "m1", [single_member.name, "m1"])
+    (single_member.directory / "m1:0").symlink_to(learner.directory / "m1:0")
     try:
-        async with client_of(alone) as client:
+        async with connect(single_member) as client:
             request = etcd.MemberAddRequest(peerURLs=["unix://m1:0"], isLearner=True)
             await client.call(client.cluster.MemberAdd, request, 30)
             learner.start("--initial-cluster-state", "existing")
             await write(client, b"k000")
-            while await lag(learner, client):  # noqa: ASYNC110  etcd tells nobody
+            while await measure_lag(learner, client):  # noqa: ASYNC110 - etcd must be polled
                 await asyncio.sleep(0.05)
-        alone.kill()
+        single_member.kill()
         learner.kill()
         wal_recovery.commit_all(wal_recovery.read(learner.wal_dir))
         learner.start("--force-new-cluster")
-        async with client_of(learner) as client:
+        async with connect(learner) as client:
             await write(client, b"k001")
-        assert [b"k000", b"k001"] == await keys_of(learner)
+        assert [b"k000", b"k001"] == await read_keys(learner)
     finally:
         learner.kill()
 
 
-async def lag(member: Member, leader: EtcdClient) -> int:
-    """By how many entries the one is behind the other."""
-    async with client_of(member) as own:
-        have = await own.call(own.maintenance.Status, etcd.StatusRequest(), 30)
-    there = await leader.call(leader.maintenance.Status, etcd.StatusRequest())
-    return int(there.raftIndex - have.raftAppliedIndex)
+async def measure_lag(member: Member, leader: EtcdClient) -> int:
+    """Return how many entries the member is behind the leader."""
+    async with connect(member) as client:
+        member_status = await client.call(client.maintenance.Status, etcd.StatusRequest(), 30)
+    leader_status = await leader.call(leader.maintenance.Status, etcd.StatusRequest())
+    return int(leader_status.raftIndex - member_status.raftAppliedIndex)

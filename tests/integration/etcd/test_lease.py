@@ -1,4 +1,4 @@
-"""The lead, and how it ends."""
+"""Tests for acquiring and losing the leader lease on a real etcd cluster."""
 
 import asyncio
 import contextlib
@@ -11,63 +11,63 @@ from swarmd.store import Store
 from swarmd.store.etcd import EtcdClient
 from swarmd.store.etcd.lease import GUARD_SOCKET
 from tests.integration.etcd.conftest import make_store
-from tests.integration.etcd.test_backend import create, lease_of, names
+from tests.integration.etcd.test_backend import create, get_lease_id, names
 from tests.support.cluster import wait
 from tests.support.etcd import Member, Quorum
 from workers.etcd.lease_guard import LeaseGuard
 
-# ruff: noqa: SIM117  one manager's block lies in the other's
+# ruff: noqa: SIM117 - nested blocks show the lifetime of each manager
 pytestmark = pytest.mark.timeout(120)
-_LONG = 60  # seconds of a lease: far longer than the test
+_LONG_TTL = 60  # seconds; much longer than a test
 
 
 @contextlib.asynccontextmanager
-async def guard_at(member: Member) -> AsyncIterator[LeaseGuard]:
+async def run_guard(member: Member) -> AsyncIterator[LeaseGuard]:
     client = EtcdClient(member.socket)
     guard = LeaseGuard(member.directory / GUARD_SOCKET, client)
-    running = asyncio.create_task(guard.run())
+    task = asyncio.create_task(guard.run())
     try:
         await asyncio.to_thread(wait, (member.directory / GUARD_SOCKET).exists, "its socket")
         yield guard
     finally:
-        running.cancel()
-        await asyncio.wait([running])
+        task.cancel()
+        await asyncio.wait([task])
         await client.close()
 
 
-async def test_the_end_of_a_manager_s_connection_ends_its_lead(quorum: Quorum):
+async def test_closed_guard_connection_revokes_lease(quorum: Quorum):
     member = quorum.members[0]
     async with (
-        guard_at(member),
-        make_store(member, _LONG) as one,
-        make_store(quorum.members[1]) as two,
+        run_guard(member),
+        make_store(member, _LONG_TTL) as first,
+        make_store(quorum.members[1]) as second,
     ):
-        async with one.lead():
-            await one.update(create("a"))
+        async with first.lead():
+            await first.update(create("a"))
             _, manager = await asyncio.open_unix_connection(member.directory / GUARD_SOCKET)
-            manager.write(b"%d\n" % await lease_of(one))
+            manager.write(b"%d\n" % await get_lease_id(first))
             await manager.drain()
             manager.close()  # as the kernel does for a process that was killed
-            async with asyncio.timeout(60), two.lead():
-                assert ["a"] == names(two)
+            async with asyncio.timeout(60), second.lead():
+                assert ["a"] == names(second)
 
 
-async def test_a_leader_registers_its_lease_again_with_the_next_etcd_worker(quorum: Quorum):
-    member, said = quorum.members[0], asyncio.Queue[bytes]()
+async def test_lease_is_registered_again_after_guard_restarts(quorum: Quorum):
+    member, received = quorum.members[0], asyncio.Queue[bytes]()
 
-    async def take(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        said.put_nowait(await reader.readline())
-        writer.close()  # as the kernel does for an etcd worker that was killed
+    async def on_connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        received.put_nowait(await reader.readline())
+        writer.close()  # simulate a killed etcd subprocess
 
-    server = await asyncio.start_unix_server(take, member.directory / GUARD_SOCKET)
+    server = await asyncio.start_unix_server(on_connect, member.directory / GUARD_SOCKET)
     async with server, asyncio.timeout(60), make_store(member) as store, store.lead():
-        lease = await lease_of(store)
-        assert [lease, lease] == [int(await said.get()) for _ in range(2)]
+        lease = await get_lease_id(store)
+        assert [lease, lease] == [int(await received.get()) for _ in range(2)]
 
 
-async def test_a_leader_s_etcd_waits_for_it_to_give_the_lead_back(quorum: Quorum):
+async def test_guard_waits_for_lease_release(quorum: Quorum):
     member = quorum.members[0]
-    async with guard_at(member) as guard, make_store(member, _LONG) as store:
+    async with run_guard(member) as guard, make_store(member, _LONG_TTL) as store:
         async with store.lead():
             await asyncio.to_thread(wait, lambda: guard._open, "its lease")
             with pytest.raises(TimeoutError):
@@ -77,16 +77,16 @@ async def test_a_leader_s_etcd_waits_for_it_to_give_the_lead_back(quorum: Quorum
             await guard.wait_released()
 
 
-async def test_who_leads_is_known_to_all_as_soon_as_it_changes(quorum: Quorum):
-    async with make_store(quorum.members[0]) as one, make_store(quorum.members[1]) as two:
-        async with one.lead():
-            campaign = asyncio.create_task(lead_until_cancelled(two))
+async def test_candidates_are_notified_of_leader_changes(quorum: Quorum):
+    async with make_store(quorum.members[0]) as first, make_store(quorum.members[1]) as second:
+        async with first.lead():
+            campaign = asyncio.create_task(lead_until_cancelled(second))
             async with asyncio.timeout(60):
-                await two.lease.wait_changed()  # type: ignore[attr-defined]
-            assert "m0" == two.lease.leader  # type: ignore[attr-defined]
+                await second.lease.wait_changed()  # type: ignore[attr-defined]
+            assert "m0" == second.lease.leader  # type: ignore[attr-defined]
         async with asyncio.timeout(60):
-            while two.lease.leader != "m1":  # type: ignore[attr-defined]
-                await two.lease.wait_changed()  # type: ignore[attr-defined]
+            while second.lease.leader != "m1":  # type: ignore[attr-defined]
+                await second.lease.wait_changed()  # type: ignore[attr-defined]
         campaign.cancel()
         await asyncio.wait([campaign])
 
@@ -96,27 +96,27 @@ async def lead_until_cancelled(store: Store) -> None:
         await asyncio.get_running_loop().create_future()
 
 
-async def test_a_lease_whose_time_is_over_is_not_held_whatever_else_happens(quorum: Quorum):
+async def test_expired_lease_is_not_held(quorum: Quorum):
     async with make_store(quorum.members[0]) as store:
         async with store.lead():
             assert store.lease.held
-            keeper = store.lease._keeper  # type: ignore[attr-defined]
-            keeper.stop()
-            keeper._until = 0.0  # as the clock has it after a long stop, before any task has run
+            keepalive = store.lease._keepalive  # type: ignore[attr-defined]
+            keepalive.stop()
+            keepalive._expires_at = 0.0  # simulate resuming from a suspension, before any task runs
             assert not store.lease.held
 
 
-async def test_a_lead_that_was_won_without_an_answer_is_one(quorum: Quorum):
-    async with make_store(quorum.members[0], _LONG) as store:
+async def test_election_succeeds_despite_lost_response(quorum: Quorum):
+    async with make_store(quorum.members[0], _LONG_TTL) as store:
         client = store._backend._client  # type: ignore[attr-defined]
         txn, lost = client.txn, []
 
         async def lossy(request, seconds):
-            answer = await txn(request, seconds)
+            response = await txn(request, seconds)
             if not lost:
-                lost.append(answer)
-                raise UnavailableError("lost on its way back")
-            return answer
+                lost.append(response)
+                raise UnavailableError("the response was lost")
+            return response
 
         client.txn = lossy
         async with asyncio.timeout(60), store.lead():

@@ -1,4 +1,4 @@
-"""What is made of the end of an etcd, by what it said last."""
+"""Tests for diagnosing an etcd exit from its last log lines."""
 
 import json
 from pathlib import Path
@@ -10,65 +10,69 @@ from tests.fakes.clock import FakeClock
 from workers.etcd.latency import LatencyMonitor
 from workers.etcd.member import Member, RemovedError
 
-_BROKEN = {"level": "warn", "msg": "lost TCP streaming connection", "error": "unexpected EOF"}
-_FULL = {
+_CONNECTION_LOST = {
+    "level": "warn",
+    "msg": "lost TCP streaming connection",
+    "error": "unexpected EOF",
+}
+_DISK_FULL = {
     "level": "fatal",
     "msg": "failed to save Raft snapshot",
     "error": "write data/member/snap: no space left on device",
     "stacktrace": "etcdserver/api/snap.(*Snapshotter).save\n\tpkg/crc/crc.go",
 }
-_DAMAGED = {"level": "fatal", "msg": "discovery failed", "error": "walpb: crc mismatch"}
-_GARBAGE = "panic: freepages: failed to get all reachable pages (page -1: out of bounds: 5)"
+_CRC_MISMATCH = {"level": "fatal", "msg": "discovery failed", "error": "walpb: crc mismatch"}
+_PANIC = "panic: freepages: failed to get all reachable pages (page -1: out of bounds: 5)"
 
 
-def ends(tmp_path: Path, *said: object, status: str = "exit 1") -> Member:
-    """One whose etcd says this, and then ends so."""
-    lines = [one if isinstance(one, str) else json.dumps(one) for one in said]
-    (tmp_path / "said").write_text("".join(f"{line}\n" for line in lines))
-    script = f"cat said >&2; {status}"
+def make_member(tmp_path: Path, *output: object, status: str = "exit 1") -> Member:
+    """Return a member whose process logs `output` and then runs the shell command `status`."""
+    lines = [entry if isinstance(entry, str) else json.dumps(entry) for entry in output]
+    (tmp_path / "output").write_text("".join(f"{line}\n" for line in lines))
+    script = f"cat output >&2; {status}"
     return Member(
         "m", tmp_path, tmp_path, lambda: ["sh", "-c", script], LatencyMonitor(FakeClock())
     )
 
 
-@pytest.mark.parametrize("said", [_DAMAGED, _GARBAGE])
-async def test_damaged_data_are_told_with_the_way_out(tmp_path: Path, said: object):
-    with pytest.raises(CannotBootError, match="nothing in it was changed") as ended:
-        await ends(tmp_path, said, "", "goroutine 1 [running]:").run()
-    assert str(tmp_path / "data") in str(ended.value)
+@pytest.mark.parametrize("output", [_CRC_MISMATCH, _PANIC])
+async def test_corruption_is_reported_with_recovery_advice(tmp_path: Path, output: object):
+    with pytest.raises(CannotBootError, match="nothing in it was changed") as caught:
+        await make_member(tmp_path, output, "", "goroutine 1 [running]:").run()
+    assert str(tmp_path / "data") in str(caught.value)
 
 
 @pytest.mark.parametrize(
-    ("said", "status", "told"),
+    ("output", "status", "message"),
     [
-        (_FULL, "exit 1", "etcd ended with status 1: "),
-        (_BROKEN, "kill -9 $$", "etcd was killed by SIGKILL"),
-        (_BROKEN, "exit 2", "etcd ended with status 2: "),
+        (_DISK_FULL, "exit 1", "etcd ended with status 1: "),
+        (_CONNECTION_LOST, "kill -9 $$", "etcd was killed by SIGKILL"),
+        (_CONNECTION_LOST, "exit 2", "etcd ended with status 2: "),
     ],
 )
-async def test_another_end_is_no_damage_though_it_has_its_words(
-    tmp_path: Path, said: object, status: str, told: str
+async def test_similar_log_lines_are_not_mistaken_for_corruption(
+    tmp_path: Path, output: object, status: str, message: str
 ):
-    with pytest.raises(SwarmError) as ended:
-        await ends(tmp_path, said, status=status).run()
-    assert SwarmError is type(ended.value)
-    assert str(ended.value).startswith(told)
+    with pytest.raises(SwarmError) as caught:
+        await make_member(tmp_path, output, status=status).run()
+    assert SwarmError is type(caught.value)
+    assert str(caught.value).startswith(message)
 
 
-async def test_one_that_ends_unasked_and_says_nothing_was_removed_by_the_others(tmp_path: Path):
+async def test_silent_clean_exit_means_member_was_removed(tmp_path: Path):
     with pytest.raises(RemovedError):
-        await ends(tmp_path, status="exit 0").run()
+        await make_member(tmp_path, status="exit 0").run()
 
 
-async def test_a_line_without_an_end_is_passed_over(tmp_path: Path):
-    endless = {"level": "warn", "msg": "apply request took too long", "request": "x" * (3 << 20)}
+async def test_overlong_log_line_is_skipped(tmp_path: Path):
+    long_entry = {"level": "warn", "msg": "apply request took too long", "request": "x" * (3 << 20)}
     with pytest.raises(CannotBootError, match="crc mismatch"):
-        await ends(tmp_path, endless, _DAMAGED).run()
+        await make_member(tmp_path, long_entry, _CRC_MISMATCH).run()
 
 
-async def test_an_upgrade_that_lost_the_others_votes_says_which_etcd_has_to_come_first(
+async def test_failed_upgrade_names_required_etcd_version(
     tmp_path: Path,
 ):
-    said = {"level": "fatal", "msg": "x", "error": "too many learner members in cluster"}
+    output = {"level": "fatal", "msg": "x", "error": "too many learner members in cluster"}
     with pytest.raises(CannotBootError, match=r"Install etcd 3\.5\.26"):
-        await ends(tmp_path, said).run()
+        await make_member(tmp_path, output).run()

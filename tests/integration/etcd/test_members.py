@@ -1,4 +1,4 @@
-"""Who is a member of a real etcd: one learner at a time, and none for ever."""
+"""Tests for membership changes on a real etcd cluster."""
 
 import asyncio
 from pathlib import Path
@@ -19,19 +19,19 @@ from workers.manager.quorum.members import Membership
 pytestmark = pytest.mark.timeout(120)
 
 
-async def leading(quorum: Quorum) -> Member:
-    """The one that waits for no election when another one is lost."""
-    for one in quorum.members:
-        client = EtcdClient(one.socket)
+async def find_leader(quorum: Quorum) -> Member:
+    """Return the Raft leader, which needs no election when another member fails."""
+    for member in quorum.members:
+        client = EtcdClient(member.socket)
         status = await client.status()
         await client.close()
         if status.leader == status.header.member_id:
-            return one
+            return member
     raise AssertionError("a quorum that is ready has a leader")
 
 
-async def test_who_does_not_get_on_gives_way_to_the_next(alone: Member) -> None:
-    client, clock = EtcdClient(alone.socket), FakeClock()
+async def test_stalled_learner_is_replaced(single_member: Member) -> None:
+    client, clock = EtcdClient(single_member.socket), FakeClock()
     await client.get(b"any", 30)
     membership = Membership(client, AlwaysHeld(), clock)
     await membership.add("x")
@@ -39,55 +39,53 @@ async def test_who_does_not_get_on_gives_way_to_the_next(alone: Member) -> None:
         with pytest.raises(UnavailableError, match="manager x is still joining: try again"):
             await membership.add("y")
         clock.advance(seconds=20)
-    found = await membership.add("y")
-    assert {"y"} == {one.node_id for one in found.values() if one.is_learner}
-    found = await membership.add("z", away={"y"})
-    assert {"z"} == {one.node_id for one in found.values() if one.is_learner}
+    members = await membership.add("y")
+    assert {"y"} == {member.node_id for member in members.values() if member.is_learner}
+    members = await membership.add("z", away={"y"})
+    assert {"z"} == {member.node_id for member in members.values() if member.is_learner}
     await client.close()
 
 
-async def test_without_a_quorum_nobody_knows_who_is_a_member(quorum: Quorum) -> None:
-    last, *others = quorum.members
-    client = EtcdClient(last.socket)
+async def test_listing_members_requires_quorum(quorum: Quorum) -> None:
+    survivor, *others = quorum.members
+    client = EtcdClient(survivor.socket)
     membership = Membership(client, AlwaysHeld(), FakeClock())
     assert 3 == len(await membership.members())
-    for one in others:
-        one.kill()
-    while (await client.status()).leader:  # noqa: ASYNC110  etcd tells nobody
+    for member in others:
+        member.kill()
+    while (await client.status()).leader:  # noqa: ASYNC110 - etcd must be polled
         await asyncio.sleep(0.05)
     with pytest.raises(UnavailableError, match="no quorum"):
         await membership.members()
     await client.close()
 
 
-async def test_who_was_taken_out_is_no_member_also_where_the_quorum_ended_with_that(
-    quorum: Quorum, tmp_path: Path
-) -> None:
-    """A manager that still counted it would say that enough of them are up."""
-    last = await leading(quorum)
-    away, demoted = (one for one in quorum.members if one is not last)
+async def test_removal_is_recorded_even_if_it_breaks_quorum(quorum: Quorum, tmp_path: Path) -> None:
+    """A manager that still counted the removed member would wrongly report a quorum."""
+    survivor = await find_leader(quorum)
+    offline, demoted = (member for member in quorum.members if member is not survivor)
     state_dir = StateDir(tmp_path)
     state_dir.etcd.mkdir()
-    QuorumFile(node_id=last.name, members={one.name: "" for one in quorum.members}).save(
+    QuorumFile(node_id=survivor.name, members={member.name: "" for member in quorum.members}).save(
         state_dir.quorum
     )
-    client, book = EtcdClient(last.socket), AddressBook(state_dir)
+    client, book = EtcdClient(survivor.socket), AddressBook(state_dir)
     membership = Membership(client, AlwaysHeld(), FakeClock())
     async with Store(MemoryBackend(), FakeClock()) as store:
-        keeping = AddressSync(store, book, membership, FakeClock())
-        await keeping._look()
+        sync = AddressSync(store, book, membership, FakeClock())
+        await sync._look()
         assert 3 == len(book.members)
-        away.kill()
+        offline.kill()
         await membership.remove((await membership.members())[demoted.name])
-        while (await client.status()).leader:  # noqa: ASYNC110  etcd tells nobody
+        while (await client.status()).leader:  # noqa: ASYNC110 - etcd must be polled
             await asyncio.sleep(0.05)
-        await keeping._look()
-    assert {last.name, away.name} == set(book.members)
+        await sync._look()
+    assert {survivor.name, offline.name} == set(book.members)
     await client.close()
 
 
-async def test_a_manager_that_does_not_lead_any_more_changes_nothing(alone: Member) -> None:
-    client, lease = EtcdClient(alone.socket), LosableLease()
+async def test_former_leader_cannot_change_membership(single_member: Member) -> None:
+    client, lease = EtcdClient(single_member.socket), LosableLease()
     await client.get(b"any", 30)
     membership = Membership(client, lease, FakeClock())
     before = await membership.add("x")

@@ -1,4 +1,4 @@
-"""Which managers come in to this one's etcd, and whom strangers keep out: nobody."""
+"""Tests for authenticating incoming etcd peer connections."""
 
 import asyncio
 import contextlib
@@ -21,20 +21,20 @@ from workers.etcd.tunnel import connect
 NOW = time.time()
 LONG_AGO = NOW - 120 * 24 * 3600
 ROOT = RootCA.create(LONG_AGO)
-OWN = make_certificates(ROOT, LONG_AGO, node_id="own")
+LOCAL_CERTIFICATES = make_certificates(ROOT, LONG_AGO, node_id="own")
 _GREETING = b"this is etcd"
 
 
 @pytest.fixture
 async def address() -> AsyncIterator[str]:
-    """Of a port whose connections are handed over to a door with an etcd behind it."""
+    """Yield an address whose connections are handed to a PeerListener in front of a fake etcd."""
 
     async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.write(_GREETING)
         await reader.read()
         writer.close()
 
-    async def pass_on(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def hand_over(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         assert PREFACE == await reader.readexactly(len(PREFACE))
         send_connection(writer.get_extra_info("socket").fileno(), directory / HANDOVER_SOCKET)
         writer.transport.abort()
@@ -42,22 +42,26 @@ async def address() -> AsyncIterator[str]:
     with tempfile.TemporaryDirectory(prefix="swd") as name:
         directory = Path(name)
         etcd = await asyncio.start_unix_server(greet, directory / "own:0")
-        port = await asyncio.start_server(pass_on, "127.0.0.1", 0)
-        door = PeerListener(
-            directory, directory / "own:0", lambda: OWN, lambda: ["m", "own"], SystemClock()
+        port = await asyncio.start_server(hand_over, "127.0.0.1", 0)
+        listener = PeerListener(
+            directory,
+            directory / "own:0",
+            lambda: LOCAL_CERTIFICATES,
+            lambda: ["m", "own"],
+            SystemClock(),
         )
-        running = asyncio.create_task(door.run())
-        await asyncio.sleep(0)  # by then it is there
+        task = asyncio.create_task(listener.run())
+        await asyncio.sleep(0)  # let the listener bind its socket
         assert (directory / HANDOVER_SOCKET).exists()
         yield f"127.0.0.1:{port.sockets[0].getsockname()[1]}"
-        running.cancel()
-        await asyncio.wait([running])
+        task.cancel()
+        await asyncio.wait([task])
         port.close()
         etcd.close()
 
 
-async def enters(address: str, certificates: NodeCertificates) -> bool:
-    """Whether that node reaches the etcd behind the door."""
+async def can_connect(address: str, certificates: NodeCertificates) -> bool:
+    """Return whether a node with these certificates can reach etcd."""
     reader, writer = await connect(address, "own", lambda: certificates)
     try:
         return _GREETING == await reader.read(len(_GREETING))
@@ -67,13 +71,13 @@ async def enters(address: str, certificates: NodeCertificates) -> bool:
         writer.close()
 
 
-async def test_a_member_comes_in_also_with_a_certificate_that_ran_out(address: str):
-    assert await enters(address, make_certificates(ROOT, NOW, node_id="m"))
-    assert await enters(address, make_certificates(ROOT, LONG_AGO, node_id="m"))
+async def test_member_is_accepted_even_with_expired_certificate(address: str):
+    assert await can_connect(address, make_certificates(ROOT, NOW, node_id="m"))
+    assert await can_connect(address, make_certificates(ROOT, LONG_AGO, node_id="m"))
 
 
 @pytest.mark.parametrize(
-    "stranger",
+    "certificates",
     [
         make_certificates(ROOT, NOW, node_id="removed"),
         make_certificates(ROOT, NOW, node_id="m", role=WORKER),
@@ -82,11 +86,11 @@ async def test_a_member_comes_in_also_with_a_certificate_that_ran_out(address: s
     ],
     ids=["no member", "a worker", "another cluster", "another root"],
 )
-async def test_nobody_else_does(address: str, stranger: NodeCertificates):
-    assert not await enters(address, stranger)
+async def test_non_member_is_rejected(address: str, certificates: NodeCertificates):
+    assert not await can_connect(address, certificates)
 
 
-async def test_strangers_that_say_nothing_keep_no_manager_out(address: str):
+async def test_idle_connections_do_not_block_members(address: str):
     host, _, port = address.partition(":")
     async with contextlib.AsyncExitStack() as stack:
         for _ in range(MAX_PENDING_HANDSHAKES + 6):
@@ -94,4 +98,4 @@ async def test_strangers_that_say_nothing_keep_no_manager_out(address: str):
             stack.callback(writer.close)
             writer.write(PREFACE)
             assert ACCEPTED == await reader.readexactly(1)
-        assert await enters(address, make_certificates(ROOT, NOW, node_id="m"))
+        assert await can_connect(address, make_certificates(ROOT, NOW, node_id="m"))

@@ -1,4 +1,4 @@
-"""One server on loopback and on a control socket, for each test."""
+"""Fixtures that run a server on a loopback port and a control socket."""
 
 import tempfile
 from collections.abc import Callable
@@ -22,13 +22,13 @@ def probe():
 
 
 @pytest.fixture
-def make(probe) -> Callable[[], Server]:
+def server_factory(probe) -> Callable[[], Server]:
     return lambda: make_probe_server(probe)
 
 
 @pytest.fixture
-async def server(make, control):
-    server = make()
+async def server(server_factory, control):
+    server = server_factory()
     server.listen_control(control)
     server.port = server.listen_remote("127.0.0.1:0")
     async with run_server(server):

@@ -1,4 +1,4 @@
-"""A server whose handlers tell what they saw, and certificates to call it with."""
+"""A test servicer, client certificates and call helpers."""
 
 import asyncio
 import contextlib
@@ -44,7 +44,7 @@ REFUSED_IN_HANDSHAKE = {"foreign", "expired", "not valid yet", "self-signed"}
 
 
 class Probe(CAServicer, ControlServicer, WatchServicer):
-    """Answers with what it saw."""
+    """A servicer that records its callers and returns canned responses and errors."""
 
     def __init__(self) -> None:
         self.callers: list[Caller] = []
@@ -81,7 +81,7 @@ def get_node_status(node_id: str) -> NodeStatus:
 
 
 def make_probe_server(probe: Probe) -> Server:
-    """A server of that servicer, not listening yet; the node `removed` was removed."""
+    """Create a server without listeners. It treats the node ID "removed" as a removed node."""
     return make_server(
         [probe],
         Authorizer(SERVER_CERTIFICATES.identity, get_node_status),
@@ -102,7 +102,7 @@ async def run_server(server: Server):
 
 
 def dial_anonymous(address: str) -> aio.Channel:
-    """A client without a certificate that asks for swarm-manager by name, as a joining one may."""
+    """Open a channel without a client certificate, like a joining node."""
     options = [
         ("grpc.ssl_target_name_override", "swarm-manager"),
         ("grpc.use_local_subchannel_pool", 1),
@@ -112,14 +112,14 @@ def dial_anonymous(address: str) -> aio.Channel:
 
 
 async def get_root(channel: aio.Channel, seconds: float = 10) -> bytes:
-    answer = await CAStub(channel).GetRootCACertificate(
+    response = await CAStub(channel).GetRootCACertificate(
         api.GetRootCACertificateRequest(), timeout=seconds
     )
-    return answer.certificate
+    return response.certificate
 
 
 async def call_status(channel: aio.Channel, method: Any) -> grpc.StatusCode:
-    """The status of a call of the method with an empty request."""
+    """Call a method with an empty request and return the status code."""
     kind = f"{'stream' if method.client_streaming else 'unary'}_"
     kind += "stream" if method.server_streaming else "unary"
     make_call = getattr(channel, kind)(

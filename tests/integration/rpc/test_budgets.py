@@ -53,19 +53,19 @@ def roles():
 
 
 @pytest.fixture
-def make(roles):
-    def make(**options):
+def server_factory(roles):
+    def server_factory(**options):
         authorizer = Authorizer(
             SERVER_CERTIFICATES.identity, lambda node: roles.get(node, NodeStatus.UNCHECKED)
         )
         options |= {
             "certificates": SERVER_CERTIFICATES,
             "clock": SystemClock(),
-            "random": Random(0),
+            "rng": Random(0),
         }
         return make_server([Service()], authorizer, **options)
 
-    return make
+    return server_factory
 
 
 @pytest.fixture
@@ -84,7 +84,7 @@ async def heartbeat(client, size=0, headers=()):
     return await client.status(client.call(HEARTBEAT, body, headers, end=True))
 
 
-async def admitted(client, count, *args, **options):
+async def start_calls(client, count, *args, **options):
     """Start `count` calls and return those that stay open. The others must be rejected."""
     started = [client.call(*args, **options) for _ in range(count)]
     await client.sync()
@@ -99,16 +99,16 @@ def on_behalf_of(node_id):
 
 
 async def test_byte_budget_spans_connections_and_is_refunded(remote, client):
-    held = await admitted(client, 150, HEARTBEAT, LARGE)
-    assert 8 == len(held)
+    open_calls = await start_calls(client, 150, HEARTBEAT, LARGE)
+    assert 8 == len(open_calls)
     assert OK == await heartbeat(client)
     async with connect(remote, NODE) as second, connect(remote, OTHER_NODE) as other:
         _, message = await second.status(second.call(HEARTBEAT, LARGE))
         assert "limit of 32 MiB of buffered messages reached for node w" in message
-        assert 8 == len(await admitted(other, 9, HEARTBEAT, LARGE))
-        client.write(b"".join(frames.reset(call, frames.CANCEL) for call in held))
+        assert 8 == len(await start_calls(other, 9, HEARTBEAT, LARGE))
+        client.write(b"".join(frames.reset(call, frames.CANCEL) for call in open_calls))
         await client.sync()
-        assert 8 == len(await admitted(second, 9, HEARTBEAT, LARGE))
+        assert 8 == len(await start_calls(second, 9, HEARTBEAT, LARGE))
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ async def test_byte_budget_spans_connections_and_is_refunded(remote, client):
 async def test_exhausted_total_leaves_each_node_a_reserve(remote, monkeypatch, total, body, count):
     monkeypatch.setitem(BUDGETS, WORKER, replace(BUDGETS[WORKER], total=total))
     async with connect(remote, NODE) as client, connect(remote, OTHER_NODE) as other:
-        assert count == len(await admitted(client, 30, HEARTBEAT, body))
+        assert count == len(await start_calls(client, 30, HEARTBEAT, body))
         assert (
             "for all swarm-worker clients" in (await client.status(client.call(HEARTBEAT, body)))[1]
         )
@@ -127,12 +127,12 @@ async def test_exhausted_total_leaves_each_node_a_reserve(remote, monkeypatch, t
 
 async def test_unread_responses_are_charged(client):
     request = encode(api.SessionRequest(session_id="4000000"))
-    assert 9 == len(await admitted(client, 20, SESSION, request, end=True))
+    assert 9 == len(await start_calls(client, 20, SESSION, request, end=True))
 
 
 async def test_input_for_a_stalled_handler_is_charged(client):
     stall = encode(api.PublishLogsMessage(subscription_id="stall"))
-    streams = await admitted(client, 600, PUBLISH, stall)
+    streams = await start_calls(client, 600, PUBLISH, stall)
     for stream in streams:
         client.send(stream, bytes(60_000))
     await client.sync()
@@ -141,8 +141,8 @@ async def test_input_for_a_stalled_handler_is_charged(client):
 
 
 async def test_streaming_calls_cannot_crowd_out_heartbeats(client):
-    assert 64 == len(await admitted(client, 70, SESSION, prefix(0), end=True))
-    assert 900 == len(await admitted(client, 910, PUBLISH))
+    assert 64 == len(await start_calls(client, 70, SESSION, prefix(0), end=True))
+    assert 900 == len(await start_calls(client, 910, PUBLISH))
     assert OK == await heartbeat(client)
 
 
@@ -159,7 +159,7 @@ async def test_connection_limit(remote):
 
 async def test_follower_forwards_a_thousand_nodes_and_each_is_charged_separately(remote):
     async with connect(remote, FOLLOWER) as follower:
-        assert 8 == len(await admitted(follower, 100, HEARTBEAT, LARGE, on_behalf_of("greedy")))
+        assert 8 == len(await start_calls(follower, 100, HEARTBEAT, LARGE, on_behalf_of("greedy")))
         for index in range(1_000):
             for _ in range(4):
                 follower.call(SESSION, prefix(0), on_behalf_of(f"n{index}"), end=True)
@@ -171,8 +171,8 @@ async def test_follower_forwards_a_thousand_nodes_and_each_is_charged_separately
 async def test_demoted_manager_cannot_charge_other_nodes(remote, roles):
     roles["m"] = NodeStatus.WORKER
     async with connect(remote, FOLLOWER) as demoted:
-        assert 8 == len(await admitted(demoted, 9, HEARTBEAT, LARGE, on_behalf_of("a")))
-        assert [] == await admitted(demoted, 1, HEARTBEAT, LARGE, on_behalf_of("b"))
+        assert 8 == len(await start_calls(demoted, 9, HEARTBEAT, LARGE, on_behalf_of("a")))
+        assert [] == await start_calls(demoted, 1, HEARTBEAT, LARGE, on_behalf_of("b"))
 
 
 async def test_limits_follow_role_changes(remote, roles):
@@ -181,7 +181,7 @@ async def test_limits_follow_role_changes(remote, roles):
         for role, limit in ((NodeStatus.REMOVED, 4), (NodeStatus.MANAGER, 100_000)):
             roles["m"] = role
             await client.wait(lambda n=limit: n == client.settings[frames.MAX_CONCURRENT_STREAMS])
-        assert 20 == len(await admitted(client, 20, HEARTBEAT, LARGE))
+        assert 20 == len(await start_calls(client, 20, HEARTBEAT, LARGE))
         roles["m"] = NodeStatus.WORKER
         await client.wait(lambda: client.closed)
         assert "the node exceeds the limits of its new role" == client.goaway
@@ -229,7 +229,7 @@ async def test_grpcio_bandwidth_probes_and_cancellations_are_not_limited(remote)
 
 
 class RemoteLeader:
-    is_here = False
+    is_local = False
 
     def __init__(self, channel):
         self._channel = channel
@@ -243,12 +243,12 @@ class RemoteLeader:
     [(prefix(5_000_000), Status.RESOURCE_EXHAUSTED), (prefix(1) + b"\xff", Status.INTERNAL)],
 )
 async def test_follower_reports_invalid_stream_messages_like_the_leader(
-    make, remote, client, body, status
+    server_factory, remote, client, body, status
 ):
     expected = await client.status(client.call(PUBLISH, prefix(0) + body))
     assert status == expected[0]
     async with dial_manager(remote, FOLLOWER) as channel:
-        follower = make(leader=RemoteLeader(channel))
+        follower = server_factory(leader=RemoteLeader(channel))
         address = f"127.0.0.1:{follower.listen_remote('127.0.0.1:0')}"
         async with run_server(follower), connect(address, NODE) as indirect:
             assert expected == await indirect.status(indirect.call(PUBLISH, prefix(0) + body))

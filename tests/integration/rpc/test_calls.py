@@ -1,4 +1,4 @@
-"""What gRPC promises beyond a plain call: compression, deadlines, keepalive."""
+"""Tests for gRPC compression, trailers, flow control and deadlines."""
 
 import asyncio
 import contextlib
@@ -20,7 +20,7 @@ from tests.integration.rpc.probe import CALLERS
 @pytest.mark.parametrize(
     ("size", "code"), [(100_000, "NOT_FOUND"), (MAX_MESSAGE_BYTES, "RESOURCE_EXHAUSTED")]
 )
-async def test_a_compressed_request_counts_at_its_full_size(remote, compression, size, code):
+async def test_size_limit_applies_after_decompression(remote, compression, size, code):
     request = api.GetNodeRequest(node_id="x" * size)
     async with dial_manager(remote, CALLERS["manager"]) as channel:
         with pytest.raises(aio.AioRpcError) as caught:
@@ -34,16 +34,16 @@ async def test_trailing_metadata_arrives_with_the_status(remote):
         assert [("last", "word")] == list(await call.trailing_metadata())
 
 
-async def test_a_connection_takes_more_than_its_first_window(remote):
+async def test_connection_window_is_refilled(remote):
     request = api.ListNodesRequest(filters={"id_prefixes": ["x" * (3 << 20)]})
     async with dial_manager(remote, CALLERS["manager"]) as channel:
         for _ in range(10):
             assert not (await ControlStub(channel).ListNodes(request, timeout=60)).nodes
 
 
-async def told_to_a_client_that_hangs(control, *headers):
-    """It begins a call and says no more; all that it is sent, until the call or the socket ends."""
-    client, seen = H2Connection(), []
+async def run_stalled_call(control, *headers):
+    """Send only request headers, and return the events received until the call ends."""
+    client, received = H2Connection(), []
     client.initiate_connection()
     call = [(":method", "POST"), (":scheme", "http"), (":authority", "localhost")]
     call += [(":path", "/docker.swarmkit.v1.Control/GetNode"), ("content-type", "application/grpc")]
@@ -53,10 +53,10 @@ async def told_to_a_client_that_hangs(control, *headers):
         writer.write(client.data_to_send())
         async with asyncio.timeout(60):
             while client.open_outbound_streams and (data := await reader.read(1 << 16)):
-                seen += client.receive_data(data)
-    return {type(event): event for event in seen}
+                received += client.receive_data(data)
+    return {type(event): event for event in received}
 
 
-async def test_a_call_ends_at_its_deadline_though_its_client_does_not_end_it(server, control):
-    seen = await told_to_a_client_that_hangs(control, ("grpc-timeout", "20m"))
-    assert (b"grpc-status", b"4") in seen[events.ResponseReceived].headers
+async def test_server_enforces_deadline(server, control):
+    received = await run_stalled_call(control, ("grpc-timeout", "20m"))
+    assert (b"grpc-status", b"4") in received[events.ResponseReceived].headers

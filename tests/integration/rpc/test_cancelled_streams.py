@@ -1,4 +1,4 @@
-"""A client ends its stream while the server writes: nobody's mistake, so nothing in the log."""
+"""Tests for clients that disconnect while the server is streaming."""
 
 import asyncio
 import logging
@@ -12,26 +12,26 @@ from swarmd.rpc.wakeups import batch_grpc_events
 from tests.integration.rpc.probe import CALLERS, make_probe_server, run_server
 
 
-class Talkative(WatchServicer):
-    """Says more than any client has read when it goes."""
+class EndlessWatch(WatchServicer):
+    """A servicer that streams messages until it is cancelled."""
 
     def __init__(self) -> None:
-        self.left = 0
+        self.finished = 0
 
     async def Watch(self, request: Any, context: Any) -> AsyncIterator[Any]:  # noqa: N802
         try:
             while True:
                 yield api.WatchMessage(events=[api.WatchMessage.Event()] * 100)
         finally:
-            self.left += 1
+            self.finished += 1
 
 
-async def test_readers_that_leave_a_talkative_stream_write_nothing_into_the_log(
+async def test_client_disconnect_logs_no_warning(
     caplog: Any,
 ) -> None:
     batch_grpc_events(asyncio.get_running_loop())  # as managers do
-    talkative = Talkative()
-    server = make_probe_server(talkative)
+    servicer = EndlessWatch()
+    server = make_probe_server(servicer)
     port = server.listen_remote("127.0.0.1:0")
     async with run_server(server):
         for _ in range(20):
@@ -40,6 +40,8 @@ async def test_readers_that_leave_a_talkative_stream_write_nothing_into_the_log(
                 for _ in range(300):
                     await call.read()
         async with asyncio.timeout(60):
-            while talkative.left < 20:  # noqa: ASYNC110 - the server says nothing of it
+            while servicer.finished < 20:  # noqa: ASYNC110 - there is no event to wait for
                 await asyncio.sleep(0.01)
-    assert [] == [one.getMessage() for one in caplog.records if one.levelno >= logging.WARNING]
+    assert [] == [
+        record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING
+    ]

@@ -1,4 +1,4 @@
-"""The control socket: one that is dead or taken is told in one line."""
+"""Tests for binding and connecting to the control socket."""
 
 import asyncio
 import contextlib
@@ -26,7 +26,7 @@ from tests.unit.security.builders import make_certificates
 
 
 @pytest.mark.parametrize("kind", ["missing", "stale", "mute", "plain file"])
-async def test_a_control_socket_that_nobody_answers_is_told_in_one_line(control, kind):
+async def test_unreachable_socket_gives_one_line_error(control, kind):
     with contextlib.ExitStack() as stack:
         if kind == "plain file":
             control.write_text("")
@@ -40,7 +40,7 @@ async def test_a_control_socket_that_nobody_answers_is_told_in_one_line(control,
             await dial_control(control)
         if kind == "mute":
             await hang_up
-    assert f"no swarmd answers at {control}: is it running?" in str(caught.value)
+    assert f"cannot connect to swarmd at {control}: is it running?" in str(caught.value)
     assert "\n" not in str(caught.value)
 
 
@@ -48,7 +48,7 @@ def _hang_up(listener: socket.socket) -> None:
     listener.accept()[0].close()
 
 
-async def test_a_second_server_on_a_live_control_socket_cannot_boot(server, control, make):
+async def test_second_server_cannot_bind_live_socket(server, control, server_factory):
     other = make_server(
         [],
         Authorizer(SERVER_CERTIFICATES.identity),
@@ -63,16 +63,14 @@ async def test_a_second_server_on_a_live_control_socket_cannot_boot(server, cont
         assert 100 == len(await get_root(channel))
 
 
-async def test_a_certificate_that_is_renewed_while_a_client_dials_is_no_error(
-    server, control, monkeypatch
-):
-    look, renewed = control_socket._control, make_certificates(ROOT, NOW)
+async def test_dial_survives_concurrent_certificate_renewal(server, control, monkeypatch):
+    probe_socket, renewed = control_socket._probe_socket, make_certificates(ROOT, NOW)
 
-    def look_then_renew(path):
-        seen = look(path)
-        server.use(renewed)
-        return seen
+    def probe_then_renew(path):
+        result = probe_socket(path)
+        server.set_certificates(renewed)
+        return result
 
-    monkeypatch.setattr(control_socket, "_control", look_then_renew)
+    monkeypatch.setattr(control_socket, "_probe_socket", probe_then_renew)
     async with await dial_control(control) as channel:
         assert 100 == len(await get_root(channel))

@@ -1,4 +1,4 @@
-"""The address that a host shows to the world, by what its network has."""
+"""Tests for detecting the default route's source address in a network namespace."""
 
 import subprocess
 import sys
@@ -6,24 +6,24 @@ import sys
 from tests.support.networks import Host, lan
 from tests.support.paths import ROOT
 
-ASK = "from swarmd.rpc.sockets import default_route_host; print(default_route_host())"
+SCRIPT = "from swarmd.rpc.sockets import default_route_host; print(default_route_host())"
 
 
-def shown(host: Host) -> str:
-    asked = host.enter(sys.executable, "-c", ASK)
-    return subprocess.check_output(asked, cwd=ROOT, text=True, timeout=60).strip()
+def detect_address(host: Host) -> str:
+    command = host.enter(sys.executable, "-c", SCRIPT)
+    return subprocess.check_output(command, cwd=ROOT, text=True, timeout=60).strip()
 
 
-def ip(host: Host, *words: str) -> None:
-    subprocess.run(["ip", "-n", host.name, *words], check=True)
+def ip(host: Host, *args: str) -> None:
+    subprocess.run(["ip", "-n", host.name, *args], check=True)
 
 
-def test_it_is_the_default_routes_and_none_while_that_has_no_address() -> None:
+def test_address_is_empty_without_route_or_interface_address() -> None:
     with lan() as net:
         host = net.host()
-        assert "" == shown(host)
+        assert "" == detect_address(host)
         ip(host, "route", "add", "default", "dev", "lan0")
-        assert host.address == shown(host)
+        assert host.address == detect_address(host)
         ip(host, "addr", "del", f"{host.address}/24", "dev", "lan0")
         ip(host, "route", "add", "default", "dev", "lan0")
-        assert "" == shown(host)
+        assert "" == detect_address(host)

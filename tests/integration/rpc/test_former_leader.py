@@ -1,4 +1,4 @@
-"""A manager closes its channel to a former leader while a call of its own waits there."""
+"""Tests for closing the channel to a former leader while a call is pending."""
 
 import asyncio
 
@@ -10,8 +10,8 @@ from workers.manager.quorum.joining import announce
 
 
 @pytest.fixture
-async def waiting():
-    """A channel to a leader that does not answer, and a task that announces an address there."""
+async def pending_call():
+    """Yield a channel to an unresponsive leader, and a task that is waiting for it."""
     clients = asyncio.Queue()
     server = await asyncio.start_server(lambda _, writer: clients.put_nowait(writer), "127.0.0.1")
     port = server.sockets[0].getsockname()[1]
@@ -22,16 +22,16 @@ async def waiting():
         client.close()
 
 
-async def test_the_call_fails_and_its_task_lives_to_try_again(waiting):
-    channel, task = waiting
+async def test_closed_channel_raises_unavailable_instead_of_cancelling(pending_call):
+    channel, task = pending_call
     await channel.close(None)
     await asyncio.wait([task])
     assert not task.cancelled()
     assert isinstance(task.exception(), UnavailableError)
 
 
-async def test_a_task_that_is_cancelled_itself_ends(waiting):
-    _, task = waiting
+async def test_task_cancellation_propagates(pending_call):
+    _, task = pending_call
     task.cancel()
     await asyncio.wait([task])
     assert task.cancelled()

@@ -1,4 +1,4 @@
-"""Lists of more than a stock client takes: refused with what to do, and read in pages."""
+"""Tests for lists that exceed gRPC's default message size."""
 
 import random
 from collections.abc import AsyncIterator
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.timeout(120)
 
 @pytest.fixture
 async def control(directory: Path) -> AsyncIterator[Path]:
-    """The control socket of a manager with 20,000 tasks."""
+    """Yield the control socket of a manager with 20,000 tasks."""
     clock = SystemClock()
     async with Store(MemoryBackend(), clock) as store:
         await _fill(store)
@@ -52,64 +52,66 @@ async def _fill(store: Store) -> None:
     large = builders.service("large")
     tasks = [builders.task(large, slot=slot) for slot in range(1, TASKS)]
     tasks.append(builders.task(small, slot=1))
-    for one in tasks:
-        one.spec.container.env.append("SETTING=" + "x" * 200)  # as large as tasks of users are
-    await store.update(lambda tx: [tx.services.create(one) for one in (small, large)])
+    for task in tasks:
+        task.spec.container.env.append("SETTING=" + "x" * 200)  # a realistic task size
+    await store.update(lambda tx: [tx.services.create(service) for service in (small, large)])
     for start in range(0, TASKS, 200):
-        some = tasks[start : start + 200]
-        await store.update(lambda tx, some=some: [tx.tasks.create(one) for one in some])
+        batch = tasks[start : start + 200]
+        await store.update(lambda tx, batch=batch: [tx.tasks.create(task) for task in batch])
 
 
-async def _stock(path: Path) -> aio.Channel:
-    """A channel as gRPC makes it, which takes 4 MiB a message."""
+async def _dial_with_defaults(path: Path) -> aio.Channel:
+    """Open a channel with gRPC's default limit of 4 MiB per message."""
     credentials = grpc.ssl_channel_credentials(SERVER_CERTIFICATES.root_pem)
     return aio.secure_channel(
         f"unix:{path}", credentials, [("grpc.ssl_target_name_override", "swarm-manager")]
     )
 
 
-async def test_a_stock_client_is_told_what_to_do(control: Path) -> None:
-    async with await _stock(control) as channel:
+async def test_default_client_gets_error_with_advice(control: Path) -> None:
+    async with await _dial_with_defaults(control) as channel:
         stub = ControlStub(channel)
         with pytest.raises(aio.AioRpcError) as caught:
             await stub.ListTasks(api.ListTasksRequest())
-        (small,) = (await stub.ListServices(_named("small"))).services
+        (small,) = (await stub.ListServices(_request_by_name("small"))).services
         filters = api.ListTasksRequest.Filters(service_ids=[small.id])
-        narrowed = await stub.ListTasks(api.ListTasksRequest(filters=filters))
+        filtered = await stub.ListTasks(api.ListTasksRequest(filters=filters))
     assert grpc.StatusCode.RESOURCE_EXHAUSTED == caught.value.code()
-    assert "MiB, and this client takes 4 MiB: ask for less" in caught.value.details()
-    assert 1 == len(narrowed.tasks)
+    assert "MiB, but this client accepts 4 MiB: filter by" in caught.value.details()
+    assert 1 == len(filtered.tasks)
 
 
-def _named(name: str) -> api.ListServicesRequest:
+def _request_by_name(name: str) -> api.ListServicesRequest:
     return api.ListServicesRequest(filters=api.ListServicesRequest.Filters(names=[name]))
 
 
-async def test_our_own_client_reads_all_in_pages(control: Path) -> None:
+async def test_swarmctl_reads_list_in_pages(control: Path) -> None:
     async with await dial_control(control) as channel:
-        ours = Control(channel, Settings(socket=control))
-        found = await list_all(ours, "task")
+        client = Control(channel, Settings(socket=control))
+        tasks = await list_all(client, "task")
         (small,) = [
-            one for one in await list_all(ours, "service") if one.spec.annotations.name == "small"
+            service
+            for service in await list_all(client, "service")
+            if service.spec.annotations.name == "small"
         ]
-        one = await list_tasks(ours, service_ids=[small.id])
-    assert TASKS == len({task.id for task in found})
-    assert [small.id] == [task.service_id for task in one]
+        small_tasks = await list_tasks(client, service_ids=[small.id])
+    assert TASKS == len({task.id for task in tasks})
+    assert [small.id] == [task.service_id for task in small_tasks]
 
 
-async def test_a_client_that_takes_more_says_so(control: Path) -> None:
+async def test_client_can_declare_higher_limit(control: Path) -> None:
     async with await dial_control(control) as channel:
-        ours = Control(channel, Settings(socket=control))
-        assert TASKS == len((await ours.api.ListTasks(api.ListTasksRequest())).tasks)
+        client = Control(channel, Settings(socket=control))
+        assert TASKS == len((await client.api.ListTasks(api.ListTasksRequest())).tasks)
 
 
-@pytest.mark.parametrize(("most_bytes", "count"), [(1, 5), (10**6, 1)])
-def test_a_page_has_one_object_at_least_and_pages_are_the_list(most_bytes: int, count: int) -> None:
-    whole = api.ListTasksResponse(tasks=[api.Task(id=str(number)) for number in range(5)])
-    cut = list(paginate(whole, most_bytes))
-    assert count == len(cut)
-    assert list(whole.tasks) == [task for page in cut for task in page.tasks]
+@pytest.mark.parametrize(("max_bytes", "count"), [(1, 5), (10**6, 1)])
+def test_pages_are_nonempty_and_cover_list(max_bytes: int, count: int) -> None:
+    response = api.ListTasksResponse(tasks=[api.Task(id=str(number)) for number in range(5)])
+    pages = list(paginate(response, max_bytes))
+    assert count == len(pages)
+    assert list(response.tasks) == [task for page in pages for task in page.tasks]
 
 
-def test_an_empty_list_is_one_empty_page() -> None:
+def test_empty_list_has_one_empty_page() -> None:
     assert [api.ListTasksResponse()] == list(paginate(api.ListTasksResponse()))

@@ -1,4 +1,4 @@
-"""Silent, broken and outdated clients: none keeps a sound one out."""
+"""Tests that idle, malformed and outdated clients do not block valid ones."""
 
 import asyncio
 import contextlib
@@ -23,7 +23,7 @@ from tests.integration.rpc.probe import (
 )
 
 
-def hello(context: ssl.SSLContext) -> bytes:
+def make_client_hello(context: ssl.SSLContext) -> bytes:
     outgoing = ssl.MemoryBIO()
     client = context.wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="swarm-manager")
     with contextlib.suppress(ssl.SSLWantReadError):
@@ -31,7 +31,7 @@ def hello(context: ssl.SSLContext) -> bytes:
     return outgoing.read()
 
 
-HELLO = hello(ssl.create_default_context())
+HELLO = make_client_hello(ssl.create_default_context())
 
 
 @pytest.mark.parametrize(
@@ -39,36 +39,34 @@ HELLO = hello(ssl.create_default_context())
     [b"", HELLO[: len(HELLO) // 2], HELLO[:1], b"GET / HTTP/1.1\r\n\r\n", os.urandom(4096)],
     ids=["silent", "half a hello", "a byte", "http", "noise"],
 )
-async def test_two_hundred_of_them_do_not_keep_a_sound_client_out(server, remote, opening):
-    async with crowd(server.port, 200, opening):
+async def test_stalled_handshakes_do_not_block_valid_client(server, remote, opening):
+    async with stalled_clients(server.port, 200, opening):
         async with asyncio.timeout(60):
             async with dial_manager(remote, CALLERS["worker"]) as channel:
                 assert 100 == len(await get_root(channel))
 
 
-async def test_more_silent_clients_than_places_make_room(server, remote, monkeypatch):
+async def test_handshakes_over_limit_are_evicted(server, remote, monkeypatch):
     monkeypatch.setattr(acceptor, "MAX_HANDSHAKES", 20)
-    async with crowd(server.port, 30):
+    async with stalled_clients(server.port, 30):
         async with asyncio.timeout(8):
             async with dial_manager(remote, CALLERS["worker"]) as channel:
                 assert 100 == len(await get_root(channel))
 
 
-async def test_more_clients_without_a_certificate_than_places_make_room(
-    server, remote, monkeypatch
-):
+async def test_anonymous_clients_over_limit_are_evicted(server, remote, monkeypatch):
     monkeypatch.setattr(acceptor, "MAX_ANONYMOUS_CLIENTS", 5)
     async with contextlib.AsyncExitStack() as stack:
-        strangers = [await stack.enter_async_context(dial_anonymous(remote)) for _ in range(12)]
-        for stranger in strangers:
-            assert 100 == len(await get_root(stranger))
-        assert 5 == len(server._ports._strangers)
+        clients = [await stack.enter_async_context(dial_anonymous(remote)) for _ in range(12)]
+        for client in clients:
+            assert 100 == len(await get_root(client))
+        assert 5 == len(server._acceptor._anonymous)
         async with dial_manager(remote, CALLERS["worker"]) as channel:
             assert 100 == len(await get_root(channel))
-        assert 100 == len(await get_root(strangers[0]))  # it comes again, as a joining node does
+        assert 100 == len(await get_root(clients[0]))  # an evicted client can reconnect
 
 
-async def test_who_has_no_certificate_cannot_send_much(remote):
+async def test_anonymous_requests_have_small_size_limit(remote):
     async with dial_anonymous(remote) as channel:
         for size, code in ((60_000, "UNIMPLEMENTED"), (1 << 20, "RESOURCE_EXHAUSTED")):
             request = api.IssueNodeCertificateRequest(csr=b"x" * size)
@@ -77,7 +75,7 @@ async def test_who_has_no_certificate_cannot_send_much(remote):
             assert code == caught.value.code().name
 
 
-async def test_a_silent_client_is_dropped_in_time(server, monkeypatch):
+async def test_handshake_times_out(server, monkeypatch):
     monkeypatch.setattr(acceptor, "HANDSHAKE_TIMEOUT_SECONDS", 0.1)
     reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
     async with asyncio.timeout(60):
@@ -85,7 +83,7 @@ async def test_a_silent_client_is_dropped_in_time(server, monkeypatch):
     writer.close()
 
 
-async def test_an_endless_hello_is_dropped(server):
+async def test_oversized_handshake_is_dropped(server):
     reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
     record = b"\x16\x03\x01\x40\x00" + b"\x01\x00\xff\xff" + b"\0" * (0x4000 - 4)
     async with asyncio.timeout(60):
@@ -98,8 +96,8 @@ async def test_an_endless_hello_is_dropped(server):
 
 
 @contextlib.asynccontextmanager
-async def crowd(port: int, size: int, opening: bytes = b""):
-    """So many clients that say this, and then nothing."""
+async def stalled_clients(port: int, size: int, opening: bytes = b""):
+    """Connect `size` clients that send `opening` and then stay idle."""
     loop = asyncio.get_running_loop()
     clients = [socket.socket() for _ in range(size)]
     try:
@@ -114,7 +112,7 @@ async def crowd(port: int, size: int, opening: bytes = b""):
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-async def test_modern_tls_is_spoken_with_h2_by_alpn(server, version):
+async def test_supported_tls_versions_negotiate_h2(server, version):
     context = client_context(version)
     context.set_alpn_protocols(["h2"])
     reader, writer = await asyncio.open_connection(
@@ -126,7 +124,7 @@ async def test_modern_tls_is_spoken_with_h2_by_alpn(server, version):
     writer.close()
 
 
-async def test_older_tls_is_not_spoken(server):
+async def test_tls_1_1_is_rejected(server):
     context = client_context(ssl.TLSVersion.TLSv1_1)
     context.set_ciphers("ALL:@SECLEVEL=0")
     with pytest.raises((ssl.SSLError, ConnectionError)):

@@ -1,4 +1,4 @@
-"""A call that only the leader can answer, while nobody leads for long."""
+"""Tests for calls that need a leader while none is elected."""
 
 import random
 from pathlib import Path
@@ -19,29 +19,29 @@ from tests.integration.rpc.probe import SERVER_CERTIFICATES, run_server
 pytestmark = pytest.mark.timeout(60)
 
 
-class Deposed(ControlServicer):
-    """A manager that takes itself for the leader each time, and finds that it is not."""
+class DeposedLeader(ControlServicer):
+    """A servicer and `Leader` that claims leadership but fails each call with NotLeaderError."""
 
     def __init__(self, clock: FakeClock) -> None:
         self.tried_at: list[float] = []
         self._clock = clock
 
-    is_here = True
+    is_local = True
 
     async def ListConfigs(self, request: Any, context: Any) -> api.ListConfigsResponse:  # noqa: N802
         self.tried_at.append(self._clock.monotonic())
         raise NotLeaderError
 
-    async def find(self, *, within: float, passed_on: bool) -> None:
-        raise UnavailableError(f"there is no quorum: waited {within} s more ({passed_on=})")
+    async def find(self, *, timeout_seconds: float, forwarded: bool) -> None:
+        raise UnavailableError(f"no quorum ({timeout_seconds=}, {forwarded=})")
 
     async def pause(self) -> None:
         self._clock.advance(seconds=3.0)
 
 
-async def test_it_is_asked_again_until_it_has_waited_for_a_leader_long_enough(directory: Path):
+async def test_call_is_retried_until_leader_timeout(directory: Path):
     clock = FakeClock()
-    deposed = Deposed(clock)
+    deposed = DeposedLeader(clock)
     server = make_server(
         [deposed],
         Authorizer(SERVER_CERTIFICATES.identity),
@@ -55,5 +55,5 @@ async def test_it_is_asked_again_until_it_has_waited_for_a_leader_long_enough(di
         with pytest.raises(aio.AioRpcError) as caught:
             await ControlStub(channel).ListConfigs(api.ListConfigsRequest())
     assert StatusCode.UNAVAILABLE == caught.value.code()
-    assert "there is no quorum: waited 0.0 s more (passed_on=False)" == caught.value.details()
+    assert "no quorum (timeout_seconds=0.0, forwarded=False)" == caught.value.details()
     assert [0.0, 3.0, 6.0, 9.0] == deposed.tried_at

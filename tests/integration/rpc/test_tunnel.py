@@ -1,4 +1,4 @@
-"""A manager whose TLS does not answer ALPN, as SwarmKit's once they renewed their certificate."""
+"""Tests for connecting to a manager without ALPN, like SwarmKit after a certificate renewal."""
 
 import asyncio
 import contextlib
@@ -19,9 +19,9 @@ WORKER = CALLERS["worker"]
 
 
 @pytest.fixture
-def silent(server, remote):
-    """That manager's address."""
-    server._ports.remote.set_alpn_protocols(["another"])
+def no_alpn(server, remote):
+    """Stop the server from offering HTTP/2, and return its address."""
+    server._acceptor.remote_tls.set_alpn_protocols(["another"])
     return remote
 
 
@@ -31,8 +31,8 @@ def tunnels():
 
 
 @contextlib.asynccontextmanager
-async def opened(tunnels, address, certificates=WORKER):
-    """As the agent opens channels."""
+async def open_channel(tunnels, address, certificates=WORKER):
+    """Open a channel in the same way as the agent."""
     root = certificates.root_pem
     async with tunnels.channel(
         address,
@@ -42,85 +42,85 @@ async def opened(tunnels, address, certificates=WORKER):
         yield channel
 
 
-async def ask(channel):
+async def call(channel):
     try:
         return await get_root(channel)
     except aio.AioRpcError as error:
         raise from_rpc_error(error) from error
 
 
-async def ask_in_vain(tunnels, address, certificates=WORKER):
-    """The error that the call ends with."""
+async def expect_failure(tunnels, address, certificates=WORKER):
+    """Make a call that must fail, and return its error."""
     with pytest.raises(SwarmError) as caught:
-        async with opened(tunnels, address, certificates) as channel:
-            await ask(channel)
+        async with open_channel(tunnels, address, certificates) as channel:
+            await call(channel)
     return caught.value
 
 
-async def test_it_is_found_out_once_and_reached_from_then_on(silent, tunnels, probe):
-    assert isinstance(await ask_in_vain(tunnels, silent), NoHttp2Error)
+async def test_tunnel_is_used_after_first_failure(no_alpn, tunnels, probe):
+    assert isinstance(await expect_failure(tunnels, no_alpn), NoHttp2Error)
     for _ in range(2):
-        async with opened(tunnels, silent) as channel:
-            assert b"x" * 100 == await ask(channel)
+        async with open_channel(tunnels, no_alpn) as channel:
+            assert b"x" * 100 == await call(channel)
     assert ["w", "w"] == [caller.node_id for caller in probe.callers]
 
 
-async def test_a_manager_of_another_root_is_not_trusted(server, silent, tunnels, probe):
-    await ask_in_vain(tunnels, silent)
-    stranger = make_certificates(FOREIGN_ROOT, NOW, node_id="w")
-    error = await ask_in_vain(tunnels, silent, stranger)
+async def test_tunnel_rejects_untrusted_root(server, no_alpn, tunnels, probe):
+    await expect_failure(tunnels, no_alpn)
+    foreign = make_certificates(FOREIGN_ROOT, NOW, node_id="w")
+    error = await expect_failure(tunnels, no_alpn, foreign)
     assert isinstance(error, UnavailableError)
     assert "certificate verify failed" in str(error)
     assert [] == probe.callers
 
 
-async def test_a_server_that_is_no_manager_is_not_trusted(server, silent, tunnels, probe):
-    await ask_in_vain(tunnels, silent)
-    server.use(WORKER)
-    server._ports.remote.set_alpn_protocols(["another"])
-    assert "certificate verify failed" in str(await ask_in_vain(tunnels, silent))
+async def test_tunnel_rejects_worker_certificate(server, no_alpn, tunnels, probe):
+    await expect_failure(tunnels, no_alpn)
+    server.set_certificates(WORKER)
+    server._acceptor.remote_tls.set_alpn_protocols(["another"])
+    assert "certificate verify failed" in str(await expect_failure(tunnels, no_alpn))
     assert [] == probe.callers
 
 
-async def test_who_answers_alpn_again_is_dialled_as_ever(server, silent, tunnels):
-    await ask_in_vain(tunnels, silent)
-    server.use(SERVER_CERTIFICATES)
-    async with opened(tunnels, silent) as channel:
-        await ask(channel)
+async def test_tunnel_is_dropped_once_alpn_works(server, no_alpn, tunnels):
+    await expect_failure(tunnels, no_alpn)
+    server.set_certificates(SERVER_CERTIFICATES)
+    async with open_channel(tunnels, no_alpn) as channel:
+        await call(channel)
     assert set() == tunnels._needed
 
 
-async def test_a_manager_that_is_gone_is_told_as_unavailable(silent, tunnels):
+async def test_unreachable_manager_raises_unavailable(no_alpn, tunnels):
     tunnels._needed.add("127.0.0.1:1")
-    error = await ask_in_vain(tunnels, "127.0.0.1:1")
+    error = await expect_failure(tunnels, "127.0.0.1:1")
     assert isinstance(error, UnavailableError)
     assert "127.0.0.1:1" in str(error)
 
 
-async def test_a_node_joins_by_way_of_it(silent, tunnels):
+async def test_node_can_join_through_tunnel(no_alpn, tunnels):
     def dial(address, root):
         return tunnels.channel(
             address, lambda: dial_to_join(address, root), lambda: manager_context(root)
         )
 
-    wanted = b"x" * 100
+    root_pem = b"x" * 100
     with pytest.raises(NoHttp2Error):
-        await fetch_root(silent, digest(wanted), dial)
-    assert wanted == await fetch_root(silent, digest(wanted), dial)
+        await fetch_root(no_alpn, digest(root_pem), dial)
+    assert root_pem == await fetch_root(no_alpn, digest(root_pem), dial)
 
 
-async def test_the_end_of_a_channel_ends_its_connection(server, silent, tunnels):
-    await ask_in_vain(tunnels, silent)
-    async with opened(tunnels, silent) as channel:
-        await ask(channel)
-        (session,) = server._ports._clients
+async def test_closing_channel_closes_connection(server, no_alpn, tunnels):
+    await expect_failure(tunnels, no_alpn)
+    async with open_channel(tunnels, no_alpn) as channel:
+        await call(channel)
+        (session,) = server._acceptor._clients
     async with asyncio.timeout(60):
-        while session in server._ports._clients:  # noqa: ASYNC110  no event tells
+        while session in server._acceptor._clients:  # noqa: ASYNC110 - no event to wait for
             await asyncio.sleep(0.01)
 
 
-async def test_its_control_socket_is_reached_too(server, control, probe):
-    server._ports.local.set_alpn_protocols(["another"])
+async def test_control_socket_uses_tunnel(server, control, probe):
+    server._acceptor.local_tls.set_alpn_protocols(["another"])
     async with await dial_control(control) as channel:
-        assert b"x" * 100 == await ask(channel)
+        assert b"x" * 100 == await call(channel)
     assert probe.callers[-1].local

@@ -1,9 +1,5 @@
-"""Questions to a manager that speaks SwarmKit's protocol; compare.py beside this folder asks them.
+"""Probes that record how a manager responds to SwarmKit API calls.
 
-answers          the registry of probes, calls, and their normalised results
-cluster          the manager under test
-agent            simulated agents
-service_specs    CreateService: what is accepted and refused
-service_changes  GetService, UpdateService, RemoveService, ListServices
-watching         the Watch API, and what agents are told
+`tests.swarmkit.compare` runs them. Probe names and result keys must match the responses recorded
+from SwarmKit in answers.json.
 """

@@ -1,4 +1,4 @@
-"""A simulated agent: it enrols with a real CSR, keeps a session and reports its tasks as told."""
+"""A simulated agent that enrolls with a real CSR, keeps a session and reports task states."""
 
 import contextlib
 import queue
@@ -18,9 +18,9 @@ HOLD = ()
 
 
 class Agent:
-    """One node of a pool, which services choose by the engine label "pool".
+    """A simulated node. Services select it through the engine label "pool".
 
-    plan(task) gives the (delay, state) steps to report for a task; by default it runs.
+    `plan(task)` returns the (delay, state) steps to report. By default, tasks report RUNNING.
     """
 
     def __init__(
@@ -41,7 +41,7 @@ class Agent:
         self.cluster, self.pool = cluster, pool
         self.plan = plan or (lambda task: RUN)
         self.stops = stops  # reports SHUTDOWN when asked to stop
-        self.identity = identity or cluster.enrol("worker")
+        self.identity = identity or cluster.enroll("worker")
         self.id = self.identity[2]
         self.hostname = hostname or "h-" + self.id[:6]
         self.description = msg(
@@ -58,7 +58,7 @@ class Agent:
         self.channel = None
         self.alive = False
         self.messages = []  # every AssignmentsMessage
-        self.seen = {}  # task id -> the last Task sent
+        self.tasks = {}  # task id -> the last Task sent
         self.reported = {}  # task id -> the last state reported
         self.lock = threading.RLock()
         self.calls = []
@@ -66,7 +66,7 @@ class Agent:
     # session
 
     def connect(self, assignments=True, heartbeats=True, session_id=""):
-        """Open a session; the first message is left in self.first."""
+        """Open a session and store its first message in `self.first`."""
         self.channel = self.cluster.channel(self.identity)
         self.stub = wk.stub(self.channel, PACKAGE + "Dispatcher")
         self.sessions = queue.Queue()
@@ -75,13 +75,15 @@ class Agent:
             msg("SessionRequest", description=self.description, session_id=session_id)
         )
         self.calls.append(call)
-        threading.Thread(target=self._pump, args=(call, self.sessions.put), daemon=True).start()
+        threading.Thread(
+            target=self._read_stream, args=(call, self.sessions.put), daemon=True
+        ).start()
         self.first = self.sessions.get(timeout=15)
         if isinstance(self.first, dict):
             raise TypeError(f"session refused: {self.first}")
         self.session = self.first.session_id
         if heartbeats:
-            threading.Thread(target=self._beat, daemon=True).start()
+            threading.Thread(target=self._send_heartbeats, daemon=True).start()
         if assignments:
             self.assign()
         return self
@@ -89,31 +91,33 @@ class Agent:
     def assign(self):
         call = self.stub.Assignments(msg("AssignmentsRequest", session_id=self.session))
         self.calls.append(call)
-        threading.Thread(target=self._pump, args=(call, self._on_message), daemon=True).start()
+        threading.Thread(
+            target=self._read_stream, args=(call, self._on_message), daemon=True
+        ).start()
 
-    def _pump(self, call, give):
+    def _read_stream(self, call, callback):
         try:
             for message in call:
-                give(message)
+                callback(message)
         except (grpc.RpcError, ValueError) as error:
-            self.ended = (
+            self.end_status = (
                 error_result(error) if isinstance(error, grpc.RpcError) else {"code": "CANCELLED"}
             )
-            if give == self.sessions.put:
-                give(self.ended)
+            if callback == self.sessions.put:
+                callback(self.end_status)
 
-    def _beat(self):
+    def _send_heartbeats(self):
         session = self.session
         while self.alive and self.session == session:
             with contextlib.suppress(grpc.RpcError, ValueError):
                 reply = self.stub.Heartbeat(msg("HeartbeatRequest", session_id=session), timeout=5)
                 self.period = reply.period.ToNanoseconds() / 1e9
-            end = time.monotonic() + max(0.2, getattr(self, "period", 2) * 0.4)
-            while self.alive and time.monotonic() < end:
+            deadline = time.monotonic() + max(0.2, getattr(self, "period", 2) * 0.4)
+            while self.alive and time.monotonic() < deadline:
                 time.sleep(0.1)
 
-    def vanish(self):
-        """Go without a word."""
+    def disconnect(self):
+        """Close the connection without notifying the manager."""
         self.alive = False
         for call in self.calls:
             call.cancel()
@@ -123,8 +127,8 @@ class Agent:
             self.channel = None
 
     def leave(self):
-        """Go, and have the node removed."""
-        self.vanish()
+        """Disconnect and remove the node."""
+        self.disconnect()
         with contextlib.suppress(grpc.RpcError):
             self.cluster.drop_node(self.id)
 
@@ -137,7 +141,7 @@ class Agent:
     def node(self):
         return self.cluster.node(self.id)
 
-    def ready(self):
+    def wait_ready(self):
         return wait(lambda: self.node().status.state == 2, what="READY")
 
     # tasks
@@ -151,15 +155,15 @@ class Agent:
                     continue
                 task = change.assignment.task
                 if change.action == 1:
-                    self.seen.pop(task.id, None)
+                    self.tasks.pop(task.id, None)
                     self.reported.pop(task.id, None)
                 else:
-                    self.seen[task.id] = task
+                    self.tasks[task.id] = task
                     changed.append(task)
         for task in changed:
-            self._act(task)
+            self._handle_task(task)
 
-    def _act(self, task):
+    def _handle_task(self, task):
         last = self.reported.get(task.id, 0)
         if last >= 576:
             return
@@ -178,7 +182,7 @@ class Agent:
                     self.report(task.id, step)
 
     def report(self, task_id, name, err="", message="", session=None):
-        """Report one status; the refusal when there is one."""
+        """Report a state unless the task has already finished, and return the call's result."""
         value = TaskState.Value(name)
         with self.lock:
             if self.reported.get(task_id, 0) >= 576:
@@ -205,14 +209,14 @@ class Agent:
 
 
 @contextlib.contextmanager
-def pool_of(cluster, count, **kind):
-    """That many connected, READY agents of a pool of their own: (pool name, agents)."""
+def agent_pool(cluster, count, **options):
+    """Yield a new pool's name and its `count` agents once they are all READY."""
     pool = cluster.name("pool").rpartition("-")[2]
     agents = []
     try:
-        agents.extend(Agent(cluster, pool, **kind).connect() for _ in range(count))
+        agents.extend(Agent(cluster, pool, **options).connect() for _ in range(count))
         for agent in agents:
-            agent.ready()
+            agent.wait_ready()
         yield pool, agents
     finally:
         for agent in agents:

@@ -1,4 +1,4 @@
-"""The manager under test: its control socket, its remote port, and nodes that join it."""
+"""A client for the manager under test."""
 
 import contextlib
 import threading
@@ -18,25 +18,26 @@ from tests.swarmkit.probes.responses import (
     wait,
 )
 
-LIMIT = 64 << 20
+MAX_MESSAGE_BYTES = 64 << 20
 
 
 class Cluster:
-    """The manager under test: its control socket, its remote port and a manager's view of both."""
+    """Connections to a manager's control socket and remote port, with helpers for probes."""
 
     def __init__(self, control, remote):
         self.control_target, self.remote = control, remote
         creds, options = wk.credentials(control)
-        size = [("grpc.max_receive_message_length", LIMIT), ("grpc.max_send_message_length", LIMIT)]
+        size = [
+            ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
+            ("grpc.max_send_message_length", MAX_MESSAGE_BYTES),
+        ]
         self.local = grpc.secure_channel(control, creds, options=options + size)
         self.api = wk.stub(self.local, PACKAGE + "Control")
         self.watch = wk.stub(self.local, PACKAGE + "Watch")
         creds, options = wk.credentials(remote)
-        self.open = grpc.secure_channel(
-            remote, creds, options=options + size
-        )  # shows no certificate
-        self.ca = wk.stub(self.open, PACKAGE + "CA")
-        self.node_ca = wk.stub(self.open, PACKAGE + "NodeCA")
+        self.anonymous = grpc.secure_channel(remote, creds, options=options + size)
+        self.ca = wk.stub(self.anonymous, PACKAGE + "CA")
+        self.node_ca = wk.stub(self.anonymous, PACKAGE + "NodeCA")
         self.root_pem = self.ca.GetRootCACertificate(
             msg("GetRootCACertificateRequest"), timeout=10
         ).certificate
@@ -45,17 +46,17 @@ class Cluster:
         self.lock = threading.Lock()
 
     def prepare(self):
-        """Drain the nodes that are there, so that only simulated agents get tasks."""
+        """Drain existing nodes so that only simulated agents get tasks."""
         for node in self.api.ListNodes(msg("ListNodesRequest"), timeout=10).nodes:
             if node.spec.availability != 2:
                 self.drained.append((node.id, node.spec.availability))
-                self.availability(node.id, "DRAIN")
-        self.worker = self.enrol("worker")
+                self.set_availability(node.id, "DRAIN")
+        self.worker = self.enroll("worker")
 
     def restore(self):
         for node_id, before in self.drained:
             with contextlib.suppress(grpc.RpcError):
-                self.availability(node_id, before)
+                self.set_availability(node_id, before)
         with contextlib.suppress(grpc.RpcError):
             self.drop_node(self.worker[2])
 
@@ -63,23 +64,23 @@ class Cluster:
         return f"{stem}-x{uuid.uuid4().hex[:6]}"
 
     def cluster(self):
-        (one,) = self.api.ListClusters(msg("ListClustersRequest"), timeout=10).clusters
-        return one
+        (cluster,) = self.api.ListClusters(msg("ListClustersRequest"), timeout=10).clusters
+        return cluster
 
     def token(self, role="worker"):
         return getattr(self.cluster().root_ca.join_tokens, role)
 
     def update_cluster(self, change, **rotation):
-        """Change the cluster's spec with change(spec); tried again on a version conflict."""
+        """Apply `change` to the cluster spec, retrying on version conflicts."""
         for _ in range(10):
-            one = self.cluster()
+            cluster = self.cluster()
             if change:
-                change(one.spec)
+                change(cluster.spec)
             request = msg(
                 "UpdateClusterRequest",
-                cluster_id=one.id,
-                cluster_version=one.meta.version,
-                spec=one.spec,
+                cluster_id=cluster.id,
+                cluster_version=cluster.meta.version,
+                spec=cluster.spec,
                 rotation=rotation,
             )
             try:
@@ -114,7 +115,7 @@ class Cluster:
                 time.sleep(0.05)
         raise WaitTimeoutError("node update")
 
-    def availability(self, node_id, value):
+    def set_availability(self, node_id, value):
         if isinstance(value, str):
             value = wk.enum(PACKAGE + "NodeSpec.Availability").Value(value)
         self.update_node(node_id, lambda spec: setattr(spec, "availability", value))
@@ -125,8 +126,8 @@ class Cluster:
     def drop_node(self, node_id):
         self.api.RemoveNode(msg("RemoveNodeRequest", node_id=node_id, force=True), timeout=10)
 
-    def enrol(self, role="worker", token=None):
-        """Join as the Go node does: (key PEM, certificate chain PEM, node id)."""
+    def enroll(self, role="worker", token=None):
+        """Join like a SwarmKit node, and return (key PEM, certificate chain PEM, node ID)."""
         key = new_key()
         request = msg(
             "IssueNodeCertificateRequest", csr=new_csr(key), token=token or self.token(role)
@@ -138,7 +139,7 @@ class Cluster:
         return key_pem(key), status.certificate.certificate, node_id
 
     def channel(self, identity=None):
-        """A channel to the remote port as that node, trusting the cluster's root."""
+        """Open a channel to the remote port with a node's certificate."""
         key, chain = identity[:2] if identity else (None, None)
         return grpc.secure_channel(
             self.remote,
@@ -146,7 +147,7 @@ class Cluster:
             options=[
                 ("grpc.ssl_target_name_override", wk.MANAGER_NAME),
                 ("grpc.use_local_subchannel_pool", 1),
-                ("grpc.max_receive_message_length", LIMIT),
+                ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
             ],
         )
 
@@ -163,7 +164,7 @@ class Cluster:
         task=None,
         **rest,
     ):
-        """A ServiceSpec; pool ties it to the agents of that pool."""
+        """Build a ServiceSpec. `pool` constrains it to the agents in that pool."""
         task = dict(task or {})
         if pool:
             placement = dict(task.get("placement", {}))
@@ -174,18 +175,18 @@ class Cluster:
             task["placement"] = placement
         if "generic" not in task and "attachment" not in task:
             task["container"] = {"image": image, **(container or {})}
-        kind = mode or {"replicated": {"replicas": replicas}}
+        options = mode or {"replicated": {"replicas": replicas}}
         labels = rest.pop("labels", {})
         return msg(
             "ServiceSpec",
             annotations={"name": self.name() if name is None else name, "labels": labels},
             task=task,
-            **kind,
+            **options,
             **rest,
         )
 
-    def create(self, spec=None, **kind):
-        spec = spec or self.spec(**kind)
+    def create(self, spec=None, **options):
+        spec = spec or self.spec(**options)
         return self.api.CreateService(msg("CreateServiceRequest", spec=spec), timeout=10).service
 
     def service(self, service_id):
@@ -194,7 +195,7 @@ class Cluster:
         ).service
 
     def update(self, service_id, change=None, rollback="NONE"):
-        """Change a service's spec with change(spec); tried again on a version conflict."""
+        """Apply `change` to a service spec, retrying on version conflicts."""
         for _ in range(20):
             service = self.service(service_id)
             if change:
@@ -229,27 +230,27 @@ class Cluster:
         return list(self.api.ListTasks(request, timeout=10).tasks)
 
     def live(self, service_id):
-        """The service's tasks that should be running."""
+        """Return the service's tasks that should be running."""
         return [t for t in self.tasks(service_id) if t.desired_state <= 512]
 
-    def running(self, service_id, count, timeout=20, image=None):
-        """Wait until exactly that many tasks run and should."""
+    def wait_running(self, service_id, count, timeout=20, image=None):
+        """Wait until exactly `count` tasks should be running and all of them are."""
 
         def check():
             live = self.live(service_id)
-            up = [
+            running = [
                 t
                 for t in live
                 if t.status.state == 512 and (not image or t.spec.container.image == image)
             ]
-            return len(up) == len(live) == count and (up or True)
+            return len(running) == len(live) == count and (running or True)
 
         return wait(check, timeout, what=f"{count} running tasks")
 
     @contextlib.contextmanager
-    def having(self, spec=None, **kind):
-        """A service for the time of a block."""
-        service = self.create(spec, **kind)
+    def temporary_service(self, spec=None, **options):
+        """Create a service and remove it at the end of the block."""
+        service = self.create(spec, **options)
         try:
             yield service
         finally:

@@ -1,4 +1,4 @@
-"""What every probe uses: the registry, calls, and their results without ids and times."""
+"""The probe registry, and helpers that turn responses into comparable JSON."""
 
 import re
 import time
@@ -17,7 +17,7 @@ TaskState = wk.enum(PACKAGE + "TaskState")
 
 
 def probe(group, name=None):
-    """Register a function of one argument, the Cluster, that returns a JSON-able result."""
+    """Register a function that takes a Cluster and returns a JSON-serializable result."""
 
     def register(function):
         PROBES.append((group, name or function.__name__, function))
@@ -31,7 +31,7 @@ def msg(kind, /, **fields):
 
 
 def secs(value):
-    """A Duration as keyword fields."""
+    """Convert seconds to the fields of a Duration."""
     nanos = round(value * 1e9)
     whole = abs(nanos) // 10**9 * (1 if nanos >= 0 else -1)
     return {"seconds": whole, "nanos": nanos - whole * 10**9}
@@ -44,7 +44,7 @@ _TOKEN = re.compile(r"SWMTKN-\d-[a-z0-9-]+|SWMKEY-\d-\S+")
 
 
 def normalize(value):
-    """The value without ids, per-run name tags, times and tokens."""
+    """Mask IDs, name suffixes, times and tokens, which differ between runs."""
     if isinstance(value, dict):
         return {normalize(k): normalize(v) for k, v in value.items()}
     if isinstance(value, (list, tuple)):
@@ -57,7 +57,7 @@ def normalize(value):
     return value
 
 
-_DROP = {
+_IGNORED_FIELDS = {
     "meta",
     "created_at",
     "updated_at",
@@ -70,52 +70,52 @@ _DROP = {
 
 
 def fields(message):
-    """A message's set fields, without meta, versions and times; bytes by their length."""
-    kind = message.DESCRIPTOR.find_service
+    """Return a message's set fields without versions and times. Bytes become their length."""
+    kind = message.DESCRIPTOR.full_name
     if kind == "google.protobuf.Duration":
         return message.ToNanoseconds() / 1e9
     if kind == PACKAGE + "Version":
         return "version"
     result = {}
     for field, value in message.ListFields():
-        if field.name in _DROP:
+        if field.name in _IGNORED_FIELDS:
             continue
         if field.message_type and field.message_type.GetOptions().map_entry:
             result[field.name] = {
-                str(k): _plain(field.message_type.fields[1], v) for k, v in sorted(value.items())
+                str(k): _to_json(field.message_type.fields[1], v) for k, v in sorted(value.items())
             }
         elif field.is_repeated:
-            result[field.name] = [_plain(field, v) for v in value]
+            result[field.name] = [_to_json(field, v) for v in value]
         else:
-            result[field.name] = _plain(field, value)
+            result[field.name] = _to_json(field, value)
     return result
 
 
-def _plain(field, value):
+def _to_json(field, value):
     if field.message_type:
         return fields(value)
     if field.enum_type:
-        known = field.enum_type.values_by_number.get(value)
-        return known.name if known else value
+        enum_value = field.enum_type.values_by_number.get(value)
+        return enum_value.name if enum_value else value
     if isinstance(value, bytes):
         return f"{len(value)} bytes"
     return value
 
 
 def error_result(error):
-    """A refused call's result."""
+    """Return the status code and details of a failed call."""
     return {"code": error.code().name, "details": error.details() or ""}
 
 
-def attempt(call, request, show=None, timeout=10):
-    """The result of a call: its refusal, or OK and what show() makes of the reply."""
+def attempt(call, request, summarize=None, timeout=10):
+    """Make a call and return its status, with `summarize(reply)` on success."""
     try:
         reply = call(request, timeout=timeout)
     except grpc.RpcError as error:
         return error_result(error)
     result = {"code": "OK"}
-    if show:
-        result["reply"] = show(reply)
+    if summarize:
+        result["reply"] = summarize(reply)
     return result
 
 
@@ -144,25 +144,25 @@ def key_pem(key):
 
 
 class WaitTimeoutError(Exception):
-    """What was waited for did not come."""
+    """A condition was not met in time."""
 
 
 def wait(check, timeout=15.0, interval=0.05, what=""):
-    """The first true value of check(), asked again and again."""
-    end = time.monotonic() + timeout
+    """Poll `check` and return its first truthy result."""
+    deadline = time.monotonic() + timeout
     while True:
         value = check()
         if value:
             return value
-        if time.monotonic() > end:
+        if time.monotonic() > deadline:
             raise WaitTimeoutError(what or getattr(check, "__name__", "condition"))
         time.sleep(interval)
 
 
 def stays_true(check, seconds=1.0, interval=0.1):
-    """True when check() stays true for that long."""
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
+    """Return whether `check()` remains true for the whole period."""
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
         if not check():
             return False
         time.sleep(interval)

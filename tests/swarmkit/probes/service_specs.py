@@ -1,30 +1,30 @@
-"""control-services: what CreateService, UpdateService and their kin accept, refuse and return."""
+"""Probes for the specs that CreateService accepts and the service that it returns."""
 
 from tests.swarmkit import wirekit as wk
 from tests.swarmkit.probes.responses import attempt, fields, msg, probe, secs
 
-G = "control-services"
+GROUP = "control-services"
 BAD_DURATION = {"seconds": 1, "nanos": -1}
 HUGE_DURATION = {"seconds": 315576000001}
 
 
-def create(c, spec, show=None):
-    """Create, and remove again when it was accepted."""
-    kept = []
+def create(cluster, spec, summarize=None):
+    """Try to create a service, remove it again and return the result."""
+    created_ids = []
 
-    def look(reply):
-        kept.append(reply.service.id)
-        return show(reply.service) if show else None
+    def on_reply(reply):
+        created_ids.append(reply.service.id)
+        return summarize(reply.service) if summarize else None
 
-    result = attempt(c.api.CreateService, msg("CreateServiceRequest", spec=spec), look)
-    c.remove(*kept)
+    result = attempt(cluster.api.CreateService, msg("CreateServiceRequest", spec=spec), on_reply)
+    cluster.remove(*created_ids)
     if result.get("reply", "") is None:
         del result["reply"]
     return result
 
 
-def ref(kind, name="n", target="f", id_="nosuchid", **more):
-    return {f"{kind}_id": id_, f"{kind}_name": name, "file": {"name": target}, **more}
+def ref(kind, name="n", target="f", id_="nosuchid", **extra):
+    return {f"{kind}_id": id_, f"{kind}_name": name, "file": {"name": target}, **extra}
 
 
 def port(published=0, mode="HOST", protocol="TCP", target=80):
@@ -37,10 +37,10 @@ def port(published=0, mode="HOST", protocol="TCP", target=80):
 
 
 def generic(kind="mykind", url="type.x/y", value=b"v", payload=True):
-    one = {"kind": kind}
+    runtime = {"kind": kind}
     if payload:
-        one["payload"] = wk.msg("google.protobuf.Any")(type_url=url, value=value)
-    return {"generic": one}
+        runtime["payload"] = wk.msg("google.protobuf.Any")(type_url=url, value=value)
+    return {"generic": runtime}
 
 
 def constraint(*texts):
@@ -55,8 +55,8 @@ def health(**values):
     return {"container": {"healthcheck": {"test": ["CMD", "true"], **values}}}
 
 
-# Specs that are one field away from a plain one: name -> keyword arguments of Cluster.spec().
-EDGES = {
+# Probe name -> arguments for Cluster.spec(). Each case changes one aspect of a minimal spec.
+EDGE_CASES = {
     "plain": {},
     "name_empty": {"name": ""},
     "name_63": {"name": "a" * 63},
@@ -222,122 +222,128 @@ EDGES = {
 }
 
 
-def edge_spec(c, kind):
-    kind = dict(kind)
-    bare = kind.get("task") == "none"
-    if bare:
-        del kind["task"]
-    if kind.get("mode") == "none":
-        del kind["mode"]
-        spec = c.spec(**kind)
+def build_spec(cluster, options):
+    options = dict(options)
+    no_runtime = options.get("task") == "none"
+    if no_runtime:
+        del options["task"]
+    if options.get("mode") == "none":
+        del options["mode"]
+        spec = cluster.spec(**options)
         spec.ClearField("replicated")
         return spec
-    spec = c.spec(**kind)
-    if bare:
+    spec = cluster.spec(**options)
+    if no_runtime:
         spec.task.ClearField("container")
     return spec
 
 
-def edge(name, kind):
-    @probe(G, "create_" + name)
-    def run(c):
-        return create(c, edge_spec(c, kind))
+def add_create_probe(name, options):
+    @probe(GROUP, "create_" + name)
+    def run(cluster):
+        return create(cluster, build_spec(cluster, options))
 
 
-for _name, _kind in EDGES.items():
-    edge(_name, _kind)
+for _name, _options in EDGE_CASES.items():
+    add_create_probe(_name, _options)
 
 
-@probe(G)
-def create_no_spec(c):
-    return attempt(c.api.CreateService, msg("CreateServiceRequest"))
+@probe(GROUP)
+def create_no_spec(cluster):
+    return attempt(cluster.api.CreateService, msg("CreateServiceRequest"))
 
 
-@probe(G)
-def create_two_faults_first_wins(c):
-    """Which of several faults is told: annotations, task, mode, update, endpoint."""
-    spec = c.spec(image="", update={"max_failure_ratio": 3}, endpoint={"ports": [port(1), port(1)]})
-    steps = [create(c, spec)]
+@probe(GROUP)
+def create_two_faults_first_wins(cluster):
+    """Record the order in which several validation errors are reported."""
+    spec = cluster.spec(
+        image="", update={"max_failure_ratio": 3}, endpoint={"ports": [port(1), port(1)]}
+    )
+    steps = [create(cluster, spec)]
     spec.task.container.image = "img"
-    steps.append(create(c, spec))
+    steps.append(create(cluster, spec))
     spec.update.max_failure_ratio = 0
-    steps.append(create(c, spec))
+    steps.append(create(cluster, spec))
     return steps
 
 
-@probe(G)
-def create_returns(c):
-    """The service as it is returned: its version fields, and no default written into the spec."""
+@probe(GROUP)
+def create_returns(cluster):
+    """Record the returned version fields, and that the spec contains no inserted defaults."""
 
-    def show(s):
+    def summarize(service):
         return {
-            "fields": sorted(f.name for f, _ in s.ListFields()),
-            "spec": fields(s.spec),
-            "spec_version": s.spec_version.index,
-            "meta": sorted(f.name for f, _ in s.meta.ListFields()),
-            "id_length": len(s.id),
+            "fields": sorted(f.name for f, _ in service.ListFields()),
+            "spec": fields(service.spec),
+            "spec_version": service.spec_version.index,
+            "meta": sorted(f.name for f, _ in service.meta.ListFields()),
+            "id_length": len(service.id),
         }
 
-    return create(c, c.spec(), show)
+    return create(cluster, cluster.spec(), summarize)
 
 
-@probe(G)
-def create_job_returns(c):
-    def show(s):
+@probe(GROUP)
+def create_job_returns(cluster):
+    def summarize(service):
         return {
-            "fields": sorted(f.name for f, _ in s.ListFields()),
-            "iteration": s.job_status.job_iteration.index,
-            "executed": s.job_status.HasField("last_execution"),
+            "fields": sorted(f.name for f, _ in service.ListFields()),
+            "iteration": service.job_status.job_iteration.index,
+            "executed": service.job_status.HasField("last_execution"),
         }
 
     return create(
-        c, c.spec(mode={"replicated_job": {"max_concurrent": 1, "total_completions": 2}}), show
+        cluster,
+        cluster.spec(mode={"replicated_job": {"max_concurrent": 1, "total_completions": 2}}),
+        summarize,
     )
 
 
-@probe(G)
-def create_same_name(c):
-    with c.having() as s:
-        return create(c, c.spec(name=s.spec.annotations.name))
+@probe(GROUP)
+def create_same_name(cluster):
+    with cluster.temporary_service() as service:
+        return create(cluster, cluster.spec(name=service.spec.annotations.name))
 
 
-@probe(G)
-def create_same_name_other_case(c):
-    name = c.name("Web")
-    with c.having(name=name):
-        return create(c, c.spec(name=name.upper()))
+@probe(GROUP)
+def create_same_name_other_case(cluster):
+    name = cluster.name("Web")
+    with cluster.temporary_service(name=name):
+        return create(cluster, cluster.spec(name=name.upper()))
 
 
-@probe(G)
-def name_free_after_remove(c):
-    with c.having() as s:
+@probe(GROUP)
+def name_free_after_remove(cluster):
+    with cluster.temporary_service() as service:
         pass
-    return create(c, c.spec(name=s.spec.annotations.name))
+    return create(cluster, cluster.spec(name=service.spec.annotations.name))
 
 
-@probe(G)
-def host_port_shared_by_services(c):
-    with c.having(endpoint={"ports": [port(8090)]}):
+@probe(GROUP)
+def host_port_shared_by_services(cluster):
+    with cluster.temporary_service(endpoint={"ports": [port(8090)]}):
         return {
-            "host": create(c, c.spec(endpoint={"ports": [port(8090)]})),
-            "ingress": create(c, c.spec(endpoint={"ports": [port(8090, "INGRESS")]})),
+            "host": create(cluster, cluster.spec(endpoint={"ports": [port(8090)]})),
+            "ingress": create(cluster, cluster.spec(endpoint={"ports": [port(8090, "INGRESS")]})),
         }
 
 
-@probe(G)
-def secret_name_must_match_id(c):
-    s = c.secret()
-    spec = c.spec(container={"secrets": [ref("secret", name="other", id_=s.id)]})
-    result = create(c, spec)
-    c.api.RemoveSecret(msg("RemoveSecretRequest", secret_id=s.id))
+@probe(GROUP)
+def secret_name_must_match_id(cluster):
+    secret = cluster.secret()
+    spec = cluster.spec(container={"secrets": [ref("secret", name="other", id_=secret.id)]})
+    result = create(cluster, spec)
+    cluster.api.RemoveSecret(msg("RemoveSecretRequest", secret_id=secret.id))
     return result
 
 
-@probe(G)
-def credential_spec_listed_config(c):
-    k = c.config()
-    refs = [{"config_id": k.id, "config_name": k.spec.annotations.name, "runtime": {}}]
-    spec = c.spec(container={"configs": refs, "privileges": {"credential_spec": {"config": k.id}}})
-    result = create(c, spec)
-    c.api.RemoveConfig(msg("RemoveConfigRequest", config_id=k.id))
+@probe(GROUP)
+def credential_spec_listed_config(cluster):
+    config = cluster.config()
+    refs = [{"config_id": config.id, "config_name": config.spec.annotations.name, "runtime": {}}]
+    spec = cluster.spec(
+        container={"configs": refs, "privileges": {"credential_spec": {"config": config.id}}}
+    )
+    result = create(cluster, spec)
+    cluster.api.RemoveConfig(msg("RemoveConfigRequest", config_id=config.id))
     return result

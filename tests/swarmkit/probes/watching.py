@@ -1,4 +1,4 @@
-"""watch: what the Watch API sends, for which selectors, and how it resumes."""
+"""Probes for Watch API events, filters and resumption."""
 
 import contextlib
 import queue
@@ -8,45 +8,45 @@ import time
 import grpc
 
 from tests.swarmkit import wirekit as wk
-from tests.swarmkit.probes.agent import pool_of
+from tests.swarmkit.probes.agent import agent_pool
 from tests.swarmkit.probes.responses import PACKAGE, error_result, fields, msg, probe, wait
 
-G = "watch"
+GROUP = "watch"
 CREATE, UPDATE, REMOVE = 1, 2, 4
 ALL = CREATE | UPDATE | REMOVE
 ACTIONS = {1: "create", 2: "update", 4: "remove"}
 
 
 class Watcher:
-    """A Watch stream; events() drains what came until nothing has for a while."""
+    """A Watch stream. `events` collects events until the stream is idle."""
 
-    def __init__(self, c, *entries, **request):
-        self.call = c.watch.Watch(msg("WatchRequest", entries=entries, **request))
+    def __init__(self, cluster, *entries, **request):
+        self.call = cluster.watch.Watch(msg("WatchRequest", entries=entries, **request))
         self.queue = queue.Queue()
-        self.ended = None
-        threading.Thread(target=self._pump, daemon=True).start()
+        self.end_status = None
+        threading.Thread(target=self._read_stream, daemon=True).start()
         self.first = self.next(5)
 
-    def _pump(self):
+    def _read_stream(self):
         try:
             for message in self.call:
                 self.queue.put(message)
         except grpc.RpcError as error:
-            self.ended = error_result(error)
+            self.end_status = error_result(error)
         self.queue.put(None)
 
     def next(self, timeout=3):
         with contextlib.suppress(queue.Empty):
             return self.queue.get(timeout=timeout)
 
-    def messages(self, quiet=0.5, most=50):
-        found = []
-        while len(found) < most and (message := self.next(quiet)) is not None:
-            found.append(message)
-        return found
+    def messages(self, idle_timeout=0.5, limit=50):
+        messages = []
+        while len(messages) < limit and (message := self.next(idle_timeout)) is not None:
+            messages.append(message)
+        return messages
 
-    def events(self, quiet=0.5):
-        return [event for message in self.messages(quiet) for event in message.events]
+    def events(self, idle_timeout=0.5):
+        return [event for message in self.messages(idle_timeout) for event in message.events]
 
     def close(self):
         self.call.cancel()
@@ -59,43 +59,43 @@ class Watcher:
 
 
 def entry(kind, action=ALL, *filters):
-    """A WatchEntry; for any action give ALL, since the reference refuses an entry with none."""
+    """Build a WatchEntry. Use ALL for any action, because SwarmKit rejects an empty mask."""
     return {"kind": kind, "action": action, "filters": list(filters)}
 
 
-def brief(event):
+def summarize(event):
     kind = event.object.WhichOneof("Object")
-    one = getattr(event.object, kind)
-    name = one.spec.annotations.name if kind in ("service", "secret", "config", "network") else ""
+    obj = getattr(event.object, kind)
+    name = obj.spec.annotations.name if kind in ("service", "secret", "config", "network") else ""
     return [ACTIONS.get(event.action, event.action), kind, name]
 
 
-@probe(G)
-def first_message_is_empty(c):
-    with Watcher(c, entry("service")) as w:
-        return {"first": fields(w.first), "more": len(w.messages(0.2))}
+@probe(GROUP)
+def first_message_is_empty(cluster):
+    with Watcher(cluster, entry("service")) as watcher:
+        return {"first": fields(watcher.first), "more": len(watcher.messages(0.2))}
 
 
-@probe(G)
-def secret_life(c):
-    """Create, update labels, remove: action, kind, whether the data shows, the versions."""
-    with Watcher(c, entry("secret")) as w:
-        one = c.secret(data=b"hidden")
-        c.api.UpdateSecret(
+@probe(GROUP)
+def secret_life(cluster):
+    """Record the events for creating, updating and removing a secret."""
+    with Watcher(cluster, entry("secret")) as watcher:
+        secret = cluster.secret(data=b"hidden")
+        cluster.api.UpdateSecret(
             msg(
                 "UpdateSecretRequest",
-                secret_id=one.id,
-                secret_version=one.meta.version,
-                spec={"annotations": {"name": one.spec.annotations.name, "labels": {"a": "b"}}},
+                secret_id=secret.id,
+                secret_version=secret.meta.version,
+                spec={"annotations": {"name": secret.spec.annotations.name, "labels": {"a": "b"}}},
             ),
             timeout=5,
         )
-        c.api.RemoveSecret(msg("RemoveSecretRequest", secret_id=one.id), timeout=5)
-        messages = w.messages()
+        cluster.api.RemoveSecret(msg("RemoveSecretRequest", secret_id=secret.id), timeout=5)
+        messages = watcher.messages()
         events = [e for m in messages for e in m.events]
         versions = [m.version.index for m in messages]
         return {
-            "events": [brief(e) for e in events],
+            "events": [summarize(e) for e in events],
             "data": [len(e.object.secret.spec.data) for e in events],
             "one_event_each": [len(m.events) for m in messages],
             "versions_rise": versions == sorted(set(versions)) and versions[0] > 0,
@@ -106,38 +106,38 @@ def secret_life(c):
         }
 
 
-@probe(G)
-def old_object(c):
-    with Watcher(c, entry("config"), include_old_object=True) as w:
-        one = c.config(data=b"v")
-        c.api.UpdateConfig(
+@probe(GROUP)
+def old_object(cluster):
+    with Watcher(cluster, entry("config"), include_old_object=True) as watcher:
+        config = cluster.config(data=b"v")
+        cluster.api.UpdateConfig(
             msg(
                 "UpdateConfigRequest",
-                config_id=one.id,
-                config_version=one.meta.version,
-                spec={"annotations": {"name": one.spec.annotations.name, "labels": {"a": "b"}}},
+                config_id=config.id,
+                config_version=config.meta.version,
+                spec={"annotations": {"name": config.spec.annotations.name, "labels": {"a": "b"}}},
             ),
             timeout=5,
         )
-        c.api.RemoveConfig(msg("RemoveConfigRequest", config_id=one.id), timeout=5)
+        cluster.api.RemoveConfig(msg("RemoveConfigRequest", config_id=config.id), timeout=5)
         return [
             [
-                *brief(e),
+                *summarize(e),
                 dict(e.old_object.config.spec.annotations.labels)
                 if e.HasField("old_object")
                 else None,
                 dict(e.object.config.spec.annotations.labels),
             ]
-            for e in w.events()
+            for e in watcher.events()
         ]
 
 
-def filtered(name, *entries, service=True):
-    """Which of a fixed series of changes those entries let through."""
+def add_filter_probe(name, *entries, service=True):
+    """Register a probe that records which of a fixed series of changes match the entries."""
 
-    @probe(G, name)
-    def run(c):
-        tag = c.name("")
+    @probe(GROUP, name)
+    def run(cluster):
+        tag = cluster.name("")
 
         def fill(value):
             return value.replace("TAG", tag) if isinstance(value, str) else value
@@ -146,92 +146,101 @@ def filtered(name, *entries, service=True):
             {**e, "filters": [{k: fill(v) for k, v in f.items()} for f in e["filters"]]}
             for e in entries
         ]
-        with Watcher(c, *built) as w:
-            if w.ended or w.first is None:
-                return w.ended
-            a, b = c.create(name="aa" + tag, replicas=0), c.create(name="bb" + tag, replicas=0)
-            c.update(a.id, lambda spec: spec.annotations.labels.update({"x": "y"}))
-            one = c.secret(name="ss" + tag)
-            c.api.RemoveSecret(msg("RemoveSecretRequest", secret_id=one.id), timeout=5)
-            c.remove(a.id, b.id)
-            seen = []
-            for event in w.events():
-                if brief(event)[1] in ("service", "secret") and (
-                    not seen or seen[-1] != brief(event)
+        with Watcher(cluster, *built) as watcher:
+            if watcher.end_status or watcher.first is None:
+                return watcher.end_status
+            a, b = (
+                cluster.create(name="aa" + tag, replicas=0),
+                cluster.create(name="bb" + tag, replicas=0),
+            )
+            cluster.update(a.id, lambda spec: spec.annotations.labels.update({"x": "y"}))
+            secret = cluster.secret(name="ss" + tag)
+            cluster.api.RemoveSecret(msg("RemoveSecretRequest", secret_id=secret.id), timeout=5)
+            cluster.remove(a.id, b.id)
+            history = []
+            for event in watcher.events():
+                if summarize(event)[1] in ("service", "secret") and (
+                    not history or history[-1] != summarize(event)
                 ):
-                    seen.append(brief(event))
-            # The allocator's own updates of a service come when they come: only their kinds count.
-            first = [e for e in seen if e[0] != "update"]
-            return {"events": first, "updates": sorted({e[2] for e in seen if e[0] == "update"})}
+                    history.append(summarize(event))
+            # The allocator updates services at unpredictable times, so ignore the order of updates.
+            first = [e for e in history if e[0] != "update"]
+            return {"events": first, "updates": sorted({e[2] for e in history if e[0] == "update"})}
 
 
-filtered("no_entries")
-filtered("kind_service", entry("service"))
-filtered("action_none", entry("service", 0))
-filtered("action_unknown_bit", entry("service", 8))
-filtered("action_create_only", entry("service", CREATE))
-filtered("action_create_and_remove", entry("service", CREATE | REMOVE))
-filtered("action_update_only", entry("service", UPDATE))
-filtered("two_kinds", entry("service", CREATE), entry("secret", REMOVE))
-filtered("by_name", entry("service", ALL, {"name": "aaTAG"}))
-filtered("by_name_other_case", entry("service", ALL, {"name": "AATAG"}))
-filtered("by_name_prefix", entry("service", ALL, {"name_prefix": "bb"}))
-filtered("two_filters", entry("service", ALL, {"name": "aaTAG"}, {"name_prefix": "bb"}))
-filtered(
+add_filter_probe("no_entries")
+add_filter_probe("kind_service", entry("service"))
+add_filter_probe("action_none", entry("service", 0))
+add_filter_probe("action_unknown_bit", entry("service", 8))
+add_filter_probe("action_create_only", entry("service", CREATE))
+add_filter_probe("action_create_and_remove", entry("service", CREATE | REMOVE))
+add_filter_probe("action_update_only", entry("service", UPDATE))
+add_filter_probe("two_kinds", entry("service", CREATE), entry("secret", REMOVE))
+add_filter_probe("by_name", entry("service", ALL, {"name": "aaTAG"}))
+add_filter_probe("by_name_other_case", entry("service", ALL, {"name": "AATAG"}))
+add_filter_probe("by_name_prefix", entry("service", ALL, {"name_prefix": "bb"}))
+add_filter_probe("two_filters", entry("service", ALL, {"name": "aaTAG"}, {"name_prefix": "bb"}))
+add_filter_probe(
     "two_entries_are_or",
     entry("service", ALL, {"name": "aaTAG"}),
     entry("service", ALL, {"name": "bbTAG"}),
 )
-filtered("kind_unknown", entry("nosuch"))
-filtered("kind_empty", entry(""))
-filtered("kind_capital", entry("Service"))
-filtered(
+add_filter_probe("kind_unknown", entry("nosuch"))
+add_filter_probe("kind_empty", entry(""))
+add_filter_probe("kind_capital", entry("Service"))
+add_filter_probe(
     "selector_of_another_kind", entry("service", ALL, {"slot": {"service_id": "x", "slot": 1}})
 )
-filtered("selector_role_on_service", entry("service", ALL, {"role": "WORKER"}))
+add_filter_probe("selector_role_on_service", entry("service", ALL, {"role": "WORKER"}))
 
 
-@probe(G)
-def by_id_and_prefix(c):
-    a, b = c.create(replicas=0), c.create(replicas=0)
+@probe(GROUP)
+def by_id_and_prefix(cluster):
+    a, b = cluster.create(replicas=0), cluster.create(replicas=0)
     time.sleep(0.3)
     try:
         with (
-            Watcher(c, entry("service", ALL, {"id": a.id})) as w,
-            Watcher(c, entry("service", ALL, {"id_prefix": b.id[:15]})) as v,
+            Watcher(cluster, entry("service", ALL, {"id": a.id})) as watcher,
+            Watcher(cluster, entry("service", ALL, {"id_prefix": b.id[:15]})) as prefix_watcher,
         ):
-            for one in (a, b):
-                c.update(one.id, lambda spec: spec.annotations.labels.update({"x": "y"}))
+            for service in (a, b):
+                cluster.update(service.id, lambda spec: spec.annotations.labels.update({"x": "y"}))
             ids = {a.id: "a", b.id: "b"}
-            return [sorted({ids[e.object.service.id] for e in x.events()}) for x in (w, v)]
+            return [
+                sorted({ids[e.object.service.id] for e in x.events()})
+                for x in (watcher, prefix_watcher)
+            ]
     finally:
-        c.remove(a.id, b.id)
+        cluster.remove(a.id, b.id)
 
 
-@probe(G)
-def tasks_by_service_slot_node_and_state(c):
-    with pool_of(c, 1) as (pool, (agent,)), c.having(pool=pool, replicas=0) as s:
+@probe(GROUP)
+def tasks_by_service_slot_node_and_state(cluster):
+    with (
+        agent_pool(cluster, 1) as (pool, (agent,)),
+        cluster.temporary_service(pool=pool, replicas=0) as service,
+    ):
         filters = {
-            "service": {"service_id": s.id},
-            "slot": {"slot": {"service_id": s.id, "slot": 2}},
+            "service": {"service_id": service.id},
+            "slot": {"slot": {"service_id": service.id, "slot": 2}},
             "node": {"node_id": agent.id},
             "desired": {"desired_state": "SHUTDOWN"},
         }
         with contextlib.ExitStack() as stack:
             watchers = {
-                k: stack.enter_context(Watcher(c, entry("task", ALL, f)))
+                k: stack.enter_context(Watcher(cluster, entry("task", ALL, f)))
                 for k, f in filters.items()
             }
-            c.scale(s.id, 2)
-            c.running(s.id, 2)
-            c.remove(s.id)
-            wait(lambda: not c.tasks(s.id), 10)
+            cluster.scale(service.id, 2)
+            cluster.wait_running(service.id, 2)
+            cluster.remove(service.id)
+            wait(lambda: not cluster.tasks(service.id), 10)
             result = {}
             for name, watcher in watchers.items():
                 tasks = [
                     (ACTIONS[e.action], e.object.task)
                     for e in watcher.events()
-                    if e.object.task.service_id == s.id
+                    if e.object.task.service_id == service.id
                 ]
                 result[name] = {
                     "actions": sorted({a for a, _ in tasks}),
@@ -240,104 +249,110 @@ def tasks_by_service_slot_node_and_state(c):
             return result
 
 
-@probe(G)
-def task_life(c):
-    """The states of one task of a service from creation to removal, as the events tell them."""
-    with pool_of(c, 1) as (pool, (_agent,)), Watcher(c, entry("task")) as w:
-        with c.having(pool=pool) as s:
-            c.running(s.id, 1)
-        wait(lambda: not c.tasks(s.id), 10)
+@probe(GROUP)
+def task_life(cluster):
+    """Record a task's states from creation to removal."""
+    with agent_pool(cluster, 1) as (pool, (_agent,)), Watcher(cluster, entry("task")) as watcher:
+        with cluster.temporary_service(pool=pool) as service:
+            cluster.wait_running(service.id, 1)
+        wait(lambda: not cluster.tasks(service.id), 10)
         states = wk.enum(PACKAGE + "TaskState")
-        seen = []
-        for e in w.events():
+        history = []
+        for e in watcher.events():
             task = e.object.task
-            if task.service_id == s.id:
-                now = [
+            if task.service_id == service.id:
+                step = [
                     ACTIONS[e.action],
                     states.Name(task.status.state),
                     states.Name(task.desired_state),
                     task.status.message,
                 ]
-                if not seen or seen[-1] != now:
-                    seen.append(now)
-        return seen
+                if not history or history[-1] != step:
+                    history.append(step)
+        return history
 
 
-@probe(G)
-def by_referenced_secret(c):
-    one = c.secret()
-    refs = [{"secret_id": one.id, "secret_name": one.spec.annotations.name, "file": {"name": "f"}}]
-    with Watcher(c, entry("service", CREATE, {"referenced_secret_id": one.id})) as w:
+@probe(GROUP)
+def by_referenced_secret(cluster):
+    secret = cluster.secret()
+    refs = [
+        {"secret_id": secret.id, "secret_name": secret.spec.annotations.name, "file": {"name": "f"}}
+    ]
+    with Watcher(cluster, entry("service", CREATE, {"referenced_secret_id": secret.id})) as watcher:
         with (
-            c.having(replicas=0, container={"secrets": refs}, name=c.name("uses")),
-            c.having(replicas=0, name=c.name("not")),
+            cluster.temporary_service(
+                replicas=0, container={"secrets": refs}, name=cluster.name("uses")
+            ),
+            cluster.temporary_service(replicas=0, name=cluster.name("not")),
         ):
-            events = [brief(e) for e in w.events()]
-    c.api.RemoveSecret(msg("RemoveSecretRequest", secret_id=one.id), timeout=5)
+            events = [summarize(e) for e in watcher.events()]
+    cluster.api.RemoveSecret(msg("RemoveSecretRequest", secret_id=secret.id), timeout=5)
     return events
 
 
-@probe(G)
-def node_by_role(c):
+@probe(GROUP)
+def node_by_role(cluster):
     with (
-        Watcher(c, entry("node", CREATE, {"role": "WORKER"})) as w,
-        Watcher(c, entry("node", CREATE, {"role": "MANAGER"})) as v,
+        Watcher(cluster, entry("node", CREATE, {"role": "WORKER"})) as watcher,
+        Watcher(cluster, entry("node", CREATE, {"role": "MANAGER"})) as manager_watcher,
     ):
-        c.drop_node(c.enrol()[2])
-        return [len(w.events()), len(v.events())]
+        cluster.drop_node(cluster.enroll()[2])
+        return [len(watcher.events()), len(manager_watcher.events())]
 
 
-@probe(G)
-def node_join_events(c):
-    """What happens to a node object on joining."""
-    with Watcher(c, entry("node")) as w:
-        node_id = c.enrol()[2]
-        c.drop_node(node_id)
+@probe(GROUP)
+def node_join_events(cluster):
+    """Record the events for a node that joins."""
+    with Watcher(cluster, entry("node")) as watcher:
+        node_id = cluster.enroll()[2]
+        cluster.drop_node(node_id)
         states = wk.enum(PACKAGE + "IssuanceStatus.State")
         return [
             [ACTIONS[e.action], states.Name(e.object.node.certificate.status.state)]
-            for e in w.events()
+            for e in watcher.events()
             if e.object.node.id == node_id and e.action != UPDATE
         ]
 
 
-@probe(G)
-def cluster_events_are_not_redacted(c):
-    """A cluster's update as watched: whether its CA key and tokens show."""
-    with Watcher(c, entry("cluster")) as w:
-        c.update_cluster(lambda spec: spec.annotations.labels.update({"w": "1"}))
-        c.update_cluster(lambda spec: spec.annotations.labels.clear())
-        one = w.events()[0].object.cluster
+@probe(GROUP)
+def cluster_events_are_not_redacted(cluster):
+    """Record whether cluster events expose the CA key and join tokens."""
+    with Watcher(cluster, entry("cluster")) as watcher:
+        cluster.update_cluster(lambda spec: spec.annotations.labels.update({"w": "1"}))
+        cluster.update_cluster(lambda spec: spec.annotations.labels.clear())
+        obj = watcher.events()[0].object.cluster
         return {
-            "ca_key": len(one.root_ca.ca_key) > 0,
-            "tokens": bool(one.root_ca.join_tokens.worker),
-            "bootstrap_keys": len(one.network_bootstrap_keys),
+            "ca_key": len(obj.root_ca.ca_key) > 0,
+            "tokens": bool(obj.root_ca.join_tokens.worker),
+            "bootstrap_keys": len(obj.network_bootstrap_keys),
         }
 
 
-@probe(G)
-def resume(c):
-    """From a version just past: what changed after it comes again, without old_object."""
-    with Watcher(c, entry("secret")) as w:
-        made = [c.secret() for _ in range(3)]
-        versions = [m.version for m in w.messages()]
-    with Watcher(c, entry("secret"), resume_from=versions[0], include_old_object=True) as w:
-        again = w.messages()
-    names = [[brief(e)[:2] for e in m.events] for m in again]
-    same = [m.version.index for m in again] == [v.index for v in versions[1:]]
-    for one in made:
-        c.api.RemoveSecret(msg("RemoveSecretRequest", secret_id=one.id), timeout=5)
-    return {"messages": names, "same_versions": same, "first": fields(w.first)}
+@probe(GROUP)
+def resume(cluster):
+    """Record the events that are replayed when resuming from a recent version."""
+    with Watcher(cluster, entry("secret")) as watcher:
+        secrets = [cluster.secret() for _ in range(3)]
+        versions = [m.version for m in watcher.messages()]
+    with Watcher(
+        cluster, entry("secret"), resume_from=versions[0], include_old_object=True
+    ) as watcher:
+        replayed = watcher.messages()
+    names = [[summarize(e)[:2] for e in m.events] for m in replayed]
+    same = [m.version.index for m in replayed] == [v.index for v in versions[1:]]
+    for secret in secrets:
+        cluster.api.RemoveSecret(msg("RemoveSecretRequest", secret_id=secret.id), timeout=5)
+    return {"messages": names, "same_versions": same, "first": fields(watcher.first)}
 
 
-def resumed(name, version):
-    @probe(G, "resume_" + name)
-    def run(c):
-        with Watcher(c, entry("secret"), resume_from={"index": version}) as w:
-            w.next(1)
-            return w.ended or "watching"
+def add_resume_probe(name, version):
+    @probe(GROUP, "resume_" + name)
+    def run(cluster):
+        with Watcher(cluster, entry("secret"), resume_from={"index": version}) as watcher:
+            watcher.next(1)
+            return watcher.end_status or "watching"
 
 
-resumed("zero", 0)
-resumed("one", 1)
-resumed("future", 10**9)
+add_resume_probe("zero", 0)
+add_resume_probe("one", 1)
+add_resume_probe("future", 10**9)

@@ -1,4 +1,4 @@
-"""What a plugin is asked, and what is said of one that does not answer."""
+"""Tests for the CSI plugin client and message conversions."""
 
 from pathlib import Path
 
@@ -16,7 +16,7 @@ Sharing = api.VolumeAccessMode.Sharing
 Mode = csi.VolumeCapability.AccessMode.Mode
 
 
-async def test_what_it_can_do_is_asked_once(tmp_path: Path) -> None:
+async def test_capabilities_are_cached(tmp_path: Path) -> None:
     driver = Driver("d", tmp_path / "s")
     async with CsiDriver(tmp_path, tmp_path / "s", stages=False) as plugin:
         assert (
@@ -29,31 +29,31 @@ async def test_what_it_can_do_is_asked_once(tmp_path: Path) -> None:
     await driver.close()
 
 
-async def test_a_restarted_plugin_is_asked_anew(tmp_path: Path) -> None:
+async def test_capabilities_are_refreshed_after_plugin_restart(tmp_path: Path) -> None:
     driver = Driver("d", tmp_path / "s")
     async with CsiDriver(tmp_path, tmp_path / "s", stages=False):
         assert not await driver.supports_staging()
-    with pytest.raises(UnavailableError, match=f"CSI plugin d does not answer at {tmp_path}/s"):
+    with pytest.raises(UnavailableError, match=f"CSI plugin d is unavailable at {tmp_path}/s"):
         await driver.call_node("NodeGetInfo", csi.NodeGetInfoRequest())
     async with CsiDriver(tmp_path, tmp_path / "s", stages=True):
         assert await driver.supports_staging()
     await driver.close()
 
 
-async def test_a_refusal_has_the_plugins_words_and_its_code(tmp_path: Path) -> None:
+async def test_errors_include_plugin_message_and_status(tmp_path: Path) -> None:
     driver = Driver("d", tmp_path / "s")
     async with CsiDriver(tmp_path, tmp_path / "s") as plugin:
         plugin.set_faults(DeleteVolume={"fails": "OUT_OF_RANGE"})
-        with pytest.raises(DriverError, match="plugin d refused DeleteVolume: told") as refused:
+        with pytest.raises(DriverError, match="plugin d refused DeleteVolume: told") as caught:
             await driver.call_controller("DeleteVolume", csi.DeleteVolumeRequest(volume_id="v"))
-        assert Status.OUT_OF_RANGE == refused.value.status
+        assert Status.OUT_OF_RANGE == caught.value.status
         plugin.set_faults(NodeGetInfo={"hangs": 5})
-        with pytest.raises(DriverError, match=r"did not answer NodeGetInfo within 0\.1 s"):
+        with pytest.raises(DriverError, match=r"did not respond to NodeGetInfo within 0\.1 s"):
             await driver.call_node("NodeGetInfo", csi.NodeGetInfoRequest(), 0.1)
     await driver.close()
 
 
-def test_an_unknown_plugin_is_told_by_name_with_those_there_are() -> None:
+def test_unknown_plugin_error_lists_known_plugins() -> None:
     with pytest.raises(UnavailableError, match=r"no CSI plugin x .* \(known: a, b\)"):
         Drivers(["a=/a.sock", "b=/b.sock"]).get("x")
 
@@ -71,18 +71,18 @@ def test_an_unknown_plugin_is_told_by_name_with_those_there_are() -> None:
         (Scope.MULTI_NODE, Sharing.ALL, Mode.MULTI_NODE_MULTI_WRITER),
     ],
 )
-def test_each_scope_and_sharing_is_an_access_mode(scope: int, sharing: int, mode: int) -> None:
-    wanted = api.VolumeAccessMode(scope=scope, sharing=sharing, mount={"fs_type": "ext4"})
-    found = convert.to_capability(wanted)
-    assert (mode, "ext4") == (found.access_mode.mode, found.mount.fs_type)
+def test_scope_and_sharing_map_to_access_mode(scope: int, sharing: int, mode: int) -> None:
+    access_mode = api.VolumeAccessMode(scope=scope, sharing=sharing, mount={"fs_type": "ext4"})
+    capability = convert.to_capability(access_mode)
+    assert (mode, "ext4") == (capability.access_mode.mode, capability.mount.fs_type)
 
 
-def test_a_block_device_is_one() -> None:
+def test_block_access_type() -> None:
     assert "block" == convert.to_capability(api.VolumeAccessMode(block={})).WhichOneof(
         "access_type"
     )
 
 
-def test_what_is_empty_is_left_out() -> None:
+def test_empty_requirements_are_omitted() -> None:
     assert convert.to_capacity_range(api.CapacityRange()) is None
     assert convert.to_topology_requirement(api.TopologyRequirement()) is None

@@ -1,4 +1,4 @@
-"""Writes what SwarmKit's manager has on disk, by etcd's rules."""
+"""Write Raft logs and snapshots in SwarmKit's on-disk format."""
 
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -16,7 +16,7 @@ METADATA, ENTRY, STATE, CHECKSUM, SNAPSHOT = range(1, 6)
 
 
 class LogWriter:
-    """A log, segment by segment; `ends` has the offset behind each record of the last."""
+    """A log writer. `ends` lists the end offset of each record in the current segment."""
 
     def __init__(self, directory: Path, owner: bytes = OWNER) -> None:
         self.directory = directory
@@ -49,7 +49,7 @@ class LogWriter:
         self.record(STATE, LogHardState(term=2, vote=1, commit=commit).SerializeToString())
 
     def preallocate(self, size: int) -> None:
-        """What follows the last record: zeros."""
+        """Truncate the segment to `size`, or extend it with zeros."""
         with self.path.open("r+b") as file:
             file.truncate(size)
 
@@ -60,17 +60,17 @@ class LogWriter:
 
 
 def encrypt(data: bytes, key: bytes = KEY) -> bytes:
-    made = SecretBox(key).encrypt(data)
+    encrypted = SecretBox(key).encrypt(data)
     return api.MaybeEncryptedRecord(
         algorithm=api.MaybeEncryptedRecord.Algorithm.SECRETBOX_SALSA20_POLY1305,
-        data=made.ciphertext,
-        nonce=made.nonce,
+        data=encrypted.ciphertext,
+        nonce=encrypted.nonce,
     ).SerializeToString()
 
 
 def encode_actions(kind: api.StoreActionKind, *objects: object) -> bytes:
-    """An entry's data, in the clear: the same done to each of these."""
-    actions = [api.StoreAction(action=kind, **{type(one).__name__.lower(): one}) for one in objects]
+    """Encode the plaintext of an entry that applies one action to each object."""
+    actions = [api.StoreAction(action=kind, **{type(obj).__name__.lower(): obj}) for obj in objects]
     return api.InternalRaftRequest(id=1, action=actions).SerializeToString()
 
 
@@ -86,4 +86,4 @@ def write_snapshot(directory: Path, index: int, objects: Iterable[api.Service]) 
 
 
 def service_names(services: Sequence[api.Service]) -> list[str]:
-    return sorted(one.spec.annotations.name for one in services)
+    return sorted(service.spec.annotations.name for service in services)

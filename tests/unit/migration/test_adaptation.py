@@ -1,4 +1,4 @@
-"""What a swarm's objects become on a single manager."""
+"""Tests for adapting an imported swarm to a single manager."""
 
 import pytest
 
@@ -14,7 +14,7 @@ COMPLETE, ORPHANED = api.TaskState.COMPLETE, api.TaskState.ORPHANED
 
 @pytest.fixture
 def swarm():
-    """Two managers and a worker, each with a task that runs."""
+    """Return a swarm of two managers and a worker, each with a running task."""
     nodes = [
         builders.node("one", role=MANAGER, id="m1"),
         builders.node("two", role=MANAGER, id="m2", labels={"zone": "b"}),
@@ -32,57 +32,58 @@ def swarm():
     )
 
 
-def adapted(swarm):
+def adapt_swarm(swarm):
     return adapt(swarm, "m1", "the files", 1000.0)
 
 
-def said(swarm) -> str:
-    return "\n".join(map(str, adapted(swarm).notes))
+def get_notes(swarm) -> str:
+    return "\n".join(map(str, adapt_swarm(swarm).notes))
 
 
-def states(swarm) -> dict[str, tuple[int, int]]:
-    return {one.id: (one.status.state, one.desired_state) for one in adapted(swarm).store.tasks}
+def get_states(swarm) -> dict[str, tuple[int, int]]:
+    return {
+        task.id: (task.status.state, task.desired_state) for task in adapt_swarm(swarm).store.tasks
+    }
 
 
-def test_other_managers_are_removed_for_good_and_named(swarm):
-    found = adapted(swarm)
-    assert ["m1", "w1"] == [node.id for node in found.store.nodes]
-    assert {"m2"} == set(found.cluster.blacklisted_certificates)
-    assert (
-        "node m2 (two): was a manager too, and is removed (1 task replaced; labels zone=b)"
-        in said(swarm)
+def test_other_managers_are_removed_and_blacklisted(swarm):
+    result = adapt_swarm(swarm)
+    assert ["m1", "w1"] == [node.id for node in result.store.nodes]
+    assert {"m2"} == set(result.cluster.blacklisted_certificates)
+    assert "node m2 (two): this manager was removed (1 task replaced; labels zone=b)" in get_notes(
+        swarm
     )
 
 
-def test_tasks_of_managers_are_orphaned_and_those_of_workers_run_on(swarm):
+def test_only_tasks_on_managers_are_orphaned(swarm):
     orphaned = (ORPHANED, SHUTDOWN)
-    assert {"on-m1": orphaned, "on-m2": orphaned, "on-w1": (RUNNING, RUNNING)} == states(swarm)
+    assert {"on-m1": orphaned, "on-m2": orphaned, "on-w1": (RUNNING, RUNNING)} == get_states(swarm)
 
 
-def test_what_had_ended_stays_as_it_ended(swarm):
+def test_finished_tasks_are_unchanged(swarm):
     swarm.tasks[0].status.state = COMPLETE
-    assert (COMPLETE, RUNNING) == states(swarm)["on-m1"]
-    assert "this host" not in said(swarm)
+    assert (COMPLETE, RUNNING) == get_states(swarm)["on-m1"]
+    assert "this host" not in get_notes(swarm)
 
 
-def test_a_worker_stays_as_it_was(swarm):
+def test_worker_is_unchanged(swarm):
     before = swarm.nodes[2]
-    assert before == adapted(swarm).store.nodes[1]
+    assert before == adapt_swarm(swarm).store.nodes[1]
 
 
-def test_a_worker_that_was_to_become_a_manager_stays_one(swarm):
+def test_pending_promotion_is_cancelled(swarm):
     swarm.nodes[2].spec.desired_role = MANAGER
-    assert api.NodeRole.WORKER == adapted(swarm).store.nodes[1].spec.desired_role
-    assert "was to become a manager" in said(swarm)
+    assert api.NodeRole.WORKER == adapt_swarm(swarm).store.nodes[1].spec.desired_role
+    assert "was being promoted" in get_notes(swarm)
 
 
-def test_what_was_found_is_not_changed(swarm):
+def test_source_is_not_modified(swarm):
     before = swarm.SerializeToString(deterministic=True)
-    adapted(swarm)
+    adapt_swarm(swarm)
     assert before == swarm.SerializeToString(deterministic=True)
 
 
-def test_networks_and_who_asks_for_them_are_named(swarm):
+def test_unsupported_networks_and_their_services_are_reported(swarm):
     front = builders.network("front", id="net1")
     ingress = builders.network("ingress")
     host = builders.network("host", labels={"com.docker.swarm.predefined": "true"})
@@ -91,28 +92,28 @@ def test_networks_and_who_asks_for_them_are_named(swarm):
     swarm.services[0].spec.task.networks.add(target="net1")
     swarm.services[0].spec.task.networks.add(target=host.id)
     swarm.services[0].endpoint.ports.add(published_port=80)
-    assert 3 == len(adapted(swarm).store.networks)
-    words = said(swarm)
-    assert "network front (overlay): is kept" in words
-    assert "there is no driver here for front" in words
-    assert "publish 80 with mode=host" in words
-    assert "network host" not in words
-    assert "network ingress" not in words
+    assert 3 == len(adapt_swarm(swarm).store.networks)
+    notes = get_notes(swarm)
+    assert "network front (overlay): kept" in notes
+    assert "no network driver for front" in notes
+    assert "publish 80 with mode=host" in notes
+    assert "network host" not in notes
+    assert "network ingress" not in notes
 
 
-def test_networks_that_docker_allocated_serve_as_before(swarm):
+def test_allocated_overlay_networks_are_supported(swarm):
     for number, name in enumerate(("ingress", "front")):
         ipam = {"driver": {}, "configs": [{"subnet": f"10.0.{number}.0/24"}]}
-        made = builders.network(name, driver_state={"name": "overlay"}, ipam=ipam)
-        made.spec.ingress = name == "ingress"
-        swarm.networks.append(made)
-        swarm.services[0].spec.task.networks.add(target=made.id)
+        network = builders.network(name, driver_state={"name": "overlay"}, ipam=ipam)
+        network.spec.ingress = name == "ingress"
+        swarm.networks.append(network)
+        swarm.services[0].spec.task.networks.add(target=network.id)
     swarm.services[0].endpoint.ports.add(published_port=80)
-    assert "front" not in said(swarm)
-    assert "mode=host" not in said(swarm)
+    assert "front" not in get_notes(swarm)
+    assert "mode=host" not in get_notes(swarm)
 
 
-def test_what_has_no_meaning_here_is_named(swarm):
+def test_unsupported_features_are_reported(swarm):
     cluster = swarm.clusters[0]
     cluster.root_ca.ca_key = b""
     cluster.fips = True
@@ -120,23 +121,23 @@ def test_what_has_no_meaning_here_is_named(swarm):
     swarm.services[0].spec.task.generic.kind = "plugin"
     swarm.volumes.append(builders.volume("data"))
     swarm.volumes[0].spec.driver.name = "ebs"
-    words = said(swarm)
+    notes = get_notes(swarm)
     for expected in (
-        "root CA: its key is not there",
-        "FIPS mode: is not demanded here",
-        "autolock: stays on",
-        "is of the runtime plugin",
+        "root CA: the key is missing",
+        "FIPS mode: not enforced",
+        "autolock: remains enabled",
+        "uses the plugin runtime",
         "--csi-plugin ebs=SOCKET",
     ):
-        assert expected in words
+        assert expected in notes
 
 
-def test_a_manager_that_the_store_does_not_know_is_refused(swarm):
+def test_unknown_local_node_is_rejected(swarm):
     with pytest.raises(CorruptStateError, match="the files has no node m9"):
         adapt(swarm, "m9", "the files", 0.0)
 
 
-def test_a_store_without_a_cluster_is_refused(swarm):
+def test_store_without_cluster_is_rejected(swarm):
     swarm.ClearField("clusters")
-    with pytest.raises(CorruptStateError, match="the files holds no cluster"):
-        adapted(swarm)
+    with pytest.raises(CorruptStateError, match="the files contains no cluster"):
+        adapt_swarm(swarm)

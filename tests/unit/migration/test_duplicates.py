@@ -1,4 +1,4 @@
-"""What a swarm's networks have twice: named, decided, and no container is touched for it."""
+"""Tests for resolving conflicts between imported networks."""
 
 import pytest
 
@@ -26,12 +26,12 @@ def front():
     return overlay("front")
 
 
-def aged(one, seconds: float):
-    one.meta.created_at.CopyFrom(times.timestamp(seconds))
-    return one
+def created_at(obj, seconds: float):
+    obj.meta.created_at.CopyFrom(times.timestamp(seconds))
+    return obj
 
 
-def on(network: api.Network, address: str = ADDRESS) -> list[api.NetworkAttachment]:
+def attach(network: api.Network, address: str = ADDRESS) -> list[api.NetworkAttachment]:
     return [api.NetworkAttachment(network=network, addresses=[address])]
 
 
@@ -41,78 +41,86 @@ def with_vip(name: str, network: api.Network, address: str = ADDRESS) -> api.Ser
     return service
 
 
-def settled(**objects) -> tuple[api.StoreSnapshot, str]:
+def resolve(**objects) -> tuple[api.StoreSnapshot, str]:
     store = api.StoreSnapshot(**objects)
     return store, "\n".join(map(str, duplicates.resolve(store)))
 
 
-def test_a_swarm_without_any_stays_as_it_was(front):
+def test_store_without_conflicts_is_unchanged(front):
     web = with_vip("web", front)
-    found = {
+    objects = {
         "networks": [front, overlay("back", "10.0.2.0/24", 4098)],
         "services": [web],
-        "tasks": [builders.task(web, state=RUNNING, networks=on(front, "10.0.1.6/24"))],
-        "nodes": [builders.node(attachments=on(front, "10.0.1.7/24"))],
+        "tasks": [builders.task(web, state=RUNNING, networks=attach(front, "10.0.1.6/24"))],
+        "nodes": [builders.node(attachments=attach(front, "10.0.1.7/24"))],
     }
-    assert (api.StoreSnapshot(**found), "") == settled(**found)
+    assert (api.StoreSnapshot(**objects), "") == resolve(**objects)
 
 
-def test_the_oldest_network_keeps_a_name_and_others_are_numbered():
+def test_newer_network_with_duplicate_name_is_renamed():
     networks = [
-        aged(overlay("Front", "10.0.3.0/24", 3, id="young"), 20),
-        aged(overlay("front", "10.0.1.0/24", 1), 10),
+        created_at(overlay("Front", "10.0.3.0/24", 3, id="young"), 20),
+        created_at(overlay("front", "10.0.1.0/24", 1), 10),
         overlay("front-2", "10.0.2.0/24", 2),
     ]
-    store, said = settled(networks=networks)
-    assert ["Front-3", "front", "front-2"] == [one.spec.annotations.name for one in store.networks]
-    assert "network Front: there are two: the younger, young, is Front-3 from now on" == said
+    store, notes = resolve(networks=networks)
+    assert ["Front-3", "front", "front-2"] == [
+        network.spec.annotations.name for network in store.networks
+    ]
+    assert (
+        "network Front: duplicate name: the newer network, young, was renamed to Front-3" == notes
+    )
 
 
-def test_overlapping_subnets_stay_and_are_named(front):
-    store, said = settled(networks=[aged(front, 1), aged(overlay("back", "10.0.0.0/16", 5), 2)])
+def test_overlapping_subnets_are_kept_and_reported(front):
+    store, notes = resolve(
+        networks=[created_at(front, 1), created_at(overlay("back", "10.0.0.0/16", 5), 2)]
+    )
     assert "10.0.0.0/16" == store.networks[1].ipam.configs[0].subnet
-    assert "network back: its subnet 10.0.0.0/16 overlaps with that of network front" in said
+    assert "network back: subnet 10.0.0.0/16 overlaps with network front" in notes
 
 
-def test_a_vxlan_id_of_two_networks_is_named(front):
-    _, said = settled(networks=[aged(front, 1), aged(overlay("back", "10.0.2.0/24"), 2)])
-    assert "network back: has the VXLAN id 4097 of network front too" in said
+def test_duplicate_vxlan_id_is_reported(front):
+    _, notes = resolve(
+        networks=[created_at(front, 1), created_at(overlay("back", "10.0.2.0/24"), 2)]
+    )
+    assert "network back: shares VXLAN ID 4097 with network front" in notes
 
 
-def test_two_tasks_with_one_address_run_on_and_the_younger_is_named(front):
+def test_tasks_with_same_address_are_kept_and_newer_is_reported(front):
     web, db = builders.service("web"), builders.service("db")
     tasks = [
-        aged(builders.task(one, state=RUNNING, networks=on(front)), age)
-        for one, age in ((web, 2), (db, 1))
+        created_at(builders.task(service, state=RUNNING, networks=attach(front)), age)
+        for service, age in ((web, 2), (db, 1))
     ]
-    store, said = settled(networks=[front], services=[web, db], tasks=tasks)
+    store, notes = resolve(networks=[front], services=[web, db], tasks=tasks)
     assert tasks == list(store.tasks)
-    assert "service web: has 10.0.1.5 on network front, as a task of service db has" in said
-    assert "`swarmctl service restart web`" in said
+    assert "service web: shares 10.0.1.5 on network front with a task of service db" in notes
+    assert "`swarmctl service restart web`" in notes
 
 
-def test_what_runs_keeps_an_address_and_the_service_is_given_another(front):
+def test_running_task_takes_precedence_over_virtual_ip(front):
     web, db = with_vip("web", front), builders.service("db")
-    task = builders.task(db, state=RUNNING, networks=on(front))
-    store, said = settled(networks=[front], services=[web, db], tasks=[task])
+    task = builders.task(db, state=RUNNING, networks=attach(front))
+    store, notes = resolve(networks=[front], services=[web, db], tasks=[task])
     assert not store.services[0].endpoint.virtual_ips
-    assert "service web: has 10.0.1.5 on network front, as a task of service db has" in said
+    assert "service web: shares 10.0.1.5 on network front with a task of service db" in notes
 
 
-def test_of_two_services_the_older_keeps_it(front):
-    services = [aged(with_vip("young", front), 2), aged(with_vip("old", front), 1)]
-    store, said = settled(networks=[front], services=services)
-    assert [0, 1] == [len(one.endpoint.virtual_ips) for one in store.services]
-    assert "service young: has 10.0.1.5 on network front, as service old has" in said
+def test_older_service_keeps_virtual_ip(front):
+    services = [created_at(with_vip("young", front), 2), created_at(with_vip("old", front), 1)]
+    store, notes = resolve(networks=[front], services=services)
+    assert [0, 1] == [len(service.endpoint.virtual_ips) for service in store.services]
+    assert "service young: shares 10.0.1.5 on network front with service old" in notes
 
 
-def test_a_node_is_given_another_in_silence(front):
-    node = builders.node(attachments=on(front))
-    store, said = settled(networks=[front], services=[with_vip("web", front)], nodes=[node])
-    assert ("", []) == (said, list(store.nodes[0].attachments))
+def test_conflicting_node_attachment_is_removed_without_note(front):
+    node = builders.node(attachments=attach(front))
+    store, notes = resolve(networks=[front], services=[with_vip("web", front)], nodes=[node])
+    assert ("", []) == (notes, list(store.nodes[0].attachments))
 
 
-def test_a_task_that_has_ended_holds_no_address(front):
-    ended = builders.task(state=FAILED, networks=on(front))
-    _, said = settled(networks=[front], services=[with_vip("web", front)], tasks=[ended])
-    assert "" == said
+def test_finished_task_does_not_conflict(front):
+    finished = builders.task(state=FAILED, networks=attach(front))
+    _, notes = resolve(networks=[front], services=[with_vip("web", front)], tasks=[finished])
+    assert "" == notes

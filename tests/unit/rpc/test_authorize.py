@@ -1,4 +1,4 @@
-"""Who may call: by role, cluster and the list of removed nodes; a local caller always."""
+"""Tests for authorization by role, cluster and current node status."""
 
 import pytest
 
@@ -11,67 +11,69 @@ from swarmd.security.identity import MANAGER, WORKER, Caller, Identity, Peer
 NODE = Identity("me", MANAGER, "c1")
 MANAGERS = Rule(frozenset({MANAGER}), insecure=False)
 NODES = Rule(frozenset({MANAGER, WORKER}), insecure=False)
-NOBODY = Rule(frozenset(), insecure=False)
+LOCAL_ONLY = Rule(frozenset(), insecure=False)
 ANYONE = Rule(frozenset(), insecure=True)
 FORMER_TOO = Rule(frozenset({MANAGER}), insecure=False, former_too=True)
 ADDR = "10.0.0.9:777"
 
 
-def now(node_id):
+def get_status(node_id):
     known = {"m": NodeStatus.MANAGER, "w": NodeStatus.WORKER, "removed": NodeStatus.REMOVED}
     return known.get(node_id, NodeStatus.UNKNOWN)
 
 
 @pytest.fixture
 def authorizer():
-    return Authorizer(NODE, now)
+    return Authorizer(NODE, get_status)
 
 
 def peer(node_id="n1", role=WORKER, cluster_id="c1"):
     return Peer(Identity(node_id, role, cluster_id), ADDR, local=False)
 
 
-STRANGER = Peer(None, ADDR, local=False)
+ANONYMOUS = Peer(None, ADDR, local=False)
 
 
-def test_a_local_caller_may_do_everything_in_the_nodes_name(authorizer):
+def test_local_caller_acts_as_this_node(authorizer):
     local = Peer(None, "", local=True)
-    for rule in (MANAGERS, NODES, ANYONE, NOBODY):
+    for rule in (MANAGERS, NODES, ANYONE, LOCAL_ONLY):
         assert Caller("me", MANAGER, "c1", "", local=True) == authorizer.authorize(rule, local)
 
 
 @pytest.mark.parametrize(("rule", "role"), [(MANAGERS, MANAGER), (NODES, WORKER), (ANYONE, WORKER)])
-def test_a_certificate_of_a_fitting_role_is_its_nodes_caller(authorizer, rule, role):
+def test_allowed_role_is_authorized(authorizer, rule, role):
     caller = authorizer.authorize(rule, peer(role=role))
     assert Caller("n1", role, "c1", ADDR, local=False) == caller
 
 
 @pytest.mark.parametrize(
-    ("rule", "caller", "why"),
+    ("rule", "caller", "message"),
     [
-        (MANAGERS, peer(), "needs swarm-manager, and node n1 is swarm-worker"),
-        (MANAGERS, STRANGER, "no client certificate"),
-        (NODES, peer(cluster_id="c2"), "not of cluster c1"),
+        (MANAGERS, peer(), "requires swarm-manager, but node n1 is swarm-worker"),
+        (MANAGERS, ANONYMOUS, "no client certificate"),
+        (NODES, peer(cluster_id="c2"), "does not belong to cluster c1"),
         (NODES, peer("removed"), "removed was removed"),
-        (NOBODY, peer(role=MANAGER), "needs the control socket"),
+        (LOCAL_ONLY, peer(role=MANAGER), "requires the control socket"),
     ],
 )
-def test_anyone_else_is_refused_with_the_reason(authorizer, rule, caller, why):
-    with pytest.raises(PermissionDeniedError, match=why):
+def test_denial_includes_reason(authorizer, rule, caller, message):
+    with pytest.raises(PermissionDeniedError, match=message):
         authorizer.authorize(rule, caller)
 
 
-@pytest.mark.parametrize("caller", [STRANGER, peer("removed"), peer(cluster_id="c2")])
-def test_where_no_certificate_is_needed_one_that_does_not_count_is_as_none(authorizer, caller):
+@pytest.mark.parametrize("caller", [ANONYMOUS, peer("removed"), peer(cluster_id="c2")])
+def test_insecure_method_treats_invalid_certificate_as_anonymous(authorizer, caller):
     assert Caller("", "", "", ADDR, local=False) == authorizer.authorize(ANYONE, caller)
 
 
-def test_every_method_of_the_wire_says_who_may_call_it():
-    silent = [method_path(m) for s in iter_services() for m in s.methods if get_rule(m) == NOBODY]
-    assert ["/swarmd.v1.Autolock/Unlock"] == silent  # for the control socket alone
+def test_every_remote_method_has_a_rule():
+    local_only = [
+        method_path(m) for s in iter_services() for m in s.methods if get_rule(m) == LOCAL_ONLY
+    ]
+    assert ["/swarmd.v1.Autolock/Unlock"] == local_only
 
 
-def test_only_the_three_calls_of_a_joining_node_need_no_certificate():
+def test_only_join_methods_allow_anonymous_callers():
     open_to_all = {method_path(m).rpartition("/")[2] for s in iter_services() for m in s.methods
                    if get_rule(m).insecure}  # fmt: skip
     assert {
@@ -81,60 +83,60 @@ def test_only_the_three_calls_of_a_joining_node_need_no_certificate():
     } == open_to_all
 
 
-def test_a_node_removed_during_its_call_hears_no_more(authorizer):
-    gone = Caller("removed", WORKER, "c1", ADDR, local=False)
+def test_node_removed_during_call_is_denied(authorizer):
+    removed = Caller("removed", WORKER, "c1", ADDR, local=False)
     with pytest.raises(PermissionDeniedError, match="node removed was removed"):
-        authorizer.check_not_removed(gone)
+        authorizer.check_not_removed(removed)
     authorizer.check_not_removed(Caller("n1", WORKER, "c1", ADDR, local=False))
     authorizer.check_not_removed(Caller("removed", MANAGER, "c1", "", local=True))
 
 
-def called(node_id, role=MANAGER, sender=""):
+def make_caller(node_id, role=MANAGER, sender=""):
     return Caller(node_id, role, "c1", ADDR, local=False, forwarded_by=sender)
 
 
 @pytest.mark.parametrize(
     ("rule", "caller"),
     [
-        (MANAGERS, called("m")),
-        (NODES, called("m")),
-        (NODES, called("w", WORKER)),
-        (NODES, called("w")),  # its agent goes on with the certificate that it has
-        (ANYONE, called("w")),  # it asks for a worker's certificate with its old one
-        (FORMER_TOO, called("w")),
-        (MANAGERS, called("m", sender="m")),
+        (MANAGERS, make_caller("m")),
+        (NODES, make_caller("m")),
+        (NODES, make_caller("w", WORKER)),
+        (NODES, make_caller("w")),  # a demoted node's agent keeps using its old certificate
+        (ANYONE, make_caller("w")),  # and uses it to request a worker certificate
+        (FORMER_TOO, make_caller("w")),
+        (MANAGERS, make_caller("m", sender="m")),
     ],
 )
-def test_a_node_may_do_what_it_is_now(authorizer, rule, caller):
+def test_current_role_is_allowed(authorizer, rule, caller):
     authorizer.check_node_status(rule, caller)
 
 
 @pytest.mark.parametrize(
-    ("rule", "caller", "error", "why"),
+    ("rule", "caller", "error", "message"),
     [
-        (MANAGERS, called("w"), PermissionDeniedError, "node w is swarm-worker now"),
-        (MANAGERS, called("never there"), PermissionDeniedError, "has no node never there"),
-        (NODES, called("never there", WORKER), NotFoundError, "never there"),
-        (FORMER_TOO, called("removed"), PermissionDeniedError, "was removed"),
-        (NODES, called("w", WORKER, sender="w"), UnavailableError, "is no manager any more"),
-        (ANYONE, called("", "", sender="removed"), UnavailableError, "is no manager any more"),
+        (MANAGERS, make_caller("w"), PermissionDeniedError, "node w is swarm-worker now"),
+        (MANAGERS, make_caller("never there"), PermissionDeniedError, "has no node never there"),
+        (NODES, make_caller("never there", WORKER), NotFoundError, "never there"),
+        (FORMER_TOO, make_caller("removed"), PermissionDeniedError, "was removed"),
+        (NODES, make_caller("w", WORKER, sender="w"), UnavailableError, "is no longer a manager"),
+        (ANYONE, make_caller("", "", sender="removed"), UnavailableError, "is no longer a manager"),
     ],
 )
-def test_a_certificate_gives_no_right_that_its_node_has_lost(authorizer, rule, caller, error, why):
-    with pytest.raises(error, match=why):
+def test_outdated_certificate_is_denied(authorizer, rule, caller, error, message):
+    with pytest.raises(error, match=message):
         authorizer.check_node_status(rule, caller)
 
 
 @pytest.mark.parametrize("node_id", ["w", "never there"])
-def test_a_follower_that_may_lag_behind_refuses_nobody_for_good(node_id):
-    follower = Authorizer(NODE, now, is_authoritative=lambda: False)
-    with pytest.raises(UnavailableError, match="may not have heard of it yet"):
-        follower.check_node_status(MANAGERS, called(node_id))
+def test_follower_returns_retryable_error_unless_node_was_removed(node_id):
+    follower = Authorizer(NODE, get_status, is_authoritative=lambda: False)
+    with pytest.raises(UnavailableError, match="may be out of date"):
+        follower.check_node_status(MANAGERS, make_caller(node_id))
     with pytest.raises(PermissionDeniedError, match="was removed"):
-        follower.check_node_status(MANAGERS, called("removed"))
+        follower.check_node_status(MANAGERS, make_caller("removed"))
 
 
-def test_a_manager_speaks_in_the_name_of_who_called_it(authorizer):
-    behind = Caller("w", WORKER, "c1", "10.0.0.1:1", local=False)
-    caller = authorizer.authorize(NODES, peer("m", MANAGER), encode_caller(behind))
+def test_forwarded_call_uses_original_caller(authorizer):
+    original = Caller("w", WORKER, "c1", "10.0.0.1:1", local=False)
+    caller = authorizer.authorize(NODES, peer("m", MANAGER), encode_caller(original))
     assert ("w", WORKER, "m") == (caller.node_id, caller.role, caller.forwarded_by)

@@ -1,4 +1,4 @@
-"""Why a control socket does not answer, in a sentence that helps."""
+"""Tests for control socket error messages."""
 
 import grp
 import json
@@ -14,32 +14,32 @@ from swarmd.rpc.control_socket import describe_permission_error, fetch_node_id
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
-    """Left behind: nobody listens there."""
-    with socket.socket(socket.AF_UNIX) as left:
-        left.bind(str(tmp_path / "s.sock"))
+    """Return the path of a stale socket."""
+    with socket.socket(socket.AF_UNIX) as sock:
+        sock.bind(str(tmp_path / "s.sock"))
     return tmp_path / "s.sock"
 
 
-def test_the_socket_of_another_user_says_whose_it_is(path: Path):
+def test_permission_error_names_owner(path: Path):
     path.chmod(0o600)
     assert f"{path} belongs to" in describe_permission_error(str(path))
     assert "usermod" not in describe_permission_error(str(path))
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
-def test_a_group_that_may_use_the_socket_can_be_joined(path: Path):
+@pytest.mark.skipif(os.geteuid() != 0, reason="chown requires root")
+def test_permission_error_suggests_joining_group(path: Path):
     group = grp.getgrgid(1).gr_name
     os.chown(path, 0, 1)
     path.chmod(0o660)
     assert f"sudo usermod -aG {group} " in describe_permission_error(str(path))
 
 
-def test_a_worker_names_its_manager(path: Path):
+def test_error_on_worker_names_its_manager(path: Path):
     with pytest.raises(UnavailableError, match="is it running"):
         fetch_node_id(path)
     processes = [{"name": "agent", "facts": {"manager": "10.0.0.1:4242"}}]
     report = {"control_api": str(path), "role": "worker", "processes": processes}
     (path.parent / "state/run").mkdir(parents=True)
     (path.parent / "state/run/node.json").write_text(json.dumps(report))
-    with pytest.raises(UnavailableError, match=r"is a worker: ask a manager.*10\.0\.0\.1:4242"):
+    with pytest.raises(UnavailableError, match=r"worker: run swarmctl on .*10\.0\.0\.1:4242"):
         fetch_node_id(path)

@@ -1,4 +1,4 @@
-"""A SwarmError keeps its status and sentence over the wire; our own mistakes tell no secrets."""
+"""Tests for converting errors to and from gRPC statuses."""
 
 import logging
 
@@ -25,12 +25,12 @@ from swarmd.errors import (
 from swarmd.rpc.errors import from_rpc_error, to_status
 
 
-def told(error):
-    status, sentence = to_status("/p.S/M", error)
-    return grpc.StatusCode[status.name], sentence
+def encode(error):
+    status, message = to_status("/p.S/M", error)
+    return grpc.StatusCode[status.name], message
 
 
-def over_the_wire(code, details):
+def decode(code, details):
     metadata = aio.Metadata()
     return from_rpc_error(aio.AioRpcError(code, metadata, metadata, details))
 
@@ -51,44 +51,46 @@ def over_the_wire(code, details):
     ],
     ids=lambda error: type(error).__name__,
 )
-def test_an_error_arrives_as_it_was_raised(error):
-    arrived = over_the_wire(*told(error))
-    assert (type(error), str(error)) == (type(arrived), str(arrived))
+def test_error_round_trip(error):
+    received = decode(*encode(error))
+    assert (type(error), str(error)) == (type(received), str(received))
 
 
-def test_an_error_without_a_class_of_its_own_keeps_its_status():
-    arrived = over_the_wire(*told(CorruptStateError("x is corrupt")))
-    assert (Status.DATA_LOSS, "x is corrupt") == (arrived.status, str(arrived))
+def test_unmapped_error_keeps_status():
+    received = decode(*encode(CorruptStateError("x is corrupt")))
+    assert (Status.DATA_LOSS, "x is corrupt") == (received.status, str(received))
     assert Status.UNKNOWN == SwarmError.status
 
 
-def test_an_unknown_exception_is_internal_and_logged_once_with_its_traceback(caplog):
+def test_unexpected_exception_is_logged_and_hidden_from_caller(caplog):
     with caplog.at_level(logging.ERROR):
-        code, sentence = told(KeyError("secret"))
+        code, message = encode(KeyError("secret"))
     assert grpc.StatusCode.INTERNAL == code
-    assert "p.S/M" in sentence
-    assert "secret" not in sentence
+    assert "p.S/M" in message
+    assert "secret" not in message
     (record,) = caplog.records
     assert KeyError is record.exc_info[0]
 
 
-def test_an_error_without_a_sentence_says_its_code():
-    assert "UNAVAILABLE" == str(over_the_wire(grpc.StatusCode.UNAVAILABLE, ""))
+def test_empty_message_defaults_to_status_name():
+    assert "UNAVAILABLE" == str(decode(grpc.StatusCode.UNAVAILABLE, ""))
 
 
-def test_go_wraps_the_sentence_of_a_version_conflict():
-    error = over_the_wire(grpc.StatusCode.UNKNOWN, "update out of sequence")
+def test_swarmkit_version_conflict_is_recognized():
+    error = decode(grpc.StatusCode.UNKNOWN, "update out of sequence")
     assert isinstance(error, OutOfSequenceError)
 
 
-def test_a_go_manager_that_lost_http2_is_told_of_as_what_it_is():
-    said = "failed to connect to all addresses; Cannot check peer: missing selected ALPN property."
-    error = over_the_wire(grpc.StatusCode.UNAVAILABLE, said)
+def test_missing_alpn_is_recognized():
+    details = (
+        "failed to connect to all addresses; Cannot check peer: missing selected ALPN property."
+    )
+    error = decode(grpc.StatusCode.UNAVAILABLE, details)
     assert isinstance(error, NoHttp2Error)
 
 
-@pytest.mark.parametrize("said", ["Cancelling all calls", "Stream removed (Socket closed)"])
-def test_a_manager_that_ends_with_a_call_under_way_is_told_of_in_our_words(said):
-    error = over_the_wire(grpc.StatusCode.UNAVAILABLE, said)
+@pytest.mark.parametrize("details", ["Cancelling all calls", "Stream removed (Socket closed)"])
+def test_lost_connection_is_reported_as_stopped_manager(details):
+    error = decode(grpc.StatusCode.UNAVAILABLE, details)
     assert isinstance(error, UnavailableError)
-    assert "the manager ended meanwhile" in str(error)
+    assert "the manager stopped" in str(error)

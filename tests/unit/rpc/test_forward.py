@@ -1,4 +1,4 @@
-"""What a follower passes on, and what may be asked twice."""
+"""Tests for deciding which calls are forwarded and which can be retried."""
 
 import pytest
 
@@ -19,25 +19,27 @@ _CA = ca_pb2.DESCRIPTOR.services_by_name["CA"]
 
 
 @pytest.mark.parametrize("name", ["GetService", "ListNodes"])
-def test_what_only_reads_may_be_asked_twice(name: str):
+def test_reads_can_be_retried(name: str):
     assert is_read_only(_CONTROL.methods_by_name[name])
 
 
 @pytest.mark.parametrize("name", ["CreateService", "UpdateCluster", "RemoveNode"])
-def test_what_changes_something_may_not(name: str):
+def test_writes_cannot_be_retried(name: str):
     assert not is_read_only(_CONTROL.methods_by_name[name])
 
 
-def test_a_stream_may_not_be_begun_twice():
-    assert not any(is_read_only(one) for one in _DISPATCHER.methods if one.server_streaming)
+def test_streams_cannot_be_retried():
+    assert not any(
+        is_read_only(method) for method in _DISPATCHER.methods if method.server_streaming
+    )
 
 
-def test_health_is_each_manager_s_own():
+def test_health_check_is_served_locally():
     assert not requires_leader(_HEALTH.methods_by_name["Check"])
     assert requires_leader(_CA.methods_by_name["GetRootCACertificate"])
 
 
-def test_a_call_that_was_passed_on_says_so_and_in_whose_name():
+def test_caller_metadata_round_trip():
     metadata = encode_caller(Caller("node", "swarm-worker", "cluster", "10.0.0.9:1", local=False))
     assert is_forwarded(metadata)
     peer = decode_caller(metadata)

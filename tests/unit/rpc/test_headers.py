@@ -1,4 +1,4 @@
-"""What gRPC says in HTTP headers."""
+"""Tests for gRPC headers and trailers."""
 
 from urllib.parse import unquote
 
@@ -14,11 +14,11 @@ CALL = [(b":method", b"POST"), (b":path", b"/a.B/C"), (b"content-type", b"applic
 
 
 @pytest.mark.parametrize(("text", "seconds"), [(b"2H", 7200), (b"5S", 5), (b"4999871u", 4.999871)])
-def test_a_timeout_is_read_in_its_unit(text, seconds):
+def test_timeout_units(text, seconds):
     assert pytest.approx(seconds) == headers.parse([*CALL, (b"grpc-timeout", text)]).timeout_seconds
 
 
-def test_metadata_is_text_or_bytes_and_nothing_that_could_not_be_passed_on():
+def test_metadata_is_decoded_and_invalid_entries_are_dropped():
     sent = [(b"a", b"b"), (b"c-bin", b"/w"), (b"c-bin", b"/w=="), (b"D", b"e"), (b"f", b"\xff")]
     expected = [("a", "b"), ("c-bin", b"\xff"), ("c-bin", b"\xff")]
     assert expected == headers.parse([*CALL, *sent]).metadata
@@ -30,21 +30,21 @@ def test_binary_metadata_is_split_at_commas():
 
 
 @pytest.mark.parametrize(
-    ("header", "words"),
+    ("header", "message"),
     [
-        ((b":method", b"GET"), "speaks gRPC"),
-        ((b"content-type", b"text/html"), "speaks gRPC"),
+        ((b":method", b"GET"), "serves gRPC"),
+        ((b"content-type", b"text/html"), "serves gRPC"),
         ((b"grpc-timeout", b"-1S"), "invalid grpc-timeout '-1S'"),
         ((b"a-bin", b"x"), "a-bin is not base64"),
         ((b"a", b"x" * 20_000), "over 16,384 bytes"),
     ],
 )
-def test_a_bad_request_is_refused_with_the_cause(header, words):
-    with pytest.raises(SwarmError, match=words):
+def test_invalid_request_is_rejected_with_reason(header, message):
+    with pytest.raises(SwarmError, match=message):
         headers.parse([*CALL, header])
 
 
-def arrives(message):
+def round_trip(message):
     block = headers.trailers(Status.NOT_FOUND, message)
     assert len(block) < 8_000
     return unquote(dict(hpack.Decoder().decode(block))["grpc-message"])
@@ -55,11 +55,11 @@ def arrives(message):
 @example("x" * 127)
 @example("x" * 255)
 @example(" 100%20\r\n ")
-def test_any_sentence_arrives_as_it_was(message):
-    assert message == arrives(message)
+def test_status_message_round_trip(message):
+    assert message == round_trip(message)
 
 
-def test_a_long_sentence_keeps_both_ends():
-    shown = arrives(f"service {'ü' * 100_000} not found")
-    assert shown.startswith("service ü")
-    assert shown.endswith("ü not found")
+def test_long_message_keeps_both_ends():
+    message = round_trip(f"service {'ü' * 100_000} not found")
+    assert message.startswith("service ü")
+    assert message.endswith("ü not found")

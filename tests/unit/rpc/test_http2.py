@@ -1,4 +1,4 @@
-"""Our HTTP/2 against h2, an independent client that raises at any breach of the protocol."""
+"""Tests for the HTTP/2 server against h2, a client that raises on any protocol violation."""
 
 import asyncio
 import contextlib
@@ -25,10 +25,10 @@ LIMITS = Limits(streams=4, control_burst=100, control_rate=0)
 
 
 class Pair:
-    """A client and our server, joined in memory."""
+    """An h2 client and a server connection, linked in memory."""
 
-    def __init__(self, random=None, limits=LIMITS):
-        self.random = random or Random(0)
+    def __init__(self, rng=None, limits=LIMITS):
+        self.rng = rng or Random(0)
         self.streams, self.headers, self.written = {}, {}, []
         self.events, self.bodies = [], defaultdict(bytes)
         self.server = Connection(self.written.append, self.accept, limits)
@@ -40,19 +40,19 @@ class Pair:
         self.streams[stream.id], self.headers[stream.id] = stream, dict(headers)
 
     def open(self, *headers, **options):
-        number = self.client.get_next_available_stream_id()
-        self.client.send_headers(number, [*REQUEST, *headers], **options)
+        stream_id = self.client.get_next_available_stream_id()
+        self.client.send_headers(stream_id, [*REQUEST, *headers], **options)
         self.exchange()
-        return self.streams[number]
+        return self.streams[stream_id]
 
     def exchange(self, *, reading=True):
-        """Until both are silent; the client's bytes arrive in pieces of any size."""
+        """Exchange data until both sides are idle, splitting client data into random chunks."""
         while (data := self.client.data_to_send()) or self.written:
             while data:
-                size = self.random.choice((1, 7, 500, 40_000))
+                size = self.rng.choice((1, 7, 500, 40_000))
                 self.server.receive(data[:size])
                 data = data[size:]
-            for event in self.client.receive_data(self.sent()):
+            for event in self.client.receive_data(self.pop_output()):
                 self.events.append(event)
                 if isinstance(event, events.DataReceived):
                     self.bodies[event.stream_id] += event.data
@@ -60,12 +60,12 @@ class Pair:
                     if reading and not self.client.streams[event.stream_id].closed:
                         self.client.increment_flow_control_window(len(event.data), event.stream_id)
 
-    def sent(self):
+    def pop_output(self):
         data = b"".join(self.written)
         self.written.clear()
         return data
 
-    def seen(self, kind):
+    def get_events(self, kind):
         return [event for event in self.events if isinstance(event, kind)]
 
 
@@ -74,36 +74,38 @@ async def echo(stream):
     await stream.drain()
 
 
-@pytest.mark.parametrize("number", range(20))
-async def test_bodies_of_any_size_come_back_whole_however_they_are_cut_and_padded(number):
-    random = Random(number)
-    pair = Pair(random)
-    pair.client.update_settings({frames.INITIAL_WINDOW_SIZE: random.choice((900, WINDOW, 1 << 20))})
-    opened = [pair.open(priority_weight=random.choice((None, 5))) for _ in range(4)]
+@pytest.mark.parametrize("rng_seed", range(20))
+async def test_echo_with_random_sizes_chunks_and_padding(rng_seed):
+    rng = Random(rng_seed)
+    pair = Pair(rng)
+    pair.client.update_settings({frames.INITIAL_WINDOW_SIZE: rng.choice((900, WINDOW, 1 << 20))})
+    streams = [pair.open(priority_weight=rng.choice((None, 5))) for _ in range(4)]
     bodies = {
-        one.id: random.randbytes(random.choice((1, 1 << 14, WINDOW, 200_000))) for one in opened
+        stream.id: rng.randbytes(rng.choice((1, 1 << 14, WINDOW, 200_000))) for stream in streams
     }
-    echoes = asyncio.gather(*map(echo, opened))
-    left = dict(bodies)
+    echoes = asyncio.gather(*map(echo, streams))
+    unsent = dict(bodies)
     async with asyncio.timeout(60):
         while not echoes.done():
-            for key in [key for key, body in left.items() if body]:
-                size = random.randrange(1, 16_000)
-                if pair.client.local_flow_control_window(key) >= frames.MAX_PAYLOAD_BYTES:
-                    part, left[key] = left[key][:size], left[key][size:]
-                    pair.client.send_data(key, part, not left[key], random.choice((None, 0, 255)))
+            for stream_id in [stream_id for stream_id, body in unsent.items() if body]:
+                size = rng.randrange(1, 16_000)
+                if pair.client.local_flow_control_window(stream_id) >= frames.MAX_PAYLOAD_BYTES:
+                    part, unsent[stream_id] = unsent[stream_id][:size], unsent[stream_id][size:]
+                    pair.client.send_data(
+                        stream_id, part, not unsent[stream_id], rng.choice((None, 0, 255))
+                    )
             await asyncio.sleep(0)
             pair.exchange()
     assert bodies == pair.bodies
-    assert 4 == len(pair.seen(events.TrailersReceived))
+    assert 4 == len(pair.get_events(events.TrailersReceived))
 
 
-def test_headers_may_take_several_frames():
+def test_headers_can_span_frames():
     pair = Pair()
     assert b"~" * 20_000 == pair.headers[pair.open(("long", "~" * 20_000)).id][b"long"]
 
 
-def test_a_stream_that_is_not_read_holds_up_no_other_and_goes_on_with_a_larger_window():
+def test_blocked_stream_does_not_block_others_and_resumes():
     pair = Pair()
     stuck, other = pair.open(end_stream=True), pair.open(end_stream=True)
     stuck.send(HEADERS, bytes(100_000), TRAILERS)
@@ -120,20 +122,20 @@ def test_responses_wait_while_the_socket_is_full():
     stream = pair.open(end_stream=True)
     pair.server.pause()
     stream.send(HEADERS, b"late", TRAILERS)
-    assert b"" == pair.sent()
+    assert b"" == pair.pop_output()
     pair.server.resume()
     pair.exchange()
     assert b"late" == pair.bodies[stream.id]
 
 
-def test_an_early_response_tells_the_client_to_stop_sending():
+def test_early_response_resets_request_stream():
     pair = Pair()
     pair.open().send(HEADERS, b"", TRAILERS)
     pair.exchange()
-    assert [frames.NO_ERROR] == [one.error_code for one in pair.seen(events.StreamReset)]
+    assert [frames.NO_ERROR] == [event.error_code for event in pair.get_events(events.StreamReset)]
 
 
-async def test_a_reset_cancels_the_reader_and_frees_the_place():
+async def test_reset_cancels_reader_and_frees_stream_slot():
     pair = Pair()
     for _ in range(10):
         stream = pair.open()
@@ -145,32 +147,32 @@ async def test_a_reset_cancels_the_reader_and_frees_the_place():
         assert reader.cancelled()
 
 
-def opening(number, fields=REQUEST):
-    return frame(frames.HEADERS, frames.END_HEADERS, number, frames.header_block(fields))
+def open_stream(stream_id, fields=REQUEST):
+    return frame(frames.HEADERS, frames.END_HEADERS, stream_id, frames.header_block(fields))
 
 
-def test_one_stream_too_many_is_refused():
+def test_stream_over_limit_is_refused():
     pair = Pair()
-    pair.server.receive(b"".join(map(opening, (1, 3, 5, 7, 9))))
-    assert frames.reset(9, frames.REFUSED_STREAM) == pair.sent()
+    pair.server.receive(b"".join(map(open_stream, (1, 3, 5, 7, 9))))
+    assert frames.reset(9, frames.REFUSED_STREAM) == pair.pop_output()
 
 
-def test_no_stream_is_taken_after_goaway():
+def test_streams_are_refused_after_goaway():
     pair = Pair()
     pair.server.go_away()
-    pair.server.receive(opening(1))
-    assert pair.sent().endswith(frames.reset(1, frames.REFUSED_STREAM))
+    pair.server.receive(open_stream(1))
+    assert pair.pop_output().endswith(frames.reset(1, frames.REFUSED_STREAM))
 
 
-def test_a_stream_that_overruns_its_window_is_reset():
+def test_stream_exceeding_its_window_is_reset():
     pair = Pair()
-    pair.server.receive(opening(1) + b"".join(frames.data(1, bytes(WINDOW + 1))))
-    assert frames.reset(1, frames.FLOW_CONTROL_ERROR) == pair.sent()
+    pair.server.receive(open_stream(1) + b"".join(frames.data(1, bytes(WINDOW + 1))))
+    assert frames.reset(1, frames.FLOW_CONTROL_ERROR) == pair.pop_output()
 
 
 UNFINISHED = frame(frames.HEADERS, 0, 1)
-BREACHES = {
-    "a lower stream ID": (opening(5) + opening(3), frames.PROTOCOL_ERROR),
+VIOLATIONS = {
+    "a lower stream ID": (open_stream(5) + open_stream(3), frames.PROTOCOL_ERROR),
     "priority on stream 0": (frame(frames.PRIORITY, 0, 0, b"abcde"), frames.PROTOCOL_ERROR),
     "a self-dependency": (frame(frames.PRIORITY, 0, 1, b"\0\0\0\1\0"), frames.PROTOCOL_ERROR),
     "an ack with payload": (frame(frames.SETTINGS, 1, 0, bytes(6)), frames.FRAME_SIZE_ERROR),
@@ -189,10 +191,10 @@ BREACHES = {
     "a short ping": (frame(frames.PING, 0, 0, b"x"), frames.FRAME_SIZE_ERROR),
     "half a setting": (frame(frames.SETTINGS, 0, 0, b"abc"), frames.FRAME_SIZE_ERROR),
     "data before headers": (frame(frames.DATA, 0, 1), frames.PROTOCOL_ERROR),
-    "an even stream": (opening(2), frames.PROTOCOL_ERROR),
+    "an even stream": (open_stream(2), frames.PROTOCOL_ERROR),
     "a push": (frame(frames.PUSH_PROMISE, 0, 1), frames.PROTOCOL_ERROR),
     "only padding": (frame(frames.HEADERS, frames.PADDED, 1, b"\x09"), frames.PROTOCOL_ERROR),
-    "interrupted headers": (UNFINISHED + opening(3), frames.PROTOCOL_ERROR),
+    "interrupted headers": (UNFINISHED + open_stream(3), frames.PROTOCOL_ERROR),
     "a huge window": (frames.window_update(0, frames.MAX_UINT31), frames.FLOW_CONTROL_ERROR),
     "endless headers": (
         UNFINISHED + frame(frames.CONTINUATION, 0, 1, bytes(frames.MAX_PAYLOAD_BYTES)) * 9,
@@ -205,17 +207,17 @@ BREACHES = {
 }
 
 
-@pytest.mark.parametrize("name", BREACHES)
-def test_a_breach_ends_the_connection_with_its_code(name):
-    data, code = BREACHES[name]
+@pytest.mark.parametrize("name", VIOLATIONS)
+def test_protocol_violation_closes_connection_with_error_code(name):
+    data, code = VIOLATIONS[name]
     pair = Pair()
     with pytest.raises(ProtocolError):
         pair.server.receive(data)
     pair.exchange()
-    assert [code] == [one.error_code for one in pair.seen(events.ConnectionTerminated)]
+    assert [code] == [event.error_code for event in pair.get_events(events.ConnectionTerminated)]
 
 
-def test_a_client_that_pings_and_never_reads_is_dropped():
+def test_client_that_pings_without_reading_is_dropped():
     pair, pings = Pair(limits=Limits(4, 6, 10**9)), frame(frames.PING, 0, 0, bytes(8)) * 11
     pair.server.receive(pings)
     pair.server.pause()
@@ -225,7 +227,7 @@ def test_a_client_that_pings_and_never_reads_is_dropped():
 
 def test_first_frame_must_be_settings():
     with pytest.raises(ProtocolError, match="must be SETTINGS"):
-        Connection([].append, pytest.fail, LIMITS).receive(frames.PREFACE + opening(1))
+        Connection([].append, pytest.fail, LIMITS).receive(frames.PREFACE + open_stream(1))
 
 
 def test_trailers_are_sent_while_the_connection_window_is_empty():
@@ -240,15 +242,15 @@ def test_trailers_are_sent_while_the_connection_window_is_empty():
 
 
 def with_field(name, value):
-    return opening(1, [*REQUEST, (name, value)])
+    return open_stream(1, [*REQUEST, (name, value)])
 
 
 MALFORMED = {
     "two paths": with_field(":path", "/b"),
     "a response pseudo-header": with_field(":status", "200"),
-    "a late pseudo-header": opening(1, [*REQUEST[:3], ("a", "b"), REQUEST[3]]),
-    "no scheme": opening(1, [REQUEST[0], *REQUEST[2:]]),
-    "an empty path": opening(1, (dict(REQUEST) | {":path": ""}).items()),
+    "a late pseudo-header": open_stream(1, [*REQUEST[:3], ("a", "b"), REQUEST[3]]),
+    "no scheme": open_stream(1, [REQUEST[0], *REQUEST[2:]]),
+    "an empty path": open_stream(1, (dict(REQUEST) | {":path": ""}).items()),
     "upper case": with_field("Name", "x"),
     "a newline": with_field("name", "a\nb"),
     "connection": with_field("connection", "close"),
@@ -256,7 +258,7 @@ MALFORMED = {
     "an invalid length": with_field("content-length", "x"),
     "a short body": with_field("content-length", "2") + frame(frames.DATA, 1, 1, b"x"),
     "a long body": with_field("content-length", "0") + frame(frames.DATA, 0, 1, b"x"),
-    "trailers without END_STREAM": opening(1) + opening(1, [("a", "b")]),
+    "trailers without END_STREAM": open_stream(1) + open_stream(1, [("a", "b")]),
 }
 
 
@@ -266,15 +268,15 @@ def test_request_that_h2_rejects_is_reset(name):
     with pytest.raises(H2Error):
         reference.receive_data(frames.PREFACE + frames.settings({}) + MALFORMED[name])
     pair = Pair()
-    pair.server.receive(MALFORMED[name] + opening(3))
-    assert frames.reset(1, frames.PROTOCOL_ERROR) == pair.sent()
+    pair.server.receive(MALFORMED[name] + open_stream(3))
+    assert frames.reset(1, frames.PROTOCOL_ERROR) == pair.pop_output()
     assert [3] == [stream.id for stream in pair.streams.values() if not stream.closed]
 
 
 FLOODS = {
-    "resets": lambda number: opening(number) + frames.reset(number, frames.CANCEL),
-    "refused streams": opening,
-    "malformed requests": lambda number: opening(number, []),
+    "resets": lambda stream_id: open_stream(stream_id) + frames.reset(stream_id, frames.CANCEL),
+    "refused streams": open_stream,
+    "malformed requests": lambda stream_id: open_stream(stream_id, []),
     "pings": lambda _: frame(frames.PING, 0, 0, bytes(8)),
     "settings": lambda _: frames.settings({}),
     "priorities": lambda _: frame(frames.PRIORITY, 0, 1, bytes(5)),
@@ -287,7 +289,7 @@ FLOODS = {
 @pytest.mark.parametrize("name", FLOODS)
 def test_frame_flood_closes_the_connection(name):
     pair = Pair()
-    pair.server.receive(opening(1) + b"".join(map(FLOODS[name], range(3, 150, 2))))
+    pair.server.receive(open_stream(1) + b"".join(map(FLOODS[name], range(3, 150, 2))))
     with pytest.raises(ProtocolError, match="too many") as caught:
         pair.server.receive(b"".join(map(FLOODS[name], range(151, 300, 2))))
     assert frames.ENHANCE_YOUR_CALM == caught.value.code
@@ -295,7 +297,7 @@ def test_frame_flood_closes_the_connection(name):
 
 def test_window_changes_cost_more_with_many_streams():
     pair = Pair(limits=LIMITS._replace(streams=1_000))
-    pair.server.receive(b"".join(map(opening, range(1, 2_000, 2))))
+    pair.server.receive(b"".join(map(open_stream, range(1, 2_000, 2))))
     changes = [frames.settings({frames.INITIAL_WINDOW_SIZE: size}) for size in range(6)]
     with pytest.raises(ProtocolError, match="too many window size changes"):
         pair.server.receive(b"".join(changes))
@@ -317,8 +319,8 @@ def test_pings_after_data_and_later_cancellations_are_free():
         pair.exchange()
     for _ in range(200):
         pair.client.reset_stream(pair.open().id)
-    assert 200 == len(pair.seen(events.PingAckReceived))
-    assert not pair.seen(events.ConnectionTerminated)
+    assert 200 == len(pair.get_events(events.PingAckReceived))
+    assert not pair.get_events(events.ConnectionTerminated)
 
 
 PAYLOADS = st.binary(max_size=12) | st.binary(min_size=4, max_size=4)
@@ -327,7 +329,7 @@ FRAMES = st.builds(frame, st.integers(0, 10), st.integers(0, 63), st.integers(0,
 
 @seed(1)
 @given(st.lists(FRAMES, max_size=8))
-def test_any_frames_are_served_or_refused_and_leave_no_stream_behind(noise):
+def test_random_frames_do_not_leak_streams(noise):
     pair, reset = Pair(), []
     stream = pair.open()
     stream.on_close = lambda: reset.append(stream)

@@ -1,4 +1,4 @@
-"""The control socket and the remote port: bound as they should be, or a clear reason why not."""
+"""Tests for binding the control socket and the remote port."""
 
 import grp
 import os
@@ -32,32 +32,32 @@ def path(directory):
 
 
 @pytest.fixture(autouse=True)
-def _no_group_of_this_host(monkeypatch):
-    monkeypatch.setattr(sockets, "_GROUP", "never-heard-of")
+def _disable_default_group(monkeypatch):
+    monkeypatch.setattr(sockets, "_DEFAULT_GROUP", "no-such-group")
 
 
-def test_only_the_owner_may_open_the_control_socket(path):
+def test_control_socket_is_private(path):
     before = os.umask(0)
     try:
         with bind_control(path):
             assert 0o600 == stat.S_IMODE(path.stat().st_mode)
     finally:
-        assert 0 == os.umask(before), "the umask is as it was"
+        assert 0 == os.umask(before), "bind_control changed the umask"
 
 
-def test_a_stale_socket_is_replaced(path):
+def test_stale_socket_is_replaced(path):
     bind_control(path).close()
     assert path.exists()
     bind_control(path).close()
 
 
-def test_a_live_socket_is_left_alone(path):
+def test_live_socket_is_not_replaced(path):
     with bind_control(path), pytest.raises(CannotBootError, match="is in use") as caught:
         bind_control(path)
     assert str(path) in str(caught.value)
 
 
-def test_a_live_socket_whose_owner_is_too_busy_is_left_alone(path):
+def test_socket_with_full_backlog_is_not_replaced(path):
     with socket.socket(socket.AF_UNIX) as busy:
         busy.bind(str(path))
         busy.listen(0)
@@ -67,47 +67,47 @@ def test_a_live_socket_whose_owner_is_too_busy_is_left_alone(path):
                 bind_control(path)
 
 
-def test_a_file_that_is_no_socket_is_left_alone(path):
+def test_regular_file_is_not_replaced(path):
     path.write_text("precious")
-    with pytest.raises(CannotBootError, match="no socket"):
+    with pytest.raises(CannotBootError, match="is not a socket"):
         bind_control(path)
     assert "precious" == path.read_text()
 
 
-def test_the_longest_path_that_fits_is_taken(directory):
+def test_path_of_maximum_length_is_accepted(directory):
     path = directory / ("x" * (107 - len(str(directory)) - 1))
     with bind_control(path):
         assert path.exists()
 
 
 @pytest.mark.parametrize("letter", ["x", "é"])
-def test_a_longer_path_says_so(directory, letter):
+def test_overlong_path_is_rejected(directory, letter):
     path = directory / (letter * (107 - len(str(directory))))
     with pytest.raises(CannotBootError, match="at most 107"):
         bind_control(path)
 
 
-def test_a_missing_directory_is_named(directory):
+def test_missing_directory_is_reported(directory):
     path = directory / "none" / "swarmd.sock"
     with pytest.raises(CannotBootError, match="No such file or directory") as caught:
         bind_control(path)
     assert str(path) in str(caught.value)
 
 
-def test_removing_takes_the_file_away(path):
+def test_remove_deletes_socket_file(path):
     remove_control(path, bind_control(path))
     assert not path.exists()
 
 
-def test_removing_spares_a_successors_socket(path):
-    mine = bind_control(path)
+def test_remove_keeps_socket_of_new_listener(path):
+    listener = bind_control(path)
     path.unlink()
     with bind_control(path):
-        remove_control(path, mine)
+        remove_control(path, listener)
         assert path.exists()
 
 
-def test_a_port_in_use_is_named():
+def test_port_in_use_is_reported():
     with bind_remote("127.0.0.1:0") as first:
         address = f"127.0.0.1:{first.getsockname()[1]}"
         with pytest.raises(CannotBootError, match=f"cannot listen on {address}: it is in use"):
@@ -115,13 +115,13 @@ def test_a_port_in_use_is_named():
 
 
 @pytest.mark.parametrize("address", ["", "nonsense", "host:", "127.0.0.1:99999", "256.1.1.1:1"])
-def test_an_address_that_is_none_is_named(address):
+def test_invalid_address_is_reported(address):
     with pytest.raises(CannotBootError) as caught:
         bind_remote(address)
     assert address in str(caught.value)
 
 
-def test_ipv6_is_taken_in_brackets():
+def test_bracketed_ipv6_address_is_accepted():
     try:
         listener = bind_remote("[::1]:0")
     except CannotBootError as error:
@@ -130,33 +130,33 @@ def test_ipv6_is_taken_in_brackets():
         assert socket.AF_INET6 == listener.family
 
 
-def test_a_group_may_be_let_in(path):
+def test_group_gets_access(path):
     group = grp.getgrgid(os.getgid()).gr_name
     with bind_control(path, group):
         assert 0o660 == stat.S_IMODE(path.stat().st_mode)
         assert os.getgid() == path.stat().st_gid
 
 
-def test_the_hosts_own_group_is_let_in_by_root_alone(path, monkeypatch):
-    monkeypatch.setattr(sockets, "_GROUP", grp.getgrgid(os.getgid()).gr_name)
+def test_default_group_applies_only_to_root(path, monkeypatch):
+    monkeypatch.setattr(sockets, "_DEFAULT_GROUP", grp.getgrgid(os.getgid()).gr_name)
     for uid, mode in ((0, 0o660), (1000, 0o600)):
         monkeypatch.setattr(os, "getuid", lambda uid=uid: uid)
         with bind_control(path):
             assert mode == stat.S_IMODE(path.stat().st_mode)
 
 
-def test_a_group_that_is_none_is_refused_and_leaves_no_socket(path):
-    with pytest.raises(CannotBootError, match="no group never-heard-of"):
-        bind_control(path, "never-heard-of")
+def test_unknown_group_is_rejected_and_socket_removed(path):
+    with pytest.raises(CannotBootError, match="no group no-such-group"):
+        bind_control(path, "no-such-group")
     assert not path.exists()
 
 
-def test_who_holds_a_socket_is_named(path):
+def test_socket_in_use_error_includes_pid(path):
     with bind_control(path), pytest.raises(CannotBootError, match=f"pid {os.getpid()}"):
         bind_control(path)
 
 
-def test_a_client_over_ipv4_is_known_by_it_at_a_port_for_both_kinds():
+def test_ipv4_client_of_dual_stack_listener_has_ipv4_address():
     with bind_remote("[::]:0") as listener:
         listener.setblocking(True)
         with socket.create_connection(("127.0.0.1", listener.getsockname()[1])):

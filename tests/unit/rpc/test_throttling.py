@@ -1,7 +1,4 @@
-"""Strangers' work takes a part of each turn of the loop.
-
-Refill, burst and debt of a token bucket.
-"""
+"""Tests for the time-sliced work queue and the token bucket."""
 
 import asyncio
 import time
@@ -11,22 +8,22 @@ from swarmd.rpc.throttling import TokenBucket, WorkQueue
 from tests.fakes.clock import FakeClock
 
 
-async def test_slow_work_is_done_in_order_and_others_run_in_between():
-    ration, done = WorkQueue(), []
+async def test_queue_runs_in_order_and_yields_to_other_tasks():
+    queue, order = WorkQueue(), []
 
     def work(number):
         time.sleep(0.03)
-        done.append(number)
+        order.append(number)
 
     for number in range(3):
-        ration.add(partial(work, number))
+        queue.add(partial(work, number))
     for _ in range(3):
         await asyncio.sleep(0)
-        done.append("heartbeat")
-    assert [0, "heartbeat", 1, "heartbeat", 2, "heartbeat"] == done
+        order.append("heartbeat")
+    assert [0, "heartbeat", 1, "heartbeat", 2, "heartbeat"] == order
 
 
-def test_refills_at_the_rate_up_to_the_burst():
+def test_bucket_refills_at_rate_up_to_burst():
     clock = FakeClock()
     bucket = TokenBucket(10, 2, clock.monotonic)
     assert not bucket.spend(1_000)

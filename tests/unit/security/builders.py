@@ -1,4 +1,4 @@
-"""Certificates for tests: a root, and nodes of its cluster."""
+"""Build node certificates for tests."""
 
 from dataclasses import replace
 
@@ -19,7 +19,7 @@ def make_certificates(
     trusts: RootCA | None = None,
     lifetime: float = DEFAULT_EXPIRY_SECONDS,
 ) -> NodeCertificates:
-    """A node's certificates, signed at `now`; it trusts another root where one is given."""
+    """Issue node certificates at `now`. `trusts` overrides the root that the node trusts."""
     request, key = new_request()
     identity = Identity(node_id, role, cluster_id)
     chain = root.signer().sign(request, identity, lifetime, now)
@@ -28,10 +28,10 @@ def make_certificates(
 
 
 def make_self_signed(trusts: RootCA, now: float) -> NodeCertificates:
-    """A manager's certificate, as whoever made it would have it: signed by its own key."""
+    """Create a manager certificate that is signed with its own key."""
     request, key = new_request()
     identity = Identity("self-signed", MANAGER, CLUSTER)
-    as_manager = RootCA.create(now).signer().sign(request, identity, DEFAULT_EXPIRY_SECONDS, now)
-    own = RootCA(as_manager, key)
-    signed = own.signer().sign(request, identity, DEFAULT_EXPIRY_SECONDS, now)
+    manager_pem = RootCA.create(now).signer().sign(request, identity, DEFAULT_EXPIRY_SECONDS, now)
+    issuer = RootCA(manager_pem, key)
+    signed = issuer.signer().sign(request, identity, DEFAULT_EXPIRY_SECONDS, now)
     return replace(make_certificates(trusts, now), certificate_pem=signed, key_pem=key)

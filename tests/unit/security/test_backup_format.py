@@ -1,4 +1,4 @@
-"""A file of sealed parts: what goes in comes out, and nothing else ever does."""
+"""Tests for the encrypted backup file format."""
 
 import io
 
@@ -17,10 +17,10 @@ from swarmd.security.backup_format import (
 
 KEY = bytes(range(32))
 PARTS = [b"first", b"", b"third " * 1000]
-HEAD_BYTES = 14 + 3 + 16 + 16
+HEADER_BYTES = 14 + 3 + 16 + 16
 
 
-def sealed(
+def encrypt(
     parts: list[bytes] = PARTS, kind: SecretKind = SecretKind.RECOVERY_KEY, secret: bytes = KEY
 ) -> bytes:
     file = io.BytesIO()
@@ -31,111 +31,111 @@ def sealed(
     return file.getvalue()
 
 
-def opened(data: bytes, secret: bytes = KEY) -> list[bytes]:
+def decrypt(data: bytes, secret: bytes = KEY) -> list[bytes]:
     file = io.BytesIO(data)
     return list(read_parts(file, BackupHeader.read(file, "the file"), secret))
 
 
 def split(data: bytes) -> list[bytes]:
-    """The head, then each part with its length."""
-    found, rest = [data[:HEAD_BYTES]], data[HEAD_BYTES:]
+    """Split a file into its header and length-prefixed parts."""
+    chunks, rest = [data[:HEADER_BYTES]], data[HEADER_BYTES:]
     while rest:
         end = 4 + int.from_bytes(rest[:4], "big")
-        found.append(rest[:end])
+        chunks.append(rest[:end])
         rest = rest[end:]
-    return found
+    return chunks
 
 
 @given(st.lists(st.binary(max_size=2000), min_size=1, max_size=20))
-def test_what_was_sealed_comes_out(parts: list[bytes]) -> None:
-    assert parts == opened(sealed(parts))
+def test_round_trip(parts: list[bytes]) -> None:
+    assert parts == decrypt(encrypt(parts))
 
 
-def test_a_passphrase_opens_what_it_sealed_however_its_letters_were_spelt() -> None:
+def test_passphrase_is_unicode_normalized() -> None:
     composed, combined = "caf\N{LATIN SMALL LETTER E WITH ACUTE}", "cafe\N{COMBINING ACUTE ACCENT}"
-    data = sealed(kind=SecretKind.PASSPHRASE, secret=encode_passphrase(composed))
-    assert PARTS == opened(data, encode_passphrase(combined))
+    data = encrypt(kind=SecretKind.PASSPHRASE, secret=encode_passphrase(composed))
+    assert PARTS == decrypt(data, encode_passphrase(combined))
     with pytest.raises(PermissionDeniedError, match="wrong passphrase for the file"):
-        opened(data, b"cafe")
+        decrypt(data, b"cafe")
 
 
-def test_another_key_opens_nothing() -> None:
+def test_wrong_recovery_key_is_rejected() -> None:
     with pytest.raises(PermissionDeniedError, match="wrong recovery key for the file"):
-        opened(sealed(), bytes(32))
+        decrypt(encrypt(), bytes(32))
 
 
-def test_nothing_is_read_of_what_was_sealed() -> None:
-    assert b"first" not in sealed()
-    assert b"third" not in sealed()
+def test_file_contains_no_plaintext() -> None:
+    assert b"first" not in encrypt()
+    assert b"third" not in encrypt()
 
 
-def test_two_files_of_the_same_have_nothing_in_common() -> None:
-    for one, other in zip(split(sealed())[1:], split(sealed())[1:], strict=True):
-        assert one[4:] != other[4:]
+def test_same_input_gives_different_ciphertext() -> None:
+    for first, other in zip(split(encrypt())[1:], split(encrypt())[1:], strict=True):
+        assert first[4:] != other[4:]
 
 
 @given(st.data())
-def test_one_changed_bit_anywhere_is_found(data: st.DataObject) -> None:
-    changed = bytearray(sealed())
-    place = data.draw(st.integers(0, len(changed) * 8 - 1))
-    changed[place // 8] ^= 1 << place % 8
+def test_any_flipped_bit_is_detected(data: st.DataObject) -> None:
+    changed = bytearray(encrypt())
+    bit = data.draw(st.integers(0, len(changed) * 8 - 1))
+    changed[bit // 8] ^= 1 << bit % 8
     with pytest.raises((CorruptStateError, CannotBootError, PermissionDeniedError)) as raised:
-        opened(bytes(changed))
+        decrypt(bytes(changed))
     assert "the file" in str(raised.value)
 
 
 @given(st.data())
-def test_a_file_that_is_cut_short_anywhere_is_found(data: st.DataObject) -> None:
-    whole = sealed()
-    length = data.draw(st.integers(0, len(whole) - 1))
+def test_any_truncation_is_detected(data: st.DataObject) -> None:
+    original = encrypt()
+    length = data.draw(st.integers(0, len(original) - 1))
     with pytest.raises(CorruptStateError):
-        opened(whole[:length])
+        decrypt(original[:length])
 
 
 @pytest.mark.parametrize("count", [0, 1, 2])
-def test_a_file_that_is_cut_between_two_parts_is_said_to_be_cut_short(count: int) -> None:
-    with pytest.raises(CorruptStateError, match=r"the file is damaged \(it is cut short\)"):
-        opened(b"".join(split(sealed())[: 1 + count]))
+def test_truncation_between_parts_is_reported(count: int) -> None:
+    with pytest.raises(CorruptStateError, match=r"the file is damaged \(it is truncated\)"):
+        decrypt(b"".join(split(encrypt())[: 1 + count]))
 
 
 @given(st.permutations(range(3)), st.sets(st.integers(0, 2)))
-def test_parts_in_another_order_or_left_out_are_found(order: list[int], without: set[int]) -> None:
-    head, *parts = split(sealed())
-    kept = [parts[number] for number in order if number not in without]
+def test_reordered_or_missing_parts_are_detected(order: list[int], omitted: set[int]) -> None:
+    header, *parts = split(encrypt())
+    kept = [parts[number] for number in order if number not in omitted]
     if kept != parts:
         with pytest.raises(CorruptStateError):
-            opened(head + b"".join(kept))
+            decrypt(header + b"".join(kept))
 
 
-def test_more_behind_the_last_part_is_found() -> None:
-    _, *other = split(sealed())
-    for more in (b"x", b"more than that", other[0], other[2]):
+def test_trailing_data_is_detected() -> None:
+    _, *other = split(encrypt())
+    for trailer in (b"x", b"more than that", other[0], other[2]):
         with pytest.raises(CorruptStateError):
-            opened(sealed() + more)
+            decrypt(encrypt() + trailer)
 
 
-def test_a_part_of_another_file_under_the_same_key_is_found() -> None:
-    head, _, *rest = split(sealed())
-    stranger = split(sealed([b"other", b"", b""]))[1]
+def test_part_from_another_file_is_detected() -> None:
+    header, _, *rest = split(encrypt())
+    foreign_part = split(encrypt([b"other", b"", b""]))[1]
     with pytest.raises(CorruptStateError, match="part 1 was changed"):
-        opened(head + stranger + b"".join(rest))
+        decrypt(header + foreign_part + b"".join(rest))
 
 
-def test_a_later_form_is_told_from_damage() -> None:
-    data = bytearray(sealed())
+def test_newer_format_is_distinguished_from_corruption() -> None:
+    data = bytearray(encrypt())
     data[14] = 2
     with pytest.raises(CannotBootError, match="written by a newer swarmd"):
-        opened(bytes(data))
+        decrypt(bytes(data))
 
 
 @pytest.mark.parametrize("data", [b"", b"PK\x03\x04", b"swarmd backu", b"\0" * 100])
-def test_what_is_no_backup_is_said_to_be_none(data: bytes) -> None:
-    with pytest.raises(CorruptStateError, match="the file is not a backup of swarmd"):
-        opened(data)
+def test_other_file_types_are_rejected(data: bytes) -> None:
+    with pytest.raises(CorruptStateError, match="the file is not a swarmd backup"):
+        decrypt(data)
 
 
-def test_a_head_cannot_ask_for_endless_work() -> None:
-    data = bytearray(sealed(kind=SecretKind.PASSPHRASE, secret=b"x"))
+def test_excessive_scrypt_cost_is_rejected() -> None:
+    data = bytearray(encrypt(kind=SecretKind.PASSPHRASE, secret=b"x"))
     data[16] = 40
-    with pytest.raises(CorruptStateError, match="its head is not sound"):
-        opened(bytes(data), b"x")
+    with pytest.raises(CorruptStateError, match="invalid header"):
+        decrypt(bytes(data), b"x")

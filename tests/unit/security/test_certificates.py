@@ -1,4 +1,4 @@
-"""A node's three files: what is saved loads again, what does not fit is named."""
+"""Tests for saving and loading a node's certificates and key."""
 
 import stat
 
@@ -26,13 +26,13 @@ def root():
     return RootCA.create(START)
 
 
-def test_what_was_saved_is_loaded(state_dir, root):
+def test_round_trip(state_dir, root):
     node = make_certificates(root, START)
     node.save(state_dir)
     assert node == NodeCertificates.load(state_dir)
 
 
-def test_the_key_is_private_and_the_certificates_are_not(state_dir, root):
+def test_only_key_file_is_private(state_dir, root):
     make_certificates(root, START).save(state_dir)
     modes = [
         stat.S_IMODE(path.stat().st_mode)
@@ -41,14 +41,14 @@ def test_the_key_is_private_and_the_certificates_are_not(state_dir, root):
     assert [0o600, 0o644, 0o644] == modes
 
 
-def test_saving_again_keeps_the_headers_of_the_key(state_dir, root):
+def test_save_preserves_key_headers(state_dir, root):
     make_certificates(root, START).save(state_dir)
     key_file.write(state_dir.node_key, key_file.read(state_dir.node_key).pem, {"raft-dek": "x"})
     make_certificates(root, START).save(state_dir)
     assert {"raft-dek": "x"} == key_file.read(state_dir.node_key).headers
 
 
-def test_expiry_is_told_and_does_not_stop_loading(state_dir, root):
+def test_expired_certificate_still_loads(state_dir, root):
     node = make_certificates(root, START)
     node.save(state_dir)
     assert not node.is_expired(START)
@@ -57,7 +57,7 @@ def test_expiry_is_told_and_does_not_stop_loading(state_dir, root):
 
 @pytest.mark.parametrize("name", ["root_ca", "node_certificate", "node_key"])
 @pytest.mark.parametrize("content", [None, b"", b"garbage"], ids=["missing", "empty", "garbage"])
-def test_an_unusable_file_is_named_with_the_ways_out(state_dir, root, name, content):
+def test_invalid_file_is_reported_with_recovery_advice(state_dir, root, name, content):
     make_certificates(root, START).save(state_dir)
     path = getattr(state_dir, name)
     path.unlink() if content is None else path.write_bytes(content)
@@ -67,44 +67,42 @@ def test_an_unusable_file_is_named_with_the_ways_out(state_dir, root, name, cont
     assert "backup" in str(caught.value)
 
 
-def test_a_key_of_another_certificate_is_named(state_dir, root):
+def test_mismatched_key_is_reported(state_dir, root):
     make_certificates(root, START).save(state_dir)
     key_file.write(state_dir.node_key, make_certificates(root, START).key_pem, {})
     with pytest.raises(CorruptStateError, match=r"swarm-node\.key cannot be used: it does not"):
         NodeCertificates.load(state_dir)
 
 
-def test_a_certificate_of_another_root_is_named(state_dir, root):
+def test_untrusted_certificate_is_reported(state_dir, root):
     make_certificates(root, START).save(state_dir)
     state_dir.root_ca.write_bytes(RootCA.create(START).certificate_pem)
     with pytest.raises(CorruptStateError, match=r"swarm-node\.crt cannot be used: it was not sig"):
         NodeCertificates.load(state_dir)
 
 
-def test_a_certificate_of_no_node_is_named(state_dir, root):
+def test_certificate_without_node_identity_is_reported(state_dir, root):
     make_certificates(root, START).save(state_dir)
     state_dir.node_certificate.write_bytes(root.certificate_pem)
-    with pytest.raises(CorruptStateError, match=r"swarm-node\.crt .* not a node certificate"):
+    with pytest.raises(CorruptStateError, match=r"swarm-node\.crt .* not a swarm node certificate"):
         NodeCertificates.load(state_dir)
 
 
 class Crash(BaseException):
-    """The process dies here."""
+    """A simulated process crash."""
 
 
 @pytest.mark.parametrize("writes", range(4))
-def test_a_save_cut_anywhere_leaves_the_old_or_the_new_certificate(
-    state_dir, root, monkeypatch, writes
-):
+def test_interrupted_save_leaves_old_or_new_certificate(state_dir, root, monkeypatch, writes):
     old, new = make_certificates(root, START), make_certificates(root, START)
     old.save(state_dir)
-    left = iter(range(writes))
-    real = module.replace_file
+    remaining_writes = iter(range(writes))
+    original = module.replace_file
 
     def replace_file(path, data, mode=0o600):
-        if next(left, None) is None:
+        if next(remaining_writes, None) is None:
             raise Crash
-        real(path, data, mode)
+        original(path, data, mode)
 
     monkeypatch.setattr(module, "replace_file", replace_file)
     monkeypatch.setattr(key_file, "replace_file", replace_file)
@@ -115,12 +113,12 @@ def test_a_save_cut_anywhere_leaves_the_old_or_the_new_certificate(
     assert (new if writes == 3 else old) == NodeCertificates.load(state_dir)
 
 
-def crash_on(place):
-    real = module.Path.replace
+def crash_on(path):
+    original = module.Path.replace
 
     def replace(self, target):
-        if target == place:
+        if target == path:
             raise Crash
-        return real(self, target)
+        return original(self, target)
 
     return replace

@@ -1,4 +1,4 @@
-"""The data key in the key file's headers: made once, sealed with the file, never lost."""
+"""Tests for the data keys in the node key file."""
 
 import stat
 
@@ -28,23 +28,23 @@ def path(state_dir):
     return state_dir.node_key
 
 
-def forget(path):
-    """As another process would find the file."""
+def clear_cached_key(path):
+    """Simulate a new process, which does not have the unlock key."""
     unlock_key.cache(path, b"")
 
 
-def test_a_key_file_is_made_with_its_data_key(path):
+def test_missing_key_file_is_created_with_data_key(path):
     keys = ensure_data_keys(path)
     assert (32, b"") == (len(keys.current), keys.pending)
     assert 0o600 == stat.S_IMODE(path.stat().st_mode)
     assert "-----BEGIN PRIVATE KEY-----\nkek-version: 0\nraft-dek: " in path.read_text()
 
 
-def test_it_stays_the_same(path):
+def test_data_key_is_stable(path):
     assert ensure_data_keys(path) == ensure_data_keys(path)
 
 
-def test_a_key_without_one_gets_one_and_stays(state_dir, path):
+def test_data_key_is_added_to_existing_key_file(state_dir, path):
     node = make_certificates(RootCA.create(NOW), NOW)
     node.save(state_dir)
     keys = ensure_data_keys(path)
@@ -52,27 +52,27 @@ def test_a_key_without_one_gets_one_and_stays(state_dir, path):
     assert keys == ensure_data_keys(path)
 
 
-def test_a_new_certificate_keeps_it(state_dir, path):
+def test_certificate_renewal_keeps_data_key(state_dir, path):
     keys = ensure_data_keys(path)
     make_certificates(RootCA.create(NOW), NOW).save(state_dir)
     assert keys == ensure_data_keys(path)
 
 
-def test_locking_seals_all_and_asks_for_a_new_data_key(path):
+def test_locking_encrypts_file_and_starts_rotation(path):
     keys, pem = ensure_data_keys(path), key_file.read(path).pem
     locked = set_unlock_key(path, FIRST, 7)
     assert keys.current == locked.current
     assert locked.pending not in (b"", keys.current)
     text = path.read_text()
     assert "-----BEGIN ENCRYPTED PRIVATE KEY-----\nkek-version: 7\n" in text
-    forget(path)
+    clear_cached_key(path)
     with pytest.raises(LockedError, match="is locked"):
         ensure_data_keys(path)
     key_file.unlock(path, FIRST)
     assert (locked, pem) == (ensure_data_keys(path), key_file.read(path).pem)
 
 
-def test_a_finished_change_leaves_the_new_data_key_alone(path):
+def test_finish_rotation_keeps_only_new_key(path):
     ensure_data_keys(path)
     pending = set_unlock_key(path, FIRST, 7).pending
     finish_rotation(path)
@@ -81,20 +81,20 @@ def test_a_finished_change_leaves_the_new_data_key_alone(path):
     assert DataKeys(pending) == ensure_data_keys(path)
 
 
-def test_another_unlock_key_keeps_the_data_key(path):
+def test_changing_unlock_key_keeps_data_key(path):
     ensure_data_keys(path)
     set_unlock_key(path, FIRST, 7)
     finish_rotation(path)
     keys = ensure_data_keys(path)
     assert keys == set_unlock_key(path, SECOND, 8)
-    forget(path)
+    clear_cached_key(path)
     with pytest.raises(LockedError, match="wrong unlock key"):
         key_file.unlock(path, FIRST)
     key_file.unlock(path, SECOND)
     assert keys == ensure_data_keys(path)
 
 
-def test_an_older_version_changes_nothing(path):
+def test_older_cluster_version_is_ignored(path):
     ensure_data_keys(path)
     set_unlock_key(path, SECOND, 8)
     before = path.read_bytes()
@@ -102,18 +102,18 @@ def test_an_older_version_changes_nothing(path):
     assert before == path.read_bytes()
 
 
-def test_unlocking_for_good_opens_the_file_to_all(path):
+def test_empty_unlock_key_decrypts_file(path):
     ensure_data_keys(path)
     set_unlock_key(path, FIRST, 7)
     finish_rotation(path)
     keys = ensure_data_keys(path)
     set_unlock_key(path, b"", 9)
-    forget(path)
+    clear_cached_key(path)
     assert keys == ensure_data_keys(path)
     assert "BEGIN PRIVATE KEY" in path.read_text()
 
 
-def test_a_new_certificate_of_a_locked_node_is_locked(state_dir, path):
+def test_certificate_renewal_keeps_file_encrypted(state_dir, path):
     ensure_data_keys(path)
     set_unlock_key(path, FIRST, 7)
     node = make_certificates(RootCA.create(NOW), NOW)
@@ -122,7 +122,7 @@ def test_a_new_certificate_of_a_locked_node_is_locked(state_dir, path):
     assert node.key_pem == key_file.read(path).pem
 
 
-def test_a_needless_unlock_key_locks_nothing(state_dir, path):
+def test_unneeded_unlock_key_does_not_encrypt_file(state_dir, path):
     ensure_data_keys(path)
     key_file.unlock(path, FIRST)
     make_certificates(RootCA.create(NOW), NOW).save(state_dir)
@@ -130,15 +130,15 @@ def test_a_needless_unlock_key_locks_nothing(state_dir, path):
 
 
 @pytest.mark.parametrize("header", ["", "garbage", "EgE=", "CAESAXg="])
-def test_a_header_that_is_none_is_named(path, header):
-    found = key_file.KeyFile(ensure_data_keys(path) and key_file.read(path).pem, {})
-    key_file.write(path, found.pem, {"raft-dek": header})
+def test_invalid_header_is_reported(path, header):
+    node_key = key_file.KeyFile(ensure_data_keys(path) and key_file.read(path).pem, {})
+    key_file.write(path, node_key.pem, {"raft-dek": header})
     with pytest.raises(CorruptStateError, match=r"swarm-node\.key .* raft-dek"):
         ensure_data_keys(path)
 
 
-def test_swarmkits_header_in_the_clear_is_read(path):
-    """base64 of the record that Go writes: field 2, 32 bytes."""
+def test_plaintext_swarmkit_header_is_read(path):
+    """The header is the record that SwarmKit writes: 32 bytes in field 2, in base64."""
     pem = ensure_data_keys(path) and key_file.read(path).pem
     header = "EiBBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQUFBQQ=="
     key_file.write(path, pem, {"raft-dek": header})

@@ -1,4 +1,4 @@
-"""The node key's file: SwarmKit's headers are kept, and kept away from TLS libraries."""
+"""Tests for the node key file and its PEM headers."""
 
 import stat
 
@@ -9,7 +9,7 @@ from swarmd.security import key_file
 from swarmd.security.certificates import new_request
 from swarmd.security.key_file import LockedError
 
-SEALED = """-----BEGIN ENCRYPTED PRIVATE KEY-----
+ENCRYPTED = """-----BEGIN ENCRYPTED PRIVATE KEY-----
 kek-version: 7
 
 MIGH
@@ -27,15 +27,15 @@ def _directory(path):
     path.parent.mkdir()
 
 
-def test_the_key_comes_back_without_its_headers(path):
+def test_read_separates_key_from_headers(path):
     _, key = new_request()
     key_file.write(path, key, {"raft-dek": "abc=", "kek-version": "0"})
-    found = key_file.read(path)
-    assert key == found.pem
-    assert {"kek-version": "0", "raft-dek": "abc="} == found.headers
+    node_key = key_file.read(path)
+    assert key == node_key.pem
+    assert {"kek-version": "0", "raft-dek": "abc="} == node_key.headers
 
 
-def test_the_file_has_the_headers_in_order_before_the_key(path):
+def test_headers_are_sorted_and_precede_key(path):
     _, key = new_request()
     key_file.write(path, key, {"raft-dek": "abc=", "kek-version": "0"})
     lines = path.read_text().splitlines()
@@ -43,17 +43,17 @@ def test_the_file_has_the_headers_in_order_before_the_key(path):
     assert key.decode().splitlines()[1:] == lines[4:]
 
 
-def test_the_file_is_readable_by_its_owner_alone(path):
+def test_file_is_private(path):
     key_file.write(path, new_request()[1], {})
     assert 0o600 == stat.S_IMODE(path.stat().st_mode)
 
 
-def test_a_first_key_has_swarmkits_first_header(path):
+def test_missing_file_has_default_headers(path):
     assert {"kek-version": "0"} == key_file.read_headers(path)
 
 
-def test_a_sealed_key_asks_for_its_unlock_key(path):
-    path.write_text(SEALED)
+def test_encrypted_file_requires_unlock_key(path):
+    path.write_text(ENCRYPTED)
     with pytest.raises(LockedError, match="is locked: unlock this node"):
         key_file.read(path)
 
@@ -61,7 +61,7 @@ def test_a_sealed_key_asks_for_its_unlock_key(path):
 @pytest.mark.parametrize(
     "content", [b"", b"garbage", b"\xff\x00", b"-----BEGIN PRIVATE KEY-----\n"]
 )
-def test_garbage_names_the_file_and_the_ways_out(path, content):
+def test_invalid_file_is_reported_with_recovery_advice(path, content):
     path.write_bytes(content)
     with pytest.raises(CorruptStateError) as caught:
         key_file.read(path)
@@ -69,12 +69,12 @@ def test_garbage_names_the_file_and_the_ways_out(path, content):
     assert "backup" in str(caught.value)
 
 
-def test_a_missing_file_is_named(path):
+def test_missing_file_is_reported(path):
     with pytest.raises(CorruptStateError, match=r"swarm-node\.key cannot be used: it is missing"):
         key_file.read(path)
 
 
-def test_a_file_that_may_not_be_read_is_named(path):
+def test_unreadable_file_is_reported(path):
     path.mkdir()
     with pytest.raises(CorruptStateError, match=r"swarm-node\.key cannot be read"):
         key_file.read(path)

@@ -1,4 +1,4 @@
-"""Whom a handshake's certificate names, and the headers that TLS libraries must not see."""
+"""Tests for TLS contexts and peer identities."""
 
 import ssl
 import time
@@ -14,14 +14,14 @@ from tests.unit.security.builders import make_certificates
 NOW = 1_700_000_000.0
 
 
-def shown(role="swarm-manager", not_after="Nov 14 22:13:21 2023 GMT"):
+def fake_connection(role="swarm-manager", not_after="Nov 14 22:13:21 2023 GMT"):
     subject = [("organizationName", "c1"), ("organizationalUnitName", role), ("commonName", "n1")]
     certificate = {"subject": tuple((pair,) for pair in subject), "notAfter": not_after}
     return SimpleNamespace(getpeercert=lambda: certificate)
 
 
 def test_subject_is_id_role_and_cluster():
-    assert Identity("n1", MANAGER, "c1") == get_peer_identity(shown(), NOW)
+    assert Identity("n1", MANAGER, "c1") == get_peer_identity(fake_connection(), NOW)
 
 
 @pytest.mark.parametrize(
@@ -29,21 +29,21 @@ def test_subject_is_id_role_and_cluster():
     [
         SimpleNamespace(getpeercert=lambda: None),
         SimpleNamespace(getpeercert=dict),
-        shown(role="swarm-ca"),
-        shown(not_after="Nov 14 22:13:19 2023 GMT"),
+        fake_connection(role="swarm-ca"),
+        fake_connection(not_after="Nov 14 22:13:19 2023 GMT"),
     ],
-    ids=["none", "unverified", "no role of a node", "resumed after its time"],
+    ids=["none", "unverified", "invalid role", "resumed after expiry"],
 )
-def test_a_certificate_that_does_not_count_is_as_none(tls):
+def test_invalid_certificate_has_no_identity(tls):
     assert get_peer_identity(tls, NOW) is None
 
 
-def test_remote_port_takes_a_certificate_and_needs_none():
+def test_client_certificate_is_optional():
     node = make_certificates(RootCA.create(time.time()), time.time())
     assert ssl.CERT_OPTIONAL == remote_context(node).verify_mode
     assert ssl.CERT_NONE == local_context(node).verify_mode
 
 
-def test_nothing_older_than_tls_1_2_is_spoken():
+def test_minimum_version_is_tls_1_2():
     node = make_certificates(RootCA.create(time.time()), time.time())
     assert ssl.TLSVersion.TLSv1_2 == remote_context(node).minimum_version

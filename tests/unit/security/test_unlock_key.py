@@ -1,4 +1,4 @@
-"""Unlock keys, as SwarmKit writes them for people."""
+"""Tests for SwarmKit's unlock key format."""
 
 from random import Random
 
@@ -11,16 +11,16 @@ KEY = bytes(range(32))
 TEXT = "SWMKEY-1-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8"
 
 
-def test_a_key_is_shown_as_swarmkit_shows_it():
+def test_encoding_matches_swarmkit():
     assert TEXT == unlock_key.encode(KEY)
 
 
 @pytest.mark.parametrize("text", [TEXT, f"  {TEXT}\n", f"{TEXT}=", f"\ufeff{TEXT}\r\n"])
-def test_a_key_is_read_with_what_a_terminal_adds(text):
+def test_parse_tolerates_whitespace_padding_and_bom(text):
     assert KEY == unlock_key.parse(text)
 
 
-def test_a_minted_key_survives_people():
+def test_round_trip():
     key = unlock_key.generate(Random(1))
     assert key == unlock_key.parse(unlock_key.encode(key))
 
@@ -29,7 +29,7 @@ def test_a_minted_key_survives_people():
     "text",
     ["", "SWMKEY-1-", "SWMKEY-2-" + TEXT[9:], TEXT[9:], TEXT[:-1], TEXT + "AA", "SWMKEY-1-é"],
 )
-def test_anything_else_is_refused_without_repeating_it(text):
+def test_invalid_key_is_rejected_without_echoing_it(text):
     with pytest.raises(InvalidArgumentError, match="invalid unlock key") as caught:
         unlock_key.parse(text)
     assert len(text) < 10 or text not in str(caught.value)

@@ -1,4 +1,4 @@
-"""Backends with a knob: they fail, they wait, they die."""
+"""Backends that fail, block or crash on demand."""
 
 import asyncio
 from collections.abc import Sequence
@@ -9,7 +9,7 @@ from swarmd.store.backend import AlwaysHeld
 
 
 class FailingBackend(MemoryBackend):
-    """Its commits fail while `failing` is set."""
+    """A backend whose commits fail while `failing` is set."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -24,7 +24,7 @@ class FailingBackend(MemoryBackend):
 
 
 class GatedBackend(MemoryBackend):
-    """Its commits wait until `open` is set; counts them, and says when one waits."""
+    """A backend whose commits block until `open` is set. It records each commit's size."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -40,7 +40,7 @@ class GatedBackend(MemoryBackend):
 
 
 class LosableLease(AlwaysHeld):
-    """Held as long as it is `ours`."""
+    """A lease that tests can revoke by clearing `is_held`."""
 
     is_held = True
 
@@ -50,11 +50,11 @@ class LosableLease(AlwaysHeld):
 
 
 class PowerCutError(Exception):
-    """No SwarmError: the process would be gone."""
+    """A simulated power loss. It is not a SwarmError, because no handler would run."""
 
 
 class CrashingBackend(MemoryBackend):
-    """Keeps so many commits and no more: the one after them is lost, as is all that follows."""
+    """A backend that accepts a fixed number of commits and loses all later ones."""
 
     def __init__(self, commits: int) -> None:
         super().__init__()

@@ -1,4 +1,4 @@
-"""Random transactions as data, and a store in a plain dict that says what each must lead to."""
+"""Hypothesis strategies for transactions, and a dict model that predicts their results."""
 
 from dataclasses import dataclass, field
 from typing import Any
@@ -15,7 +15,7 @@ NAMES = ["Web", "wEB", "db", "cache"]
 
 @dataclass(frozen=True)
 class Step:
-    """One call of a transaction: verb is create, update or delete, kind services or tasks."""
+    """One create, update or delete operation on the services or tasks table."""
 
     verb: str
     kind: str
@@ -26,7 +26,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Plan:
-    """One transaction; `fails` makes it raise at its end."""
+    """One transaction. If `fails` is set, it raises after its last step."""
 
     steps: tuple[Step, ...]
     fails: bool = False
@@ -46,17 +46,17 @@ plans = st.builds(
 
 
 class RejectedError(SwarmError):
-    """By the model or by the plan itself."""
+    """A plan is invalid or was set to fail."""
 
 
 @dataclass
 class Model:
-    """The state after some transactions: (kind, id) to what the step gave it."""
+    """The expected state: a map from (kind, ID) to (name, number)."""
 
     objects: dict[tuple[str, str], tuple[str, int]] = field(default_factory=dict)
 
     def apply(self, plan: Plan) -> "Model":
-        """The state after it; raises RefusedError where the store must refuse it."""
+        """Return the state after a plan, or raise RejectedError if the store must reject it."""
         objects = dict(self.objects)
         for step in plan.steps:
             key = (step.kind, step.object_id)
@@ -65,7 +65,7 @@ class Model:
             if step.verb == "delete":
                 del objects[key]
                 continue
-            if step.kind == "services" and self._taken(objects, step):
+            if step.kind == "services" and self._is_name_taken(objects, step):
                 raise RejectedError
             objects[key] = (step.name, step.number)
         if plan.fails:
@@ -73,7 +73,7 @@ class Model:
         return Model(objects)
 
     @staticmethod
-    def _taken(objects: dict[tuple[str, str], tuple[str, int]], step: Step) -> bool:
+    def _is_name_taken(objects: dict[tuple[str, str], tuple[str, int]], step: Step) -> bool:
         return any(
             kind == "services" and object_id != step.object_id and name.lower() == step.name.lower()
             for (kind, object_id), (name, _) in objects.items()
@@ -81,14 +81,14 @@ class Model:
 
 
 def apply_plan(plan: Plan, tx: WriteTx) -> int:
-    """The same on a store; returns the version of its transaction."""
+    """Apply a plan to a real transaction and return its version."""
     for step in plan.steps:
         table: Any = getattr(tx, step.kind)
         if step.verb == "delete":
             table.delete(step.object_id)
             continue
         new = build(step) if step.verb == "create" else table.copy(step.object_id)
-        write(new, step)
+        set_fields(new, step)
         getattr(table, step.verb)(new)
     if plan.fails:
         raise RejectedError
@@ -100,21 +100,21 @@ def build(step: Step) -> Any:
     return kind(id=step.object_id)
 
 
-def write(one: Any, step: Step) -> None:
+def set_fields(obj: Any, step: Step) -> None:
     if step.kind == "services":
-        one.spec.annotations.name = step.name
-        one.spec.replicated.replicas = step.number
+        obj.spec.annotations.name = step.name
+        obj.spec.replicated.replicas = step.number
     else:
-        one.service_id = step.name
-        one.slot = step.number
-        one.node_id = f"n{step.number % 2}"
+        obj.service_id = step.name
+        obj.slot = step.number
+        obj.node_id = f"n{step.number % 2}"
 
 
 def to_model(tx: Any) -> Model:
-    """What a view shows, in the model's terms."""
+    """Convert a store view to a Model."""
     objects = {
-        ("services", one.id): (one.spec.annotations.name, one.spec.replicated.replicas)
-        for one in tx.services.find()
+        ("services", obj.id): (obj.spec.annotations.name, obj.spec.replicated.replicas)
+        for obj in tx.services.find()
     }
-    objects |= {("tasks", one.id): (one.service_id, one.slot) for one in tx.tasks.find()}
+    objects |= {("tasks", obj.id): (obj.service_id, obj.slot) for obj in tx.tasks.find()}
     return Model(objects)

@@ -1,4 +1,4 @@
-"""The contract tests run on each backend; here is what they share."""
+"""Fixtures that run the store's contract tests on each backend."""
 
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
@@ -17,12 +17,12 @@ def clock() -> FakeClock:
     return FakeClock()
 
 
-@pytest.fixture(params=["memory", "sqlite", "sealed sqlite"])
+@pytest.fixture(params=["memory", "sqlite", "encrypted sqlite"])
 def reopen(request: pytest.FixtureRequest, tmp_path: Path) -> Reopen:
-    """Gives a backend over the same data each time, as a restarted process would have it."""
-    if request.param == "sealed sqlite":
-        sealer = RecordCipher(bytes(32), tmp_path / "swarm-node.key")
-        return lambda: SqliteBackend(tmp_path / "swarm.db", sealer)
+    """Return a factory that reopens the same data, like a restarted process."""
+    if request.param == "encrypted sqlite":
+        cipher = RecordCipher(bytes(32), tmp_path / "swarm-node.key")
+        return lambda: SqliteBackend(tmp_path / "swarm.db", cipher)
     if request.param == "sqlite":
         return lambda: SqliteBackend(tmp_path / "swarm.db")
     memory = MemoryBackend()
@@ -31,6 +31,6 @@ def reopen(request: pytest.FixtureRequest, tmp_path: Path) -> Reopen:
 
 @pytest.fixture
 async def store(reopen: Reopen, clock: FakeClock) -> AsyncIterator[Store]:
-    """An open, empty store, once on each backend."""
+    """Yield an open, empty store."""
     async with Store(reopen(), clock) as store:
         yield store

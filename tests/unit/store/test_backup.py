@@ -1,4 +1,4 @@
-"""The parts of a backup: one view of the store, all of it, and back."""
+"""Tests for converting a store to and from backup parts."""
 
 import pytest
 
@@ -16,53 +16,53 @@ from tests.support import builders
 NOW = 1_800_000_000.0
 
 
-def texts(taken: backup.BackupSnapshot) -> list[bytes]:
-    return [part.SerializeToString() for part in backup.iter_parts(taken)]
+def serialize(snapshot: backup.BackupSnapshot) -> list[bytes]:
+    return [part.SerializeToString() for part in backup.iter_parts(snapshot)]
 
 
-def unpacked(taken: backup.BackupSnapshot) -> BackupContents:
-    return backup.unpack(texts(taken), "the file")
+def round_trip(snapshot: backup.BackupSnapshot) -> BackupContents:
+    return backup.unpack(serialize(snapshot), "the file")
 
 
-async def filled(store: Store, tasks: int = 3) -> None:
+async def populate(store: Store, tasks: int = 3) -> None:
     await store.update(lambda tx: tx.clusters.create(builders.cluster()))
     service = await store.update(lambda tx: tx.services.create(builders.service()))
     await store.update(lambda tx: tx.secrets.create(builders.secret(data=b"hidden")))
     await store.update(lambda tx: tx.breakers.create(Breaker(id=service.id)))
-    built = [builders.task(service) for _ in range(tasks)]
-    await store.batch([lambda tx, one=one: tx.tasks.create(one) for one in built])
+    new_tasks = [builders.task(service) for _ in range(tasks)]
+    await store.batch([lambda tx, task=task: tx.tasks.create(task) for task in new_tasks])
 
 
-async def test_a_backup_has_everything_that_the_store_keeps() -> None:
+async def test_backup_contains_all_rows() -> None:
     backend = MemoryBackend()
     async with Store(backend, FakeClock()) as store:
-        await filled(store, tasks=1_200)
-        taken = backup.take_snapshot(store, NOW)
-    info, rows = unpacked(taken)
-    kept = await backend.load()
-    assert Snapshot(kept.version, sorted(kept.rows)) == Snapshot(info.version, sorted(rows))
+        await populate(store, tasks=1_200)
+        snapshot = backup.take_snapshot(store, NOW)
+    info, rows = round_trip(snapshot)
+    stored = await backend.load()
+    assert Snapshot(stored.version, sorted(stored.rows)) == Snapshot(info.version, sorted(rows))
     assert (1, 1, 1_200) == tuple(info.counts[kind] for kind in ("cluster", "breaker", "task"))
-    assert len(texts(taken)) > 2
+    assert len(serialize(snapshot)) > 2
 
 
-async def test_what_changes_meanwhile_is_not_in_it() -> None:
+async def test_later_changes_are_excluded() -> None:
     async with Store(MemoryBackend(), FakeClock()) as store:
-        await filled(store)
-        before = unpacked(backup.take_snapshot(store, NOW))
-        taken = backup.take_snapshot(store, NOW)
+        await populate(store)
+        before = round_trip(backup.take_snapshot(store, NOW))
+        snapshot = backup.take_snapshot(store, NOW)
         for task in store.view().tasks.find():
             await store.update(lambda tx, task=task: tx.tasks.delete(task.id))
         await store.update(lambda tx: tx.services.create(builders.service()))
-    assert before == unpacked(taken)
+    assert before == round_trip(snapshot)
 
 
-async def test_there_is_nothing_to_back_up_before_there_is_a_cluster() -> None:
+async def test_backup_requires_cluster() -> None:
     async with Store(MemoryBackend(), FakeClock()) as store:
         with pytest.raises(FailedPreconditionError, match="nothing to back up"):
             backup.take_snapshot(store, NOW)
 
 
-def one_part(**fields) -> bytes:
+def encode_part(**fields) -> bytes:
     return BackupPart(**fields).SerializeToString()
 
 
@@ -70,35 +70,35 @@ def one_part(**fields) -> bytes:
     ("parts", "reason"),
     [
         ([], "its header is missing"),
-        ([one_part()], "its header is missing"),
+        ([encode_part()], "its header is missing"),
         ([b"\xff\xff"], "a part of it cannot be decoded"),
         (
-            [one_part(info=BackupInfo(counts={"task": 2}))],
-            "fewer or more objects than its header says",
+            [encode_part(info=BackupInfo(counts={"task": 2}))],
+            "object counts do not match its header",
         ),
     ],
 )
-def test_parts_that_are_no_whole_backup_are_refused(parts: list[bytes], reason: str) -> None:
+def test_incomplete_backup_is_rejected(parts: list[bytes], reason: str) -> None:
     with pytest.raises(CorruptStateError, match=reason):
         backup.unpack(parts, "the file")
 
 
-def test_an_object_is_no_larger_in_a_part_than_grpc_takes() -> None:
+def test_large_objects_are_sent_in_separate_parts() -> None:
     big = [builders.config(data=bytes(500_000)) for _ in range(9)]
     parts = list(backup.iter_parts(backup.BackupSnapshot(BackupInfo(), {"config": big})))
     assert 1 + 9 == len(parts)
     assert max(part.ByteSize() for part in parts) < 1 << 20
 
 
-def test_every_kind_of_the_api_is_backed_up() -> None:
+def test_every_api_kind_is_backed_up() -> None:
     kinds = {field.message_type.name for field in api.StoreSnapshot.DESCRIPTOR.fields}
     assert kinds <= {kind.message.DESCRIPTOR.name for kind in backup.ALL_KINDS}
 
 
 async def test_backup_contains_pins() -> None:
     async with Store(MemoryBackend(), FakeClock()) as store:
-        await filled(store)
+        await populate(store)
         pin = await store.update(lambda tx: tx.pins.create(Pin(id="db-1", node_id="a")))
-        info, rows = unpacked(backup.take_snapshot(store, NOW))
+        info, rows = round_trip(backup.take_snapshot(store, NOW))
     assert info.counts["pin"] == 1
     assert decode_objects(Snapshot(info.version, rows), "the file")["pin"] == {"db-1": pin}

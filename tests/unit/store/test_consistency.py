@@ -1,4 +1,4 @@
-"""What does not fit together in a store is said, each in a sentence; a sound one has none."""
+"""Tests for the store consistency checks."""
 
 from typing import Any
 
@@ -19,24 +19,24 @@ ROOT = RootCA.create(1_800_000_000.0)
 State = api.TaskState
 
 
-def loaded(*objects: Any) -> Snapshot:
+def make_snapshot(*objects: Any) -> Snapshot:
     rows = []
-    for one in objects:
-        one.meta.version.index = 7
-        rows.append(Row(NAMES[type(one)], one.id, 7, one.SerializeToString()))
+    for obj in objects:
+        obj.meta.version.index = 7
+        rows.append(Row(NAMES[type(obj)], obj.id, 7, obj.SerializeToString()))
     return Snapshot(9, rows)
 
 
-def sound() -> list[Any]:
+def make_valid_cluster() -> list[Any]:
     root = api.RootCA(ca_cert=ROOT.certificate_pem, ca_key=ROOT.key_pem)
     return [builders.cluster(root_ca=root), builders.node(role=api.NodeRole.MANAGER)]
 
 
-def found(*objects: Any) -> list[str]:
-    return find_inconsistencies(loaded(*sound(), *objects), "the store")
+def check(*objects: Any) -> list[str]:
+    return find_inconsistencies(make_snapshot(*make_valid_cluster(), *objects), "the store")
 
 
-def test_a_sound_store_has_none() -> None:
+def test_valid_store_has_no_problems() -> None:
     node, secret, config = builders.node(), builders.secret(), builders.config()
     container = builders.container(
         secrets=[api.SecretReference(secret_id=secret.id)],
@@ -44,25 +44,25 @@ def test_a_sound_store_has_none() -> None:
     )
     service = builders.service(container_spec=container)
     task = builders.task(service, node_id=node.id, state=State.RUNNING)
-    assert [] == found(node, secret, config, service, task, Breaker(id=service.id))
+    assert [] == check(node, secret, config, service, task, Breaker(id=service.id))
 
 
-def test_a_task_of_a_service_or_a_node_that_is_gone() -> None:
+def test_task_with_missing_service_and_node() -> None:
     task = builders.task(service_id="gone", node_id="lost", state=State.RUNNING)
     assert [
-        f"task {task.id} is of service gone, which does not exist",
+        f"task {task.id} belongs to service gone, which does not exist",
         f"task {task.id} is on node lost, which does not exist",
-    ] == found(task)
+    ] == check(task)
 
 
 @pytest.mark.parametrize(
     "fields", [{"state": State.ORPHANED}, {"state": State.RUNNING, "desired_state": State.REMOVE}]
 )
-def test_history_and_what_is_on_its_way_out_may_refer_to_what_is_gone(fields: dict) -> None:
-    assert [] == found(builders.task(service_id="gone", node_id="lost", **fields))
+def test_finished_or_stopping_task_may_have_missing_references(fields: dict) -> None:
+    assert [] == check(builders.task(service_id="gone", node_id="lost", **fields))
 
 
-def test_a_service_whose_secret_or_config_is_gone() -> None:
+def test_service_with_missing_secret_and_config() -> None:
     container = builders.container(
         secrets=[api.SecretReference(secret_id="s1")], configs=[api.ConfigReference(config_id="c1")]
     )
@@ -70,39 +70,38 @@ def test_a_service_whose_secret_or_config_is_gone() -> None:
     assert [
         f"service {service.id} needs secret s1, which does not exist",
         f"service {service.id} needs config c1, which does not exist",
-    ] == found(service)
+    ] == check(service)
 
 
-def test_a_task_whose_volume_is_gone_and_a_breaker_of_nothing() -> None:
+def test_missing_volume_and_orphaned_circuit_breaker() -> None:
     task = builders.task(volumes=[api.VolumeAttachment(id="v1")])
     assert [
         f"task {task.id} needs volume v1, which does not exist",
         "breaker b1 belongs to a service that does not exist",
-    ] == found(task, Breaker(id="b1"))
+    ] == check(task, Breaker(id="b1"))
 
 
-def test_two_of_one_name_without_case() -> None:
-    one, other = builders.secret("Key"), builders.secret("key")
-    (sentence,) = found(one, other)
-    assert f"secret {other.id} and secret {one.id} both have the name key" == sentence
+def test_duplicate_names_ignore_case() -> None:
+    first, second = builders.secret("Key"), builders.secret("key")
+    (message,) = check(first, second)
+    assert f"secret {second.id} and secret {first.id} both have the name key" == message
 
 
-def test_an_object_that_says_another_version_than_it_is_kept_at() -> None:
-    whole = loaded(*sound(), builders.secret())
-    whole.rows[-1] = whole.rows[-1]._replace(version=8)
-    assert [f"secret {whole.rows[-1].id} is kept at version 8, but says 7"] == find_inconsistencies(
-        whole
-    )
+def test_row_and_object_version_mismatch() -> None:
+    snapshot = make_snapshot(*make_valid_cluster(), builders.secret())
+    snapshot.rows[-1] = snapshot.rows[-1]._replace(version=8)
+    message = f"secret {snapshot.rows[-1].id} has row version 8 but object version 7"
+    assert [message] == find_inconsistencies(snapshot)
 
 
-def test_no_cluster_no_manager_and_a_root_that_cannot_sign() -> None:
-    assert ["there is no cluster object"] == find_inconsistencies(loaded())
-    no_manager, cannot_sign = find_inconsistencies(loaded(builders.cluster()))
+def test_missing_cluster_manager_and_ca_key() -> None:
+    assert ["there is no cluster object"] == find_inconsistencies(make_snapshot())
+    no_manager, cannot_sign = find_inconsistencies(make_snapshot(builders.cluster()))
     assert "no node is a manager" == no_manager
     assert cannot_sign.startswith("the root CA cannot sign: ")
 
 
-def test_a_row_that_cannot_belong_there_is_damage() -> None:
+def test_invalid_row_raises() -> None:
     secret = builders.secret()
     secret.meta.version.index = 10
     row = Row("secret", secret.id, 10, secret.SerializeToString())
@@ -114,5 +113,5 @@ def test_a_row_that_cannot_belong_there_is_damage() -> None:
 def test_pin_needs_its_service_but_not_its_node() -> None:
     service = builders.service()
     pin = Pin(id="db-1", service_id=service.id, node_id="removed")
-    assert found(service, pin) == []
-    assert found(pin) == ["pin db-1 belongs to a service that does not exist"]
+    assert check(service, pin) == []
+    assert check(pin) == ["pin db-1 belongs to a service that does not exist"]

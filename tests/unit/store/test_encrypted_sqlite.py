@@ -1,4 +1,4 @@
-"""The SQLite file under a data key: nothing readable in it, nothing taken on trust from it."""
+"""Tests for encryption and authentication of the SQLite store."""
 
 import sqlite3
 from pathlib import Path
@@ -15,10 +15,10 @@ from swarmd.store.sqlite_file import row_checksum
 from tests.fakes.clock import FakeClock
 from tests.support import builders, store_helpers
 
-HOME = Path("certificates/swarm-node.key")
-SEALER = RecordCipher(b"1" * 32, HOME)
-OTHER = RecordCipher(b"2" * 32, HOME)
-BOTH = RecordCipher(b"2" * 32, HOME, [b"1" * 32])
+KEY_PATH = Path("certificates/swarm-node.key")
+CIPHER = RecordCipher(b"1" * 32, KEY_PATH)
+OTHER = RecordCipher(b"2" * 32, KEY_PATH)
+BOTH = RecordCipher(b"2" * 32, KEY_PATH, [b"1" * 32])
 SECRET = b"the launch codes of all our missiles"
 
 
@@ -27,125 +27,125 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "swarm.db"
 
 
-async def fill(path: Path, sealer: RecordCipher | None) -> api.StoreSnapshot:
-    async with Store(SqliteBackend(path, sealer), FakeClock()) as store:
+async def fill(path: Path, cipher: RecordCipher | None) -> api.StoreSnapshot:
+    async with Store(SqliteBackend(path, cipher), FakeClock()) as store:
         await store.update(lambda tx: tx.secrets.create(builders.secret(data=SECRET)))
         for _ in range(20):
             await store.update(lambda tx: tx.tasks.create(builders.task()))
         return store_helpers.dump_store(store)
 
 
-async def read(path: Path, sealer: RecordCipher | None) -> api.StoreSnapshot:
-    async with Store(SqliteBackend(path, sealer), FakeClock()) as store:
+async def read(path: Path, cipher: RecordCipher | None) -> api.StoreSnapshot:
+    async with Store(SqliteBackend(path, cipher), FakeClock()) as store:
         return store_helpers.dump_store(store)
 
 
-def lies_in(directory: Path) -> bytes:
+def read_all_files(directory: Path) -> bytes:
     return b"".join(file.read_bytes() for file in directory.iterdir())
 
 
-async def test_a_secret_is_in_no_file_also_while_the_store_is_open(path: Path):
-    async with Store(SqliteBackend(path, SEALER), FakeClock()) as store:
+async def test_secret_is_never_on_disk_in_plaintext(path: Path):
+    async with Store(SqliteBackend(path, CIPHER), FakeClock()) as store:
         await store.update(lambda tx: tx.secrets.create(builders.secret(data=SECRET)))
-        assert SECRET not in lies_in(path.parent)
-    assert SECRET not in lies_in(path.parent)
+        assert SECRET not in read_all_files(path.parent)
+    assert SECRET not in read_all_files(path.parent)
 
 
-async def test_what_was_sealed_is_there_after_a_restart(path: Path):
-    assert await fill(path, SEALER) == await read(path, SEALER)
+async def test_encrypted_store_survives_restart(path: Path):
+    assert await fill(path, CIPHER) == await read(path, CIPHER)
 
 
-async def test_a_store_in_the_clear_is_sealed_when_it_is_opened(path: Path):
-    whole = await fill(path, None)
-    assert SECRET in lies_in(path.parent)
-    assert whole == await read(path, SEALER)
-    assert SECRET not in lies_in(path.parent)
-    assert whole == await read(path, SEALER)
+async def test_plaintext_store_is_encrypted_on_load(path: Path):
+    expected = await fill(path, None)
+    assert SECRET in read_all_files(path.parent)
+    assert expected == await read(path, CIPHER)
+    assert SECRET not in read_all_files(path.parent)
+    assert expected == await read(path, CIPHER)
 
 
 @pytest.mark.parametrize("step", ["before", "after"])
-async def test_a_sealing_that_is_cut_short_is_begun_again(
+async def test_interrupted_encryption_is_retried(
     path: Path, monkeypatch: pytest.MonkeyPatch, step: str
 ):
-    whole = await fill(path, None)
-    real = sqlite_module.write_database
+    expected = await fill(path, None)
+    original = sqlite_module.write_database
 
-    def cut(*arguments: object) -> None:
+    def interrupt(*arguments: object) -> None:
         if step == "after":
-            real(*arguments)
+            original(*arguments)
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(sqlite_module, "write_database", cut)
-    backend = SqliteBackend(path, SEALER)
+    monkeypatch.setattr(sqlite_module, "write_database", interrupt)
+    backend = SqliteBackend(path, CIPHER)
     with pytest.raises(KeyboardInterrupt):
         backend._load()
     monkeypatch.undo()
-    assert whole == await read(path, SEALER)
+    assert expected == await read(path, CIPHER)
 
 
-async def test_another_data_key_is_refused_naming_both_files(path: Path):
-    await fill(path, SEALER)
+async def test_wrong_key_error_names_both_files(path: Path):
+    await fill(path, CIPHER)
     before = path.read_bytes()
     with pytest.raises(CorruptStateError, match="another data key") as caught:
         await read(path, OTHER)
     assert str(path) in str(caught.value)
-    assert str(HOME) in str(caught.value)
+    assert str(KEY_PATH) in str(caught.value)
     assert before == path.read_bytes()
 
 
-async def test_a_sealed_store_does_not_open_without_a_key(path: Path):
-    await fill(path, SEALER)
-    with pytest.raises(CorruptStateError, match="sealed"):
+async def test_encrypted_store_requires_key(path: Path):
+    await fill(path, CIPHER)
+    with pytest.raises(CorruptStateError, match="it is encrypted, but no data key"):
         await read(path, None)
 
 
-async def test_a_row_in_anothers_place_is_refused(path: Path):
-    """Whoever may write the file can make its checksums fit; the seal tells."""
-    await fill(path, SEALER)
-    with sqlite3.connect(path) as other:
-        rows = [Row(*row) for row in other.execute("SELECT kind, id, version, data FROM objects")]
+async def test_substituted_row_is_rejected(path: Path):
+    """A checksum can be recomputed, so only authentication detects this."""
+    await fill(path, CIPHER)
+    with sqlite3.connect(path) as connection:
+        rows = [
+            Row(*row) for row in connection.execute("SELECT kind, id, version, data FROM objects")
+        ]
         first, second = [row for row in rows if row.kind == "task"][:2]
         moved = first._replace(data=second.data)
-        other.execute(
+        connection.execute(
             "UPDATE objects SET data = ?, checksum = ? WHERE id = ?",
             (moved.data, row_checksum(moved), moved.id),
         )
-    other.close()
+    connection.close()
     with pytest.raises(CorruptStateError, match=f"task {first.id}: it was tampered with"):
-        await read(path, SEALER)
+        await read(path, CIPHER)
 
 
-async def test_a_row_in_the_clear_among_sealed_ones_is_refused(path: Path):
-    await fill(path, SEALER)
+async def test_plaintext_row_in_encrypted_store_is_rejected(path: Path):
+    await fill(path, CIPHER)
     planted = Row("task", "planted", 1, api.Task(id="planted").SerializeToString())
-    with sqlite3.connect(path) as other:
+    with sqlite3.connect(path) as connection:
         values = (*planted[:3], row_checksum(planted), planted.data)
-        other.execute("INSERT INTO objects VALUES (?, ?, ?, ?, ?)", values)
-    other.close()
-    with pytest.raises(CorruptStateError, match="task planted: it is not sealed"):
-        await read(path, SEALER)
+        connection.execute("INSERT INTO objects VALUES (?, ?, ?, ?, ?)", values)
+    connection.close()
+    with pytest.raises(CorruptStateError, match="task planted: unknown encryption format"):
+        await read(path, CIPHER)
 
 
-async def test_an_older_data_key_is_left_at_the_next_load(path: Path):
-    whole = await fill(path, SEALER)
-    assert whole == await read(path, BOTH)
-    assert whole == await read(path, OTHER)
+async def test_store_with_old_key_is_reencrypted_on_load(path: Path):
+    expected = await fill(path, CIPHER)
+    assert expected == await read(path, BOTH)
+    assert expected == await read(path, OTHER)
 
 
-async def test_the_data_key_changes_under_an_open_store(path: Path):
-    backend = SqliteBackend(path, SEALER)
+async def test_open_store_can_be_reencrypted(path: Path):
+    backend = SqliteBackend(path, CIPHER)
     async with Store(backend, FakeClock()) as store:
         await store.update(lambda tx: tx.tasks.create(builders.task()))
         await backend.reencrypt(BOTH)
         await store.update(lambda tx: tx.tasks.create(builders.task()))
-        whole = store_helpers.dump_store(store)
-    assert whole == await read(path, OTHER)
+        expected = store_helpers.dump_store(store)
+    assert expected == await read(path, OTHER)
 
 
-async def test_a_change_of_the_data_key_that_fails_changes_nothing(
-    path: Path, monkeypatch: pytest.MonkeyPatch
-):
-    backend = SqliteBackend(path, SEALER)
+async def test_failed_reencryption_keeps_old_key(path: Path, monkeypatch: pytest.MonkeyPatch):
+    backend = SqliteBackend(path, CIPHER)
 
     def fail(*_: object) -> None:
         raise UnavailableError("the disk is on fire")
@@ -156,5 +156,5 @@ async def test_a_change_of_the_data_key_that_fails_changes_nothing(
         with pytest.raises(UnavailableError):
             await backend.reencrypt(BOTH)
         await store.update(lambda tx: tx.tasks.create(builders.task()))
-        whole = store_helpers.dump_store(store)
-    assert whole == await read(path, SEALER)
+        expected = store_helpers.dump_store(store)
+    assert expected == await read(path, CIPHER)

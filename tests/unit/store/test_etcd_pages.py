@@ -1,4 +1,4 @@
-"""How a store of several managers is read: in pages of a few megabytes, whatever lies in it."""
+"""Tests for the page size used to load a store from etcd."""
 
 import pytest
 
@@ -8,15 +8,15 @@ MIB = 1 << 20
 
 
 @pytest.mark.parametrize(
-    ("rows", "size", "following"),
+    ("rows", "size", "expected"),
     [
-        (64, 64 * 500, 256),  # small ones: it grows, by and by
+        (64, 64 * 500, 256),  # small rows: the limit grows gradually
         (1_024, 1_024 * 500, 2_000),
         (2_000, 0, 2_000),
-        (64, 64 * MIB, 4),  # as large as a config may be, and more
+        (64, 64 * MIB, 4),  # rows at least as large as the largest config
         (2, 3 * MIB, 2),
         (1, 90 * MIB, 1),
     ],
 )
-def test_a_page_has_so_many_rows_that_it_has_a_few_megabytes(rows, size, following):
-    assert following == next_page_size(rows, size)
+def test_page_size_targets_a_few_megabytes(rows, size, expected):
+    assert expected == next_page_size(rows, size)

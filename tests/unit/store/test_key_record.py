@@ -1,4 +1,4 @@
-"""From one data key to the next: at no moment is a value under a key that some member lacks."""
+"""Tests that every member can decrypt every value throughout a data key rotation."""
 
 from dataclasses import dataclass, field
 from random import Random
@@ -7,73 +7,73 @@ import pytest
 
 from swarmd.store.etcd.key_record import KeyRecord, Step, next_step
 
-SETTLED = KeyRecord(("a",), "a", exposed=False)
+STABLE = KeyRecord(("a",), "a", exposed=False)
 EXPOSED = KeyRecord(("a",), "a", exposed=True)
-HANDED_OUT = KeyRecord(("a", "b"), "a", exposed=False)
-RESEALING = KeyRecord(("a", "b"), "b", exposed=False)
+DISTRIBUTING = KeyRecord(("a", "b"), "a", exposed=False)
+REENCRYPTING = KeyRecord(("a", "b"), "b", exposed=False)
 ALL = {1: {"a", "b"}, 2: {"a", "b"}}
 
 
-@pytest.mark.parametrize("record", [SETTLED, EXPOSED, HANDED_OUT, RESEALING])
-def test_a_record_is_read_as_it_was_written(record: KeyRecord):
+@pytest.mark.parametrize("record", [STABLE, EXPOSED, DISTRIBUTING, REENCRYPTING])
+def test_record_round_trip(record: KeyRecord):
     assert record == KeyRecord.from_bytes(record.to_bytes())
 
 
 @pytest.mark.parametrize(
     ("record", "locked", "expected"),
     [
-        (SETTLED, True, Step.NOTHING),
-        (SETTLED, False, Step.MARK_EXPOSED),
+        (STABLE, True, Step.NOTHING),
+        (STABLE, False, Step.MARK_EXPOSED),
         (EXPOSED, False, Step.NOTHING),
         (EXPOSED, True, Step.DISTRIBUTE),
-        (HANDED_OUT, True, Step.ACTIVATE),
-        (HANDED_OUT, False, Step.ABORT),
-        (RESEALING, True, Step.REENCRYPT),
-        (RESEALING, False, Step.MARK_EXPOSED),
+        (DISTRIBUTING, True, Step.ACTIVATE),
+        (DISTRIBUTING, False, Step.ABORT),
+        (REENCRYPTING, True, Step.REENCRYPT),
+        (REENCRYPTING, False, Step.MARK_EXPOSED),
     ],
 )
-def test_what_is_due(record: KeyRecord, locked: bool, expected: Step):
+def test_next_step(record: KeyRecord, locked: bool, expected: Step):
     assert expected is next_step(record, {"a", "b"}, ALL, locked=locked)
 
 
-def test_a_member_without_the_new_key_is_waited_for():
-    assert Step.NOTHING is next_step(HANDED_OUT, {"a", "b"}, {**ALL, 3: {"a"}}, locked=True)
+def test_activation_waits_for_all_members():
+    assert Step.NOTHING is next_step(DISTRIBUTING, {"a", "b"}, {**ALL, 3: {"a"}}, locked=True)
 
 
-def test_a_key_that_went_with_the_leader_that_made_it_is_given_up():
-    assert Step.ABORT is next_step(HANDED_OUT, {"a"}, ALL, locked=True)
+def test_rotation_is_aborted_if_new_key_was_lost():
+    assert Step.ABORT is next_step(DISTRIBUTING, {"a"}, ALL, locked=True)
 
 
-def test_what_is_under_which_key():
+def test_ids_in_use():
     assert [{"a"}, {"a"}, {"a", "b"}] == [
-        one.ids_in_use for one in (SETTLED, HANDED_OUT, RESEALING)
+        record.ids_in_use for record in (STABLE, DISTRIBUTING, REENCRYPTING)
     ]
 
 
 @dataclass
 class Member:
-    """`knows` is how much of the shared history it has seen, `holds` is on its disk."""
+    """A manager, with the keys on its disk and its position in the shared history."""
 
     number: int
-    holds: list[str]
-    knows: int = 0
-    learns: bool = False
+    keys: list[str]
+    position: int = 0
+    is_learner: bool = False
 
 
 @dataclass
-class World:
-    """Managers over one history of records and values, as the protocol has them act, in any order.
+class Simulation:
+    """Managers that follow the rotation protocol in a random order.
 
-    A value is the key that it is under. Each state of the store that ever was is kept: a member
-    that has seen so much of it must be able to read that, and all that comes, whoever is lost.
+    A value is represented by the ID of the key that encrypts it. Every state of the store is kept,
+    because a member must be able to read all states from its position onward on its own.
     """
 
-    random: Random
+    rng: Random
     members: dict[int, Member] = field(default_factory=dict)
     history: list[tuple[KeyRecord, tuple[str, ...]]] = field(default_factory=list)
-    held: dict[int, set[str]] = field(default_factory=dict)
+    reported: dict[int, set[str]] = field(default_factory=dict)
     locked: bool = False
-    made: int = 0
+    generated: int = 0
     leader: int = 1
 
     def __post_init__(self) -> None:
@@ -81,7 +81,7 @@ class World:
         self.history.append((record, ("k0",) * 6))
         for number in (1, 2, 3):
             self.members[number] = Member(number, ["k0"])
-            self.held[number] = {"k0"}
+            self.reported[number] = {"k0"}
 
     @property
     def record(self) -> KeyRecord:
@@ -91,112 +91,114 @@ class World:
         self.history.append((record, self.history[-1][1] if values is None else values))
 
     def act(self) -> None:
-        often = (self.lead, self.hold, self.follow)
-        seldom = (self.put, self.change_leader, self.toggle, self.join, self.leave)
-        self.random.choice((*often, *often, *often, *seldom))()
+        frequent = (self.lead, self.sync_keys, self.follow)
+        rare = (self.put, self.change_leader, self.toggle_autolock, self.join, self.leave)
+        self.rng.choice((*frequent, *frequent, *frequent, *rare))()
 
     def put(self) -> None:
         values = list(self.history[-1][1])
-        values[self.random.randrange(len(values))] = self.record.seals
+        values[self.rng.randrange(len(values))] = self.record.seals
         self.write(self.record, tuple(values))
 
     def follow(self) -> None:
-        one = self.random.choice(list(self.members.values()))
-        one.knows = min(len(self.history) - 1, one.knows + self.random.randrange(4))
+        member = self.rng.choice(list(self.members.values()))
+        member.position = min(len(self.history) - 1, member.position + self.rng.randrange(4))
 
-    def hold(self) -> None:
-        """As HoldKeys does; it knows of the record that it has followed to."""
-        one = self.random.choice(list(self.members.values()))
-        if one.number == self.leader:
-            one.knows = len(self.history) - 1
-        wanted = self.history[one.knows][0].ids
-        have = {*one.holds}
-        if not set(wanted) <= have and (
-            self.locked or not self.history[one.knows][0].is_distributing
+    def sync_keys(self) -> None:
+        """Update a member's keys to match the last record that it has seen."""
+        member = self.rng.choice(list(self.members.values()))
+        if member.number == self.leader:
+            member.position = len(self.history) - 1
+        required = self.history[member.position][0].ids
+        available = {*member.keys}
+        if not set(required) <= available and (
+            self.locked or not self.history[member.position][0].is_distributing
         ):
-            have |= {*self.members[self.leader].holds}
-        if set(wanted) <= have:
-            one.holds = list(wanted)
-            if not one.learns:
-                self.held[one.number] = {*wanted}
+            available |= {*self.members[self.leader].keys}
+        if set(required) <= available:
+            member.keys = list(required)
+            if not member.is_learner:
+                self.reported[member.number] = {*required}
 
     def lead(self) -> None:
-        one = self.members[self.leader]
-        one.knows = len(self.history) - 1
+        member = self.members[self.leader]
+        member.position = len(self.history) - 1
         record, values = self.history[-1]
-        held = {number: self.held.get(number, set()) for number in self.members}
-        step = next_step(record, one.holds, held, locked=self.locked)
+        reported = {number: self.reported.get(number, set()) for number in self.members}
+        step = next_step(record, member.keys, reported, locked=self.locked)
         if step is Step.MARK_EXPOSED:
             self.write(record.mark_exposed())
         elif step is Step.DISTRIBUTE:
-            self.made += 1
-            self.write(record.start_rotation(f"k{self.made}"))
-            if self.random.random() < 0.8:  # else it dies between the two
-                one.holds = [record.seals, f"k{self.made}"]
+            self.generated += 1
+            self.write(record.start_rotation(f"k{self.generated}"))
+            if self.rng.random() < 0.8:  # otherwise the leader dies before saving the key
+                member.keys = [record.seals, f"k{self.generated}"]
         elif step is Step.ABORT:
             self.write(record.abort_rotation())
         elif step is Step.ACTIVATE:
             self.write(record.activate_newest())
         elif step is Step.REENCRYPT:
-            old = [at for at, key in enumerate(values) if key != record.seals]
+            old = [index for index, key in enumerate(values) if key != record.seals]
             if old:
-                resealed = list(values)
-                resealed[old[0]] = record.seals
-                self.write(record, tuple(resealed))
+                reencrypted = list(values)
+                reencrypted[old[0]] = record.seals
+                self.write(record, tuple(reencrypted))
             else:
                 self.write(record.finish_rotation())
 
     def change_leader(self) -> None:
-        self.leader = self.random.choice(
-            [one.number for one in self.members.values() if not one.learns]
+        self.leader = self.rng.choice(
+            [member.number for member in self.members.values() if not member.is_learner]
         )
-        self.members[self.leader].knows = len(self.history) - 1
+        self.members[self.leader].position = len(self.history) - 1
 
-    def toggle(self) -> None:
-        if self.random.random() < 0.08:
+    def toggle_autolock(self) -> None:
+        if self.rng.random() < 0.08:
             self.locked = not self.locked
 
     def join(self) -> None:
-        """Given what some manager has that takes itself for the leader; or it gets its vote."""
-        for one in self.members.values():
-            if one.learns:
-                if self.record.ids_in_use <= self.held[one.number]:
-                    one.learns, one.knows = False, len(self.history) - 1
+        """Promote or remove the current learner, or add one with the leader's keys."""
+        for member in self.members.values():
+            if member.is_learner:
+                if self.record.ids_in_use <= self.reported[member.number]:
+                    member.is_learner, member.position = False, len(self.history) - 1
                 else:
-                    del self.members[one.number]
+                    del self.members[member.number]
                 return
         if len(self.members) < 5:
             number = max(self.members) + 1
-            giver = self.members[self.leader]
-            self.members[number] = Member(number, list(giver.holds), len(self.history) - 1, True)
-            self.held[number] = {*giver.holds}
+            leader = self.members[self.leader]
+            self.members[number] = Member(number, list(leader.keys), len(self.history) - 1, True)
+            self.reported[number] = {*leader.keys}
 
     def leave(self) -> None:
         others = [number for number in self.members if number != self.leader]
-        if len(others) > 1 and self.random.random() < 0.2:
-            del self.members[self.random.choice(others)]
+        if len(others) > 1 and self.rng.random() < 0.2:
+            del self.members[self.rng.choice(others)]
 
     def check(self) -> None:
-        """Each one's etcd may be anywhere from what it has seen on: it reads all of that, alone."""
-        for one in self.members.values():
-            if not one.learns:
-                needed = {key for _, values in self.history[one.knows :] for key in values}
-                assert needed <= {*one.holds}, (one, self.record)
+        """Assert that each voter can decrypt every state that its etcd member might have."""
+        for member in self.members.values():
+            if not member.is_learner:
+                needed = {key for _, values in self.history[member.position :] for key in values}
+                assert needed <= {*member.keys}, (member, self.record)
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_whoever_is_left_can_read_what_it_has(seed: int):
-    world = World(Random(seed))
+def test_every_member_can_always_decrypt(seed: int):
+    simulation = Simulation(Random(seed))
     for _ in range(500):
-        world.act()
-        world.check()
+        simulation.act()
+        simulation.check()
 
 
-def test_in_such_a_world_keys_are_replaced():
-    settled: set[str] = set()
+def test_simulation_completes_rotations():
+    stable_keys: set[str] = set()
     for seed in range(10):
-        world = World(Random(seed))
+        simulation = Simulation(Random(seed))
         for _ in range(2_000):
-            world.act()
-        settled |= {f"{seed} {one.newest}" for one, _ in world.history if len(one.ids) == 1}
-    assert len(settled) > 15
+            simulation.act()
+        stable_keys |= {
+            f"{seed} {record.newest}" for record, _ in simulation.history if len(record.ids) == 1
+        }
+    assert len(stable_keys) > 15

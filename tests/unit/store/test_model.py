@@ -1,4 +1,4 @@
-"""The store against a plain dict: every view, index and event, over long random lives."""
+"""Stateful tests that compare the store's views, indexes and events with a dict model."""
 
 import asyncio
 import functools
@@ -36,8 +36,8 @@ from tests.unit.store.changes import (
 )
 
 
-class StoreLife(RuleBasedStateMachine):
-    """One store through updates, batches, failing disks and restarts, and its model beside it."""
+class StoreMachine(RuleBasedStateMachine):
+    """A store and its model, subjected to updates, batches, disk failures and restarts."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -52,7 +52,7 @@ class StoreLife(RuleBasedStateMachine):
     async def open(self) -> None:
         self.store = Store(self.backend, FakeClock())
         await self.store.__aenter__()
-        self.heard = dict(self.model.objects)
+        self.watched = dict(self.model.objects)
         self.watcher = self.store.watch(Select(api.Service), Select(api.Task))
         await self.watcher.__aenter__()
 
@@ -62,35 +62,35 @@ class StoreLife(RuleBasedStateMachine):
 
     @rule(plan=plans)
     def update(self, plan: Plan) -> None:
-        assert self.expected(plan) == self.run(self.succeeds(plan))
+        assert self.apply_to_model(plan) == self.run(self.succeeds(plan))
 
-    @rule(together=st.lists(plans, max_size=5))
-    def batch(self, together: list[Plan]) -> None:
-        expected = [self.expected(plan) for plan in together]
-        changes = [functools.partial(apply_plan, plan) for plan in together]
+    @rule(batch_plans=st.lists(plans, max_size=5))
+    def batch(self, batch_plans: list[Plan]) -> None:
+        expected = [self.apply_to_model(plan) for plan in batch_plans]
+        changes = [functools.partial(apply_plan, plan) for plan in batch_plans]
         results = self.run(self.store.batch(changes))
-        assert expected == [not isinstance(one, SwarmError) for one in results]
+        assert expected == [not isinstance(result, SwarmError) for result in results]
 
     @rule(plan=plans)
-    def the_disk_fails(self, plan: Plan) -> None:
+    def fail_commit(self, plan: Plan) -> None:
         self.backend.failing = True
         assert not self.run(self.succeeds(plan))
         self.backend.failing = False
 
     @rule(plan=plans)
-    def a_transaction_sees_itself(self, plan: Plan) -> None:
+    def read_own_writes(self, plan: Plan) -> None:
         try:
             model = self.model.apply(plan)
         except RejectedError:
             return
 
-        def look(tx: WriteTx) -> None:
+        def check_and_abort(tx: WriteTx) -> None:
             apply_plan(plan, tx)
             assert model == to_model(tx)
             check_indexes(tx, model)
             raise RejectedError
 
-        assert not self.run(self.succeeds(look))
+        assert not self.run(self.succeeds(check_and_abort))
 
     @precondition(lambda self: self.model.objects)
     @rule()
@@ -99,87 +99,93 @@ class StoreLife(RuleBasedStateMachine):
         self.run(self.open())
 
     @invariant()
-    def the_view_is_the_models(self) -> None:
+    def view_matches_model(self) -> None:
         assert self.model == to_model(self.store.view())
         check_indexes(self.store.view(), self.model)
 
     @invariant()
-    def the_events_tell_the_same_story(self) -> None:
-        self.run(self.hear())
-        assert self.model.objects == self.heard
+    def events_match_model(self) -> None:
+        self.run(self.apply_events())
+        assert self.model.objects == self.watched
 
-    def expected(self, plan: Plan) -> bool:
+    def apply_to_model(self, plan: Plan) -> bool:
         try:
             self.model = self.model.apply(plan)
         except RejectedError:
             return False
         return True
 
-    async def succeeds(self, what: Any) -> bool:
-        run = functools.partial(apply_plan, what) if isinstance(what, Plan) else what
+    async def succeeds(self, change: Any) -> bool:
+        run = functools.partial(apply_plan, change) if isinstance(change, Plan) else change
         try:
             await self.store.update(run)
         except SwarmError:
             return False
         return True
 
-    async def hear(self) -> None:
+    async def apply_events(self) -> None:
         if not self.watcher._events:
             return
         for event in await self.watcher.next():
             match event:
-                case Created(object=one):
-                    assert key(one) not in self.heard
-                    self.heard[key(one)] = value(one)
-                case Updated(object=one, old=old):
-                    assert value(old) == self.heard[key(one)]
-                    self.heard[key(one)] = value(one)
-                case Deleted(object=one):
-                    assert value(one) == self.heard.pop(key(one))
+                case Created(object=obj):
+                    assert key(obj) not in self.watched
+                    self.watched[key(obj)] = value(obj)
+                case Updated(object=obj, old=old):
+                    assert value(old) == self.watched[key(obj)]
+                    self.watched[key(obj)] = value(obj)
+                case Deleted(object=obj):
+                    assert value(obj) == self.watched.pop(key(obj))
 
 
-def key(one: Any) -> tuple[str, str]:
-    return ("services" if isinstance(one, api.Service) else "tasks", one.id)
+def key(obj: Any) -> tuple[str, str]:
+    return ("services" if isinstance(obj, api.Service) else "tasks", obj.id)
 
 
-def value(one: Any) -> tuple[str, int]:
-    if isinstance(one, api.Service):
-        return (one.spec.annotations.name, one.spec.replicated.replicas)
-    return (one.service_id, one.slot)
+def value(obj: Any) -> tuple[str, int]:
+    if isinstance(obj, api.Service):
+        return (obj.spec.annotations.name, obj.spec.replicated.replicas)
+    return (obj.service_id, obj.slot)
 
 
 def check_indexes(tx: ReadTx, model: Model) -> None:
-    """Each index finds what a look at every object finds, and each object once."""
-    services = {one: found for (kind, one), found in model.objects.items() if kind == "services"}
-    tasks = {one: found for (kind, one), found in model.objects.items() if kind == "tasks"}
+    """Assert that each index returns the same objects as a full scan, without duplicates."""
+    services = {
+        object_id: state for (kind, object_id), state in model.objects.items() if kind == "services"
+    }
+    tasks = {
+        object_id: state for (kind, object_id), state in model.objects.items() if kind == "tasks"
+    }
     assert (len(services), len(tasks)) == (len(tx.services), len(tx.tasks))
     for name in NAMES:
         lower = name.lower()
-        same = [one for one, (taken, _) in services.items() if taken.lower() == lower]
-        assert sorted(same) == found_ids(tx.services.find(by.name(name)))
-        of_service = [one for one, (service, _) in tasks.items() if service == name]
-        assert sorted(of_service) == found_ids(tx.tasks.find(by.service(name)))
+        named = [object_id for object_id, (other, _) in services.items() if other.lower() == lower]
+        assert sorted(named) == sorted_ids(tx.services.find(by.name(name)))
+        in_service = [object_id for object_id, (service, _) in tasks.items() if service == name]
+        assert sorted(in_service) == sorted_ids(tx.tasks.find(by.service(name)))
         for slot in range(4):
-            in_slot = [one for one, found in tasks.items() if found == (name, slot)]
-            assert sorted(in_slot) == found_ids(tx.tasks.find(by.slot(name, slot)))
+            in_slot = [object_id for object_id, state in tasks.items() if state == (name, slot)]
+            assert sorted(in_slot) == sorted_ids(tx.tasks.find(by.slot(name, slot)))
     for prefix in ("a", "b", IDS[0]):
-        begins = [one for one in tasks if one.startswith(prefix)]
-        assert sorted(begins) == found_ids(tx.tasks.find(by.id_prefix(prefix)))
-    on_node = [one for one, (_, number) in tasks.items() if number % 2]
-    assert sorted(on_node) == found_ids(tx.tasks.find(by.node("n1")))
-    begins = [one for one, (name, _) in services.items() if name.lower().startswith("w")]
-    assert sorted(begins) == found_ids(tx.services.find(by.name_prefix("W")))
+        prefixed = [object_id for object_id in tasks if object_id.startswith(prefix)]
+        assert sorted(prefixed) == sorted_ids(tx.tasks.find(by.id_prefix(prefix)))
+    on_node = [object_id for object_id, (_, number) in tasks.items() if number % 2]
+    assert sorted(on_node) == sorted_ids(tx.tasks.find(by.node("n1")))
+    prefixed = [
+        object_id for object_id, (name, _) in services.items() if name.lower().startswith("w")
+    ]
+    assert sorted(prefixed) == sorted_ids(tx.services.find(by.name_prefix("W")))
 
 
-def found_ids(objects: list[Any]) -> list[str]:
-    return sorted(one.id for one in objects)
+def sorted_ids(objects: list[Any]) -> list[str]:
+    return sorted(obj.id for obj in objects)
 
 
-TestStoreLife = StoreLife.TestCase
-TestStoreLife.settings = settings(max_examples=25, stateful_step_count=25, deadline=None)
+TestStoreMachine = StoreMachine.TestCase
+TestStoreMachine.settings = settings(max_examples=25, stateful_step_count=25, deadline=None)
 
 
-async def test_the_rows_at_rest_are_those_in_memory() -> None:
+async def test_backend_rows_match_tables() -> None:
     backend = MemoryBackend()
     async with Store(backend, FakeClock()) as store:
         await store.update(lambda tx: tx.tasks.create(api.Task(id="a")))

@@ -1,4 +1,4 @@
-"""What `find` finds."""
+"""Tests for store queries."""
 
 from collections.abc import AsyncIterator
 
@@ -11,7 +11,7 @@ from tests.fakes.clock import FakeClock
 from tests.support import builders
 
 
-def using(secret: str, config: str, network: str) -> api.TaskSpec:
+def make_spec(secret: str, config: str, network: str) -> api.TaskSpec:
     container = builders.container(
         secrets=[api.SecretReference(secret_id=secret)],
         configs=[api.ConfigReference(config_id=config)],
@@ -21,7 +21,7 @@ def using(secret: str, config: str, network: str) -> api.TaskSpec:
 
 
 def populate(tx: WriteTx) -> None:
-    spec = using("sec", "cfg", "net")
+    spec = make_spec("sec", "cfg", "net")
     web = builders.service("Web", id="s1", task_spec=spec)
     generic = api.TaskSpec(generic=api.GenericRuntimeSpec(kind="VM"))
     tx.services.create(web)
@@ -88,34 +88,32 @@ CASES: list[tuple[str, Query, set[str]]] = [
 
 
 @pytest.mark.parametrize(("table", "query", "expected"), CASES)
-async def test_find_in_the_tables(
+async def test_find_committed_objects(
     store: Store, table: str, query: Query, expected: set[str]
 ) -> None:
-    found = [one.id for one in getattr(store.view(), table).find(query)]
-    assert expected == set(found)
-    assert len(expected) == len(found)
+    ids = [obj.id for obj in getattr(store.view(), table).find(query)]
+    assert expected == set(ids)
+    assert len(expected) == len(ids)
 
 
 @pytest.mark.parametrize(("table", "query", "expected"), CASES)
-async def test_find_in_a_transaction_that_made_it_all(
-    table: str, query: Query, expected: set[str]
-) -> None:
+async def test_find_uncommitted_objects(table: str, query: Query, expected: set[str]) -> None:
     def change(tx: WriteTx) -> list[str]:
         populate(tx)
-        return [one.id for one in getattr(tx, table).find(query)]
+        return [obj.id for obj in getattr(tx, table).find(query)]
 
     async with Store(MemoryBackend(), FakeClock()) as store:
-        found = await store.update(change)
-    assert expected == set(found)
-    assert len(expected) == len(found)
+        ids = await store.update(change)
+    assert expected == set(ids)
+    assert len(expected) == len(ids)
 
 
-async def test_a_query_that_a_kind_does_not_know_is_our_mistake(store: Store) -> None:
+async def test_unknown_index_raises_value_error(store: Store) -> None:
     with pytest.raises(ValueError, match="services cannot be found by slot"):
         store.view().services.find(by.slot("s1", 1))
 
 
-async def test_counts_what_matches_both(store):
+async def test_count_intersects_two_queries(store):
     is_running = by.task_state(api.TaskState.RUNNING)
     assert 1 == store.view().tasks.count(by.service("s1"), is_running)
     assert 0 == store.view().tasks.count(by.service("s2"), is_running)

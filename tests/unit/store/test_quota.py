@@ -1,4 +1,4 @@
-"""What is refused, and what never is, as the room for the store gets less."""
+"""Tests for write restrictions as the store approaches its quota."""
 
 import pytest
 
@@ -11,8 +11,8 @@ from tests.fakes.clock import FakeClock
 from tests.support import builders
 
 GIB = 1 << 30
-SCARCE = QuotaUsage(quota=100 * GIB).with_used(92 * GIB)
-SPENT = QuotaUsage(quota=100 * GIB).with_used(101 * GIB)
+NEARLY_FULL = QuotaUsage(quota=100 * GIB).with_used(92 * GIB)
+FULL = QuotaUsage(quota=100 * GIB).with_used(101 * GIB)
 
 
 @pytest.mark.parametrize(
@@ -26,58 +26,58 @@ SPENT = QuotaUsage(quota=100 * GIB).with_used(101 * GIB)
         (2_000, QuotaLevel.FULL),
     ],
 )
-def test_how_much_is_left(used: int, level: QuotaLevel):
+def test_level_thresholds(used: int, level: QuotaLevel):
     assert level is QuotaUsage(quota=1_000).with_used(used).level
 
 
-def test_a_room_without_an_end_is_ample():
+def test_unlimited_quota_is_always_ok():
     assert QuotaLevel.OK is UNLIMITED.with_used(1 << 50).level
     assert UNLIMITED is UNLIMITED.with_added(1 << 50)
 
 
-def test_it_is_ample_again_only_with_clearly_more_room_than_it_became_scarce_at():
-    room = QuotaUsage(quota=1_000)
-    seen = [(room := room.with_used(used)).level for used in (900, 880, 870, 869, 890, 900)]
-    scarce, ample = QuotaLevel.NEARLY_FULL, QuotaLevel.OK
-    assert [scarce, scarce, scarce, ample, ample, scarce] == seen
+def test_level_has_hysteresis():
+    usage = QuotaUsage(quota=1_000)
+    levels = [(usage := usage.with_used(used)).level for used in (900, 880, 870, 869, 890, 900)]
+    nearly_full, ok = QuotaLevel.NEARLY_FULL, QuotaLevel.OK
+    assert [nearly_full, nearly_full, nearly_full, ok, ok, nearly_full] == levels
 
 
-def test_what_was_written_since_it_was_measured_counts():
+def test_writes_since_last_measurement_are_counted():
     assert QuotaLevel.NEARLY_FULL is QuotaUsage(quota=1_000).with_used(500).with_added(400).level
 
 
-def test_the_sentence_says_what_is_wrong_and_both_ways_out():
-    said = QuotaUsage(quota=64 << 20).with_used(60 << 20).message
-    assert "60.0 MiB of its 64.0 MiB" in said
-    assert "remove services, configs or secrets" in said
-    assert "--quota-backend-bytes" in said
+def test_message_includes_usage_and_advice():
+    message = QuotaUsage(quota=64 << 20).with_used(60 << 20).message
+    assert "60.0 MiB of its 64.0 MiB" in message
+    assert "remove unused services, configs or secrets" in message
+    assert "--quota-backend-bytes" in message
     assert "" == QuotaUsage(quota=1_000).with_used(10).message
 
 
 @pytest.fixture
 async def store():
-    async with Store(MemoryBackend(), FakeClock()) as opened:
-        yield opened
+    async with Store(MemoryBackend(), FakeClock()) as store:
+        yield store
 
 
-def made(one):
-    return lambda tx: _table(tx, one).create(one)
+def create(obj):
+    return lambda tx: _table(tx, obj).create(obj)
 
 
-def changed(one, change):
+def update(obj, change):
     def run(tx):
-        own = _table(tx, one).copy(one.id)
-        change(own)
-        _table(tx, one).update(own)
+        copy = _table(tx, obj).copy(obj.id)
+        change(copy)
+        _table(tx, obj).update(copy)
 
     return run
 
 
-def _table(tx, one):
-    return getattr(tx, f"{type(one).__name__.lower()}s")
+def _table(tx, obj):
+    return getattr(tx, f"{type(obj).__name__.lower()}s")
 
 
-async def refuses(store: Store, change) -> bool:
+async def is_rejected(store: Store, change) -> bool:
     try:
         await store.update(change)
     except ResourceExhaustedError:
@@ -85,80 +85,80 @@ async def refuses(store: Store, change) -> bool:
     return False
 
 
-async def test_where_room_is_scarce_users_make_nothing(store: Store):
-    store.quota_usage = SCARCE
-    makes = [builders.service(), builders.network(), builders.secret(), builders.config()]
-    assert [True] * 4 == [await refuses(store, made(one)) for one in makes]
+async def test_nearly_full_rejects_new_user_objects(store: Store):
+    store.quota_usage = NEARLY_FULL
+    objects = [builders.service(), builders.network(), builders.secret(), builders.config()]
+    assert [True] * 4 == [await is_rejected(store, create(obj)) for obj in objects]
     assert 0 == store.version
 
 
-async def test_where_room_is_scarce_what_users_have_does_not_grow(store: Store):
+async def test_nearly_full_rejects_growth(store: Store):
     service, config = builders.service(replicas=2), builders.config()
-    for one in (service, config):
-        await store.update(made(one))
-    store.quota_usage = SCARCE
+    for obj in (service, config):
+        await store.update(create(obj))
+    store.quota_usage = NEARLY_FULL
 
-    def label(one) -> None:
-        one.spec.annotations.labels["more"] = "words"
+    def label(obj) -> None:
+        obj.spec.annotations.labels["more"] = "words"
 
-    def scale_up(one) -> None:
-        one.spec.replicated.replicas = 3
+    def scale_up(obj) -> None:
+        obj.spec.replicated.replicas = 3
 
-    def scale_down(one) -> None:
-        one.spec.replicated.replicas = 1
+    def scale_down(obj) -> None:
+        obj.spec.replicated.replicas = 1
 
-    assert await refuses(store, changed(service, label))
-    assert await refuses(store, changed(config, label))
-    assert await refuses(store, changed(service, scale_up))
-    assert not await refuses(store, changed(service, scale_down))
-
-
-async def test_where_room_is_scarce_a_service_goes_back_to_what_it_was(store: Store):
-    was = builders.service(labels={"many": "words, and more of them"})
-    now = builders.service()
-    now.previous_spec.CopyFrom(was.spec)
-    await store.update(made(now))
-    store.quota_usage = SCARCE
-
-    def roll_back(one) -> None:
-        one.spec.CopyFrom(one.previous_spec)
-        one.ClearField("previous_spec")
-
-    assert not await refuses(store, changed(now, roll_back))
+    assert await is_rejected(store, update(service, label))
+    assert await is_rejected(store, update(config, label))
+    assert await is_rejected(store, update(service, scale_up))
+    assert not await is_rejected(store, update(service, scale_down))
 
 
-async def test_where_room_is_scarce_tasks_go_on(store: Store):
+async def test_nearly_full_allows_rollback(store: Store):
+    previous = builders.service(labels={"many": "words, and more of them"})
+    current = builders.service()
+    current.previous_spec.CopyFrom(previous.spec)
+    await store.update(create(current))
+    store.quota_usage = NEARLY_FULL
+
+    def roll_back(obj) -> None:
+        obj.spec.CopyFrom(obj.previous_spec)
+        obj.ClearField("previous_spec")
+
+    assert not await is_rejected(store, update(current, roll_back))
+
+
+async def test_nearly_full_allows_tasks_nodes_and_deletions(store: Store):
     task, config = builders.task(), builders.config()
-    await store.update(made(task))
-    await store.update(made(config))
-    store.quota_usage = SCARCE
+    await store.update(create(task))
+    await store.update(create(config))
+    store.quota_usage = NEARLY_FULL
 
-    def says(one) -> None:
-        one.status.message = "a long story " * 20
+    def set_message(obj) -> None:
+        obj.status.message = "a long story " * 20
 
-    assert not await refuses(store, changed(task, says))
-    assert not await refuses(store, made(builders.task()))
-    assert not await refuses(store, made(builders.node()))
-    assert not await refuses(store, lambda tx: tx.configs.delete(config.id))
+    assert not await is_rejected(store, update(task, set_message))
+    assert not await is_rejected(store, create(builders.task()))
+    assert not await is_rejected(store, create(builders.node()))
+    assert not await is_rejected(store, lambda tx: tx.configs.delete(config.id))
 
 
-async def test_where_room_is_spent_no_task_is_made_and_those_there_go_on(store: Store):
+async def test_full_rejects_new_tasks_but_allows_updates(store: Store):
     task = builders.task()
-    await store.update(made(task))
-    store.quota_usage = SPENT
+    await store.update(create(task))
+    store.quota_usage = FULL
 
-    def ends(one) -> None:
-        one.status.state = api.TaskState.FAILED
-        one.status.err = "why it did"
+    def fail(obj) -> None:
+        obj.status.state = api.TaskState.FAILED
+        obj.status.err = "exit status 1"
 
-    assert await refuses(store, made(builders.task()))
-    assert not await refuses(store, changed(task, ends))
-    assert not await refuses(store, lambda tx: tx.tasks.delete(task.id))
+    assert await is_rejected(store, create(builders.task()))
+    assert not await is_rejected(store, update(task, fail))
+    assert not await is_rejected(store, lambda tx: tx.tasks.delete(task.id))
 
 
-async def test_one_refusal_leaves_the_others_of_its_batch(store: Store):
+async def test_rejection_does_not_affect_rest_of_batch(store: Store):
     task = builders.task()
-    store.quota_usage = SCARCE
-    refused, taken = await store.batch([made(builders.config()), made(task)])
-    assert isinstance(refused, ResourceExhaustedError)
-    assert task.id == taken.id
+    store.quota_usage = NEARLY_FULL
+    rejected, accepted = await store.batch([create(builders.config()), create(task)])
+    assert isinstance(rejected, ResourceExhaustedError)
+    assert task.id == accepted.id

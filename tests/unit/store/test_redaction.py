@@ -1,4 +1,4 @@
-"""Nothing secret is shown where an object is shown to people."""
+"""Tests for redacting sensitive fields."""
 
 from typing import Any
 
@@ -19,7 +19,7 @@ def container() -> api.ContainerSpec:
     )
 
 
-def with_secrets() -> list[Any]:
+def make_sensitive_objects() -> list[Any]:
     service = builders.service(container_spec=container())
     service.previous_spec.CopyFrom(service.spec)
     keys = [api.EncryptionKey(key=SECRET)]
@@ -41,18 +41,20 @@ def with_secrets() -> list[Any]:
     ]
 
 
-@pytest.mark.parametrize("one", with_secrets(), ids=lambda one: type(one).__name__.lower())
-def test_nothing_of_it_is_left_and_the_object_itself_stays_as_it_was(one: Any) -> None:
-    before = one.SerializeToString()
+@pytest.mark.parametrize(
+    "obj", make_sensitive_objects(), ids=lambda obj: type(obj).__name__.lower()
+)
+def test_secrets_are_removed_without_modifying_original(obj: Any) -> None:
+    before = obj.SerializeToString()
     assert SECRET in before
-    assert SECRET not in redact(one).SerializeToString()
-    assert before == one.SerializeToString()
+    assert SECRET not in redact(obj).SerializeToString()
+    assert before == obj.SerializeToString()
 
 
-def test_what_is_no_secret_stays() -> None:
+def test_other_fields_are_kept() -> None:
     service = builders.service("web", container_spec=container())
-    shown = redact(service)
-    assert "web" == shown.spec.annotations.name
-    assert ["TOKEN=REDACTED", "EMPTY=REDACTED"] == list(shown.spec.task.container.env)
+    redacted = redact(service)
+    assert "web" == redacted.spec.annotations.name
+    assert ["TOKEN=REDACTED", "EMPTY=REDACTED"] == list(redacted.spec.task.container.env)
     node = builders.node()
     assert redact(node) is node

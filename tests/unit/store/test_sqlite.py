@@ -1,4 +1,4 @@
-"""The SQLite file: private, whole after any kill, refused untouched when damaged."""
+"""Tests for the SQLite backend's permissions, durability and corruption handling."""
 
 import asyncio
 import random
@@ -33,7 +33,7 @@ def create(task: api.Task) -> Callable[[WriteTx], api.Task]:
 
 
 async def fill(path: Path, count: int = TASKS) -> api.StoreSnapshot:
-    """A file with so many tasks, made in several commits, closed cleanly."""
+    """Write `count` tasks in several commits, and close the store cleanly."""
     async with Store(SqliteBackend(path), FakeClock()) as store:
         for _ in range(count // 20):
             await store.batch([create(builders.task()) for _ in range(20)])
@@ -45,7 +45,7 @@ async def read(path: Path) -> api.StoreSnapshot:
         return store_helpers.dump_store(store)
 
 
-async def test_the_file_is_private_to_its_owner(path: Path) -> None:
+async def test_files_are_private(path: Path) -> None:
     async with Store(SqliteBackend(path), FakeClock()) as store:
         await store.update(create(builders.task()))
         files = list(path.parent.glob("swarm.db*"))
@@ -53,12 +53,12 @@ async def test_the_file_is_private_to_its_owner(path: Path) -> None:
         assert {0o600} == {stat.S_IMODE(file.stat().st_mode) for file in files}
 
 
-async def test_a_commit_is_in_the_file_before_update_returns(path: Path) -> None:
+async def test_commit_is_written_before_update_returns(path: Path) -> None:
     async with Store(SqliteBackend(path), FakeClock()) as store:
         task = await store.update(create(builders.task()))
-        with sqlite3.connect(path) as other:
-            rows = other.execute("SELECT kind, id, version, data FROM objects").fetchall()
-        other.close()
+        with sqlite3.connect(path) as connection:
+            rows = connection.execute("SELECT kind, id, version, data FROM objects").fetchall()
+        connection.close()
     assert [("task", task.id, 1, task.SerializeToString())] == rows
 
 
@@ -74,9 +74,9 @@ async def test_every_commit_is_synced(path: Path) -> None:
     assert ["wal", 2] == pragmas
 
 
-async def refused(path: Path) -> CorruptStateError:
+async def assert_corrupt(path: Path) -> CorruptStateError:
     before = {file: file.read_bytes() for file in path.parent.glob("swarm.db") if file.is_file()}
-    with pytest.raises(CorruptStateError, match="nothing in it was changed") as raised:
+    with pytest.raises(CorruptStateError, match="was not modified") as raised:
         await read(path)
     assert str(path) in str(raised.value)
     assert before == {file: file.read_bytes() for file in before}
@@ -84,32 +84,32 @@ async def refused(path: Path) -> CorruptStateError:
 
 
 @pytest.mark.parametrize("size", [0, 1, 512, 4096, 8192, 20_000])
-async def test_a_truncated_file_is_refused_and_left_alone(path: Path, size: int) -> None:
+async def test_truncated_file_is_rejected_unmodified(path: Path, size: int) -> None:
     await fill(path)
     assert path.stat().st_size > size
     with path.open("r+b") as file:
         file.truncate(size)
-    await refused(path)
+    await assert_corrupt(path)
 
 
 @pytest.mark.parametrize("content", [b"", b"\0" * 10_000, b"not a database" * 1000])
-async def test_another_file_is_refused_and_left_alone(path: Path, content: bytes) -> None:
+async def test_non_database_file_is_rejected_unmodified(path: Path, content: bytes) -> None:
     path.write_bytes(content)
-    await refused(path)
+    await assert_corrupt(path)
 
 
-async def test_a_database_of_someone_else_is_refused_and_left_alone(path: Path) -> None:
-    with sqlite3.connect(path) as other:
-        other.execute("CREATE TABLE objects (kind)")
-    other.close()
-    assert "not a swarmd store" in str(await refused(path))
+async def test_foreign_database_is_rejected_unmodified(path: Path) -> None:
+    with sqlite3.connect(path) as connection:
+        connection.execute("CREATE TABLE objects (kind)")
+    connection.close()
+    assert "not a swarmd store" in str(await assert_corrupt(path))
 
 
-async def test_a_file_that_went_while_its_log_stayed_is_refused(path: Path) -> None:
+async def test_wal_without_database_is_rejected(path: Path) -> None:
     await fill(path)
-    path.with_name("swarm.db-wal").write_bytes(b"what the file did not have yet")
+    path.with_name("swarm.db-wal").write_bytes(b"pages that were never checkpointed")
     path.unlink()
-    assert "is missing" in str(await refused(path))
+    assert "is missing" in str(await assert_corrupt(path))
     assert not path.exists()
 
 
@@ -126,37 +126,35 @@ async def test_a_file_that_went_while_its_log_stayed_is_refused(path: Path) -> N
         ("DROP TABLE objects", "no such table"),
     ],
 )
-async def test_a_wrong_row_is_refused_and_left_alone(
-    path: Path, statement: str, reason: str
-) -> None:
+async def test_corrupt_row_is_rejected_unmodified(path: Path, statement: str, reason: str) -> None:
     await fill(path)
-    with sqlite3.connect(path) as other:
-        other.execute(statement)
-    other.close()
-    assert reason in str(await refused(path))
+    with sqlite3.connect(path) as connection:
+        connection.execute(statement)
+    connection.close()
+    assert reason in str(await assert_corrupt(path))
 
 
 @pytest.mark.parametrize(
     ("row", "reason"),
     [
         (Row("task", "x", 1, b"\xff\xff"), "task x cannot be read"),
-        (Row("task", "x", 1, api.Task(id="y").SerializeToString()), "does not belong there"),
-        (Row("task", "x", 9, api.Task(id="x").SerializeToString()), "does not belong there"),
+        (Row("task", "x", 1, api.Task(id="y").SerializeToString()), "has an invalid ID"),
+        (Row("task", "x", 9, api.Task(id="x").SerializeToString()), "has an invalid version"),
     ],
 )
-async def test_a_row_that_is_no_object_is_refused(path: Path, row: Row, reason: str) -> None:
+async def test_invalid_object_is_rejected(path: Path, row: Row, reason: str) -> None:
     backend = SqliteBackend(path)
     await backend.load()
     await backend.commit(1, [row])
     await backend.close()
-    assert reason in str(await refused(path))
+    assert reason in str(await assert_corrupt(path))
 
 
-async def test_a_newer_schema_is_refused_with_what_to_do(path: Path) -> None:
+async def test_newer_schema_is_rejected(path: Path) -> None:
     await fill(path)
-    with sqlite3.connect(path) as other:
-        other.execute("PRAGMA user_version = 99")
-    other.close()
+    with sqlite3.connect(path) as connection:
+        connection.execute("PRAGMA user_version = 99")
+    connection.close()
     with pytest.raises(CannotBootError, match="written by a newer swarmd"):
         await read(path)
 
@@ -165,36 +163,36 @@ async def test_a_newer_schema_is_refused_with_what_to_do(path: Path) -> None:
     max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )
 @given(seed=st.integers(0, 2**32 - 1))
-def test_any_damaged_byte_is_refused_or_does_no_harm(tmp_path: Path, seed: int) -> None:
-    chance = random.Random(seed)
+def test_any_flipped_bit_is_detected_or_harmless(tmp_path: Path, seed: int) -> None:
+    rng = random.Random(seed)
     path = tmp_path / f"{seed}" / "swarm.db"
     path.parent.mkdir(exist_ok=True)
     path.unlink(missing_ok=True)
-    whole = asyncio.run(fill(path))
+    expected = asyncio.run(fill(path))
     damaged = bytearray(path.read_bytes())
-    damaged[chance.randrange(len(damaged))] ^= 1 << chance.randrange(8)
+    damaged[rng.randrange(len(damaged))] ^= 1 << rng.randrange(8)
     path.write_bytes(damaged)
     try:
-        assert whole == asyncio.run(read(path))
+        assert expected == asyncio.run(read(path))
     except (CorruptStateError, CannotBootError):
         assert damaged == path.read_bytes()
 
 
-async def test_a_place_that_cannot_be_written_is_refused_in_one_sentence(tmp_path: Path) -> None:
+async def test_unwritable_path_is_reported(tmp_path: Path) -> None:
     file = tmp_path / "file"
     file.touch()
     with pytest.raises(CannotBootError, match=r"cannot open the store .*/file/swarm\.db"):
         await read(file / "swarm.db")
     with pytest.raises(CannotBootError, match="No such file or directory"):
         await read(tmp_path / "nowhere" / "swarm.db")
-    with pytest.raises(CannotBootError, match="check that swarmd may write there"):
+    with pytest.raises(CannotBootError, match="check that swarmd has write access"):
         await read(tmp_path)
 
 
-async def test_a_full_disk_fails_the_writer_and_later_writes_try_again(path: Path) -> None:
+async def test_writes_fail_on_full_disk_and_then_recover(path: Path) -> None:
     backend = SqliteBackend(path)
     async with Store(backend, FakeClock()) as store:
-        kept = await store.update(create(builders.task()))
+        task = await store.update(create(builders.task()))
         assert backend._connection is not None
         (pages,) = backend._connection.execute("PRAGMA page_count").fetchone()
         backend._connection.execute(f"PRAGMA max_page_count = {pages}")
@@ -202,32 +200,32 @@ async def test_a_full_disk_fails_the_writer_and_later_writes_try_again(path: Pat
         with pytest.raises(ResourceExhaustedError, match="disk is full") as raised:
             await store.update(lambda tx: tx.configs.create(large))
         assert str(path) in str(raised.value)
-        assert [kept] == store.view().tasks.find()
+        assert [task] == store.view().tasks.find()
         assert 0 == len(store.view().configs)
         backend._connection.execute("PRAGMA max_page_count = 100000")
         await store.update(lambda tx: tx.configs.create(large))
-        whole = store_helpers.dump_store(store)
-    assert whole == await read(path)
+        expected = store_helpers.dump_store(store)
+    assert expected == await read(path)
 
 
-async def test_a_lost_connection_is_made_anew(path: Path) -> None:
+async def test_closed_connection_is_reopened(path: Path) -> None:
     backend = SqliteBackend(path)
     async with Store(backend, FakeClock()) as store:
         assert backend._connection is not None
-        await backend._call(backend._connection.close)
+        await backend._run_in_thread(backend._connection.close)
         with pytest.raises(SwarmError, match="nothing was changed"):
             await store.update(create(builders.task()))
         await store.update(create(builders.task()))
         assert 1 == len(store.view().tasks)
 
 
-async def test_a_stale_half_made_file_is_made_again(path: Path) -> None:
+async def test_stale_temporary_file_is_replaced(path: Path) -> None:
     path.with_name("swarm.db.new").write_bytes(b"half")
     await fill(path)
     assert not path.with_name("swarm.db.new").exists()
 
 
-async def test_a_reader_beside_it_does_not_stop_the_writer(path: Path) -> None:
+async def test_concurrent_reader_does_not_block_writer(path: Path) -> None:
     async with Store(SqliteBackend(path), FakeClock()) as store:
         await store.update(create(builders.task()))
         reader = sqlite3.connect(path)
@@ -259,7 +257,7 @@ asyncio.run(main())
 
 
 @pytest.mark.parametrize("acknowledged", [1, 40, 700])
-async def test_what_a_killed_process_acknowledged_is_there(path: Path, acknowledged: int) -> None:
+async def test_acknowledged_writes_survive_sigkill(path: Path, acknowledged: int) -> None:
     process = await asyncio.create_subprocess_exec(
         sys.executable, "-c", WRITER, str(path), stdout=asyncio.subprocess.PIPE
     )

@@ -1,4 +1,4 @@
-"""What a change may do, what it sees of its own writes, and what it is refused."""
+"""Tests for reads, writes and constraints within a transaction."""
 
 import pytest
 
@@ -13,7 +13,7 @@ from swarmd.store import Store, WriteTx, by
 from tests.support import builders
 
 
-async def test_a_copy_is_ours_and_does_not_touch_what_is_stored(store: Store) -> None:
+async def test_modifying_copy_does_not_affect_stored_object(store: Store) -> None:
     node = await store.update(lambda tx: tx.nodes.create(builders.node("a")))
 
     def change(tx: WriteTx) -> None:
@@ -23,13 +23,13 @@ async def test_a_copy_is_ours_and_does_not_touch_what_is_stored(store: Store) ->
     assert "a" == node.description.hostname
 
 
-async def test_a_stored_message_is_refused_as_its_own_update(store: Store) -> None:
+async def test_in_place_update_is_rejected(store: Store) -> None:
     node = await store.update(lambda tx: tx.nodes.create(builders.node()))
     with pytest.raises(AssertionError, match="copy it first"):
         await store.update(lambda tx: tx.nodes.update(node))
 
 
-async def test_an_update_of_something_changed_meanwhile_is_out_of_sequence(store: Store) -> None:
+async def test_stale_update_is_out_of_sequence(store: Store) -> None:
     node = await store.update(lambda tx: tx.nodes.create(builders.node()))
     stale = api.Node()
     stale.CopyFrom(node)
@@ -39,17 +39,17 @@ async def test_an_update_of_something_changed_meanwhile_is_out_of_sequence(store
 
 
 @pytest.mark.parametrize("verb", ["copy", "delete"])
-async def test_what_is_not_there_is_not_found(store: Store, verb: str) -> None:
+async def test_missing_object_raises_not_found(store: Store, verb: str) -> None:
     with pytest.raises(NotFoundError, match="node x not found"):
         await store.update(lambda tx: getattr(tx.nodes, verb)("x"))
 
 
-async def test_an_update_of_what_is_not_there_is_not_found(store: Store) -> None:
+async def test_update_of_missing_object_raises_not_found(store: Store) -> None:
     with pytest.raises(NotFoundError):
         await store.update(lambda tx: tx.nodes.update(builders.node()))
 
 
-async def test_an_id_is_taken_once(store: Store) -> None:
+async def test_duplicate_id_is_rejected(store: Store) -> None:
     node = await store.update(lambda tx: tx.nodes.create(builders.node()))
     with pytest.raises(AlreadyExistsError):
         await store.update(lambda tx: tx.nodes.create(builders.node(id=node.id)))
@@ -58,7 +58,7 @@ async def test_an_id_is_taken_once(store: Store) -> None:
 @pytest.mark.parametrize(
     "kind", ["service", "network", "secret", "config", "cluster", "extension", "volume"]
 )
-async def test_names_are_unique_without_case(store: Store, kind: str) -> None:
+async def test_names_are_unique_ignoring_case(store: Store, kind: str) -> None:
     build = getattr(builders, kind)
     await store.update(lambda tx: getattr(tx, f"{kind}s").create(build("Web")))
     with pytest.raises(NameConflictError, match=f"name conflicts .* {kind} web"):
@@ -80,7 +80,7 @@ async def test_nodes_and_tasks_may_share_a_name(store: Store) -> None:
     assert (2, 2) == (len(view.nodes.find(by.name("same"))), len(view.tasks.find(by.name("same"))))
 
 
-async def test_a_rename_frees_the_old_name_and_takes_the_new(store: Store) -> None:
+async def test_rename_releases_old_name_and_claims_new(store: Store) -> None:
     service = await store.update(lambda tx: tx.services.create(builders.service("old")))
 
     def rename(tx: WriteTx) -> None:
@@ -92,11 +92,11 @@ async def test_a_rename_frees_the_old_name_and_takes_the_new(store: Store) -> No
             tx.services.create(builders.service("new"))
 
     await store.update(rename)
-    names = {one.spec.annotations.name for one in store.view().services.find()}
+    names = {obj.spec.annotations.name for obj in store.view().services.find()}
     assert {"old", "new"} == names
 
 
-async def test_a_deleted_name_is_free_in_the_same_transaction(store: Store) -> None:
+async def test_deleted_name_can_be_reused_in_same_transaction(store: Store) -> None:
     service = await store.update(lambda tx: tx.services.create(builders.service("web")))
 
     def replace(tx: WriteTx) -> api.Service:
@@ -107,7 +107,7 @@ async def test_a_deleted_name_is_free_in_the_same_transaction(store: Store) -> N
     assert [new] == store.view().services.find(by.name("web"))
 
 
-async def test_a_refused_create_that_is_caught_claims_no_name(store: Store) -> None:
+async def test_failed_create_does_not_claim_name(store: Store) -> None:
     service = await store.update(lambda tx: tx.services.create(builders.service("web")))
 
     def change(tx: WriteTx) -> None:
@@ -119,7 +119,7 @@ async def test_a_refused_create_that_is_caught_claims_no_name(store: Store) -> N
     assert 2 == len(store.view().services)
 
 
-async def test_a_rolled_back_claim_of_a_name_is_given_up(store: Store) -> None:
+async def test_rollback_releases_name(store: Store) -> None:
     def fail(tx: WriteTx) -> None:
         tx.services.create(builders.service("web"))
         raise NotFoundError("x", "y")
@@ -132,28 +132,28 @@ async def test_a_rolled_back_claim_of_a_name_is_given_up(store: Store) -> None:
     assert second is None
 
 
-async def test_a_transaction_sees_its_own_writes(store: Store) -> None:
-    kept, gone, moved = [builders.task(node_id="n1") for _ in range(3)]
-    changes = [lambda tx, t=t: tx.tasks.create(t).id for t in (kept, gone, moved)]
+async def test_transaction_reads_its_own_writes(store: Store) -> None:
+    kept, deleted, moved = [builders.task(node_id="n1") for _ in range(3)]
+    changes = [lambda tx, t=t: tx.tasks.create(t).id for t in (kept, deleted, moved)]
     await store.batch(changes)
 
     def change(tx: WriteTx) -> None:
-        tx.tasks.delete(gone.id)
+        tx.tasks.delete(deleted.id)
         task = tx.tasks.copy(moved.id)
         task.node_id = "n2"
         tx.tasks.update(task)
         new = tx.tasks.create(builders.task(node_id="n1"))
-        assert {kept.id, new.id} == {one.id for one in tx.tasks.find(by.node("n1"))}
+        assert {kept.id, new.id} == {obj.id for obj in tx.tasks.find(by.node("n1"))}
         assert [task] == tx.tasks.find(by.node("n2"))
-        assert {kept.id, moved.id, new.id} == {one.id for one in tx.tasks.find()}
+        assert {kept.id, moved.id, new.id} == {obj.id for obj in tx.tasks.find()}
         assert 3 == len(tx.tasks)
-        assert tx.tasks.get(gone.id) is None
+        assert tx.tasks.get(deleted.id) is None
 
     await store.update(change)
     assert 3 == len(store.view().tasks)
 
 
-async def test_created_and_deleted_in_one_transaction_leaves_nothing(store: Store) -> None:
+async def test_create_then_delete_leaves_no_object(store: Store) -> None:
     def change(tx: WriteTx) -> None:
         tx.tasks.delete(tx.tasks.create(builders.task()).id)
 
@@ -161,7 +161,7 @@ async def test_created_and_deleted_in_one_transaction_leaves_nothing(store: Stor
     assert 0 == len(store.view().tasks)
 
 
-async def test_updated_twice_in_one_transaction_keeps_the_last(store: Store) -> None:
+async def test_last_update_wins(store: Store) -> None:
     node = await store.update(lambda tx: tx.nodes.create(builders.node("a")))
 
     def change(tx: WriteTx) -> None:
@@ -171,11 +171,11 @@ async def test_updated_twice_in_one_transaction_keeps_the_last(store: Store) -> 
             tx.nodes.update(copy)
 
     await store.update(change)
-    assert ["c"] == [one.description.hostname for one in store.view().nodes.find()]
+    assert ["c"] == [obj.description.hostname for obj in store.view().nodes.find()]
     assert [] == store.view().nodes.find(by.name("b"))
 
 
-async def test_a_transaction_is_over_with_its_change(store: Store) -> None:
+async def test_transaction_is_unusable_after_change_returns(store: Store) -> None:
     tx = await store.update(lambda tx: tx)
-    with pytest.raises(AssertionError, match="ends with its change"):
+    with pytest.raises(AssertionError, match="used after its change returned"):
         tx.tasks.create(builders.task())

@@ -1,4 +1,4 @@
-"""A store that a newer swarmd wrote to: what is not known here is kept as it came."""
+"""Tests that data written by a newer swarmd is preserved."""
 
 from typing import Any
 
@@ -23,46 +23,44 @@ from tests.unit.store.conftest import Reopen
 SIDECAR = Row("sidecar", "s1", 1, b"\x0a\x02s1\xff any bytes\x00 at all")
 
 
-async def holding(backend: Backend, *rows: Row) -> Backend:
-    """Has these rows, as another swarmd left them."""
-    loaded = await backend.load()
-    await backend.commit(loaded.version + 1, rows)
+async def seed_backend(backend: Backend, *rows: Row) -> Backend:
+    """Write rows directly to the backend, as another version of swarmd would."""
+    snapshot = await backend.load()
+    await backend.commit(snapshot.version + 1, rows)
     await backend.close()
     return backend
 
 
-async def test_a_store_with_a_kind_of_a_newer_version_works_and_keeps_it(
-    reopen: Reopen, clock: FakeClock
-) -> None:
-    await holding(reopen(), SIDECAR)
+async def test_unknown_kind_survives_writes_and_restart(reopen: Reopen, clock: FakeClock) -> None:
+    await seed_backend(reopen(), SIDECAR)
     async with Store(reopen(), clock) as store:
-        made = await store.update(lambda tx: tx.secrets.create(builders.secret("key")))
-        async with store.freeze() as everything:
-            assert SIDECAR in everything.rows
+        secret = await store.update(lambda tx: tx.secrets.create(builders.secret("key")))
+        async with store.freeze() as snapshot:
+            assert SIDECAR in snapshot.rows
     async with Store(reopen(), clock) as store:
-        assert made.id == store.view().secrets.find()[0].id
+        assert secret.id == store.view().secrets.find()[0].id
         assert [SIDECAR] == store.unknown_rows
 
 
-async def test_a_backup_takes_it_along_and_a_restored_cluster_has_it(clock: FakeClock) -> None:
-    async with Store(await holding(MemoryBackend(), SIDECAR), clock) as store:
+async def test_unknown_kind_survives_backup_and_restore(clock: FakeClock) -> None:
+    async with Store(await seed_backend(MemoryBackend(), SIDECAR), clock) as store:
         await store.update(lambda tx: tx.clusters.create(rooted_cluster()))
-        taken = backup.take_snapshot(store, clock.now())
-    parts = [part.SerializeToString() for part in backup.iter_parts(taken)]
-    unpacked = backup.unpack(parts, "the file")
-    assert SIDECAR in unpacked.rows
-    assert 1 == unpacked.info.counts["sidecar"]
-    before = Snapshot(unpacked.info.version, unpacked.rows)
+        snapshot = backup.take_snapshot(store, clock.now())
+    parts = [part.SerializeToString() for part in backup.iter_parts(snapshot)]
+    contents = backup.unpack(parts, "the file")
+    assert SIDECAR in contents.rows
+    assert 1 == contents.info.counts["sidecar"]
+    before = Snapshot(contents.info.version, contents.rows)
     assert SIDECAR in take_over(before, "me", clock.now(), "the file").store.rows
 
 
-async def test_it_is_nothing_that_does_not_fit() -> None:
-    loaded = Snapshot(1, [SIDECAR])
-    assert "sidecar" not in " ".join(find_inconsistencies(loaded))
-    assert "sidecar" not in decode_objects(loaded, "")
+async def test_consistency_check_ignores_unknown_kind() -> None:
+    snapshot = Snapshot(1, [SIDECAR])
+    assert "sidecar" not in " ".join(find_inconsistencies(snapshot))
+    assert "sidecar" not in decode_objects(snapshot, "")
 
 
-async def test_a_follower_takes_what_a_newer_leader_writes() -> None:
+async def test_follower_replicates_unknown_kind() -> None:
     contents, changed = Contents(), SIDECAR._replace(version=2, data=b"more")
     assert contents.apply(SIDECAR, "") is None
     assert contents.apply(changed, "") is None
@@ -72,96 +70,100 @@ async def test_a_follower_takes_what_a_newer_leader_writes() -> None:
 
 
 @given(
-    had=st.dictionaries(st.sampled_from("abc"), st.integers(1, 3)),
-    has=st.dictionaries(st.sampled_from("abc"), st.integers(1, 3)),
+    old=st.dictionaries(st.sampled_from("abc"), st.integers(1, 3)),
+    new=st.dictionaries(st.sampled_from("abc"), st.integers(1, 3)),
 )
-async def test_a_follower_that_was_too_far_behind_ends_with_exactly_what_there_is(
-    had: dict[str, int], has: dict[str, int]
-) -> None:
-    def loaded(versions: dict[str, int]) -> Snapshot:
-        rows = [SIDECAR._replace(id=one, version=at) for one, at in versions.items()]
+async def test_applying_diff_reproduces_snapshot(old: dict[str, int], new: dict[str, int]) -> None:
+    def make_snapshot(versions: dict[str, int]) -> Snapshot:
+        rows = [
+            SIDECAR._replace(id=object_id, version=version)
+            for object_id, version in versions.items()
+        ]
         rows += [
-            Row("secret", one, at, api.Secret(id=one, meta=_at(at)).SerializeToString())
-            for one, at in versions.items()
+            Row(
+                "secret",
+                object_id,
+                version,
+                api.Secret(id=object_id, meta=_make_meta(version)).SerializeToString(),
+            )
+            for object_id, version in versions.items()
         ]
         return Snapshot(3, rows)
 
     contents = Contents()
-    await contents.fill(loaded(had), "")
-    change: Change = contents.diff(loaded(has))
+    await contents.fill(make_snapshot(old), "")
+    change: Change = contents.diff(make_snapshot(new))
     for row in change.rows:
         contents.apply(row, "")
-    assert sorted(loaded(has).rows) == sorted(contents.snapshot(3).rows)
-    assert not contents.diff(loaded(has)).rows
+    assert sorted(make_snapshot(new).rows) == sorted(contents.snapshot(3).rows)
+    assert not contents.diff(make_snapshot(new)).rows
 
 
-def _at(version: int) -> api.Meta:
+def _make_meta(version: int) -> api.Meta:
     return api.Meta(version=api.Version(index=version))
 
 
-def manager(name: str, *reads: str) -> api.Node:
-    made = builders.node(name, role=api.NodeRole.MANAGER)
-    for kind in reads:
-        made.description.engine.plugins.add(type=kinds.PLUGIN, name=kind)
-    return made
+def manager(name: str, *supported_kinds: str) -> api.Node:
+    node = builders.node(name, role=api.NodeRole.MANAGER)
+    for kind in supported_kinds:
+        node.description.engine.plugins.add(type=kinds.PLUGIN, name=kind)
+    return node
 
 
 @pytest.fixture
 def sidecar(monkeypatch: pytest.MonkeyPatch) -> str:
-    """A kind that came with a later release."""
+    """Register a kind that was introduced in a later release."""
     monkeypatch.setitem(kinds.SINCE, "sidecar", "0.2.0")
     return "sidecar"
 
 
-def transaction(*managers: api.Node) -> WriteTx:
-    """Over a store that has sidecars too."""
+def make_transaction(*managers: api.Node) -> WriteTx:
+    """Return a transaction on a store that also has a sidecar table."""
     kind = Kind("sidecar", "sidecars", api.Config, {}, unique=None)
     tables: dict[str, Table[Any]] = {**Contents().tables, kind.name: Table(kind)}
-    for one in managers:
-        tables["node"].put(one)
+    for node in managers:
+        tables["node"].put(node)
     return WriteTx(tables, api.Meta())
 
 
-def make_one(tx: Any) -> api.Config:
-    made: api.Config = tx.sidecars.create(api.Config(id="s1"))
-    return made
+def create_sidecar(tx: Any) -> api.Config:
+    config: api.Config = tx.sidecars.create(api.Config(id="s1"))
+    return config
 
 
-def test_a_new_kind_is_not_written_while_a_manager_is_too_old_to_read_it(sidecar: str) -> None:
-    tx = transaction(manager("a", sidecar), manager("b"), manager("c"))
+def test_new_kind_is_rejected_while_a_manager_is_too_old(sidecar: str) -> None:
+    tx = make_transaction(manager("a", sidecar), manager("b"), manager("c"))
     with pytest.raises(FailedPreconditionError, match=r"needs swarmd 0\.2\.0 .*: upgrade b, c$"):
-        tx.run(make_one)
+        tx.run(create_sidecar)
     assert not tx.rows
 
 
-def test_a_new_kind_is_written_once_every_manager_reads_it(sidecar: str) -> None:
+def test_new_kind_is_accepted_once_all_managers_support_it(sidecar: str) -> None:
     upgraded = api.NodeDescription()
     kinds.describe(upgraded)
-    assert sidecar in [one.name for one in upgraded.engine.plugins]
-    both = transaction(manager("a", sidecar), manager("b", sidecar), builders.node("worker"))
-    assert "s1" == both.run(make_one).id
-    alone = transaction(manager("a"))
-    assert "s1" == alone.run(make_one).id
+    assert sidecar in [plugin.name for plugin in upgraded.engine.plugins]
+    both = make_transaction(manager("a", sidecar), manager("b", sidecar), builders.node("worker"))
+    assert "s1" == both.run(create_sidecar).id
+    single = make_transaction(manager("a"))
+    assert "s1" == single.run(create_sidecar).id
 
 
-def test_every_kind_says_since_when_it_exists() -> None:
+def test_every_kind_has_a_minimum_version() -> None:
     assert KIND_BY_NAME.keys() <= kinds.SINCE.keys()
 
 
-async def test_a_field_of_a_newer_version_survives_a_change(
-    reopen: Reopen, clock: FakeClock
-) -> None:
-    field = b"\xaa\x3e\x05later"  # number 997, text
-    one = builders.secret("key")
-    await holding(reopen(), Row("secret", one.id, 0, one.SerializeToString() + field))
+async def test_unknown_field_survives_update(reopen: Reopen, clock: FakeClock) -> None:
+    field = b"\xaa\x3e\x05later"  # string field 997
+    secret = builders.secret("key")
+    await seed_backend(reopen(), Row("secret", secret.id, 0, secret.SerializeToString() + field))
 
     async with Store(reopen(), clock) as store:
 
         def change(tx):
-            own = tx.secrets.copy(one.id)
-            own.spec.annotations.labels["a"] = "b"
-            return tx.secrets.update(own)
+            copy = tx.secrets.copy(secret.id)
+            copy.spec.annotations.labels["a"] = "b"
+            return tx.secrets.update(copy)
 
         await store.update(change)
-    loaded = await reopen().load()
-    assert loaded.rows[0].data.endswith(field)
+    snapshot = await reopen().load()
+    assert snapshot.rows[0].data.endswith(field)

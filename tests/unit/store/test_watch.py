@@ -1,4 +1,4 @@
-"""What watchers hear: all they chose, in order, after it is durable; or that they lost it."""
+"""Tests for watch events, filters, overflow and resumption."""
 
 import asyncio
 from collections.abc import Callable
@@ -38,13 +38,13 @@ def delete(task_id: str) -> Callable[[WriteTx], None]:
     return lambda tx: tx.tasks.delete(task_id)
 
 
-async def make(store: Store) -> api.Task:
+async def add_task(store: Store) -> api.Task:
     return await store.update(create(builders.task()))
 
 
-async def test_a_watcher_hears_creation_update_and_deletion_in_order(store: Store) -> None:
+async def test_events_arrive_in_order(store: Store) -> None:
     async with store.watch(Select(api.Task)) as watcher:
-        old = await make(store)
+        old = await add_task(store)
         new = await store.update(touch(old.id))
         await store.update(delete(old.id))
         assert [
@@ -57,7 +57,7 @@ async def test_a_watcher_hears_creation_update_and_deletion_in_order(store: Stor
         ] == await watcher.next()
 
 
-async def test_one_transaction_is_closed_by_one_commit(store: Store) -> None:
+async def test_transaction_ends_with_one_committed_event(store: Store) -> None:
     tasks = [builders.task() for _ in range(3)]
     async with store.watch(Select(api.Task)) as watcher:
         await store.batch([create(task) for task in tasks])
@@ -69,42 +69,42 @@ async def test_next_waits_for_an_event(store: Store) -> None:
         waiting = asyncio.create_task(watcher.next())
         await asyncio.sleep(0)
         assert not waiting.done()
-        task = await make(store)
+        task = await add_task(store)
         assert [Created(task), Committed(1)] == await waiting
 
 
-async def test_a_watcher_hears_only_the_kinds_it_selects(store: Store) -> None:
+async def test_select_by_kind(store: Store) -> None:
     async with store.watch(Select(api.Node), Select(api.Service)) as watcher:
-        await make(store)
+        await add_task(store)
         node = await store.update(lambda tx: tx.nodes.create(builders.node()))
         assert [Created(node), Committed(2)] == await watcher.next()
 
 
-async def test_a_watcher_hears_only_the_actions_it_selects(store: Store) -> None:
+async def test_select_by_action(store: Store) -> None:
     async with store.watch(Select(api.Task, actions={Deleted})) as watcher:
-        task = await make(store)
+        task = await add_task(store)
         await store.update(delete(task.id))
         assert [Deleted(task), Committed(2)] == await watcher.next()
 
 
-async def test_a_watcher_hears_only_what_its_filter_lets_through(store: Store) -> None:
-    mine = Select(api.Task, where=lambda event: event.object.node_id == "n1")
-    async with store.watch(mine) as watcher:
-        await make(store)
+async def test_select_by_predicate(store: Store) -> None:
+    select = Select(api.Task, where=lambda event: event.object.node_id == "n1")
+    async with store.watch(select) as watcher:
+        await add_task(store)
         task = await store.update(create(builders.task(node_id="n1")))
         assert [Created(task), Committed(2)] == await watcher.next()
 
 
-async def test_two_selects_that_match_give_one_event(store: Store) -> None:
+async def test_overlapping_selects_deliver_event_once(store: Store) -> None:
     async with store.watch(Select(api.Task), Select(api.Task, actions={Created})) as watcher:
-        task = await make(store)
+        task = await add_task(store)
         assert [Created(task), Committed(1)] == await watcher.next()
 
 
-async def test_select_committed_hears_every_commit(store: Store) -> None:
+async def test_select_committed_receives_every_commit(store: Store) -> None:
     async with store.watch(Select(Committed)) as watcher:
-        await make(store)
-        await make(store)
+        await add_task(store)
+        await add_task(store)
         assert [Committed(1), Committed(2)] == await watcher.next()
 
 
@@ -116,109 +116,109 @@ async def test_view_then_watch_loses_nothing_and_repeats_nothing(clock: FakeCloc
         writing = asyncio.create_task(store.batch([create(task) for task in tasks]))
         async with store.watch(Select(Committed)) as commits:
             await commits.next()
-        seen = [task.id for task in store.view().tasks.find()]
+        viewed = [task.id for task in store.view().tasks.find()]
         async with store.watch(Select(api.Task)) as watcher:
             await writing
-            heard = [one.object.id for one in await watcher.next() if isinstance(one, Created)]
-        assert [task.id for task in tasks] == seen + heard
-        assert heard
+            watched = [
+                event.object.id for event in await watcher.next() if isinstance(event, Created)
+            ]
+        assert [task.id for task in tasks] == viewed + watched
+        assert watched
 
 
-async def test_nothing_is_heard_before_it_is_durable(clock: FakeClock) -> None:
+async def test_no_event_before_commit(clock: FakeClock) -> None:
     backend = GatedBackend()
     async with Store(backend, clock) as store, store.watch(Select(api.Task)) as watcher:
-        hearing = asyncio.create_task(watcher.next())
-        writing = asyncio.create_task(make(store))
+        reading = asyncio.create_task(watcher.next())
+        writing = asyncio.create_task(add_task(store))
         await backend.commit_started.wait()
         await asyncio.sleep(0)
-        assert not hearing.done()
+        assert not reading.done()
         backend.open.set()
         await writing
-        assert 2 == len(await hearing)
+        assert 2 == len(await reading)
 
 
-async def test_what_the_backend_refused_is_not_heard(clock: FakeClock) -> None:
+async def test_no_event_for_failed_commit(clock: FakeClock) -> None:
     backend = FailingBackend()
     async with Store(backend, clock) as store, store.watch(Select(api.Task)) as watcher:
         backend.failing = True
         with pytest.raises(UnavailableError):
-            await make(store)
+            await add_task(store)
         backend.failing = False
-        task = await make(store)
+        task = await add_task(store)
         assert [Created(task), Committed(1)] == await watcher.next()
 
 
-async def test_an_overrun_watcher_is_told_once_and_goes_on(
+async def test_overflow_raises_once_and_watch_continues(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watch, "MAX_QUEUE_EVENTS", 10)
     async with store.watch(Select(api.Task)) as watcher:
         for _ in range(10):
-            await make(store)
+            await add_task(store)
         with pytest.raises(WatchOverflowError):
             await watcher.next()
         assert 10 == len(store.view().tasks)
-        task = await make(store)
+        task = await add_task(store)
         assert [Created(task), Committed(11)] == await watcher.next()
 
 
-async def test_a_follower_that_was_overrun_reads_the_store_again(
+async def test_follow_restarts_after_overflow(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(watch, "MAX_QUEUE_EVENTS", 10)
-    seen: list[int] = []
-    overrun, again = asyncio.Event(), asyncio.Event()
+    task_counts: list[int] = []
+    overflowed, restarted = asyncio.Event(), asyncio.Event()
 
     async def body(watcher: Watcher) -> None:
-        seen.append(len(store.view().tasks))
-        if overrun.is_set():
-            again.set()
-        await overrun.wait()
+        task_counts.append(len(store.view().tasks))
+        if overflowed.is_set():
+            restarted.set()
+        await overflowed.wait()
         await watcher.next()
 
-    following = asyncio.create_task(store.follow(body, Select(api.Task)))
+    follower = asyncio.create_task(store.follow(body, Select(api.Task)))
     await asyncio.sleep(0)
     for _ in range(20):
-        await make(store)
-    overrun.set()
-    await again.wait()
-    following.cancel()
-    assert [0, 20] == seen
+        await add_task(store)
+    overflowed.set()
+    await restarted.wait()
+    follower.cancel()
+    assert [0, 20] == task_counts
 
 
-async def test_a_watcher_that_does_not_read_holds_no_more_than_some_large_objects(
-    store: Store, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_queue_is_limited_by_bytes(store: Store, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watch, "MAX_QUEUE_BYTES", 1_000_000)
-    async with store.watch(Select(api.Config)) as silent, store.watch(Select(api.Task)) as other:
+    async with store.watch(Select(api.Config)) as idle, store.watch(Select(api.Task)) as other:
         for _ in range(9):
             await store.update(lambda tx: tx.configs.create(builders.config(data=bytes(100_000))))
-        await make(store)
-        assert 2 * 9 == len(silent._events)
+        await add_task(store)
+        assert 2 * 9 == len(idle._events)
         await store.update(lambda tx: tx.configs.create(builders.config(data=bytes(100_000))))
-        assert [] == silent._events
+        assert [] == idle._events
         with pytest.raises(WatchOverflowError):
-            await silent.next()
+            await idle.next()
         assert 2 == len(await other.next())
 
 
-async def test_a_watcher_that_has_left_queues_nothing(store: Store) -> None:
+async def test_closed_watcher_queues_nothing(store: Store) -> None:
     async with store.watch(Select(api.Task)) as watcher:
         pass
-    await make(store)
+    await add_task(store)
     assert [] == watcher._events
 
 
-async def test_a_broken_filter_reaches_its_watcher_alone(store: Store) -> None:
+async def test_failing_filter_affects_only_its_watcher(store: Store) -> None:
     broken = Select(api.Task, where=lambda event: event.object.no_such_field)
     async with store.watch(broken) as bad, store.watch(Select(api.Task)) as good:
-        await make(store)
+        await add_task(store)
         assert 2 == len(await good.next())
         with pytest.raises(AttributeError):
             await bad.next()
 
 
-async def test_closing_the_store_ends_who_waits() -> None:
+async def test_closing_store_fails_waiting_watchers() -> None:
     store = Store(MemoryBackend(), FakeClock())
     async with store:
         watcher = store.watch(Select(api.Task))
@@ -231,38 +231,38 @@ async def test_closing_the_store_ends_who_waits() -> None:
         await watcher.next()
 
 
-async def test_events_come_as_an_async_iterator(store: Store) -> None:
+async def test_watcher_is_async_iterator(store: Store) -> None:
     async with store.watch(Select(api.Task)) as watcher:
-        await make(store)
+        await add_task(store)
         async for events in watcher:
             assert 2 == len(events)
             break
 
 
-async def heard(store: Store, version: int) -> list[Event]:
+async def resume(store: Store, version: int) -> list[Event]:
     async with store.watch(Select(api.Task), resume_from=version) as watcher:
-        await make(store)
+        await add_task(store)
         return await watcher.next()
 
 
-async def test_resume_gives_what_came_after_that_version(store: Store) -> None:
-    first, second, third = [await make(store) for _ in range(3)]
+async def test_resume_replays_later_commits(store: Store) -> None:
+    first, second, third = [await add_task(store) for _ in range(3)]
     assert [
         Created(second),
         Committed(2),
         Created(third),
         Committed(3),
-    ] == (await heard(store, first.meta.version.index))[:4]
+    ] == (await resume(store, first.meta.version.index))[:4]
 
 
-async def test_resume_from_zero_gives_all_of_a_young_store(store: Store) -> None:
-    await make(store)
-    assert 4 == len(await heard(store, 0))
+async def test_resume_from_zero_replays_all_commits(store: Store) -> None:
+    await add_task(store)
+    assert 4 == len(await resume(store, 0))
 
 
-async def test_resume_from_now_gives_only_what_comes(store: Store) -> None:
-    await make(store)
-    assert [Committed(2)] == (await heard(store, store.version))[1:]
+async def test_resume_from_current_version_replays_nothing(store: Store) -> None:
+    await add_task(store)
+    assert [Committed(2)] == (await resume(store, store.version))[1:]
 
 
 async def test_resume_from_the_future_is_out_of_order(store: Store) -> None:
@@ -271,25 +271,25 @@ async def test_resume_from_the_future_is_out_of_order(store: Store) -> None:
     assert Status.UNKNOWN == raised.value.status
 
 
-@pytest.mark.parametrize("bound", ["HISTORY_CHANGES", "HISTORY_BYTES"])
-async def test_resume_from_what_is_no_longer_kept_is_refused(
+@pytest.mark.parametrize("bound", ["MAX_HISTORY_CHANGES", "MAX_HISTORY_BYTES"])
+async def test_resume_from_evicted_version_is_rejected(
     store: Store, monkeypatch: pytest.MonkeyPatch, bound: str
 ) -> None:
-    size = {"HISTORY_CHANGES": 3, "HISTORY_BYTES": 3 * 140}[bound]
+    size = {"MAX_HISTORY_CHANGES": 3, "MAX_HISTORY_BYTES": 3 * 140}[bound]
     monkeypatch.setattr(watch, bound, size)
     for _ in range(6):
-        await make(store)
-    assert 4 <= len(await heard(store, 4))
+        await add_task(store)
+    assert 4 <= len(await resume(store, 4))
     with pytest.raises(SwarmError, match="since version 1 are no longer kept"):
-        await heard(store, 1)
+        await resume(store, 1)
 
 
-async def test_a_restart_forgets_the_past_but_not_the_present(clock: FakeClock) -> None:
+async def test_restart_clears_history(clock: FakeClock) -> None:
     backend = MemoryBackend()
     async with Store(backend, clock) as store:
-        await make(store)
-        await make(store)
+        await add_task(store)
+        await add_task(store)
     async with Store(backend, clock) as store:
         with pytest.raises(SwarmError, match="no longer kept"):
             store.watch(Select(api.Task), resume_from=1)
-        assert 2 == len(await heard(store, 2))
+        assert 2 == len(await resume(store, 2))
