@@ -49,7 +49,7 @@ class JoinSettings:
         except (OSError, ValueError, TypeError) as error:
             raise click.ClickException(
                 f"{state_dir.join_settings} cannot be used ({type(error).__name__}): remove it, and"
-                " give --join-addr and --join-token again"
+                " pass --join-addr and --join-token again"
             ) from error
 
     def save(self, state_dir: StateDir) -> None:

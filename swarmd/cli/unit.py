@@ -43,7 +43,10 @@ _TRANSIENT_ERRORS: Final = (
     "Temporary failure in name resolution",
 )
 _CONFIGURATION: Final = click.option(
-    "--configuration", required=True, type=click.Path(path_type=Path), help="supervisord.conf"
+    "--configuration",
+    required=True,
+    type=click.Path(path_type=Path),
+    help="Path of supervisord.conf.",
 )
 
 

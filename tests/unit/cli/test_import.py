@@ -12,8 +12,8 @@ from swarmd.cli.main import main
         ((), 2, "specify either --state-dir or --from-socket"),
         (("--state-dir=/a", "--from-socket=/b"), 2, "specify either --state-dir or --from-socket"),
         (("--state-dir=/a", "--secrets=/"), 2, "--secrets requires --from-socket"),
-        (("--state-dir=/nowhere",), 1, "/nowhere is not the state directory of SwarmKit's manager"),
-        (("--from-socket=/nowhere",), 1, "no swarmd answers at /nowhere"),
+        (("--state-dir=/nowhere",), 1, "/nowhere is not the state directory of a SwarmKit manager"),
+        (("--from-socket=/nowhere",), 1, "cannot connect to swarmd at /nowhere"),
     ],
 )
 def test_invalid_source_is_rejected(tmp_path, arguments, status, message):

@@ -120,10 +120,10 @@ def test_passphrase_with_a_legacy_bom_is_accepted(state_dir: StateDir, tmp_path:
     ("damage", "status", "reason"),
     [
         ("key", ExitStatus.FAILED, "wrong recovery key for"),
-        ("cut", ExitStatus.CANNOT_BOOT, "is damaged (it is cut short)"),
+        ("cut", ExitStatus.CANNOT_BOOT, "is damaged (it is truncated)"),
         ("bit", ExitStatus.CANNOT_BOOT, "was changed"),
         ("version", ExitStatus.CANNOT_BOOT, "was written by a newer swarmd"),
-        ("other", ExitStatus.CANNOT_BOOT, "is not a backup of swarmd"),
+        ("other", ExitStatus.CANNOT_BOOT, "is not a swarmd backup"),
     ],
 )
 def test_unusable_backup_is_rejected_without_changes(
@@ -194,7 +194,7 @@ def test_cluster_without_a_root_key_cannot_be_restored(state_dir: StateDir, tmp_
     asyncio.run(write_backup(tmp_path / "b", cluster=cluster))
     result = run(state_dir, tmp_path / "b")
     assert ExitStatus.CANNOT_BOOT == result.exit_code
-    assert "has no usable key of the cluster's root CA" in result.stderr
+    assert "has no usable root CA key" in result.stderr
     assert not state_dir.root.exists()
 
 
