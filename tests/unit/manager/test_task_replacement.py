@@ -43,7 +43,7 @@ async def test_restart_waits_for_every_stopping_task_of_the_slot(plane):
     plane.ignores_stop.add(plane.running(db)[0].id)
     await plane.update(db, next_release)
     await plane.wait(10)
-    await plane.report(plane.wanted(db)[0], State.FAILED)
+    await plane.report(plane.desired(db)[0], State.FAILED)
     assert releases(plane, db) == ["/srv/v1"]
     plane.ignores_stop.clear()
     await plane.settle()
@@ -58,7 +58,7 @@ async def test_update_is_retried_if_the_new_task_is_drained_before_it_runs(plane
     await plane.connect("b")
     plane.behaviour = lambda task: State.STARTING if task.node_id == "b" else State.RUNNING
     await plane.update(db, next_release)
-    assert [task.node_id for task in plane.wanted(db)] == ["a", "b"]
+    assert [task.node_id for task in plane.desired(db)] == ["a", "b"]
     await set_availability(plane, "b", "DRAIN")
     await plane.wait(10)
     assert releases(plane, db) == ["/srv/v2"]

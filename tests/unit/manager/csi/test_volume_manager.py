@@ -226,7 +226,7 @@ async def test_manager_reconnects_to_restarted_plugin(env: Cluster, tmp_path: Pa
         await env.driver.__aexit__()
         await env.add(data)
         await env.wait(lambda: bool(env.failure(data)))
-        assert f"CSI plugin dirs does not answer at {tmp_path}/csi.sock" in env.failure(data)
+        assert f"CSI plugin dirs is unavailable at {tmp_path}/csi.sock" in env.failure(data)
         async with env.driver:
             await env.wait_created(data)
 

@@ -49,9 +49,7 @@ def test_decompressed_size_is_limited():
 
 @given(hosts, st.data(), st.binary(max_size=50), st.booleans())
 def test_member_list_yields_live_members(addresses, data, networks, is_compressed):
-    dead = (
-        data.choose_behaviour(st.sets(st.sampled_from(sorted(addresses)))) if addresses else set()
-    )
+    dead = data.draw(st.sets(st.sampled_from(sorted(addresses)))) if addresses else set()
     plain = members(addresses, dead, networks)
     sent = b"\x09" + pack({"Algo": 0, "Buf": compress(plain)}) if is_compressed else plain
     parsed = messages.parse_members(sent)

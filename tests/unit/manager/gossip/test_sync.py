@@ -39,19 +39,15 @@ class Cluster:
 
 @given(st.data())
 def test_all_reachable_engines_are_connected(data):
-    hosts = [
-        f"10.0.0.{number}" for number in range(1, data.choose_behaviour(st.integers(2, 9)) + 1)
-    ]
-    unreachable = data.choose_behaviour(st.sets(st.sampled_from(hosts), max_size=len(hosts) - 1))
+    hosts = [f"10.0.0.{number}" for number in range(1, data.draw(st.integers(2, 9)) + 1)]
+    unreachable = data.draw(st.sets(st.sampled_from(hosts), max_size=len(hosts) - 1))
     cluster = Cluster([Engine(host) for host in hosts], unreachable)
-    for group in data.choose_behaviour(
-        st.lists(st.lists(st.sampled_from(hosts), min_size=2), max_size=4)
-    ):
+    for group in data.draw(st.lists(st.lists(st.sampled_from(hosts), min_size=2), max_size=4)):
         for host in group:  # these engines are already connected
             for other in group:
                 name = cluster.engines[other].name
                 cluster.engines[host].members[name] = address_of(other)
-    assert cluster.sync(data.choose_behaviour(st.permutations(hosts))) <= unreachable
+    assert cluster.sync(data.draw(st.permutations(hosts))) <= unreachable
     reachable = set(hosts) - unreachable
     for host in reachable:
         assert reachable == cluster.gossip_from(host)
