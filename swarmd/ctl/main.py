@@ -44,7 +44,7 @@ _COMMANDS: Final = {
     "context": LazyCommand(
         f"{_PACKAGE}.context", "Configure the Docker CLI to use this cluster", _ADMIN
     ),
-    "completion": LazyCommand(__name__, "Generate a shell completion script", _OTHER),
+    "completion": LazyCommand(__name__, "Print a shell completion script", _OTHER),
     "help": LazyCommand(__name__, "Show help for a command", _OTHER, "help_command"),
     "version": LazyCommand(__name__, "Show the swarmctl version", _OTHER),
 }
@@ -94,7 +94,7 @@ def version() -> None:
 
 
 @click.command("help")
-@click.argument("words", metavar="[COMMAND]...", nargs=-1)
+@click.argument("names", metavar="[COMMAND]...", nargs=-1)
 @click.pass_context
 def help_command(ctx: click.Context, names: tuple[str, ...]) -> None:
     """Show help for a command, as in `swarmctl help service create`"""
