@@ -187,7 +187,7 @@ async def test_mount_waits_for_a_valid_secret(node: Node) -> None:
     async with node.running() as volumes:
         volumes.apply(make_changes(data))
         await wait(lambda: node.changes)
-        with pytest.raises(TemporaryError, match="secret s1 of the volume is not there"):
+        with pytest.raises(TemporaryError, match="volume secret s1 not found"):
             volumes.for_task(task_with("data"))
         node.secrets["s1"] = builders.secret(spec=api.SecretSpec(data=b"\xff"))
         await wait(lambda: len(node.changes) > 1)

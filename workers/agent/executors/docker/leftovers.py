@@ -16,9 +16,9 @@ from typing import Final
 
 from docker import APIClient
 from docker.errors import APIError
-from swarmd.system.commands import CommandError
 
 from swarmd.state.state_dir import StateDir
+from swarmd.system.commands import CommandError
 from workers.agent.executors.docker import networks, ownership, state
 from workers.agent.executors.docker.container import OWNER_LABEL, TASK_ID_LABEL
 from workers.agent.executors.docker.engine import connect

@@ -12,9 +12,9 @@ from typing import Any, Final
 
 from docker import APIClient
 from docker.types import IPAMConfig, IPAMPool
-from swarmd.system.commands import CommandError
 
 from swarmd.logs import fields, get_logger
+from swarmd.system.commands import CommandError
 from workers.agent.executors import AttachedNetwork
 from workers.agent.executors.docker.container import OWNER_LABEL, network_name
 from workers.agent.executors.docker.engine import Engine
