@@ -215,7 +215,7 @@ def test_piped_output_has_no_color(node: RealNode) -> None:
 
 def test_missing_socket_is_reported(node: RealNode) -> None:
     result = node.ctl_process("--socket", "/nowhere/swarmd.sock", "node", "ls")
-    assert "no swarmd answers at /nowhere/swarmd.sock: is it running?" in error_line(result)
+    assert "cannot connect to swarmd at /nowhere/swarmd.sock: is it running?" in error_line(result)
 
 
 def test_context_quotes_socket_path(node: RealNode) -> None:

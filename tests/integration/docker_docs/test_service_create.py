@@ -273,7 +273,7 @@ def test_networks_are_attached_by_name(swarm: Swarm) -> None:
     (attachment,) = swarm.inspect("two")["Spec.TaskTemplate.Networks"]
     assert ["web1"] == attachment["Aliases"]
     error = swarm.expect_error("docker network create --driver overlay other")
-    assert "no node here has the network driver overlay" in error
+    assert "no node has the network driver overlay" in error
 
 
 def test_default_name_is_derived_from_image(swarm: Swarm) -> None:

@@ -18,15 +18,15 @@ def check(service: str) -> None:
         ("image: host", "0.yml:3: services.web.command: a host process needs a command or args"),
         (
             "image: host\n    command: a\n    logging: {driver: syslog}",
-            "0.yml:5: services.web.logging: syslog is not for host processes",
+            "0.yml:5: services.web.logging: syslog is not supported for host processes",
         ),
         (
             "image: host\n    command: a\n    volumes: ['/a:/b']",
-            "0.yml:5: services.web.volumes: a host process sees the host's own files",
+            "0.yml:5: services.web.volumes: a host process uses the host's file system directly",
         ),
         (
             "image: host\n    command: a\n    hostname: b",
-            "0.yml:5: services.web.hostname: a host process has the host's own",
+            "0.yml:5: services.web.hostname: a host process uses the host's setting",
         ),
     ],
 )

@@ -12,7 +12,9 @@ from swarmd.ctl.output import explanations
 from tests.support import builders
 
 State = api.TaskState
-BREAKER_MESSAGE = "held: 5 tasks in 3 slots on 1 node ended alike (exit code 3); next try in 9 s"
+BREAKER_MESSAGE = (
+    "held: 5 tasks in 3 slots on 1 node failed in the same way (exit code 3); next try in 9 s"
+)
 
 
 def make_task(state=State.PENDING, desired=State.RUNNING, **labels: str) -> api.Task:
@@ -115,5 +117,7 @@ def test_only_open_breakers_are_described():
             probe_task_id="t",
         ),
     ]
-    expected = "held: 5 tasks in 1 slot on 1 node ended alike (exit code 3); trying one task, t"
+    expected = (
+        "held: 5 tasks in 1 slot on 1 node failed in the same way (exit code 3); trying one task, t"
+    )
     assert {"b": expected} == resume.describe_breakers(breakers, 0)
