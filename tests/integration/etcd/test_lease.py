@@ -69,7 +69,7 @@ async def test_guard_waits_for_lease_release(quorum: Quorum):
     member = quorum.members[0]
     async with run_guard(member) as guard, make_store(member, _LONG_TTL) as store:
         async with store.lead():
-            await asyncio.to_thread(wait, lambda: guard._open, "its lease")
+            await asyncio.to_thread(wait, lambda: guard._connections, "its lease")
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(0.2):
                     await guard.wait_released()

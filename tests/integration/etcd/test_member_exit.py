@@ -37,7 +37,7 @@ def make_member(tmp_path: Path, *output: object, status: str = "exit 1") -> Memb
 
 @pytest.mark.parametrize("output", [_CRC_MISMATCH, _PANIC])
 async def test_corruption_is_reported_with_recovery_advice(tmp_path: Path, output: object):
-    with pytest.raises(CannotBootError, match="nothing in it was changed") as caught:
+    with pytest.raises(CannotBootError, match="the data was not modified") as caught:
         await make_member(tmp_path, output, "", "goroutine 1 [running]:").run()
     assert str(tmp_path / "data") in str(caught.value)
 
@@ -45,9 +45,9 @@ async def test_corruption_is_reported_with_recovery_advice(tmp_path: Path, outpu
 @pytest.mark.parametrize(
     ("output", "status", "message"),
     [
-        (_DISK_FULL, "exit 1", "etcd ended with status 1: "),
+        (_DISK_FULL, "exit 1", "etcd exited with status 1: "),
         (_CONNECTION_LOST, "kill -9 $$", "etcd was killed by SIGKILL"),
-        (_CONNECTION_LOST, "exit 2", "etcd ended with status 2: "),
+        (_CONNECTION_LOST, "exit 2", "etcd exited with status 2: "),
     ],
 )
 async def test_similar_log_lines_are_not_mistaken_for_corruption(

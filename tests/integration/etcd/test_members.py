@@ -41,7 +41,7 @@ async def test_stalled_learner_is_replaced(single_member: Member) -> None:
         clock.advance(seconds=20)
     members = await membership.add("y")
     assert {"y"} == {member.node_id for member in members.values() if member.is_learner}
-    members = await membership.add("z", away={"y"})
+    members = await membership.add("z", unreachable={"y"})
     assert {"z"} == {member.node_id for member in members.values() if member.is_learner}
     await client.close()
 
@@ -73,13 +73,13 @@ async def test_removal_is_recorded_even_if_it_breaks_quorum(quorum: Quorum, tmp_
     membership = Membership(client, AlwaysHeld(), FakeClock())
     async with Store(MemoryBackend(), FakeClock()) as store:
         sync = AddressSync(store, book, membership, FakeClock())
-        await sync._look()
+        await sync._sync()
         assert 3 == len(book.members)
         offline.kill()
         await membership.remove((await membership.members())[demoted.name])
         while (await client.status()).leader:  # noqa: ASYNC110 - etcd must be polled
             await asyncio.sleep(0.05)
-        await sync._look()
+        await sync._sync()
     assert {survivor.name, offline.name} == set(book.members)
     await client.close()
 

@@ -29,9 +29,7 @@ async def test_concurrency_limit_rejects_users_but_not_nodes(server_factory, con
     server = server_factory()
     server.listen_control(control)
     remote = f"127.0.0.1:{server.listen_remote('127.0.0.1:0')}"
-    blocking_request = api.ListNodesRequest(
-        filters=api.ListNodesRequest.Filters(names=["for ever"])
-    )
+    blocking_request = api.ListNodesRequest(filters=api.ListNodesRequest.Filters(names=["wait"]))
     async with (
         run_server(server),
         await dial_control(control) as user,
