@@ -1,20 +1,10 @@
-"""Go's text/template, as far as specs may use it: managers check templates, agents fill them in.
+"""The subset of Go's text/template that service specs can use.
 
     text = expand("{{.Service.Name}}-{{.Task.Slot}}", context(task, node))
 
-    container      a container spec with its templates filled in
-    task_context   what templates of a task see
-    run            a parsed template filled in with values
-    syntax         text to tree; lexer cuts it up, literals are read, tree is what comes of it
-    functions      what templates can call; printf is one of them, whose verbs are in fields
-    quoting        text in quotes, as Go writes it
-    values         strings, numbers, maps and structs, and how they are shown
-    scope          variables, which end with their block
-    budget         the work that a template may make: a few lines could ask for years
-    errors         TemplateError, with Go's sentences
-
-Everything here is pure. Every agent can fill in a template that a manager accepts:
-both ask this room, and unknown functions and variables are found before anything is filled in.
+Managers use this package to validate templates and agents use it to expand them, so a template that
+a manager accepts works on every agent. Unknown functions and variables are rejected at parse time,
+and error messages match Go's. The package performs no I/O.
 """
 
 from swarmd.api.templates.budget import Budget

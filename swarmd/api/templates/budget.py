@@ -1,35 +1,34 @@
-"""Limits what a template may cost: they come from users, and nested loops could run for years.
+"""Limits on the cost of expanding a template.
 
-Both limits are far above what a spec needs, and low enough that nobody waits for a second.
+Templates are user input, and a few nested loops could otherwise run indefinitely. The limits are
+far above what a real spec needs, and keep expansion under one second.
 """
 
 from typing import Final
 
 from swarmd.api.templates.errors import TemplateError
 
-_STEPS: Final = 50_000
-_CHARACTERS: Final = 8_000_000
+_MAX_STEPS: Final = 50_000
+_MAX_CHARACTERS: Final = 8_000_000
 
 
 class Budget:
     """The remaining number of steps and characters."""
 
-    def __init__(self, steps: int = _STEPS, characters: int = _CHARACTERS) -> None:
-        self._steps = self._all_steps = steps
-        self._characters = self._all_characters = characters
+    def __init__(self, steps: int = _MAX_STEPS, characters: int = _MAX_CHARACTERS) -> None:
+        self._steps = self._max_steps = steps
+        self._characters = self._max_characters = characters
 
     def step(self) -> None:
-        """Count a step; raises TemplateError once none is left."""
+        """Count one step, and raise TemplateError if the limit is exceeded."""
         self._steps -= 1
         if self._steps < 0:
-            raise TemplateError(
-                f"template: expansion: it takes more than {self._all_steps} steps to fill in"
-            )
+            raise TemplateError(f"template: expansion: requires more than {self._max_steps} steps")
 
     def spend(self, characters: int) -> None:
-        """Count characters; raises TemplateError once none are left."""
+        """Count processed characters, and raise TemplateError if the limit is exceeded."""
         self._characters -= characters
         if self._characters < 0:
             raise TemplateError(
-                f"template: expansion: it handles more than {self._all_characters} characters"
+                f"template: expansion: processes more than {self._max_characters} characters"
             )

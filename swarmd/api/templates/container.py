@@ -1,7 +1,7 @@
-"""Fills in the templates of a container spec.
+"""Template expansion for container specs.
 
-Environment, host name and mounts may have templates; for a host process its command, arguments and
-directory too. The image and the rest not. All of them share one budget.
+The environment, hostname and mounts can contain templates. For a host process, so can the command,
+arguments and working directory. All fields of a spec share one budget.
 """
 
 import json
@@ -15,78 +15,81 @@ from swarmd.api.templates.errors import TemplateError
 from swarmd.api.templates.run import expand
 from swarmd.api.templates.values import Struct, raw
 
-_Fill = Callable[[str], str]
+_Renderer = Callable[[str], str]
 
 
 def expand_container(
     spec: api.ContainerSpec, values: Struct, *, is_host_process: bool = False
 ) -> api.ContainerSpec:
-    """A copy with all templates filled in; TemplateError names the faulty field."""
-    fill = partial(_filled, values=values, budget=Budget())
+    """Return a copy of the spec with its templates expanded.
+
+    Raises TemplateError, naming the invalid field.
+    """
+    render = partial(_render, values=values, budget=Budget())
     container = api.ContainerSpec()
     container.CopyFrom(spec)
-    with _inside("expanding env failed"):
-        container.env[:] = [_environment(entry, fill) for entry in container.env]
-    with _inside("expanding mounts failed"):
+    with _error_context("expanding env failed"):
+        container.env[:] = [_expand_env(entry, render) for entry in container.env]
+    with _error_context("expanding mounts failed"):
         for mount in container.mounts:
-            _mount(mount, fill)
-    with _inside("expanding hostname failed"):
-        container.hostname = fill(container.hostname)
+            _expand_mount(mount, render)
+    with _error_context("expanding hostname failed"):
+        container.hostname = render(container.hostname)
     if is_host_process:
-        _process(container, fill)
+        _expand_process(container, render)
     return container
 
 
-def _filled(text: str, values: Struct, budget: Budget) -> str:
-    """`slice` can cut a character in half, which a spec cannot hold."""
-    if "{{" not in text:  # nearly all that there is
+def _render(text: str, values: Struct, budget: Budget) -> str:
+    """Expand text and replace invalid UTF-8, which `slice` can produce but a spec cannot store."""
+    if "{{" not in text:  # fast path
         return text
     return raw(expand(text, values, budget=budget)).decode(errors="replace")
 
 
-def _environment(entry: str, fill: _Fill) -> str:
+def _expand_env(entry: str, render: _Renderer) -> str:
     name, equals, value = entry.partition("=")
-    with _inside(f"expanding env {_quoted(entry)}"):
-        return name + equals + fill(value)
+    with _error_context(f"expanding env {_quote(entry)}"):
+        return name + equals + render(value)
 
 
-def _mount(mount: api.Mount, fill: _Fill) -> None:
-    with _inside(f"expanding mount source {_quoted(mount.source)}"):
-        mount.source = fill(mount.source)
-    with _inside(f"expanding mount target {_quoted(mount.target)}"):
-        mount.target = fill(mount.target)
-    with _inside("expanding volume labels"):
-        _map(mount.volume_options.labels, fill)
-    with _inside("expanding volume driver config"):
-        _map(mount.volume_options.driver_config.options, fill)
+def _expand_mount(mount: api.Mount, render: _Renderer) -> None:
+    with _error_context(f"expanding mount source {_quote(mount.source)}"):
+        mount.source = render(mount.source)
+    with _error_context(f"expanding mount target {_quote(mount.target)}"):
+        mount.target = render(mount.target)
+    with _error_context("expanding volume labels"):
+        _expand_map(mount.volume_options.labels, render)
+    with _error_context("expanding volume driver config"):
+        _expand_map(mount.volume_options.driver_config.options, render)
 
 
-def _map(entries: MutableMapping[str, str], fill: _Fill) -> None:
+def _expand_map(entries: MutableMapping[str, str], render: _Renderer) -> None:
     for key, value in list(entries.items()):
-        with _inside(f"expanding map entry {_quoted(key)}={_quoted(value)}"):
-            entries[key] = fill(value)
+        with _error_context(f"expanding map entry {_quote(key)}={_quote(value)}"):
+            entries[key] = render(value)
 
 
-def _process(container: api.ContainerSpec, fill: _Fill) -> None:
-    with _inside("expanding command failed"):
-        _each(container.command, fill)
-    with _inside("expanding args failed"):
-        _each(container.args, fill)
-    with _inside("expanding dir failed"):
-        container.dir = fill(container.dir)
+def _expand_process(container: api.ContainerSpec, render: _Renderer) -> None:
+    with _error_context("expanding command failed"):
+        _expand_list(container.command, render)
+    with _error_context("expanding args failed"):
+        _expand_list(container.args, render)
+    with _error_context("expanding dir failed"):
+        container.dir = render(container.dir)
 
 
-def _each(words: MutableSequence[str], fill: _Fill) -> None:
-    words[:] = [fill(word) for word in words]
+def _expand_list(items: MutableSequence[str], render: _Renderer) -> None:
+    items[:] = [render(item) for item in items]
 
 
 @contextmanager
-def _inside(what: str) -> Iterator[None]:
+def _error_context(context: str) -> Iterator[None]:
     try:
         yield
     except TemplateError as error:
-        raise TemplateError(f"{what}: {error}") from error
+        raise TemplateError(f"{context}: {error}") from error
 
 
-def _quoted(text: str) -> str:
+def _quote(text: str) -> str:
     return json.dumps(text, ensure_ascii=False)

@@ -1,5 +1,5 @@
-"""What is wrong with a template."""
+"""Template exceptions."""
 
 
 class TemplateError(ValueError):
-    """A template that cannot be parsed, or not be filled in."""
+    """A template could not be parsed or expanded."""

@@ -1,4 +1,4 @@
-"""The functions of templates; wrong arguments raise Python's own exceptions."""
+"""Built-in template functions. Invalid arguments raise standard Python exceptions."""
 
 import inspect
 import re
@@ -11,31 +11,35 @@ from swarmd.api.templates.values import Struct, kind_of, raw, to_string, truth, 
 
 Function = Callable[..., object]
 
-# What a function says of arguments that it cannot take.
+# The exceptions that functions raise for invalid arguments.
 MISUSE: Final = (TypeError, ValueError, LookupError, AttributeError, OverflowError)
-_NOT_IN_SCRIPTS: Final = re.compile(r"[\x00-\x1f\\'\"<>&=]|[^\x00-\x7f]")
-_LONGEST: Final = 8_000_000
-_LOOKING: Final = frozenset({"and", "index", "len", "not", "or"})
+_JS_SPECIAL: Final = re.compile(r"[\x00-\x1f\\'\"<>&=]|[^\x00-\x7f]")
+_MAX_LENGTH: Final = 8_000_000
+_LOOKUP_FUNCTIONS: Final = frozenset({"and", "index", "len", "not", "or"})
 
 
 def cost(name: str, arguments: list[object]) -> int:
-    """The number of characters that the call has to read; a lookup in a map counts little."""
-    if name in _LOOKING:
-        return sum(len(each) for each in arguments if isinstance(each, str))
+    """Return the number of characters that a call reads. Lookups do not read the whole map."""
+    if name in _LOOKUP_FUNCTIONS:
+        return sum(len(argument) for argument in arguments if isinstance(argument, str))
     return sum(map(weight, arguments))
 
 
 def check_argument_count(name: str, function: Function, got: int) -> str:
-    """The error for a wrong number of arguments; empty if it is right."""
+    """Return an error message if the number of arguments is wrong, or "" otherwise."""
     parameters = inspect.signature(function).parameters.values()
-    least = sum(
-        each.kind is not each.VAR_POSITIONAL and each.default is each.empty for each in parameters
+    required = sum(
+        param.kind is not param.VAR_POSITIONAL and param.default is param.empty
+        for param in parameters
     )
-    is_open = any(each.kind is each.VAR_POSITIONAL for each in parameters)
-    if least <= got and (is_open or got <= len(parameters)):
+    is_variadic = any(param.kind is param.VAR_POSITIONAL for param in parameters)
+    if required <= got and (is_variadic or got <= len(parameters)):
         return ""
-    at_least = "at least " if is_open or len(parameters) != least else ""
-    return f"wrong number of args for {name}: want {at_least}{least} got {got}"
+    at_least = "at least " if is_variadic or len(parameters) != required else ""
+    return f"wrong number of args for {name}: want {at_least}{required} got {got}"
+
+
+miscounted = check_argument_count  # the name in 0.2.0
 
 
 def _length(value: object) -> int:
@@ -53,7 +57,7 @@ def _index(value: object, *keys: object) -> object:
 
 
 def _item(value: object, key: object) -> object:
-    """An element by key or index. A missing key gives an empty value, as in Go."""
+    """Return an element by key or index. As in Go, a missing key yields an empty value."""
     if isinstance(value, dict) and isinstance(key, str):
         return value.get(key, "")
     if isinstance(value, list) and type(key) is int and 0 <= key < len(value):
@@ -88,11 +92,11 @@ def _equal(first: object, *others: object) -> bool:
     return first in others
 
 
-def _less(one: object, other: object) -> bool:
-    if isinstance(one, str) and isinstance(other, str):
-        return one < other
-    if type(one) is type(other) and kind_of(one) in ("int", "float64"):
-        return bool(one < other)  # type: ignore[operator]
+def _less(left: object, right: object) -> bool:
+    if isinstance(left, str) and isinstance(right, str):
+        return left < right
+    if type(left) is type(right) and kind_of(left) in ("int", "float64"):
+        return bool(left < right)  # type: ignore[operator]
     raise TypeError("incompatible types for comparison")
 
 
@@ -105,45 +109,47 @@ def _add(first: object, second: object) -> int:
 
 
 def _join(separator: object, *parts: object) -> str:
-    texts = [each for each in (separator, *parts) if isinstance(each, str)]
+    texts = [part for part in (separator, *parts) if isinstance(part, str)]
     if len(texts) <= len(parts):
-        wrong = next(each for each in (separator, *parts) if not isinstance(each, str))
-        raise TypeError(f"wrong type for value; expected string; got {kind_of(wrong)}")
-    if len(texts[0]) * len(parts) > _LONGEST:
-        raise ValueError("the text gets too long")
+        invalid = next(part for part in (separator, *parts) if not isinstance(part, str))
+        raise TypeError(f"wrong type for value; expected string; got {kind_of(invalid)}")
+    if len(texts[0]) * len(parts) > _MAX_LENGTH:
+        raise ValueError("result is too long")
     return texts[0].join(texts[1:])
 
 
 def _html(*values: object) -> str:
     text = _print(*values).replace("\0", "\ufffd")
-    for sign, entity in (("&", "&amp;"), ("'", "&#39;"), ('"', "&#34;"), ("<", "&lt;")):
-        text = text.replace(sign, entity)
+    for char, entity in (("&", "&amp;"), ("'", "&#39;"), ('"', "&#34;"), ("<", "&lt;")):
+        text = text.replace(char, entity)
     return text.replace(">", "&gt;")
 
 
 def _js(*values: object) -> str:
     """Escape text for a quoted JavaScript string."""
-    return _NOT_IN_SCRIPTS.sub(_in_script, _print(*values))
+    return _JS_SPECIAL.sub(_escape_js, _print(*values))
 
 
-def _in_script(found: re.Match[str]) -> str:
-    sign = found[0]
-    if sign in "\\'\"":
-        return f"\\{sign}"
-    is_plain = sign.isprintable() or "\udc80" <= sign <= "\udcff"  # the latter was not UTF-8
-    return sign if is_plain and sign not in "<>&=" else f"\\u{ord(sign):04X}"
+def _escape_js(match: re.Match[str]) -> str:
+    char = match[0]
+    if char in "\\'\"":
+        return f"\\{char}"
+    is_plain = char.isprintable() or "\udc80" <= char <= "\udcff"  # or an invalid UTF-8 byte
+    return char if is_plain and char not in "<>&=" else f"\\u{ord(char):04X}"
 
 
 def _print(*values: object) -> str:
     """Join values as Go's Sprint: with a space between two that are not strings."""
-    made = []
-    for number, value in enumerate(values):
-        is_apart = number and not isinstance(value, str) and not isinstance(values[number - 1], str)
-        made.append(f" {to_string(value)}" if is_apart else to_string(value))
-    return "".join(made)
+    parts = []
+    for index, value in enumerate(values):
+        needs_space = (
+            index and not isinstance(value, str) and not isinstance(values[index - 1], str)
+        )
+        parts.append(f" {to_string(value)}" if needs_space else to_string(value))
+    return "".join(parts)
 
 
-# Of "and" and "or", the caller evaluates what it takes to decide: here are those without a choice.
+# The evaluator short-circuits "and" and "or". These entries only handle a single piped argument.
 FUNCTIONS: Final[Mapping[str, Function]] = {
     "and": lambda first, *_: first,
     "or": lambda first, *_: first,
@@ -152,11 +158,11 @@ FUNCTIONS: Final[Mapping[str, Function]] = {
     "index": _index,
     "slice": _slice,
     "eq": _equal,
-    "ne": lambda one, other: not _equal(one, other),
+    "ne": lambda left, right: not _equal(left, right),
     "lt": _less,
-    "le": lambda one, other: _less(one, other) or _equal(one, other),
-    "gt": lambda one, other: _less(other, one),
-    "ge": lambda one, other: not _less(one, other),
+    "le": lambda left, right: _less(left, right) or _equal(left, right),
+    "gt": lambda left, right: _less(right, left),
+    "ge": lambda left, right: not _less(left, right),
     "add": _add,  # not in SwarmKit
     "join": _join,
     "print": _print,

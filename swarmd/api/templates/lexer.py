@@ -8,9 +8,9 @@ from typing import Final
 from swarmd.api.templates.budget import Budget
 from swarmd.api.templates.errors import TemplateError
 
-_BLANKS: Final = " \t\r\n"  # others are text to Go, and stay
-_OPEN: Final = re.compile(rf"\{{\{{(?:-(?=[{_BLANKS}]))?")
-_CLOSE: Final = re.compile(rf"(?:[{_BLANKS}]+-)?\}}\}}")
+_WHITESPACE: Final = " \t\r\n"  # Go does not trim any other whitespace
+_OPEN: Final = re.compile(rf"\{{\{{(?:-(?=[{_WHITESPACE}]))?")
+_CLOSE: Final = re.compile(rf"(?:[{_WHITESPACE}]+-)?\}}\}}")
 _TOKEN: Final = re.compile(
     r"""(?P<space>[ \t\r\n]+)
       | (?P<field>\.[^\W\d]\w*)
@@ -41,7 +41,7 @@ class Token:
 
 @dataclass(slots=True)
 class Action:
-    """The inside of {{ and }}, read from left to right."""
+    """The tokens between {{ and }}, with a read position."""
 
     tokens: list[Token]
     source: str
@@ -49,11 +49,11 @@ class Action:
     next: int = 0
 
     def peek(self) -> Token | None:
-        """The next token, without taking it."""
+        """Return the next token without consuming it."""
         return self.tokens[self.next] if self.next < len(self.tokens) else None
 
     def take(self, kind: str, text: str = "") -> Token | None:
-        """Take the next token if it has that kind (and text)."""
+        """Consume and return the next token if it matches `kind` and, if given, `text`."""
         token = self.peek()
         if token is None or token.kind != kind or (text and token.text != text):
             return None
@@ -65,32 +65,41 @@ class Action:
         self.take("space")
 
     def keyword(self) -> str:
-        """The keyword at its start; empty if there is none."""
+        """Return the keyword that starts the action, or "" if there is none."""
         token = self.peek()
         return token.text if token is not None and token.kind == "word" else ""
 
     def error(self, fault: str) -> TemplateError:
-        """An error with the line of this action."""
+        """Return a TemplateError that includes the line number of this action."""
         line = self.source.count("\n", 0, self.start) + 1
         return TemplateError(f"template: expansion:{line}: {fault}")
 
+    wrong = error  # the name in 0.2.0
+
 
 def tokenize(source: str, budget: Budget) -> Iterator[str | Action]:
-    """The template's texts and actions in order. Comments are dropped, but trim spaces too."""
-    at, trims = 0, False
-    while found := _OPEN.search(source, at):
-        text = source[at : found.start()].lstrip(_BLANKS) if trims else source[at : found.start()]
-        yield text.rstrip(_BLANKS) if found[0].endswith("-") else text
-        inside = found.end() + (1 if found[0].endswith("-") else 0)
+    """Yield text and actions in order. Comments are dropped, but their trim markers apply."""
+    position, trims = 0, False
+    while match := _OPEN.search(source, position):
+        text = (
+            source[position : match.start()].lstrip(_WHITESPACE)
+            if trims
+            else source[position : match.start()]
+        )
+        yield text.rstrip(_WHITESPACE) if match[0].endswith("-") else text
+        inside = match.end() + (1 if match[0].endswith("-") else 0)
         if source.startswith("/*", inside):
-            at, trims = _comment(source, inside)
+            position, trims = _skip_comment(source, inside)
         else:
-            action, at, trims = _action(source, found.end(), budget)
+            action, position, trims = _scan_action(source, match.end(), budget)
             yield action
-    yield source[at:].lstrip(_BLANKS) if trims else source[at:]
+    yield source[position:].lstrip(_WHITESPACE) if trims else source[position:]
 
 
-def _comment(source: str, start: int) -> tuple[int, bool]:
+pieces = tokenize  # the name in 0.2.0
+
+
+def _skip_comment(source: str, start: int) -> tuple[int, bool]:
     end = source.find("*/", start)
     if end < 0:
         raise Action([], source, start).error("unclosed comment")
@@ -100,23 +109,23 @@ def _comment(source: str, start: int) -> tuple[int, bool]:
     return close.end(), "-" in close[0]
 
 
-def _action(source: str, start: int, budget: Budget) -> tuple[Action, int, bool]:
+def _scan_action(source: str, start: int, budget: Budget) -> tuple[Action, int, bool]:
     tokens: list[Token] = []
-    action, at = Action(tokens, source, start), start
-    while not (close := _CLOSE.match(source, at)):
+    action, position = Action(tokens, source, start), start
+    while not (close := _CLOSE.match(source, position)):
         budget.step()
-        token = _TOKEN.match(source, at)
+        token = _TOKEN.match(source, position)
         if token is None:
-            raise action.error(_unlexable(source, at))
-        tokens.append(Token(str(token.lastgroup), token[0], at))
-        at = token.end()
+            raise action.error(_describe_bad_token(source, position))
+        tokens.append(Token(str(token.lastgroup), token[0], position))
+        position = token.end()
     action.skip_space()
     return action, close.end(), "-" in close[0]
 
 
-def _unlexable(source: str, at: int) -> str:
-    if at == len(source):
+def _describe_bad_token(source: str, position: int) -> str:
+    if position == len(source):
         return "unclosed action"
-    if source[at] in "\"'`":
+    if source[position] in "\"'`":
         return "unterminated quoted string"
-    return f"unexpected bad character U+{ord(source[at]):04X} {source[at]!r} in command"
+    return f"unexpected bad character U+{ord(source[position]):04X} {source[position]!r} in command"

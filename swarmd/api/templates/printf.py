@@ -1,9 +1,8 @@
-"""Go's Sprintf, for the values that templates have.
+"""Go's fmt.Sprintf for template values.
 
-    %[flags][width][.precision]verb       width and precision may be * (the next value);
-                                          [n] before one of them, or the verb, chooses a value
-
-As in Go, what does not fit shows up in the text, and is not an error.
+A directive has the form `%[flags][width][.precision]verb`. A width or precision of `*` consumes the
+next argument, and `[n]` before a `*` or the verb selects argument n. As in Go, a mismatch between
+directives and arguments is reported in the output instead of raising an error.
 """
 
 import re
@@ -24,82 +23,82 @@ def printf(form: object, *values: object) -> str:
     """Format the values; raises TypeError, or ValueError for an excessive width."""
     if not isinstance(form, str):
         raise TypeError(f"wrong type for value; expected string; got {kind_of(form)}")
-    return _Sprintf(values).fill_in(form)
+    return _Sprintf(values).format(form)
 
 
-def _parts(value: object) -> int:
-    """The number of values inside: each is padded to the field's width."""
+def _count_values(value: object) -> int:
+    """Count the nested values, each of which is padded to the field width."""
     if isinstance(value, Struct):
         value = list(value.fields.values())
     if isinstance(value, dict):
         value = [*value, *value.values()]
-    return max(1, sum(map(_parts, value))) if isinstance(value, list) else 1
+    return max(1, sum(map(_count_values, value))) if isinstance(value, list) else 1
 
 
 class _Sprintf:
-    """The values, and the position of the next one."""
+    """The state of one printf call: its arguments and the position of the next one."""
 
     def __init__(self, values: tuple[object, ...]) -> None:
         self._values = values
         self._next = 0
         self._is_reordered = False
-        self._is_sound = True  # of the verb at hand: its index names a value
-        self._room = Field.MAX_WIDTH  # a few characters can ask for a million blanks
+        self._index_is_valid = True  # for the current directive
+        self._remaining_width = Field.MAX_WIDTH  # a short format can request a lot of padding
 
-    def fill_in(self, form: str) -> str:
-        made = _VERB.sub(self._put, form)
+    def format(self, form: str) -> str:
+        text = _VERB.sub(self._format_directive, form)
         rest = self._values[self._next :]
         if self._is_reordered or not rest:
-            return made
+            return text
         extra = ", ".join(f"{kind_of(value)}={format_value(Field(), 'v', value)}" for value in rest)
-        return f"{made}%!(EXTRA {extra})"
+        return f"{text}%!(EXTRA {extra})"
 
-    def _put(self, found: re.Match[str]) -> str:
-        self._is_sound = True
-        field, faults = self._field(found)
-        verb = found["verb"]
+    def _format_directive(self, match: re.Match[str]) -> str:
+        self._index_is_valid = True
+        field, errors = self._parse_field(match)
+        verb = match["verb"]
         if verb is None:
-            return f"{faults}%!(NOVERB)"
+            return f"{errors}%!(NOVERB)"
         if verb == "%":
-            return f"{faults}%"
-        if not self._is_sound:
-            return f"{faults}%!{verb}(BADINDEX)"
+            return f"{errors}%"
+        if not self._index_is_valid:
+            return f"{errors}%!{verb}(BADINDEX)"
         if self._next >= len(self._values):
-            return f"{faults}%!{verb}(MISSING)"
+            return f"{errors}%!{verb}(MISSING)"
         value = self._values[self._next]
         self._next += 1
-        self._spend(((field.width or 0) + (field.precision or 0)) * _parts(value))
-        return faults + format_value(field, verb, value)
+        self._spend(((field.width or 0) + (field.precision or 0)) * _count_values(value))
+        return errors + format_value(field, verb, value)
 
-    def _field(self, found: re.Match[str]) -> tuple[Field, str]:
-        field, faults = Field(frozenset(found["flags"])), ""
-        is_chosen = self._choose(found["first"])
-        if found["width"] == "*":
-            width, is_chosen = self._number(), False
-            faults += "" if width is not None else "%!(BADWIDTH)"
+    def _parse_field(self, match: re.Match[str]) -> tuple[Field, str]:
+        field, errors = Field(frozenset(match["flags"])), ""
+        has_index = self._apply_index(match["first"])
+        if match["width"] == "*":
+            width, has_index = self._next_integer(), False
+            errors += "" if width is not None else "%!(BADWIDTH)"
             field = field.with_width(width)
-        elif found["width"]:
-            self._is_sound &= not is_chosen  # an index stands before the verb, or before a *
-            field = field.with_width(int(found["width"]))
-        if found["dot"]:
-            self._is_sound &= not is_chosen
-            is_chosen = self._choose(found["second"])
-            precision: int | None = int(found["precision"].strip("*") or 0)
-            if found["precision"] == "*":
-                precision, is_chosen = self._number(), False
-                faults += "" if precision is not None else "%!(BADPREC)"
+        elif match["width"]:
+            self._index_is_valid &= not has_index  # an index must precede the verb or a *
+            field = field.with_width(int(match["width"]))
+        if match["dot"]:
+            self._index_is_valid &= not has_index
+            has_index = self._apply_index(match["second"])
+            precision: int | None = int(match["precision"].strip("*") or 0)
+            if match["precision"] == "*":
+                precision, has_index = self._next_integer(), False
+                errors += "" if precision is not None else "%!(BADPREC)"
             field = field.with_precision(precision)
-        if not is_chosen:
-            self._choose(found["third"])
-        return field, faults
+        if not has_index:
+            self._apply_index(match["third"])
+        return field, errors
 
     def _spend(self, characters: int) -> None:
-        self._room -= characters
-        if self._room < 0:
+        self._remaining_width -= characters
+        if self._remaining_width < 0:
             raise TooWideError
 
-    def _choose(self, index: str | None) -> bool:
-        """[n] makes the nth value the next one."""
+    def _apply_index(self, index: str | None) -> bool:
+        """Select argument n for an `[n]` index, and return whether there was an index."""
         if index is None:
             return False
         self._is_reordered = True
@@ -107,11 +106,11 @@ class _Sprintf:
         if re.fullmatch("[0-9]{1,7}", number) and 0 < int(number) <= len(self._values):
             self._next = int(number) - 1
         else:
-            self._is_sound = False
+            self._index_is_valid = False
         return True
 
-    def _number(self) -> int | None:
-        """The next value, for a *; None if it is not a sensible number."""
+    def _next_integer(self) -> int | None:
+        """Consume the argument for a `*`. Return None if it is missing or invalid."""
         if self._next >= len(self._values):
             return None
         value = self._values[self._next]

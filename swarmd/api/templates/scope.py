@@ -1,4 +1,4 @@
-"""A template's variables. One that a block declares hides outer ones, until the block ends."""
+"""Block-scoped template variables. An inner declaration shadows outer ones."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -7,7 +7,7 @@ from swarmd.api.templates.errors import TemplateError
 
 
 class Scope:
-    """Values by name; a lookup takes constant time."""
+    """A variable table with constant-time lookup."""
 
     def __init__(self) -> None:
         self._values: dict[str, list[object]] = {}
@@ -17,7 +17,7 @@ class Scope:
         return bool(self._values.get(name))
 
     def __getitem__(self, name: str) -> object:
-        return self._known(name)[-1]
+        return self._stack(name)[-1]
 
     def declare(self, name: str, value: object = None) -> None:
         """Declare a variable, until the end of the block."""
@@ -26,11 +26,11 @@ class Scope:
 
     def assign(self, name: str, value: object) -> None:
         """Assign to the innermost variable of that name."""
-        self._known(name)[-1] = value
+        self._stack(name)[-1] = value
 
     @contextmanager
     def block(self) -> Iterator[None]:
-        """Open a block; the variables declared inside end with it."""
+        """Open a block. Variables declared inside it go out of scope on exit."""
         mark = len(self._declared)
         try:
             yield
@@ -38,7 +38,7 @@ class Scope:
             while len(self._declared) > mark:
                 self._values[self._declared.pop()].pop()
 
-    def _known(self, name: str) -> list[object]:
+    def _stack(self, name: str) -> list[object]:
         values = self._values.get(name)
         if not values:
             raise TemplateError(f'template: expansion: undefined variable "{name}"')

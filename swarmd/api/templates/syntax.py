@@ -1,11 +1,11 @@
-"""Parses Go's template syntax, as far as specs may use it.
+"""Parser for the supported subset of Go's template syntax.
 
     template = { text | action }            action   = "{{" … "}}", "{{- … -}}" trims blanks
     action   = pipeline | if | with | range, each closed by "end", with "else" between
     pipeline = [ $x [ "," $y ] ":=" ] command { "|" command }
     command  = operand { operand }          operand  = .Field  $x  "text"  1  name  ( pipeline )
 
-define, block, template, break and continue are not there: no field of a spec has use for them.
+define, block, template, break and continue are not supported, because specs do not need them.
 """
 
 from collections.abc import Collection, Iterator
@@ -19,103 +19,107 @@ from swarmd.api.templates.scope import Scope
 from swarmd.api.templates.tree import Block, Node, Nodes, Operand, Pipeline
 
 _BLOCKS: Final = frozenset({"if", "with", "range"})
-_REFUSED: Final = frozenset({"define", "block", "template", "break", "continue"})
-_NAMES_OF_A_RANGE: Final = 2  # a key and what stands at it
-_DEEPEST: Final = 50  # blocks and parentheses in each other; filling in goes as deep
+_UNSUPPORTED: Final = frozenset({"define", "block", "template", "break", "continue"})
+_MAX_RANGE_VARIABLES: Final = 2  # key and value
+_MAX_DEPTH: Final = 50  # nesting of blocks and parentheses; also bounds evaluation
 
 
 def parse(source: str, functions: Collection[str], budget: Budget) -> Nodes:
     """Parse a template that may call only these functions; raises TemplateError."""
-    return _Parser(tokenize(source, budget), functions).whole()
+    return _Parser(tokenize(source, budget), functions).parse()
 
 
 class _Parser:
-    def __init__(self, found: Iterator[str | Action], functions: Collection[str]) -> None:
-        self._pieces = found
+    def __init__(self, items: Iterator[str | Action], functions: Collection[str]) -> None:
+        self._items = items
         self._functions = functions
         self._scope = Scope()
         self._scope.declare("$")
         self._depth = 0
 
-    def whole(self) -> Nodes:
-        nodes, closing = self._nodes()
+    def parse(self) -> Nodes:
+        nodes, closing = self._parse_nodes()
         if closing is not None:
             raise closing.error(f"unexpected {{{{{closing.tokens[closing.next].text}}}}}")
         return nodes
 
-    def _nodes(self) -> tuple[Nodes, Action | None]:
-        """The nodes up to the next else or end, and that action; None at the end of the text."""
+    def _parse_nodes(self) -> tuple[Nodes, Action | None]:
+        """Parse up to the next `else` or `end`. Return the nodes and that action (None at EOF)."""
         nodes: list[Node] = []
         with self._scope.block():
-            for piece in self._pieces:
-                if isinstance(piece, str):
-                    nodes.extend([piece] if piece else [])
-                elif piece.keyword() in ("else", "end"):
-                    return tuple(nodes), piece
+            for item in self._items:
+                if isinstance(item, str):
+                    nodes.extend([item] if item else [])
+                elif item.keyword() in ("else", "end"):
+                    return tuple(nodes), item
                 else:
-                    nodes.append(self._node(piece))
+                    nodes.append(self._parse_node(item))
         return tuple(nodes), None
 
-    def _node(self, action: Action) -> Node:
+    def _parse_node(self, action: Action) -> Node:
         name = action.keyword()
-        if name in _REFUSED:
+        if name in _UNSUPPORTED:
             raise action.error(f"{{{{{name}}}}} is not supported in a spec")
-        return self._block(name, action) if name in _BLOCKS else self._pipeline(action, "command")
+        return (
+            self._parse_block(name, action)
+            if name in _BLOCKS
+            else self._parse_pipeline(action, "command")
+        )
 
-    def _block(self, keyword: str, action: Action) -> Block:
+    def _parse_block(self, keyword: str, action: Action) -> Block:
         action.next += 1
-        with self._deeper(action), self._scope.block():
-            pipeline = self._pipeline(action, keyword)
-            body, closing = self._nodes()
+        with self._nest(action), self._scope.block():
+            pipeline = self._parse_pipeline(action, keyword)
+            body, closing = self._parse_nodes()
             otherwise: Nodes = ()
             if closing is not None and closing.keyword() == "else":
-                otherwise, closing = self._otherwise(keyword, closing)
+                otherwise, closing = self._parse_else(keyword, closing)
         if closing is None:
             raise action.error("unexpected EOF")
         if closing.keyword() == "else":
             raise closing.error("expected end; found {{else}}")
         return Block(keyword, pipeline, body, otherwise)
 
-    def _otherwise(self, keyword: str, action: Action) -> tuple[Nodes, Action | None]:
-        """The nodes after an else; one `end` closes an `else if` together with its if."""
+    def _parse_else(self, keyword: str, action: Action) -> tuple[Nodes, Action | None]:
+        """Parse an else branch. An `else if` shares its `end` with the enclosing `if`."""
         action.next += 1
         action.skip_space()
         inner = action.peek()
         if inner is None:
-            return self._nodes()
+            return self._parse_nodes()
         if inner.text != keyword or keyword == "range":
             raise action.error(f"unexpected <{inner.text}> in {{{{else}}}}")
-        return (self._block(keyword, action),), Action([], action.source, action.start)
+        return (self._parse_block(keyword, action),), Action([], action.source, action.start)
 
-    def _pipeline(self, action: Action, context: str) -> Pipeline:
-        """The pipeline of an action, after its keyword if it has one."""
-        pipeline = self._commands(action, context)
+    def _parse_pipeline(self, action: Action, context: str) -> Pipeline:
+        """Parse the rest of an action as a pipeline."""
+        pipeline = self._parse_commands(action, context)
         rest = action.peek()
         if rest is not None:
             raise action.error(f"unexpected <{rest.text}> in {context}")
         return pipeline
 
-    def _commands(self, action: Action, context: str) -> Pipeline:
-        names, declares = _declaration(action)
-        if len(names) > (_NAMES_OF_A_RANGE if context == "range" else 1):
+    def _parse_commands(self, action: Action, context: str) -> Pipeline:
+        names, declares = _parse_declaration(action)
+        if len(names) > (_MAX_RANGE_VARIABLES if context == "range" else 1):
             raise action.error(f"too many declarations in {context}")
-        commands = [self._command(action)]
+        commands = [self._parse_command(action)]
         while action.take("sign", "|"):
-            commands.append(self._command(action))
+            commands.append(self._parse_command(action))
         for name in names:
-            self._name(action, name, declares=declares)
+            self._bind_variable(action, name, declares=declares)
         return Pipeline(names, declares, tuple(commands))
 
-    def _name(self, action: Action, name: str, *, declares: bool) -> None:
+    def _bind_variable(self, action: Action, name: str, *, declares: bool) -> None:
         if declares:
             self._scope.declare(name)
         elif name not in self._scope:
             raise action.error(f'undefined variable "{name}"')
 
-    def _command(self, action: Action) -> tuple[Operand, ...]:
+    def _parse_command(self, action: Action) -> tuple[Operand, ...]:
         operands: list[Operand] = []
         action.skip_space()
-        while operand := self._operand(action):
+        while operand := self._parse_operand(action):
             operands.append(operand)
             following = action.peek()
             if following is not None and following.kind not in ("space", "sign"):
@@ -125,65 +129,65 @@ class _Parser:
             raise action.error("missing value for command")
         return tuple(operands)
 
-    def _operand(self, action: Action) -> Operand | None:
+    def _parse_operand(self, action: Action) -> Operand | None:
         token = action.peek()
         if token is None or token.kind == "space":
             return None
-        kind, value = self._value(action, token)
+        kind, value = self._parse_value(action, token)
         if not kind:
             return None
         fields = [token.text[1:]] if token.kind == "field" else []
-        at = token.at
+        position = token.at
         while link := action.take("field"):
-            at = link.at if len(fields) <= 1 else at  # where Go says it is, too
+            position = link.at if len(fields) <= 1 else position  # the position that Go reports
             fields.append(link.text[1:])
         if fields and kind in ("literal", "nil", "function"):
             raise action.error(f"unexpected . after term {token.text!r}")
         end = action.tokens[action.next - 1].end
-        return Operand(kind, value, tuple(fields), token.at, end, at)
+        return Operand(kind, value, tuple(fields), token.at, end, position)
 
-    def _value(self, action: Action, token: Token) -> tuple[str, object]:
-        """Kind and value of the operand that begins with that token; kind "" if none does."""
+    def _parse_value(self, action: Action, token: Token) -> tuple[str, object]:
+        """Return the kind and value of the operand at `token`. The kind is "" if there is none."""
         if token.kind == "sign":
-            return self._parenthesised(action) if token.text == "(" else ("", None)
+            return self._parse_parentheses(action) if token.text == "(" else ("", None)
         action.next += 1
         if token.kind in ("field", "dot"):
             return "dot", None
         if token.kind == "variable":
-            self._name(action, token.text, declares=False)
+            self._bind_variable(action, token.text, declares=False)
             return "variable", token.text
         if token.kind == "word":
-            return self._word(action, token.text)
+            return self._parse_identifier(action, token.text)
         return "literal", literal(action, token)
 
-    def _parenthesised(self, action: Action) -> tuple[str, object]:
+    def _parse_parentheses(self, action: Action) -> tuple[str, object]:
         action.next += 1
-        with self._deeper(action):
-            pipeline = self._commands(action, "parenthesized pipeline")
+        with self._nest(action):
+            pipeline = self._parse_commands(action, "parenthesized pipeline")
         if not action.take("sign", ")"):
             raise action.error("unclosed left paren")
         return "pipeline", pipeline
 
-    def _word(self, action: Action, word: str) -> tuple[str, object]:
-        if word in ("true", "false"):
-            return "literal", word == "true"
-        if word == "nil":
+    def _parse_identifier(self, action: Action, name: str) -> tuple[str, object]:
+        if name in ("true", "false"):
+            return "literal", name == "true"
+        if name == "nil":
             return "nil", None
-        if word not in self._functions:
-            raise action.error(f'function "{word}" not defined')
-        return "function", word
+        if name not in self._functions:
+            raise action.error(f'function "{name}" not defined')
+        return "function", name
 
     @contextmanager
-    def _deeper(self, action: Action) -> Iterator[None]:
+    def _nest(self, action: Action) -> Iterator[None]:
         self._depth += 1
-        if self._depth > _DEEPEST:
-            raise action.error("it is nested too deep")
+        if self._depth > _MAX_DEPTH:
+            raise action.error("nested too deeply")
         yield
         self._depth -= 1
 
 
-def _declaration(action: Action) -> tuple[tuple[str, ...], bool]:
-    """The variables that the pipeline sets, and whether it declares them."""
+def _parse_declaration(action: Action) -> tuple[tuple[str, ...], bool]:
+    """Return the variables that the pipeline sets, and whether it declares them."""
     start = action.next
     names: list[str] = []
     action.skip_space()
@@ -196,5 +200,5 @@ def _declaration(action: Action) -> tuple[tuple[str, ...], bool]:
         if not action.take("sign", ","):
             break
         action.skip_space()
-    action.next = start  # these were operands
+    action.next = start  # not a declaration: parse the variables as operands
     return (), False

@@ -14,9 +14,10 @@ _PROCESS: Final = "struct { ID string; Name string; Slot string; Port string; Ad
 
 
 def context(task: api.Task, node: api.Node, port: int = 0) -> Struct:
-    """Names that the node does not report are empty; a global task's slot is its node.
+    """Build the template context for a task.
 
-    A host process sees the port that its node chose for it, and its own address on a network.
+    Fields that the node does not report are empty, and the slot of a global task is its node ID. A
+    host process also gets its dynamically assigned port and its overlay network address.
     """
     service = task.service_annotations
     labels = dict(service.labels)
@@ -25,30 +26,32 @@ def context(task: api.Task, node: api.Node, port: int = 0) -> Struct:
         "Service": Struct(
             _SERVICE, {"ID": task.service_id, "Name": service.name, "Labels": labels}
         ),
-        "Node": _node(task.node_id, node.description),
-        "Task": _task(task, slot, port),
+        "Node": _node_struct(task.node_id, node.description),
+        "Task": _task_struct(task, slot, port),
     }
     return Struct("*template.Context", fields)
 
 
-def _task(task: api.Task, slot: str, port: int) -> Struct:
+def _task_struct(task: api.Task, slot: str, port: int) -> Struct:
     fields = {"ID": task.id, "Name": tasks.name(task), "Slot": slot}
     if not images.is_host(task.spec.container.image):
         return Struct(_TASK, fields)
-    own = (
-        one.addresses[0] for one in task.networks if one.addresses and not is_ingress(one.network)
+    addresses = (
+        attachment.addresses[0]
+        for attachment in task.networks
+        if attachment.addresses and not is_ingress(attachment.network)
     )
-    address = next(own, "").partition("/")[0]
+    address = next(addresses, "").partition("/")[0]
     return Struct(_PROCESS, fields | {"Port": str(port or ""), "Address": address})
 
 
-def _node(node_id: str, said: api.NodeDescription) -> Struct:
-    platform = {"Architecture": said.platform.architecture, "OS": said.platform.os}
+def _node_struct(node_id: str, description: api.NodeDescription) -> Struct:
+    platform = {"Architecture": description.platform.architecture, "OS": description.platform.os}
     return Struct(
         _NODE,
         {
             "ID": node_id,
-            "Hostname": said.hostname,
+            "Hostname": description.hostname,
             "Platform": Struct("template.Platform", platform),
         },
     )

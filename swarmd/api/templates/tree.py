@@ -1,13 +1,14 @@
-"""A parsed template."""
+"""The syntax tree of a template."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class Operand:
-    """A value: `kind` is dot, variable, literal, nil, function or pipeline; then its fields.
+    """A value followed by optional field accesses.
 
-    It stands at source[start:end]; `at` is where messages say that it is.
+    `kind` is dot, variable, literal, nil, function or pipeline. The operand spans
+    `source[start:end]`, and `at` is the position reported in error messages.
     """
 
     kind: str
@@ -20,7 +21,7 @@ class Operand:
 
 @dataclass(frozen=True, slots=True)
 class Pipeline:
-    """Commands, each with the result of the previous one; the last result may get a name."""
+    """A chain of commands, each passing its result to the next, with an optional assignment."""
 
     variables: tuple[str, ...]
     declares: bool
@@ -29,7 +30,7 @@ class Pipeline:
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """An if, with or range, and its else."""
+    """An `if`, `with` or `range` block and its `else` branch."""
 
     keyword: str
     pipeline: Pipeline

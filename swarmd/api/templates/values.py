@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Final
 
-_LEAST_EXPONENT: Final = -4
-_MOST_DIGITS: Final = 6  # before the point; beyond these two, Go shows an exponent
-_OF_A_NUMBER: Final = 8
+_MIN_EXPONENT: Final = -4
+_MAX_INTEGER_DIGITS: Final = 6  # outside these two limits, Go uses exponent notation
+_SCALAR_WEIGHT: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,17 +19,17 @@ class Struct:
 
 
 def raw(text: str) -> bytes:
-    """The text as Go's bytes; bytes of a payload that are not UTF-8 stay as they were."""
+    """Encode text as a Go string would store it, preserving bytes that are not valid UTF-8."""
     return text.encode(errors="surrogateescape")
 
 
 def truth(value: object) -> bool:
-    """Go's truth: empty and zero are false, a struct is always true."""
+    """Return Go's truth value: empty and zero values are false, and structs are true."""
     return isinstance(value, Struct) or bool(value)
 
 
 def kind_of(value: object) -> str:
-    """Go's name for the value's type."""
+    """Return Go's name for the type of a value."""
     if isinstance(value, Struct):
         return value.kind
     if isinstance(value, dict):
@@ -41,11 +41,11 @@ def kind_of(value: object) -> str:
 
 
 def to_string(value: object) -> str:
-    """As Go prints it."""
+    """Convert a value to the string that Go would print."""
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, float):
-        return _number(value)
+        return _format_float(value)
     if isinstance(value, Struct):
         return "{" + " ".join(to_string(v) for v in value.fields.values()) + "}"
     if isinstance(value, dict):
@@ -55,8 +55,11 @@ def to_string(value: object) -> str:
     return "<no value>" if value is None else str(value)
 
 
+shown = to_string  # the name in 0.2.0
+
+
 def weight(value: object) -> int:
-    """Roughly the number of characters that it prints."""
+    """Estimate the printed length of a value."""
     if isinstance(value, str):
         return len(value)
     if isinstance(value, Struct):
@@ -65,12 +68,12 @@ def weight(value: object) -> int:
         return sum(map(weight, value))
     if isinstance(value, dict):
         return sum(weight(key) + weight(item) for key, item in value.items())
-    return _OF_A_NUMBER
+    return _SCALAR_WEIGHT
 
 
-def _number(value: float) -> str:
+def _format_float(value: float) -> str:
     number = Decimal(repr(value)).normalize()
-    if not number or _LEAST_EXPONENT <= number.adjusted() < _MOST_DIGITS:
+    if not number or _MIN_EXPONENT <= number.adjusted() < _MAX_INTEGER_DIGITS:
         return format(number, "f")
     mantissa = number.scaleb(-number.adjusted())
     return f"{mantissa:f}e{number.adjusted():+03d}"
