@@ -1,4 +1,4 @@
-"""Allocator.run: from events to one store change."""
+"""The allocator's event loop."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
@@ -7,7 +7,7 @@ from random import Random
 from typing import Any, Final
 
 from swarmd import api
-from swarmd.api import networks as questions
+from swarmd.api import networks as api_networks
 from swarmd.api import tasks
 from swarmd.api.times import timestamp
 from swarmd.clock import Clock
@@ -39,29 +39,29 @@ from workers.manager.ipam.address_pool import AddressPool, NoAddressError
 
 log = get_logger(__name__)
 
-_MESSAGE: Final = "pending task scheduling"
+_PENDING_MESSAGE: Final = "pending task scheduling"
 _STRANDED: Final = "its network was never allocated"
 _NO_INGRESS: Final = "the ingress network is missing"
-_TASKS_A_COMMIT: Final = 200
+_TASKS_PER_COMMIT: Final = 200
 Change = Callable[[WriteTx], None]
 
 
 class Allocator:
-    """Gives services their endpoints, networks their subnets, nodes and tasks their addresses."""
+    """The leader component that allocates service endpoints, subnets and addresses."""
 
     def __init__(
-        self, store: Store, clock: Clock, random: Random, addresses: AddressPool | None = None
+        self, store: Store, clock: Clock, rng: Random, addresses: AddressPool | None = None
     ) -> None:
         self._store = store
         self._clock = clock
-        self._random = random
+        self._rng = rng
         self._addresses = addresses or AddressPool()
         self._ports: PortPool = PortPool()
         self._waiting: dict[str, str] = {}
-        """Why a service's tasks wait, by service id."""
+        """The reason why each service has no endpoint yet, by service ID."""
 
     async def run(self) -> None:
-        """Allocate what is there, then whatever comes; until cancelled."""
+        """Allocate for existing objects, then follow store changes until cancelled."""
         await self._store.follow(
             self._follow,
             Select(api.Service),
@@ -78,176 +78,197 @@ class Allocator:
         services = tx.services.find()
         for service in services:
             self._ports.restore(service)
-        await self._drop_left_behind()
-        await self._give_subnets()
+        await self._delete_orphaned_attachments()
+        await self._allocate_subnets()
         nodes = filter(networks.uses_networks, tx.nodes.find())
-        await self._settle_nodes(node.id for node in nodes)
+        await self._reconcile_nodes(node.id for node in nodes)
         await self._allocate({service.id for service in services}, None)
         async for events in watcher:
-            await self._observe([one for one in events if not isinstance(one, Committed)])
+            await self._observe([event for event in events if not isinstance(event, Committed)])
 
     async def _prepare(self) -> None:
-        """The nodes' own networks are there to be named; what an earlier version left is mended."""
+        """Create the predefined networks and repair objects written by older versions."""
         tx = self._store.view()
         for name in networks.PREDEFINED_DRIVERS:
-            if any(map(questions.is_predefined, tx.networks.find(by.name(name)))):
+            if any(map(api_networks.is_predefined, tx.networks.find(by.name(name)))):
                 continue
             try:
-                one = networks.build_predefined(new_id(self._random), name)
-                await self._store.update(partial(_create, network=one))
+                network = networks.build_predefined(new_id(self._rng), name)
+                await self._store.update(partial(_create, network=network))
             except NameConflictError:
                 log.warning(
-                    "a network has the name of one that each node has: until it is removed, no"
-                    " service can be on that",
+                    "cannot create a predefined network because its name is in use: remove the"
+                    " conflicting network",
                     extra=fields(network=name),
                 )
-        nameless = [one.id for one in tx.networks.find() if not one.HasField("driver_state")]
-        stranded = [one.id for one in tx.tasks.find() if networks.is_stranded(one)]
+        without_driver = [
+            network.id for network in tx.networks.find() if not network.HasField("driver_state")
+        ]
+        stranded = [task.id for task in tx.tasks.find() if networks.is_stranded(task)]
         if stranded:
             log.warning("tasks cannot start", extra=fields(tasks=len(stranded), reason=_STRANDED))
         now = self._clock.now()
-        changes = [partial(_name_driver, network_id=one) for one in nameless]
-        await self._commit([*changes, *(partial(_reject, task_id=t, now=now) for t in stranded)])
+        changes = [partial(_set_driver, network_id=network_id) for network_id in without_driver]
+        await self._commit(
+            [*changes, *(partial(_reject, task_id=task_id, now=now) for task_id in stranded)]
+        )
 
-    # --- what came
+    # --- events
 
     async def _observe(self, events: Sequence[Event]) -> None:
-        found: list[Any] = [one for one in events if isinstance(one, Created | Updated | Deleted)]
-        changed = {one.object.id for one in found if event_filters.is_service(one)}
-        gone = [
-            e.object.id for e in found if event_filters.is_service(e) and isinstance(e, Deleted)
+        changes: list[Any] = [
+            event for event in events if isinstance(event, Created | Updated | Deleted)
         ]
-        for one in gone:
-            self._ports.release(one)
-            self._waiting.pop(one, None)
-        released = [key for one in found for key in event_filters.released_addresses(one)]
+        changed = {event.object.id for event in changes if event_filters.is_service(event)}
+        removed = [
+            e.object.id for e in changes if event_filters.is_service(e) and isinstance(e, Deleted)
+        ]
+        for service_id in removed:
+            self._ports.release(service_id)
+            self._waiting.pop(service_id, None)
+        released = [key for event in changes for key in event_filters.released_addresses(event)]
         self._addresses.release(released)
         self._addresses.recheck_full(self._store.view())
-        of_networks = any(isinstance(one.object, api.Network) for one in found)
-        if of_networks:
-            self._addresses.retain({one.id for one in self._store.view().networks.find()})
-        if any(isinstance(one.object, api.Node) for one in found if isinstance(one, Deleted)):
-            await self._drop_left_behind()
+        networks_changed = any(isinstance(event.object, api.Network) for event in changes)
+        if networks_changed:
+            self._addresses.retain({network.id for network in self._store.view().networks.find()})
+        if any(
+            isinstance(event.object, api.Node) for event in changes if isinstance(event, Deleted)
+        ):
+            await self._delete_orphaned_attachments()
         allocated = False
-        if of_networks or any(map(event_filters.adds_network_support, found)):
-            allocated = await self._give_subnets()
-        await self._settle_nodes(self._unsettled(found, every=of_networks))
+        if networks_changed or any(map(event_filters.adds_network_support, changes)):
+            allocated = await self._allocate_subnets()
+        await self._reconcile_nodes(self._affected_nodes(changes, all_nodes=networks_changed))
         if allocated:
-            changed |= {one.id for one in self._store.view().services.find()}
-        if gone or released or of_networks:
+            changed |= {service.id for service in self._store.view().services.find()}
+        if removed or released or networks_changed:
             await self._allocate(changed | set(self._waiting), None)
         else:
-            new = [one.object.id for one in found if isinstance(one.object, api.Task)]
+            new = [event.object.id for event in changes if isinstance(event.object, api.Task)]
             await self._allocate(changed, new)
 
-    def _unsettled(self, found: Iterable[Any], *, every: bool) -> set[str]:
-        """The nodes that may need other addresses."""
-        if every:  # ingress may be a new one
+    def _affected_nodes(self, changes: Iterable[Any], *, all_nodes: bool) -> set[str]:
+        """Return the IDs of the nodes whose network attachments may need to change."""
+        if all_nodes:  # the ingress network may have been replaced
             return {
-                one.id for one in self._store.view().nodes.find() if questions.overlay_drivers(one)
+                node.id
+                for node in self._store.view().nodes.find()
+                if api_networks.overlay_drivers(node)
             }
-        ids = {one.object.node_id for one in found if event_filters.is_task_detached(one)}
+        ids = {event.object.node_id for event in changes if event_filters.is_task_detached(event)}
         return (
-            ids | {one.object.id for one in found if event_filters.adds_network_support(one)}
+            ids
+            | {event.object.id for event in changes if event_filters.adds_network_support(event)}
         ) - {""}
 
     # --- networks and nodes
 
-    async def _give_subnets(self) -> bool:
-        """Whether any network got its subnet: none does while no node would carry it."""
+    async def _allocate_subnets(self) -> bool:
+        """Allocate subnets for networks that some node supports. Return whether any succeeded."""
         tx = self._store.view()
         waiting = [
-            one
-            for one in networks.find_unallocated(tx)
-            if not drivers.unavailable_reason(tx, one.spec)
+            network
+            for network in networks.find_unallocated(tx)
+            if not drivers.unavailable_reason(tx, network.spec)
         ]
-        results = await self._store.batch([partial(_give_subnet, network_id=n.id) for n in waiting])
+        results = await self._store.batch(
+            [partial(_allocate_subnet, network_id=n.id) for n in waiting]
+        )
         for network, result in zip(waiting, results, strict=True):
             if isinstance(result, SwarmError):
-                told = fields(network=network.spec.annotations.name, reason=result)
-                log.warning("a network cannot be had", extra=told)
+                details = fields(network=network.spec.annotations.name, reason=result)
+                log.warning("failed to allocate network", extra=details)
         await self._add_ingress()
         return not all(isinstance(result, SwarmError) for result in results)
 
     async def _add_ingress(self) -> None:
-        """One more where a second kind of carrier came; it gets its subnet as its event comes."""
-        for one in list(drivers.missing_ingress(self._store.view())):
-            one.id = new_id(self._random)
-            await self._commit([partial(_create, network=one)])
+        """Create an ingress network for each new driver. Its creation event triggers allocation."""
+        for network in list(drivers.missing_ingress(self._store.view())):
+            network.id = new_id(self._rng)
+            await self._commit([partial(_create, network=network)])
 
-    async def _drop_left_behind(self) -> None:
-        """Containers that were attached by hand are gone with their node: nobody else says so."""
-        left = networks.find_orphaned_attachments(self._store.view())
-        await self._commit([partial(_drop_task, task_id=one.id) for one in left])
+    async def _delete_orphaned_attachments(self) -> None:
+        """Delete the attachment tasks of removed nodes, which no other component cleans up."""
+        orphans = networks.find_orphaned_attachments(self._store.view())
+        await self._commit([partial(_delete_task, task_id=task.id) for task in orphans])
 
-    async def _settle_nodes(self, node_ids: Iterable[str]) -> None:
-        settle = partial(networks.reconcile_node, pool=self._addresses)
-        await self._commit([partial(settle, node_id=one) for one in node_ids])
+    async def _reconcile_nodes(self, node_ids: Iterable[str]) -> None:
+        reconcile = partial(networks.reconcile_node, pool=self._addresses)
+        await self._commit([partial(reconcile, node_id=node_id) for node_id in node_ids])
 
     # --- services and tasks
 
     async def _allocate(self, service_ids: set[str], task_ids: Iterable[str] | None) -> None:
-        """Endpoints for these services; then on with these tasks, for None with all that wait."""
+        """Allocate for the given services and tasks. A `task_ids` of None means all NEW tasks."""
         tx = self._store.view()
-        found = (tx.services.get(service_id) for service_id in service_ids)
-        services = [one for one in found if one and not _is_settled(tx, one)]
-        await self._give_endpoints(services)
+        stored = (tx.services.get(service_id) for service_id in service_ids)
+        services = [service for service in stored if service and not _has_endpoint(tx, service)]
+        await self._allocate_endpoints(services)
         tx = self._store.view()
         if task_ids is None:
             waiting = tx.tasks.find(by.task_state(api.TaskState.NEW))
         else:
-            news_of = (tx.tasks.get(one) for one in task_ids)
-            waiting = [one for one in news_of if one and one.status.state == api.TaskState.NEW]
+            candidates = (tx.tasks.get(task_id) for task_id in task_ids)
+            waiting = [
+                task for task in candidates if task and task.status.state == api.TaskState.NEW
+            ]
             for service in services:
                 waiting += tx.tasks.find(
                     by.all_of(by.service(service.id), by.task_state(api.TaskState.NEW))
                 )
         queue = iter(waiting)
-        while some := list(islice(queue, _TASKS_A_COMMIT)):
-            await self._commit([self._vote(one) for one in some if not self._is_told(one)])
+        while batch := list(islice(queue, _TASKS_PER_COMMIT)):
+            await self._commit(
+                [self._plan_task(task) for task in batch if not self._is_waiting_for_address(task)]
+            )
 
-    def _is_told(self, task: api.Task) -> bool:
-        """It waits for an address of a full network, and says so."""
+    def _is_waiting_for_address(self, task: api.Task) -> bool:
+        """Return whether the task needs a full network and already reports an error."""
         full = self._addresses.full
         return bool(task.status.err and full) and any(n.target in full for n in task.spec.networks)
 
     async def _commit(self, changes: list[Change]) -> None:
         for result in await self._store.batch(changes):
             if isinstance(result, NoAddressError):
-                log.warning("an address is missing", extra=fields(reason=result))
+                log.warning("failed to allocate address", extra=fields(reason=result))
             elif isinstance(result, SwarmError):
-                # Changed or removed meanwhile: its event is already in our queue.
-                log.debug("an allocation was overtaken", extra=fields(reason=result))
+                # The object was changed or removed concurrently, so another event is queued.
+                log.debug("skipped outdated allocation", extra=fields(reason=result))
 
-    async def _give_endpoints(self, services: Iterable[api.Service]) -> None:
-        changes = list(self._endpoints(services))
+    async def _allocate_endpoints(self, services: Iterable[api.Service]) -> None:
+        changes = list(self._plan_endpoints(services))
         results = await self._store.batch([change for _, change in changes])
         for (service, _), result in zip(changes, results, strict=True):
             if isinstance(result, NoAddressError):
-                self._wait(service, result)
+                self._mark_waiting(service, result)
 
-    def _endpoints(self, services: Iterable[api.Service]) -> Iterator[tuple[api.Service, Change]]:
-        """The changes that give these their endpoints; none for one that must wait."""
+    def _plan_endpoints(
+        self, services: Iterable[api.Service]
+    ) -> Iterator[tuple[api.Service, Change]]:
+        """Reserve ports and yield an endpoint change for each service that can proceed."""
         tx = self._store.view()
         for service in services:
             self._waiting.pop(service.id, None)
             try:
-                if questions.has_ingress_port(service.spec):
+                if api_networks.has_ingress_port(service.spec):
                     _check_ingress(tx)
                 ports = allocate(service, self._ports)
             except PortUnavailableError as error:
-                self._wait(service, error)
+                self._mark_waiting(service, error)
             else:
-                give = partial(_give_endpoint, service=service, ports=ports, book=self._addresses)
-                yield service, give
+                change = partial(
+                    _write_endpoint, service=service, ports=ports, pool=self._addresses
+                )
+                yield service, change
 
-    def _wait(self, service: api.Service, reason: SwarmError) -> None:
-        told = fields(service=service.id, reason=reason)
-        log.warning("a service waits for its endpoint", extra=told)
+    def _mark_waiting(self, service: api.Service, reason: SwarmError) -> None:
+        details = fields(service=service.id, reason=reason)
+        log.warning("failed to allocate service endpoint", extra=details)
         self._waiting[service.id] = str(reason)
 
-    def _vote(self, task: api.Task) -> Change:
-        """The change that moves a NEW task on, or says why it stays."""
+    def _plan_task(self, task: api.Task) -> Change:
+        """Return a change that moves a NEW task to PENDING, or records why it must wait."""
         now = timestamp(self._clock.now())
 
         def change(tx: WriteTx) -> None:
@@ -257,7 +278,7 @@ class Allocator:
                 return
             attached: list[api.NetworkAttachment] = []
             try:
-                if tasks.is_wanted_job(new):  # else it is on its way to its end, and needs nothing
+                if tasks.is_wanted_job(new):  # a task that is being shut down needs no resources
                     self._check_endpoint(tx, service)
                     attached = networks.allocate_attachments(tx, new, service, self._addresses)
             except SwarmError as reason:
@@ -269,7 +290,7 @@ class Allocator:
                 new.endpoint.CopyFrom(service.endpoint)
             new.networks.extend(attached)
             new.status.state = api.TaskState.PENDING
-            new.status.message = _MESSAGE
+            new.status.message = _PENDING_MESSAGE
             new.status.err = ""
             new.status.timestamp.CopyFrom(now)
             tx.tasks.update(new)
@@ -277,37 +298,37 @@ class Allocator:
         return change
 
     def _check_endpoint(self, tx: ReadTx, service: api.Service | None) -> None:
-        """Raises PortUnavailableError until it has its ports and addresses."""
-        if service is not None and not _is_settled(tx, service):
+        """Raise PortUnavailableError unless the service has its ports and addresses."""
+        if service is not None and not _has_endpoint(tx, service):
             raise PortUnavailableError(
                 self._waiting.get(service.id, "its service has no endpoint yet")
             )
 
 
-def _is_settled(tx: ReadTx, service: api.Service) -> bool:
-    """Its endpoint is what its spec asks for."""
+def _has_endpoint(tx: ReadTx, service: api.Service) -> bool:
+    """Return whether the service's endpoint matches its spec."""
     return is_allocated(service) and networks.has_addresses(tx, service)
 
 
-def _give_endpoint(
-    tx: WriteTx, service: api.Service, ports: Sequence[api.PortConfig], book: AddressPool
+def _write_endpoint(
+    tx: WriteTx, service: api.Service, ports: Sequence[api.PortConfig], pool: AddressPool
 ) -> None:
-    """What it has stays as it is: only what is missing is given, and what is too much taken."""
-    now = tx.services.copy(service.id)
-    kept = {one.network_id: one.addr for one in now.endpoint.virtual_ips}
-    now.ClearField("endpoint")
+    """Update the endpoint to match the spec, keeping the virtual IPs that are still needed."""
+    current = tx.services.copy(service.id)
+    existing = {vip.network_id: vip.addr for vip in current.endpoint.virtual_ips}
+    current.ClearField("endpoint")
     if service.spec.HasField("endpoint"):
-        now.endpoint.spec.CopyFrom(service.spec.endpoint)
-        now.endpoint.ports.extend(ports)
+        current.endpoint.spec.CopyFrom(service.spec.endpoint)
+        current.endpoint.ports.extend(ports)
     for network in networks.endpoint_networks(tx, service):
-        address = kept.get(network.id, "")
-        if not address and questions.gives_virtual_addresses(network):
-            address = book.allocate(tx, network)
-        now.endpoint.virtual_ips.add(network_id=network.id, addr=address)
-    tx.services.update(now)
+        address = existing.get(network.id, "")
+        if not address and api_networks.gives_virtual_addresses(network):
+            address = pool.allocate(tx, network)
+        current.endpoint.virtual_ips.add(network_id=network.id, addr=address)
+    tx.services.update(current)
 
 
-def _give_subnet(tx: WriteTx, network_id: str) -> None:
+def _allocate_subnet(tx: WriteTx, network_id: str) -> None:
     network = tx.networks.copy(network_id)
     subnets.allocate(tx, network)
     tx.networks.update(network)
@@ -317,14 +338,14 @@ def _create(tx: WriteTx, network: api.Network) -> None:
     tx.networks.create(network)
 
 
-def _name_driver(tx: WriteTx, network_id: str) -> None:
-    """SwarmKit's own swarmctl lists no network without one."""
+def _set_driver(tx: WriteTx, network_id: str) -> None:
+    """Set the driver state, without which SwarmKit's swarmctl cannot list the network."""
     network = tx.networks.copy(network_id)
-    network.driver_state.name = questions.driver(network)
+    network.driver_state.name = api_networks.driver(network)
     tx.networks.update(network)
 
 
-def _drop_task(tx: WriteTx, task_id: str) -> None:
+def _delete_task(tx: WriteTx, task_id: str) -> None:
     tx.tasks.delete(task_id)
 
 
@@ -335,10 +356,10 @@ def _reject(tx: WriteTx, task_id: str, now: float) -> None:
     task.status.state = api.TaskState.REJECTED
     task.status.err = _STRANDED
     task.status.timestamp.CopyFrom(timestamp(now))
-    task.status.ClearField("applied_at")  # it told of the state before
+    task.status.ClearField("applied_at")  # it refers to the previous state
     tx.tasks.update(task)
 
 
 def _check_ingress(tx: ReadTx) -> None:
-    if not any(map(questions.is_ingress, tx.networks.find())):
+    if not any(map(api_networks.is_ingress, tx.networks.find())):
         raise PortUnavailableError(_NO_INGRESS)

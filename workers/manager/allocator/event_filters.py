@@ -1,4 +1,4 @@
-"""Which changes matter to the allocator, and what they say (pure)."""
+"""Predicates that select and interpret store events for the allocator."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -11,12 +11,12 @@ from workers.manager.ipam import drivers
 
 
 def is_relevant_task_event(event: Any) -> bool:
-    """It is new, or was on a network and has ended."""
+    """Return whether a task was created or released its addresses."""
     return isinstance(event, Created) or is_task_detached(event)
 
 
 def is_relevant_node_event(event: Any) -> bool:
-    """Its engine may carry networks now, or it gave addresses back."""
+    """Return whether a node's network support or attachments may have changed."""
     if not isinstance(event, Updated):
         return True
     new, old = event.object, event.old
@@ -28,17 +28,17 @@ def is_relevant_node_event(event: Any) -> bool:
 
 
 def is_task_detached(event: Any) -> bool:
-    """A task that was on a network is so no longer."""
+    """Return whether a task that had addresses was deleted or reached a terminal state."""
     if isinstance(event, Created) or not isinstance(event.object, api.Task):
         return False
     if isinstance(event, Deleted):
-        return _is_on_any(event.object)
-    return tasks.is_terminal(event.object) and _is_on_any(event.old)
+        return _has_address(event.object)
+    return tasks.is_terminal(event.object) and _has_address(event.old)
 
 
-def _is_on_any(task: api.Task) -> bool:
-    """With an address of its own: it holds none on its node's networks, or once it has ended."""
-    return any(one.addresses for one in task.networks) and not tasks.is_terminal(task)
+def _has_address(task: api.Task) -> bool:
+    """Return whether the task holds an address. Terminal tasks never do."""
+    return any(attachment.addresses for attachment in task.networks) and not tasks.is_terminal(task)
 
 
 def is_service(event: AnyChange) -> bool:
@@ -46,26 +46,26 @@ def is_service(event: AnyChange) -> bool:
 
 
 def adds_network_support(event: AnyChange) -> bool:
-    """A node carries networks that did not before, or another manager knows of those of nodes."""
+    """Return whether a node gained network support, or an old manager stopped blocking it."""
     if not isinstance(event.object, api.Node):
         return False
     if isinstance(event, Deleted):
         return bool(drivers.unsupported_features(event.object))
     if isinstance(event, Created):
-        return bool(_can(event.object))
+        return bool(_capabilities(event.object))
     new, old = event.object, event.old
     return bool(
-        _can(new) - _can(old)
+        _capabilities(new) - _capabilities(old)
         or drivers.unsupported_features(old) - drivers.unsupported_features(new)
     )
 
 
-def _can(node: api.Node) -> set[str]:
+def _capabilities(node: api.Node) -> set[str]:
     return {*networks.overlay_drivers(node), *filter(None, [networks.wireguard_key(node)])}
 
 
 def released_addresses(event: AnyChange) -> Iterable[str]:
-    """The addresses that it gave back, as keys of the store's index."""
+    """Return the addresses that the event released, as store index keys."""
     if isinstance(event, Created):
         return ()
     if isinstance(event, Deleted):

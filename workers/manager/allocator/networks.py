@@ -1,11 +1,14 @@
-"""Which networks a service, a task and a node are put on, or why they wait (pure).
+"""Network attachments of services, tasks and nodes.
 
-There are three kinds. Some are the node's own, and need nothing of the cluster: `host`, `bridge`
-and `none`, which stand in the store so that services can name them. Some have a driver such as
-`macvlan`: each Docker Engine makes them for itself. All others span nodes: Docker Engines in the
-swarm or swarmd's own nodes carry them (`workers.manager.ipam.drivers`), on subnets and addresses that
-are given here. While nobody does they are not allocated. An engine that is sent a task on such a
-network ends: so that task never leaves NEW.
+There are three kinds of network:
+
+- Predefined networks (`host`, `bridge` and `none`) exist on every node. They are stored only so
+  that services can refer to them.
+- Local networks, such as `macvlan`, are created by each Docker Engine independently.
+- Overlay networks span nodes and use subnets and addresses that the manager allocates.
+
+An overlay network is not allocated until some node supports it (see `ipam.drivers`). Docker Engine
+exits if it receives a task on an unallocated network, so such a task must stay NEW.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,18 +22,18 @@ from workers.manager.ipam import drivers, subnets
 from workers.manager.ipam.address_pool import AddressPool
 
 PREDEFINED_DRIVERS: Final[Mapping[str, str]] = {"bridge": "bridge", "host": "host", "none": "null"}
-"""The networks that each node has by itself, with their drivers."""
+"""The driver of each predefined network, by network name."""
 
 
 class NetworkUnavailableError(SwarmError):
-    """The task waits; it says why."""
+    """A task must wait because one of its networks is not available."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(f"{networks.UNAVAILABLE}: {reason}")
 
 
 def build_predefined(network_id: str, name: str) -> api.Network:
-    """The object by which services name that network of their node."""
+    """Build the store object for a predefined network."""
     annotations = api.Annotations(name=name, labels={networks.PREDEFINED: "true"})
     driver = api.Driver(name=PREDEFINED_DRIVERS[name])
     return api.Network(
@@ -42,96 +45,110 @@ def build_predefined(network_id: str, name: str) -> api.Network:
 
 
 def find_unallocated(tx: ReadTx) -> Sequence[api.Network]:
-    """Those that are to span nodes and have no subnet: ingress first, then by age."""
-    found = [one for one in tx.networks.find() if _has_no_subnet(one)]
-    return sorted(found, key=lambda one: (not networks.is_ingress(one), one.meta.version.index))
+    """Return the overlay networks that have no subnet: ingress first, then oldest first."""
+    pending = [network for network in tx.networks.find() if _has_no_subnet(network)]
+    return sorted(
+        pending, key=lambda network: (not networks.is_ingress(network), network.meta.version.index)
+    )
 
 
 def endpoint_networks(tx: ReadTx, service: api.Service) -> Sequence[api.Network]:
-    """Those of its endpoint: ingress for its ports, then those of its tasks.
+    """Return the networks of a service's endpoint: ingress if needed, then its task networks.
 
-    On each that engines carry it has a virtual address. On others it has none, but is named there.
+    The service gets a virtual IP on each Docker overlay network. Other networks are listed in the
+    endpoint without an address.
     """
     spec = service.spec
     if spec.endpoint.mode != api.EndpointSpec.ResolutionMode.VIP:
         return ()
     ingress = drivers.choose_ingress(tx, service) if networks.has_ingress_port(spec) else None
-    asked = (tx.networks.get(one.target) for one in spec.task.networks or spec.networks)
-    return [*([ingress] if ingress else []), *(one for one in asked if one and _is_had(one))]
+    requested = (tx.networks.get(config.target) for config in spec.task.networks or spec.networks)
+    return [
+        *([ingress] if ingress else []),
+        *(network for network in requested if network and _is_usable(network)),
+    ]
 
 
 def has_addresses(tx: ReadTx, service: api.Service) -> bool:
-    """Whether the service has its virtual addresses, and no others."""
+    """Return whether the service has exactly the virtual IPs that it needs."""
     if not (networks.needs_address(service.spec) or service.endpoint.virtual_ips):
         return True
-    has = {one.network_id: bool(one.addr) for one in service.endpoint.virtual_ips}
-    wanted = endpoint_networks(tx, service)
-    return has == {one.id: networks.gives_virtual_addresses(one) for one in wanted}
+    current = {vip.network_id: bool(vip.addr) for vip in service.endpoint.virtual_ips}
+    required = endpoint_networks(tx, service)
+    return current == {
+        network.id: networks.gives_virtual_addresses(network) for network in required
+    }
 
 
 def allocate_attachments(
-    tx: ReadTx, task: api.Task, service: api.Service | None, book: AddressPool
+    tx: ReadTx, task: api.Task, service: api.Service | None, pool: AddressPool
 ) -> list[api.NetworkAttachment]:
-    """The ingress network first, then those of the spec, each with a free address.
+    """Return a task's attachments, ingress first, with an address on each overlay network.
 
-    Raises NetworkUnavailableError, or NoAddressError; then nothing is taken.
+    Raises NetworkUnavailableError or NoAddressError, in which case no address is used up.
     """
-    wanted = [*_ingress(tx, service), *_asked(tx, task, service)]
-    for one in wanted:
-        if networks.spans_nodes(one.network):
-            wish = one.addresses[0] if one.addresses else ""
-            # Without an address for any node, no task could run.
-            for_node = not tx.nodes.has(by.referenced_network(one.network.id))
-            one.addresses[:] = [book.allocate(tx, one.network, wish, leave_one=for_node)]
-    return wanted
+    attachments = [*_ingress_attachments(tx, service), *_requested_attachments(tx, task, service)]
+    for attachment in attachments:
+        if networks.spans_nodes(attachment.network):
+            requested = attachment.addresses[0] if attachment.addresses else ""
+            # Reserve an address for the first node, or no task could ever run.
+            for_node = not tx.nodes.has(by.referenced_network(attachment.network.id))
+            attachment.addresses[:] = [
+                pool.allocate(tx, attachment.network, requested, leave_one=for_node)
+            ]
+    return attachments
 
 
 def find_orphaned_attachments(tx: ReadTx) -> Sequence[api.Task]:
-    """Attachments by hand of nodes that were removed."""
-    found = tx.tasks.find(by.runtime("attachment"))
-    return [one for one in found if tx.nodes.get(one.node_id) is None]
+    """Return the attachment tasks of standalone containers whose node was removed."""
+    attachments = tx.tasks.find(by.runtime("attachment"))
+    return [task for task in attachments if tx.nodes.get(task.node_id) is None]
 
 
 def uses_networks(node: api.Node) -> bool:
-    """It is on networks, or may be."""
+    """Return whether the node has network attachments or supports overlay networks."""
     return bool(node.attachments or networks.overlay_drivers(node))
 
 
 def reconcile_node(tx: WriteTx, node_id: str, pool: AddressPool) -> None:
-    """It is on the networks of its tasks, and on ingress where it carries that; on no others.
+    """Attach a node to its tasks' networks and to ingress, and detach it from all others.
 
-    Raises NoAddressError.
+    Ingress is attached only if the node supports its driver. Raises NoAddressError.
     """
     node = tx.nodes.get(node_id)
     if node is None:
         return
-    wanted = {
-        one.network.id: one.network
+    required = {
+        attachment.network.id: attachment.network
         for task in tx.tasks.find(by.node(node_id))
         if tasks.is_assigned(task)
-        for one in task.networks
+        for attachment in task.networks
     }
     if networks.overlay_drivers(node):
         ingress = filter(networks.is_ingress, tx.networks.find())
-        wanted |= {one.id: one for one in ingress if networks.can_attach(node, one)}
-    kept = [one for one in node.attachments if one.network.id in wanted]
+        required |= {
+            network.id: network for network in ingress if networks.can_attach(node, network)
+        }
+    kept = [attachment for attachment in node.attachments if attachment.network.id in required]
     if len(kept) < len(node.attachments):
         changed = tx.nodes.copy(node_id)
         del changed.attachments[:]
         changed.attachments.extend(kept)
         tx.nodes.update(changed)
-    pool.attach(tx, node_id, wanted.values())
+    pool.attach(tx, node_id, required.values())
 
 
 def is_stranded(task: api.Task) -> bool:
-    """An earlier version let it go on to a network that was never allocated: it cannot start."""
-    under_way = api.TaskState.NEW < task.status.state < api.TaskState.RUNNING
-    return under_way and not all(networks.is_allocated(one.network) for one in task.networks)
+    """Return whether an older version let the task proceed with an unallocated network."""
+    is_starting = api.TaskState.NEW < task.status.state < api.TaskState.RUNNING
+    return is_starting and not all(
+        networks.is_allocated(attachment.network) for attachment in task.networks
+    )
 
 
-def _is_had(network: api.Network) -> bool:
-    own = networks.is_predefined(network) or networks.is_local(network)
-    return own or networks.spans_nodes(network)
+def _is_usable(network: api.Network) -> bool:
+    is_node_local = networks.is_predefined(network) or networks.is_local(network)
+    return is_node_local or networks.spans_nodes(network)
 
 
 def _has_no_subnet(network: api.Network) -> bool:
@@ -139,7 +156,9 @@ def _has_no_subnet(network: api.Network) -> bool:
     return overlay and not (network.ipam.configs or networks.is_predefined(network))
 
 
-def _ingress(tx: ReadTx, service: api.Service | None) -> Iterator[api.NetworkAttachment]:
+def _ingress_attachments(
+    tx: ReadTx, service: api.Service | None
+) -> Iterator[api.NetworkAttachment]:
     if service is None:
         return
     for address in service.endpoint.virtual_ips:
@@ -152,43 +171,43 @@ def _ingress(tx: ReadTx, service: api.Service | None) -> Iterator[api.NetworkAtt
                 for port in service.endpoint.ports
                 if port.publish_mode == api.PortConfig.PublishMode.INGRESS
             )
-            raise _reason(
+            raise _unavailable_error(
                 tx,
                 network,
-                f"there is no routing mesh here to publish port {ports} on every node. With"
-                " mode=host it is published on those that run the tasks",
+                f"no routing mesh is available to publish port {ports} on every node (use"
+                " mode=host to publish it on the nodes that run the tasks)",
             )
         yield api.NetworkAttachment(network=network)
 
 
-def _asked(
+def _requested_attachments(
     tx: ReadTx, task: api.Task, service: api.Service | None
 ) -> Iterator[api.NetworkAttachment]:
-    older = service.spec.networks if service is not None else ()
-    each = {asked.target: asked for asked in task.spec.networks or older}
-    for asked in each.values():
-        network = tx.networks.get(asked.target)
+    legacy = service.spec.networks if service is not None else ()
+    by_target = {config.target: config for config in task.spec.networks or legacy}
+    for config in by_target.values():
+        network = tx.networks.get(config.target)
         if network is None:
-            raise NetworkUnavailableError(f"there is no network {asked.target}")
-        if not _is_had(network):
-            raise _reason(tx, network)
+            raise NetworkUnavailableError(f"network {config.target} not found")
+        if not _is_usable(network):
+            raise _unavailable_error(tx, network)
         yield api.NetworkAttachment(
             network=network,
-            addresses=asked.addresses if networks.spans_nodes(network) else (),
-            aliases=asked.aliases,
-            driver_attachment_opts=asked.driver_attachment_opts,
+            addresses=config.addresses if networks.spans_nodes(network) else (),
+            aliases=config.aliases,
+            driver_attachment_opts=config.driver_attachment_opts,
         )
 
 
-def _reason(tx: ReadTx, network: api.Network, consequence: str = "") -> SwarmError:
-    """Why it has no subnet; the `consequence` is told where that is because nobody carries it."""
-    if uncarried := drivers.unavailable_reason(tx, network.spec):
-        return NetworkUnavailableError(": ".join(filter(None, (consequence, uncarried))))
-    tried = api.Network()
-    tried.CopyFrom(network)
+def _unavailable_error(tx: ReadTx, network: api.Network, consequence: str = "") -> SwarmError:
+    """Explain why a network has no subnet, adding `consequence` if no node supports it."""
+    if reason := drivers.unavailable_reason(tx, network.spec):
+        return NetworkUnavailableError(": ".join(filter(None, (consequence, reason))))
+    trial = api.Network()
+    trial.CopyFrom(network)
     name = network.spec.annotations.name
     try:
-        subnets.allocate(tx, tried)
+        subnets.allocate(tx, trial)
     except SwarmError as error:
-        return NetworkUnavailableError(f"network {name} cannot be had: {error}")
-    return SwarmError(f"network {name} is about to get its subnet")
+        return NetworkUnavailableError(f"failed to allocate network {name}: {error}")
+    return SwarmError(f"network {name} is waiting for a subnet")

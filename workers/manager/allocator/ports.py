@@ -1,8 +1,8 @@
-"""Which published ports are taken, and what a service's endpoint should be.
+"""Allocation of published ports.
 
-SwarmKit's rules: an ingress port is the cluster's, one service each for a protocol; one that names
-no published port gets one between 30000 and 32767, and keeps it while its name, protocol and target
-stay. A host port is a node's matter, and only copied.
+The rules are SwarmKit's. An ingress port is cluster-wide and belongs to one service per protocol.
+If no published port is specified, one is chosen from 30000-32767 and kept for as long as the port's
+name, protocol and target stay the same. Host-mode ports are copied unchanged.
 """
 
 from collections import defaultdict
@@ -20,7 +20,7 @@ _Key = tuple[str, int, int]
 
 
 class PortUnavailableError(SwarmError):
-    """The service waits until the port is free again."""
+    """A port is not available, so the service must wait."""
 
 
 class PortPool:
@@ -30,86 +30,90 @@ class PortPool:
         self._taken: dict[int, dict[int, str]] = defaultdict(dict)
 
     def restore(self, service: api.Service) -> None:
-        """Note the ports of an endpoint that stands."""
+        """Record the ports of an existing endpoint."""
         for port in service.endpoint.ports:
             if port.publish_mode == INGRESS and port.published_port:
                 self._taken[port.protocol].setdefault(port.published_port, service.id)
 
     def release(self, service_id: str) -> None:
-        """The service is gone, or gets its ports anew."""
+        """Release all ports of a service."""
         for ports in self._taken.values():
             for number in [number for number, owner in ports.items() if owner == service_id]:
                 del ports[number]
 
-    def reserve(self, service_id: str, protocol: int, wanted: int) -> int:
-        """The port, or any dynamic one for 0; raises PortUnavailableError."""
+    def reserve(self, service_id: str, protocol: int, requested: int) -> int:
+        """Reserve the requested port, or a dynamic port for 0. Raises PortUnavailableError."""
         taken = self._taken[protocol]
-        choices: Iterable[int] = (wanted,) if wanted else DYNAMIC_PORTS
+        choices: Iterable[int] = (requested,) if requested else DYNAMIC_PORTS
         for number in choices:
             if number not in taken and number in ALL_PORTS:
                 taken[number] = service_id
                 return number
-        what = f"port {wanted}" if wanted else "a dynamic port"
-        message = f"{what} is not free for publishing"
+        description = f"port {requested}" if requested else "a dynamic port"
+        message = f"{description} is not available for publishing"
         raise PortUnavailableError(message)
 
 
 def is_allocated(service: api.Service) -> bool:
-    """Whether the endpoint is what the spec asks for."""
-    wanted, given = service.spec.endpoint.ports, service.endpoint.ports
-    if not wanted and not service.HasField("endpoint"):
+    """Return whether the endpoint's ports match the spec."""
+    requested, allocated = service.spec.endpoint.ports, service.endpoint.ports
+    if not requested and not service.HasField("endpoint"):
         return True
-    if len(wanted) != len(given) or service.spec.endpoint != service.endpoint.spec:
+    if len(requested) != len(allocated) or service.spec.endpoint != service.endpoint.spec:
         return False
     if service.spec.HasField("endpoint") != service.endpoint.HasField("spec"):
-        return False  # tasks are compared by that too
-    return all(_serves(one, other) for one, other in zip(wanted, given, strict=True))
+        return False  # is_dirty compares field presence too
+    return all(
+        _satisfies(request, port) for request, port in zip(requested, allocated, strict=True)
+    )
 
 
-def _serves(wanted: api.PortConfig, given: api.PortConfig) -> bool:
-    ingress = wanted.publish_mode == INGRESS
-    if ingress and not wanted.published_port:
+def _satisfies(requested: api.PortConfig, allocated: api.PortConfig) -> bool:
+    ingress = requested.publish_mode == INGRESS
+    if ingress and not requested.published_port:
         return (
-            given.publish_mode == INGRESS
-            and bool(given.published_port)
-            and (_key(wanted) == _key(given))
+            allocated.publish_mode == INGRESS
+            and bool(allocated.published_port)
+            and (_key(requested) == _key(allocated))
         )
-    return wanted == given
+    return requested == allocated
 
 
-def allocate(service: api.Service, book: PortPool) -> list[api.PortConfig]:
-    """The ports of its endpoint, taken in the book; raises PortUnavailableError, taking none."""
-    kept = {
+def allocate(service: api.Service, pool: PortPool) -> list[api.PortConfig]:
+    """Reserve and return a service's ports. On PortUnavailableError, none stay reserved."""
+    previous_ports = {
         _key(port): port.published_port
         for port in service.endpoint.ports
         if port.publish_mode == INGRESS
     }
-    book.release(service.id)
+    pool.release(service.id)
     ports = []
     try:
-        # Named ports first, so that no dynamic one takes what another port of the spec names.
+        # Reserve explicit ports first, so that a dynamic port cannot take one of them.
         for index, port in sorted(
             enumerate(service.spec.endpoint.ports), key=lambda pair: not pair[1].published_port
         ):
-            given = api.PortConfig()
-            given.CopyFrom(port)
+            allocated = api.PortConfig()
+            allocated.CopyFrom(port)
             if port.publish_mode == INGRESS:
-                given.published_port = _take(service.id, port, kept, book)
-            ports.append((index, given))
+                allocated.published_port = _reserve_port(service.id, port, previous_ports, pool)
+            ports.append((index, allocated))
     except PortUnavailableError:
-        book.release(service.id)
+        pool.release(service.id)
         raise
     return [port for _, port in sorted(ports, key=lambda pair: pair[0])]
 
 
-def _take(service_id: str, port: api.PortConfig, kept: dict[_Key, int], book: PortPool) -> int:
-    before = kept.pop(_key(port), 0)
-    if port.published_port or not before:
-        return book.reserve(service_id, port.protocol, port.published_port)
+def _reserve_port(
+    service_id: str, port: api.PortConfig, previous_ports: dict[_Key, int], pool: PortPool
+) -> int:
+    previous = previous_ports.pop(_key(port), 0)
+    if port.published_port or not previous:
+        return pool.reserve(service_id, port.protocol, port.published_port)
     try:
-        return book.reserve(service_id, port.protocol, before)
+        return pool.reserve(service_id, port.protocol, previous)
     except PortUnavailableError:
-        return book.reserve(service_id, port.protocol, 0)
+        return pool.reserve(service_id, port.protocol, 0)
 
 
 def _key(port: api.PortConfig) -> _Key:
