@@ -1,1 +1,1 @@
-"""The ipam package."""
+"""IP address management: driver selection, subnets and addresses for overlay networks."""

@@ -1,11 +1,11 @@
-"""Which address of a network is given next, and on which networks a node needs one of its own.
+"""Allocation of IP addresses within a network.
 
-What is taken is no list of ours: the store's objects say it (`swarmd.api.network_addresses`), also
-those that the same transaction has written before. So no leader gives an address twice. What is
-remembered here is where to look for a free one, so that a pick takes as long on a large network as
-on a small one: first those that this leader has not come to yet, in their order, then those that
-were given back, the longest ago first, as engines let go of them a little later. A new leader
-starts without it.
+The store's address index is the source of truth for which addresses are in use. It includes writes
+made earlier in the same transaction, so no leader can allocate an address twice.
+
+The pool only remembers where to search next, which keeps allocation time independent of network
+size. It returns unvisited addresses in order, then released addresses, oldest first, because Docker
+Engines free them after a short delay. A new leader starts without this state.
 """
 
 from collections.abc import Container, Iterable, Iterator
@@ -21,107 +21,116 @@ from swarmd.store import ReadTx, WriteTx, by
 
 log = get_logger(__name__)
 NEARLY_FULL: Final = 0.8
-"""Of its addresses."""
+"""The fraction of used addresses at which a warning is logged."""
 
 
 class NoAddressError(ResourceExhaustedError):
-    """Something waits until an address is given back; it says of which network."""
+    """The requested address is unavailable, or the network has no free address."""
 
 
-class _Free(NamedTuple):
+class _Candidate(NamedTuple):
     address: IPv4Address
     prefix: int
-    place: int = 0  # the search goes on from there; 0 for one that was given back
+    position: int = 0  # where the search resumes; 0 for a released address
 
 
 @dataclass(slots=True)
 class _Search:
-    """Where to look for a free address of one network."""
+    """The search state for one network."""
 
-    place: int = 0
-    """So many of its addresses, in their order, were looked at."""
-    returned: dict[str, None] = field(default_factory=dict)
-    """Those given back, the longest ago first."""
+    position: int = 0
+    """The number of addresses scanned so far."""
+    released: dict[str, None] = field(default_factory=dict)
+    """Released addresses, oldest first."""
 
 
 class AddressPool:
-    """Gives addresses, each to one; shared by all who write them into the store."""
+    """The address allocator, shared by all components that write addresses to the store."""
 
     def __init__(self) -> None:
         self._searches: dict[str, _Search] = {}
         self.full: set[str] = set()
-        """Networks that had no free address when one was last wanted."""
-        self._told: set[str] = set()
-        """Networks of which it was said that they are nearly full."""
+        """The IDs of networks that had no free address at the last attempt."""
+        self._warned: set[str] = set()
+        """The IDs of networks for which the "nearly full" warning was logged."""
 
     def reset(self) -> None:
-        """Start as a new leader does: what was given back meanwhile is not known."""
+        """Discard the search state, because release events may have been missed."""
         self._searches.clear()
         self.full.clear()
-        self._told.clear()
+        self._warned.clear()
 
     def allocate(
         self, tx: ReadTx, network: api.Network, requested: str = "", *, leave_one: bool = False
     ) -> str:
-        """One that is free, with the length of its subnet's prefix; raises NoAddressError.
+        """Return a free address in CIDR notation, or raise NoAddressError.
 
-        With `leave_one` it is not the last.
+        If `leave_one` is set, the last free address is never returned.
         """
         if requested:
             return check_requested(tx, network, requested)
         if network.id not in self.full:
             search = self._searches.setdefault(network.id, _Search())
-            free = _free(tx, network, search)
-            found = next(free, None)
-            if found is None:
+            free = _find_free(tx, network, search)
+            candidate = next(free, None)
+            if candidate is None:
                 self.full.add(network.id)
-            elif not leave_one or any(one.address != found.address for one in free):
-                self._tell(tx, network)
-                search.place = found.place or search.place
-                search.returned.pop(str(found.address), None)
-                return f"{found.address}/{found.prefix}"
-        raise exhausted_error(network, kept=leave_one)
+            elif not leave_one or any(other.address != candidate.address for other in free):
+                self._warn_if_nearly_full(tx, network)
+                search.position = candidate.position or search.position
+                search.released.pop(str(candidate.address), None)
+                return f"{candidate.address}/{candidate.prefix}"
+        raise exhausted_error(network, reserved_for_node=leave_one)
 
-    def _tell(self, tx: ReadTx, network: api.Network) -> None:
-        """Warn once, while there is time to make a larger one."""
+    def _warn_if_nearly_full(self, tx: ReadTx, network: api.Network) -> None:
+        """Log one warning while there is still time to create a larger network."""
         used, size = count_used(tx, network.id), network_addresses.size(network)
         if used < NEARLY_FULL * size:
-            self._told.discard(network.id)
-        elif network.id not in self._told:
-            self._told.add(network.id)
-            told = fields(network=network.spec.annotations.name, taken=used, addresses=size)
-            log.warning("a network is nearly full: make a larger one for new services", extra=told)
+            self._warned.discard(network.id)
+        elif network.id not in self._warned:
+            self._warned.add(network.id)
+            details = fields(network=network.spec.annotations.name, taken=used, addresses=size)
+            log.warning(
+                "network is nearly full: create a larger one for new services", extra=details
+            )
 
     def release(self, keys: Iterable[str]) -> None:
-        """These addresses were given back: they rest while another is free."""
+        """Mark addresses as released. They are reused only when no other address is free."""
         for network_id, address in map(network_addresses.parts, keys):
             self.full.discard(network_id)
-            returned = self._searches.setdefault(network_id, _Search()).returned
-            returned.pop(address, None)
-            returned[address] = None
+            released = self._searches.setdefault(network_id, _Search()).released
+            released.pop(address, None)
+            released[address] = None
 
     def recheck_full(self, tx: ReadTx) -> None:
-        """Have those looked at again that are not: what took the last address was not written."""
+        """Unmark full networks that have free addresses, for example after a failed commit."""
         for network_id in list(self.full):
             network = tx.networks.get(network_id)
             if network is None or count_used(tx, network_id) < network_addresses.size(network):
                 self.full.discard(network_id)
 
     def retain(self, network_ids: Container[str]) -> None:
-        """Forget all other networks: they are gone."""
-        for one in [one for one in self._searches if one not in network_ids]:
-            del self._searches[one]
+        """Discard the search state of all networks except the given ones."""
+        for network_id in [
+            network_id for network_id in self._searches if network_id not in network_ids
+        ]:
+            del self._searches[network_id]
 
-    def attach(self, tx: WriteTx, node_id: str, wanted: Iterable[api.Network]) -> None:
-        """Give the node an address of its own on each of these that spans nodes.
+    def attach(self, tx: WriteTx, node_id: str, required: Iterable[api.Network]) -> None:
+        """Allocate an address for the node on each of the given overlay networks.
 
-        An engine waits for it before it starts a task there. Raises NoAddressError.
+        Docker Engine waits for this address before it starts a task on the network. Raises
+        NoAddressError.
         """
         node = tx.nodes.get(node_id)
         if node is None:
             return
-        has = {one.network.id for one in node.attachments}
-        missing = [one for one in wanted if networks.spans_nodes(one) and one.id not in has]
+        attached = {attachment.network.id for attachment in node.attachments}
+        missing = [
+            network
+            for network in required
+            if networks.spans_nodes(network) and network.id not in attached
+        ]
         if not missing:
             return
         changed = tx.nodes.copy(node_id)
@@ -131,12 +140,12 @@ class AddressPool:
 
 
 def count_used(tx: ReadTx, network_id: str) -> int:
-    """How many of its addresses services, tasks and nodes have, by what is committed."""
-    return sum(one.count_addresses(network_id) for one in (tx.services, tx.tasks, tx.nodes))
+    """Count the committed addresses of services, tasks and nodes on a network."""
+    return sum(table.count_addresses(network_id) for table in (tx.services, tx.tasks, tx.nodes))
 
 
 def is_in_use(tx: ReadTx, network_id: str, address: str) -> bool:
-    """Whether a service, a task that has not ended, or a node has it, or a task goes by it."""
+    """Return whether a service, node or live task holds the address, or a task refers to it."""
     query = by.address(network_id, address)
     return (
         tx.tasks.has(query)
@@ -146,62 +155,64 @@ def is_in_use(tx: ReadTx, network_id: str, address: str) -> bool:
     )
 
 
-def check_requested(tx: ReadTx, network: api.Network, wish: str) -> str:
-    """That very address, where it is free; raises NoAddressError."""
-    name, text = network.spec.annotations.name, wish.partition("/")[0]
+def check_requested(tx: ReadTx, network: api.Network, requested: str) -> str:
+    """Return the requested address in CIDR notation, or raise NoAddressError if unavailable."""
+    name, text = network.spec.annotations.name, requested.partition("/")[0]
     address = addresses.parse(text)
-    for room in network_addresses.ranges(network):
-        if not isinstance(address, IPv4Address) or address not in room.subnet:
+    for block in network_addresses.ranges(network):
+        if not isinstance(address, IPv4Address) or address not in block.subnet:
             continue
-        outside = (int(room.subnet[0]), int(room.subnet[-1]), *room.kept)
-        if int(address) in outside or is_in_use(tx, network.id, str(address)):
-            raise NoAddressError(f"address {text} of network {name} is taken")
-        return f"{address}/{room.subnet.prefixlen}"
-    raise NoAddressError(f"{text} is no address of network {name}")
+        reserved = (int(block.subnet[0]), int(block.subnet[-1]), *block.kept)
+        if int(address) in reserved or is_in_use(tx, network.id, str(address)):
+            raise NoAddressError(f"address {text} of network {name} is already in use")
+        return f"{address}/{block.subnet.prefixlen}"
+    raise NoAddressError(f"{text} is not an address of network {name}")
 
 
 def check_capacity(tx: ReadTx, network: api.Network, node_id: str, requested: str = "") -> None:
-    """Raises NoAddressError where a container on that node could not have one, or that one."""
+    """Raise NoAddressError if a container on the node could not get its address."""
     if requested:
         check_requested(tx, network, requested)
     node = tx.nodes.get(node_id)
-    is_on = node is not None and any(one.network.id == network.id for one in node.attachments)
-    if count_used(tx, network.id) + (not is_on) >= network_addresses.size(network):
-        raise exhausted_error(network, kept=not is_on)
+    is_attached = node is not None and any(
+        attachment.network.id == network.id for attachment in node.attachments
+    )
+    if count_used(tx, network.id) + (not is_attached) >= network_addresses.size(network):
+        raise exhausted_error(network, reserved_for_node=not is_attached)
 
 
-def exhausted_error(network: api.Network, *, kept: bool = False) -> NoAddressError:
-    """What to tell of a full network; a last address may be `kept` for a node."""
+def exhausted_error(network: api.Network, *, reserved_for_node: bool = False) -> NoAddressError:
+    """Return the error for a full network, whose last address may be reserved for a node."""
     return NoAddressError(
         f"network {network.spec.annotations.name} has no free address"
-        f" ({network_addresses.size(network) - kept} taken): stop something on it, or make a"
-        " larger network"
+        f" ({network_addresses.size(network) - reserved_for_node} in use): stop some tasks or"
+        " create a larger network"
     )
 
 
-def _free(tx: ReadTx, network: api.Network, search: _Search) -> Iterator[_Free]:
-    yield from _ahead(tx, network, search)
-    for address in search.returned:
-        for room in network_addresses.ranges(network):
+def _find_free(tx: ReadTx, network: api.Network, search: _Search) -> Iterator[_Candidate]:
+    yield from _scan(tx, network, search)
+    for address in search.released:
+        for block in network_addresses.ranges(network):
             number = IPv4Address(address)
-            if int(number) in room.numbers and not is_in_use(tx, network.id, address):
-                yield _Free(number, room.subnet.prefixlen)
-    if search.place and count_used(tx, network.id) < network_addresses.size(network):
-        # It was given in a change that came to nothing.
-        search.place = 0
-        search.returned.clear()
-        yield from _ahead(tx, network, search)
+            if int(number) in block.numbers and not is_in_use(tx, network.id, address):
+                yield _Candidate(number, block.subnet.prefixlen)
+    if search.position and count_used(tx, network.id) < network_addresses.size(network):
+        # An allocated address was never committed. Scan again from the start to find it.
+        search.position = 0
+        search.released.clear()
+        yield from _scan(tx, network, search)
 
 
-def _ahead(tx: ReadTx, network: api.Network, search: _Search) -> Iterator[_Free]:
-    """Those that the search has not come to, but for those that were given back."""
-    place = 0
-    for room in network_addresses.ranges(network):
-        ahead = room.numbers[max(0, search.place - place) :]
-        for index, number in enumerate(ahead, place + len(room.numbers) - len(ahead) + 1):
+def _scan(tx: ReadTx, network: api.Network, search: _Search) -> Iterator[_Candidate]:
+    """Yield free addresses from the current position onward, skipping released ones."""
+    offset = 0
+    for block in network_addresses.ranges(network):
+        remaining = block.numbers[max(0, search.position - offset) :]
+        for index, number in enumerate(remaining, offset + len(block.numbers) - len(remaining) + 1):
             address = IPv4Address(number)
-            if number in room.kept or str(address) in search.returned:
+            if number in block.kept or str(address) in search.released:
                 continue
             if not is_in_use(tx, network.id, str(address)):
-                yield _Free(address, room.subnet.prefixlen, index)
-        place += len(room.numbers)
+                yield _Candidate(address, block.subnet.prefixlen, index)
+        offset += len(block.numbers)

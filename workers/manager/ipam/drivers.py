@@ -1,13 +1,14 @@
-"""Who carries a network between nodes: Docker Engines in the swarm, or swarmd's own nodes (pure).
+"""Choice of overlay driver: Docker Engine's or swarmd's native one.
 
-It is chosen as the network gets its subnet, and kept for its life. Where both kinds are there, a
-network is the engines' unless its owner says otherwise, as it was before our nodes carried any. An
-older manager would take ours for one that engines make by themselves: so there are none until every
-manager knows them. It is the same with encrypted ones, which a manager may lead to nodes that would
-carry them in the clear.
+The driver is chosen when the network gets its subnet and never changes. If both are available,
+Docker's is the default, for backward compatibility.
 
-Published ports need an ingress network of whoever carries their tasks: a cluster of both kinds has
-two.
+Native networks are not allocated until every manager supports them, because an older manager would
+mistake them for local networks. The same applies to encrypted networks, whose tasks an older
+manager could place on nodes that would send the traffic unencrypted.
+
+Published ports need an ingress network with the same driver as the tasks, so a mixed cluster has
+two ingress networks.
 """
 
 from collections.abc import Iterator
@@ -20,84 +21,92 @@ from swarmd.errors import InvalidArgumentError
 from swarmd.store import ReadTx, by
 
 CHOICES: Final = {"nodes": networks.NODES, "engines": networks.OVERLAY}
-"""Of the option `swarmd.carrier`."""
-_WHO: Final = {networks.NODES: "swarmd's own nodes", networks.OVERLAY: "Docker Engines"}
-_KIND: Final = "network.carrier"
-_ENCRYPTED: Final = "network.encrypted"
+"""The driver for each value of the `swarmd.carrier` option."""
+_PROVIDER_NAMES: Final = {networks.NODES: "swarmd nodes", networks.OVERLAY: "Docker Engines"}
+_NATIVE_OVERLAY: Final = "network.carrier"
+_ENCRYPTED_OVERLAY: Final = "network.encrypted"
 
 
 def unsupported_features(node: api.Node) -> frozenset[str]:
-    """The kinds of networks of our nodes that it does not know, as a manager."""
+    """Return the native overlay features that a manager node does not support."""
     if node.role != api.NodeRole.MANAGER:
         return frozenset()
-    return frozenset(kind for kind in (_KIND, _ENCRYPTED) if not kinds.reads(node, kind))
-
-
-def available_drivers(tx: ReadTx) -> frozenset[str]:
-    """The drivers that nodes of the cluster have for networks between nodes."""
-    found: set[str] = set()
-    for node in tx.nodes.find():
-        found |= networks.overlay_drivers(node)
-        if found == networks.OVERLAY_DRIVERS:
-            break
-    if networks.NODES in found and kinds.unaware(_KIND, _managers(tx)):
-        found.remove(networks.NODES)
-    return frozenset(found)
-
-
-def choose(spec: api.NetworkSpec, there: AbstractSet[str]) -> str:
-    """The driver for a new network; raises InvalidArgumentError for a carrier that is none."""
-    wish = spec.driver_config.options.get(networks.CARRIER, "")
-    if wish and wish not in CHOICES:
-        raise InvalidArgumentError(f"{networks.CARRIER}={wish}: it is nodes or engines")
-    if wish:
-        return CHOICES[wish]
-    return networks.NODES if there == {networks.NODES} else networks.OVERLAY
-
-
-def unavailable_reason(tx: ReadTx, spec: api.NetworkSpec) -> str:
-    """Why nobody carries it; empty where somebody would."""
-    there = available_drivers(tx)
-    try:
-        wanted = choose(spec, there)
-    except InvalidArgumentError as error:  # an older manager let it pass
-        return str(error)
-    name = spec.annotations.name
-    if wanted in there:
-        if wanted == networks.NODES and networks.is_encrypted(spec):
-            return _unknown_to(tx, _ENCRYPTED, f"network {name}", "encrypted networks of nodes")
-        return ""
-    if there:
-        return f"network {name} is to be carried by {_WHO[wanted]}, and none of them can"
-    if any(networks.NODES in networks.overlay_drivers(one) for one in tx.nodes.find()):
-        return _unknown_to(tx, _KIND, f"network {name}", "networks of nodes")
-    return (
-        f"no node can carry network {name}: `swarmd status` on a node says why. Services can be on"
-        " their nodes' own networks host, bridge and none"
+    return frozenset(
+        feature
+        for feature in (_NATIVE_OVERLAY, _ENCRYPTED_OVERLAY)
+        if not kinds.reads(node, feature)
     )
 
 
-def _unknown_to(tx: ReadTx, kind: str, what: str, called: str) -> str:
-    """Which managers it waits for; empty where all know its kind."""
-    old = kinds.unaware(kind, _managers(tx))
-    hosts = ", ".join(sorted(one.description.hostname or one.id for one in old))
-    return f"{what} waits until every manager knows {called}: upgrade {hosts}" if old else ""
+def available_drivers(tx: ReadTx) -> frozenset[str]:
+    """Return the overlay drivers that the cluster can use."""
+    available: set[str] = set()
+    for node in tx.nodes.find():
+        available |= networks.overlay_drivers(node)
+        if available == networks.OVERLAY_DRIVERS:
+            break
+    if networks.NODES in available and kinds.unaware(_NATIVE_OVERLAY, _managers(tx)):
+        available.remove(networks.NODES)
+    return frozenset(available)
+
+
+def choose(spec: api.NetworkSpec, available: AbstractSet[str]) -> str:
+    """Choose the driver for a new network. Raises InvalidArgumentError for an invalid option."""
+    requested = spec.driver_config.options.get(networks.CARRIER, "")
+    if requested and requested not in CHOICES:
+        raise InvalidArgumentError(f"{networks.CARRIER}={requested}: must be nodes or engines")
+    if requested:
+        return CHOICES[requested]
+    return networks.NODES if available == {networks.NODES} else networks.OVERLAY
+
+
+def unavailable_reason(tx: ReadTx, spec: api.NetworkSpec) -> str:
+    """Return why the cluster cannot provide the network, or "" if it can."""
+    available = available_drivers(tx)
+    try:
+        driver = choose(spec, available)
+    except InvalidArgumentError as error:  # accepted by an older manager
+        return str(error)
+    name = spec.annotations.name
+    if driver in available:
+        if driver == networks.NODES and networks.is_encrypted(spec):
+            return _upgrade_message(
+                tx, _ENCRYPTED_OVERLAY, f"network {name}", "encrypted overlay networks"
+            )
+        return ""
+    if available:
+        return f"network {name} requires {_PROVIDER_NAMES[driver]}, but none supports it"
+    if any(networks.NODES in networks.overlay_drivers(node) for node in tx.nodes.find()):
+        return _upgrade_message(tx, _NATIVE_OVERLAY, f"network {name}", "swarmd overlay networks")
+    return (
+        f"no node supports network {name}: run `swarmd status` on a node for details. Services can"
+        " still use the host, bridge and none networks"
+    )
+
+
+def _upgrade_message(tx: ReadTx, feature: str, subject: str, description: str) -> str:
+    """Name the managers that must be upgraded for a feature, or return "" if there are none."""
+    old = kinds.unaware(feature, _managers(tx))
+    hosts = ", ".join(sorted(node.description.hostname or node.id for node in old))
+    return (
+        f"{subject} requires all managers to support {description}: upgrade {hosts}" if old else ""
+    )
 
 
 def missing_ingress(tx: ReadTx) -> Iterator[api.Network]:
-    """The ingress networks to make, for carriers that came after the first.
+    """Yield an ingress network for each available driver that lacks one.
 
-    None where there is none at all: it was removed, and nobody can publish ports.
+    If the cluster has no ingress network at all, the user removed it and none is created.
     """
-    found = [one for one in tx.networks.find() if networks.is_ingress(one)]
-    if not found or not all(map(networks.spans_nodes, found)):
+    ingress = [network for network in tx.networks.find() if networks.is_ingress(network)]
+    if not ingress or not all(map(networks.spans_nodes, ingress)):
         return
-    there = {networks.driver(one) for one in found}
-    taken = {one.spec.annotations.name for one in tx.networks.find()}
-    for word, driver in CHOICES.items():
-        name = f"ingress-{word}"
-        if driver in available_drivers(tx) - there and name not in taken:
-            options = api.Driver(options={networks.CARRIER: word})
+    existing = {networks.driver(network) for network in ingress}
+    used_names = {network.spec.annotations.name for network in tx.networks.find()}
+    for choice, driver in CHOICES.items():
+        name = f"ingress-{choice}"
+        if driver in available_drivers(tx) - existing and name not in used_names:
+            options = api.Driver(options={networks.CARRIER: choice})
             spec = api.NetworkSpec(
                 annotations=api.Annotations(name=name), ingress=True, driver_config=options
             )
@@ -105,26 +114,34 @@ def missing_ingress(tx: ReadTx) -> Iterator[api.Network]:
 
 
 def choose_ingress(tx: ReadTx, service: api.Service) -> api.Network | None:
-    """The ingress network for its ports: that which it has, unless its tasks cannot be there."""
-    found = [one for one in tx.networks.find() if networks.is_ingress(one)]
-    if len(found) <= 1:
-        return found[0] if found else None
-    has = {one.network_id for one in service.endpoint.virtual_ips}
-    needed = _needed(tx, service.spec)
+    """Choose a service's ingress network, keeping the current one if its tasks can use it."""
+    ingress = [network for network in tx.networks.find() if networks.is_ingress(network)]
+    if len(ingress) <= 1:
+        return ingress[0] if ingress else None
+    current = {vip.network_id for vip in service.endpoint.virtual_ips}
+    needed = _required_drivers(tx, service.spec)
 
-    def rank(one: api.Network) -> tuple[bool, bool, bool]:
-        driver = networks.driver(one)
-        return bool(needed) and driver not in needed, one.id not in has, driver != networks.OVERLAY
+    def rank(network: api.Network) -> tuple[bool, bool, bool]:
+        driver = networks.driver(network)
+        return (
+            bool(needed) and driver not in needed,
+            network.id not in current,
+            driver != networks.OVERLAY,
+        )
 
-    return min(found, key=rank)
+    return min(ingress, key=rank)
 
 
-def _needed(tx: ReadTx, spec: api.ServiceSpec) -> set[str]:
-    """The drivers that its tasks need anyway; none where they can be on any node."""
+def _required_drivers(tx: ReadTx, spec: api.ServiceSpec) -> set[str]:
+    """Return the drivers that the service's tasks require regardless of ingress."""
     if images.is_host(spec.task.container.image):
         return {networks.NODES}
-    asked = (tx.networks.get(one.target) for one in spec.task.networks or spec.networks)
-    return {networks.driver(one) for one in asked if one is not None and networks.spans_nodes(one)}
+    requested = (tx.networks.get(config.target) for config in spec.task.networks or spec.networks)
+    return {
+        networks.driver(network)
+        for network in requested
+        if network is not None and networks.spans_nodes(network)
+    }
 
 
 def _managers(tx: ReadTx) -> list[api.Node]:

@@ -1,8 +1,8 @@
-"""The subnet, the gateway and the VXLAN id of a network that spans nodes (pure).
+"""Allocation of subnets, gateways and VXLAN IDs for overlay networks.
 
-What is taken is read from the store's networks, in the transaction that writes. Without a wish the
-lowest free block of the cluster's address pools is given, past those in which nodes live: a
-container there could not reach them.
+Existing allocations are read from the store in the same transaction. If no subnet is requested, the
+lowest free block of the cluster's address pools is used. Blocks that contain node addresses are
+skipped, because containers on such a network could not reach those nodes.
 """
 
 import ipaddress
@@ -20,66 +20,69 @@ from workers.manager.ipam import drivers
 VXLAN_IDS: Final = "com.docker.network.driver.overlay.vxlanid_list"
 DEFAULT_POOL: Final = "10.0.0.0/8"
 DEFAULT_PREFIX_LENGTH: Final = 24
-_ANY: Final = IPv4Network("0.0.0.0/0")  # with another length: any free one of that size
+_ANY: Final = IPv4Network("0.0.0.0/0")  # 0.0.0.0/N requests any free subnet of that size
 MAX_PREFIX_LENGTH: Final = 29  # gateway, node, service and three tasks
-_SIZE_OF_INGRESS: Final = 20  # all nodes are in it, and all that publish a port
-_FIRST_VXLAN_ID: Final = 4096  # Windows refuses those below
+_INGRESS_PREFIX_LENGTH: Final = 20  # must fit every node and every task that publishes a port
+_FIRST_VXLAN_ID: Final = 4096  # Windows rejects lower IDs
 _LAST_VXLAN_ID: Final = (1 << 24) - 1
 
 
 def allocate(
     tx: ReadTx, network: api.Network, recently_removed: Collection[api.Network] = ()
 ) -> None:
-    """Give it all that an engine needs to make it, as its spec wishes.
+    """Set a network's IPAM configuration and driver state from its spec.
 
-    Without a wish it gets nothing that the `resting` ones had, while anything else is free.
-    Raises InvalidArgumentError for what cannot be had, ResourceExhaustedError where none is left.
+    The subnets and IDs of `recently_removed` networks are avoided unless they are requested or no
+    other subnet is free. Raises InvalidArgumentError for an invalid or conflicting request, and
+    ResourceExhaustedError if the pools are exhausted.
     """
     if networks.is_local(network):
-        _leave_to_engines(network)
+        _copy_local_config(network)
         return
-    others = [one for one in tx.networks.find() if one.id != network.id]
+    others = [other for other in tx.networks.find() if other.id != network.id]
     spec = network.spec
     options = spec.ipam.driver.options
-    carrier = drivers.choose(spec, drivers.available_drivers(tx))
-    if carrier == networks.NODES:
-        _check_ours(spec)
+    driver_name = drivers.choose(spec, drivers.available_drivers(tx))
+    if driver_name == networks.NODES:
+        _validate_native(spec)
     ipam = api.IPAMOptions(driver=api.Driver(name="default", options=options))
-    for wanted in spec.ipam.configs or [api.IPAMConfig()]:
-        subnet = parse(wanted.subnet) if wanted.subnet else _ANY
+    for requested in spec.ipam.configs or [api.IPAMConfig()]:
+        subnet = parse(requested.subnet) if requested.subnet else _ANY
         if subnet is not None and subnet.network_address == _ANY.network_address:
             known = [*others, api.Network(ipam=ipam)]
-            subnet = _free(tx, spec, known, subnet.prefixlen, recently_removed)
+            subnet = _find_free_subnet(tx, spec, known, subnet.prefixlen, recently_removed)
         else:
-            subnet = _checked(wanted.subnet, subnet, others, ipam.configs)
+            subnet = _validate_subnet(requested.subnet, subnet, others, ipam.configs)
         config = ipam.configs.add(
             family=api.IPAMConfig.AddressFamily.IPV4,
             subnet=str(subnet),
-            range=str(IPv4Network(wanted.range, strict=False)) if wanted.range else "",
-            reserved=wanted.reserved,
+            range=str(IPv4Network(requested.range, strict=False)) if requested.range else "",
+            reserved=requested.reserved,
         )
-        gateway = addresses.parse(wanted.gateway) if wanted.gateway else _first_host(config)
+        gateway = addresses.parse(requested.gateway) if requested.gateway else _first_host(config)
         if gateway in (subnet[0], subnet[-1]):
             raise InvalidArgumentError(
-                f"gateway {gateway}: the first and the last address of {subnet} are nobody's"
+                f"gateway {gateway}: the first and last addresses of {subnet} are reserved"
             )
         config.gateway = str(gateway)
-    driver = api.Driver(name=carrier, options=spec.driver_config.options)
+    driver = api.Driver(name=driver_name, options=spec.driver_config.options)
     driver.options[VXLAN_IDS] = ",".join(
-        map(str, _vxlan_ids(spec, others, len(ipam.configs), recently_removed))
+        map(str, _allocate_vxlan_ids(spec, others, len(ipam.configs), recently_removed))
     )
     network.driver_state.CopyFrom(driver)
     network.ipam.CopyFrom(ipam)
 
 
-def _check_ours(spec: api.NetworkSpec) -> None:
-    """What networks of swarmd's own nodes do not have is refused: nobody is to rely on it."""
+def _validate_native(spec: api.NetworkSpec) -> None:
+    """Reject settings that native overlay networks do not support."""
     if len(spec.ipam.configs) > 1:
-        raise InvalidArgumentError("a network of swarmd's nodes has one subnet: name a larger one")
+        raise InvalidArgumentError(
+            "swarmd overlay networks support only one subnet: specify a larger one"
+        )
 
 
-def _leave_to_engines(network: api.Network) -> None:
-    """Each engine chooses by itself, within the subnets that a user may have named."""
+def _copy_local_config(network: api.Network) -> None:
+    """Copy the requested settings of a local network, which each Docker Engine allocates itself."""
     spec = network.spec
     network.driver_state.CopyFrom(spec.driver_config)
     network.ipam.driver.CopyFrom(spec.ipam.driver)
@@ -87,17 +90,17 @@ def _leave_to_engines(network: api.Network) -> None:
 
 
 def parse(text: str) -> IPv4Network | None:
-    """The subnet, also where an address within it was written; None for one of IPv6."""
-    found = ipaddress.ip_network(text, strict=False)
-    return found if isinstance(found, IPv4Network) else None
+    """Parse a subnet, ignoring host bits. Return None for an IPv6 subnet."""
+    subnet = ipaddress.ip_network(text, strict=False)
+    return subnet if isinstance(subnet, IPv4Network) else None
 
 
 def first_free(
     pools: Iterable[IPv4Network], size: int, taken: Iterable[IPv4Network]
 ) -> IPv4Network | None:
-    """The lowest block with a prefix of that length that overlaps with none of those."""
+    """Return the lowest block with prefix length `size` that does not overlap `taken`."""
     width = 1 << (32 - size)
-    busy = sorted((int(one.network_address), int(one.broadcast_address)) for one in taken)
+    busy = sorted((int(subnet.network_address), int(subnet.broadcast_address)) for subnet in taken)
     for pool in sorted(pools):
         start = int(pool.network_address)
         for first, last in busy:
@@ -110,70 +113,75 @@ def first_free(
     return None
 
 
-def _checked(
+def _validate_subnet(
     text: str,
     subnet: IPv4Network | None,
     others: Iterable[api.Network],
-    own: Iterable[api.IPAMConfig],
+    siblings: Iterable[api.IPAMConfig],
 ) -> IPv4Network:
-    """The subnet that a user names, which can be had."""
+    """Return a user-specified subnet after checking its family, size and overlaps."""
     if subnet is None:
         raise InvalidArgumentError(
-            f"subnet {text}: networks between nodes have no IPv6. Name an IPv4 subnet, or none"
+            f"subnet {text}: overlay networks do not support IPv6. Use an IPv4 subnet or omit it"
         )
     if subnet.prefixlen > MAX_PREFIX_LENGTH:
         raise InvalidArgumentError(
             f"subnet {text} is too small for a network: /{MAX_PREFIX_LENGTH} is the smallest"
         )
-    for other, name in [*_given(others), *((one, "this network") for one in _subnets(own))]:
+    for other, name in [
+        *_allocated_subnets(others),
+        *((sibling, "this network") for sibling in _subnets(siblings)),
+    ]:
         if subnet.overlaps(other):
             raise InvalidArgumentError(
-                f"subnet {text} overlaps with {other}, which {name} has: name another, or none"
+                f"subnet {text} overlaps with {other} of {name}: use another subnet, or omit it"
                 " to get a free one"
             )
     return subnet
 
 
-def _free(
+def _find_free_subnet(
     tx: ReadTx,
     spec: api.NetworkSpec,
     others: Sequence[api.Network],
-    wanted: int,
-    resting: Collection[api.Network],
+    prefix_length: int,
+    recently_removed: Collection[api.Network],
 ) -> IPv4Network:
-    """A free block of that size, or for 0 of the cluster's."""
+    """Return a free block with the given prefix length, or the cluster's default for 0."""
     cluster = next(iter(tx.clusters.find()), api.Cluster())
-    pools = [IPv4Network(one) for one in cluster.defaultAddressPool or [DEFAULT_POOL]]
-    size = wanted or cluster.subnetSize or DEFAULT_PREFIX_LENGTH
-    # What a user wishes that has not been given yet is left alone too.
-    wishes = (_subnets(one.spec.ipam.configs) for one in others if not one.ipam.configs)
-    taken = [subnet for subnet, _ in _given(others)]
-    taken += [subnet for subnets in wishes for subnet in subnets]
-    taken += _homes(tx.nodes.find())
-    roomy = min(size, _SIZE_OF_INGRESS) if spec.ingress and not wanted else size
-    rests = [subnet for one in resting for subnet in _subnets(one.ipam.configs)]
-    for length, avoided in ((roomy, rests), (size, rests), (size, ())):
-        if found := first_free(pools, length, [*taken, *avoided]):
-            return found
+    pools = [IPv4Network(pool) for pool in cluster.defaultAddressPool or [DEFAULT_POOL]]
+    size = prefix_length or cluster.subnetSize or DEFAULT_PREFIX_LENGTH
+    # Also avoid subnets that were requested but are not allocated yet.
+    pending = (
+        _subnets(network.spec.ipam.configs) for network in others if not network.ipam.configs
+    )
+    taken = [subnet for subnet, _ in _allocated_subnets(others)]
+    taken += [subnet for subnets in pending for subnet in subnets]
+    taken += _host_subnets(tx.nodes.find())
+    preferred = min(size, _INGRESS_PREFIX_LENGTH) if spec.ingress and not prefix_length else size
+    recent = [subnet for network in recently_removed for subnet in _subnets(network.ipam.configs)]
+    for length, avoided in ((preferred, recent), (size, recent), (size, ())):
+        if block := first_free(pools, length, [*taken, *avoided]):
+            return block
     raise ResourceExhaustedError(
-        f"no subnet of size /{size} is left in {', '.join(map(str, pools))}: remove networks that"
-        " nobody uses, or name a subnet of your own"
+        f"no subnet of size /{size} is left in {', '.join(map(str, pools))}: remove unused"
+        " networks or specify a subnet"
     )
 
 
-def _given(others: Iterable[api.Network]) -> Iterator[tuple[IPv4Network, str]]:
-    for one in others:
-        for subnet in _subnets(one.ipam.configs):
-            yield subnet, f"network {one.spec.annotations.name}"
+def _allocated_subnets(others: Iterable[api.Network]) -> Iterator[tuple[IPv4Network, str]]:
+    for network in others:
+        for subnet in _subnets(network.ipam.configs):
+            yield subnet, f"network {network.spec.annotations.name}"
 
 
 def _subnets(configs: Iterable[api.IPAMConfig]) -> Iterator[IPv4Network]:
-    found = (parse(one.subnet) for one in configs if one.subnet)
-    return (one for one in found if one is not None)
+    parsed = (parse(config.subnet) for config in configs if config.subnet)
+    return (subnet for subnet in parsed if subnet is not None)
 
 
-def _homes(nodes: Iterable[api.Node]) -> Iterator[IPv4Network]:
-    """The addresses at which nodes and managers are reached, and their hosts' own networks."""
+def _host_subnets(nodes: Iterable[api.Node]) -> Iterator[IPv4Network]:
+    """Yield the addresses of all nodes and the subnets of their hosts."""
     for node in nodes:
         for plugin in node.description.engine.plugins:
             if plugin.type == networks.HOST_SUBNET and (subnet := parse(plugin.name)):
@@ -188,47 +196,49 @@ def _first_host(config: api.IPAMConfig) -> ipaddress.IPv4Address:
     within = IPv4Network(config.range or config.subnet, strict=False)
     edge = IPv4Network(config.subnet).network_address
     reserved = set(config.reserved.values())
-    return next(one for one in within if one != edge and str(one) not in reserved)
+    return next(address for address in within if address != edge and str(address) not in reserved)
 
 
-def _vxlan_ids(
+def _allocate_vxlan_ids(
     spec: api.NetworkSpec,
     others: Iterable[api.Network],
     count: int,
-    resting: Iterable[api.Network],
+    recently_removed: Iterable[api.Network],
 ) -> list[int]:
-    """One for each subnet: the user's, else those after the highest that is in use."""
-    taken = set(_ids_of(others))
-    if wish := spec.driver_config.options.get(VXLAN_IDS, ""):
-        return _checked_ids(wish, taken, count)
-    taken.update(_ids_of(resting))
+    """Return one VXLAN ID per subnet: the requested IDs, or those after the highest in use."""
+    taken = set(_used_vxlan_ids(others))
+    if requested := spec.driver_config.options.get(VXLAN_IDS, ""):
+        return _parse_vxlan_ids(requested, taken, count)
+    taken.update(_used_vxlan_ids(recently_removed))
     highest = max((_FIRST_VXLAN_ID - 1, *taken))
     if highest + count <= _LAST_VXLAN_ID:
         return list(range(highest + 1, highest + count + 1))
-    free = (one for one in range(_FIRST_VXLAN_ID, _LAST_VXLAN_ID + 1) if one not in taken)
-    found = [one for one, _ in zip(free, range(count), strict=False)]
-    if len(found) < count:
-        raise ResourceExhaustedError("no VXLAN id is left: remove networks that nobody uses")
-    return found
+    free = (
+        vxlan_id for vxlan_id in range(_FIRST_VXLAN_ID, _LAST_VXLAN_ID + 1) if vxlan_id not in taken
+    )
+    ids = [vxlan_id for vxlan_id, _ in zip(free, range(count), strict=False)]
+    if len(ids) < count:
+        raise ResourceExhaustedError("no VXLAN ID is available: remove unused networks")
+    return ids
 
 
-def _ids_of(others: Iterable[api.Network]) -> Iterator[int]:
+def _used_vxlan_ids(others: Iterable[api.Network]) -> Iterator[int]:
     for other in others:
         texts = other.driver_state.options.get(VXLAN_IDS, "").split(",")
-        yield from (int(one) for one in texts if one.isdecimal())
+        yield from (int(text) for text in texts if text.isdecimal())
 
 
-def _checked_ids(wish: str, taken: set[int], count: int) -> list[int]:
-    texts = [one.strip() for one in wish.split(",")]
-    if not all(one.isascii() and one.isdecimal() for one in texts) or len(texts) != count:
+def _parse_vxlan_ids(requested: str, taken: set[int], count: int) -> list[int]:
+    texts = [text.strip() for text in requested.split(",")]
+    if not all(text.isascii() and text.isdecimal() for text in texts) or len(texts) != count:
         raise InvalidArgumentError(
-            f"{VXLAN_IDS}={wish}: it is one number for each of the {count} subnets, with commas"
+            f"{VXLAN_IDS}={requested}: expected {count} comma-separated IDs, one per subnet"
         )
-    found = [int(one) for one in texts]
-    if max(found) > _LAST_VXLAN_ID or not all(found) or len(set(found)) < count:
+    ids = [int(text) for text in texts]
+    if max(ids) > _LAST_VXLAN_ID or not all(ids) or len(set(ids)) < count:
         raise InvalidArgumentError(
-            f"{VXLAN_IDS}={wish}: each id is another, from 1 to {_LAST_VXLAN_ID}"
+            f"{VXLAN_IDS}={requested}: IDs must be unique and between 1 and {_LAST_VXLAN_ID}"
         )
-    if both := sorted(taken.intersection(found)):
-        raise InvalidArgumentError(f"VXLAN id {both[0]} is in use by another network")
-    return found
+    if conflicts := sorted(taken.intersection(ids)):
+        raise InvalidArgumentError(f"VXLAN ID {conflicts[0]} is in use by another network")
+    return ids
