@@ -1,17 +1,9 @@
-"""The journal: what was decided about tasks, services and nodes, and why.
+"""A record of the decisions made about tasks, services and nodes, shown by `swarmctl explain`.
 
-It asks nobody. Who decides changes the store, and what was decided, with its reason, can be read
-from the changes of one transaction: a task that is told to stop beside one that takes its place, a
-node that went down, a service that is gone.
+Components do not write to the journal. It watches the store and infers each decision and its reason
+from the changes in one transaction. For example, stopping a task and creating another in the same
+slot is a restart.
 
-    journal.py       Journal.run: watches, gathers for a moment, writes pages; keeps them few
-    task_notes.py    from the changes of a transaction to what they say of tasks (pure)
-    other_notes.py   … and of services, nodes and breakers (pure)
-    changes.py       what an update changed, in words (pure)
-    entries.py       notes that are alike become one entry (pure)
-    pages.py         which pages are kept: by count and bytes, for each owner and over all (pure)
-    reading.py       the entries about one subject (pure)
-    server.py        the Journal service: lists entries, and lets them be watched
-
-An entry is durable a tenth of a second after the decision. Imports: store, api, base.
+Each decision becomes a note, identical notes are merged into an entry, and entries are stored in
+pages that belong to a service or node. An entry is durable about 0.1 seconds after the decision.
 """

@@ -1,4 +1,4 @@
-"""What an update changed in a service, in words (pure)."""
+"""Human-readable summaries of service spec changes."""
 
 from collections.abc import Iterator
 
@@ -8,11 +8,11 @@ from swarmd import api
 from swarmd.api import options
 from swarmd.api.words import counted
 
-_INNER = {"container", "restart", "placement", "resources"}
+_NESTED_FIELDS = {"container", "restart", "placement", "resources"}
 
 
 def describe_changes(new: api.ServiceSpec, old: api.ServiceSpec) -> str:
-    """image nginx:1 to nginx:2, env, from 2 to 3 replicas; nothing where the specs are alike."""
+    """Summarize the differences, such as "image nginx:1 to nginx:2, env", or return ""."""
     return ", ".join(dict.fromkeys(_changes(new, old)))
 
 
@@ -22,24 +22,24 @@ def _changes(new: api.ServiceSpec, old: api.ServiceSpec) -> Iterator[str]:
         yield f"image {before} to {after}" if before else f"image {after}"
     settings = options.task_settings(new).items() ^ options.task_settings(old).items()
     yield from sorted({name.replace("_", " ") for name, _ in settings})
-    for change in _fields(new.task, old.task):
-        if not (settings and change == "restarted by command"):
+    for change in _changed_fields(new.task, old.task):
+        if not (settings and change == "restart requested"):
             yield change
-    yield from _fields(new, old)
+    yield from _changed_fields(new, old)
     if old.replicated.replicas != new.replicated.replicas:
         yield f"from {old.replicated.replicas} to {counted(new.replicated.replicas, 'replica')}"
 
 
-def _fields(new: Message, old: Message) -> Iterator[str]:
-    """The names of the fields that differ; those of the parts that have many, one by one."""
+def _changed_fields(new: Message, old: Message) -> Iterator[str]:
+    """Yield the names of the fields that differ, descending into the large nested messages."""
     for field in new.DESCRIPTOR.fields:
         name = field.name
-        ours, theirs = getattr(new, name), getattr(old, name)
-        if ours == theirs or name in ("image", "task", "replicated"):
+        new_value, old_value = getattr(new, name), getattr(old, name)
+        if new_value == old_value or name in ("image", "task", "replicated"):
             continue
-        if name in _INNER:
-            yield from _fields(ours, theirs)
+        if name in _NESTED_FIELDS:
+            yield from _changed_fields(new_value, old_value)
         elif name == "force_update":
-            yield "restarted by command"
+            yield "restart requested"
         else:
             yield name.replace("_", " ")

@@ -1,4 +1,4 @@
-"""What a change of a service, a node or a breaker says (pure)."""
+"""Journal notes for changes to services, nodes, circuit breakers and backups."""
 
 from collections.abc import Iterable
 from typing import Any, Final
@@ -20,7 +20,7 @@ _AVAILABILITY: Final = {
 
 
 def is_relevant_node_event(event: Any) -> bool:
-    """Nodes change with each description that their agents send; few of these are news."""
+    """Return whether a node event is more than a routine description update."""
     if not isinstance(event, Updated):
         return True
     new, old = event.object, event.old
@@ -32,86 +32,88 @@ def is_relevant_node_event(event: Any) -> bool:
 
 
 def describe_service(change: Any) -> Iterable[Note]:
-    """Notes on a service that was created, removed or changed, or whose update moved on."""
-    one: api.Service = change.object
+    """Yield notes for a service that was created, removed or updated."""
+    service: api.Service = change.object
     if isinstance(change, Created):
-        yield _of(one, "created", _size(one))
+        yield _service_note(service, "created", _describe_mode(service))
     elif isinstance(change, Deleted):
-        yield _of(one, "removed", "by command")
+        yield _service_note(service, "removed", "requested by user")
     else:
-        yield from _service_changed(one, change.old)
+        yield from _describe_service_update(service, change.old)
 
 
 def describe_node(change: Any) -> Iterable[Note]:
-    """Notes on a node that joined, was removed, or may have other tasks than before."""
-    one: api.Node = change.object
+    """Yield notes for a node that joined, left, or changed its state, availability or role."""
+    node: api.Node = change.object
     if isinstance(change, Created):
-        yield Note("joined", node_id=one.id)
+        yield Note("joined", node_id=node.id)
         return
     if isinstance(change, Deleted):
-        yield Note("removed", "by command", node_id=one.id)
+        yield Note("removed", "requested by user", node_id=node.id)
         return
     old = change.old
-    if one.status.state != old.status.state:
-        state = enum_name(api.NodeStatus.State, one.status.state).lower()
-        yield Note(state, one.status.message, node_id=one.id)
-    if one.spec.availability != old.spec.availability:
-        yield Note(_AVAILABILITY.get(one.spec.availability, "changed"), node_id=one.id)
-    if one.role != old.role:
-        promoted = one.role == api.NodeRole.MANAGER
-        yield Note("promoted" if promoted else "demoted", node_id=one.id)
+    if node.status.state != old.status.state:
+        state = enum_name(api.NodeStatus.State, node.status.state).lower()
+        yield Note(state, node.status.message, node_id=node.id)
+    if node.spec.availability != old.spec.availability:
+        yield Note(_AVAILABILITY.get(node.spec.availability, "changed"), node_id=node.id)
+    if node.role != old.role:
+        promoted = node.role == api.NodeRole.MANAGER
+        yield Note("promoted" if promoted else "demoted", node_id=node.id)
 
 
 def describe_breaker(change: Any, service: api.Service | None) -> Iterable[Note]:
-    """Notes on a breaker that holds its service, tries a task, or lets go."""
-    one: Breaker = change.object
+    """Yield a note if a circuit breaker changed state."""
+    breaker: Breaker = change.object
     if service is None or isinstance(change, Deleted):
         return
     old = change.old.state if isinstance(change, Updated) else Breaker.State.CLOSED
-    if one.state == old:
+    if breaker.state == old:
         return
-    if one.state == Breaker.State.CLOSED:
-        yield _of(service, "released", one.reason)
-    elif one.state == Breaker.State.PROBING:
-        yield _of(service, "probed", f"task {one.probe_task_id} is started as a trial")
+    if breaker.state == Breaker.State.CLOSED:
+        yield _service_note(service, "released", breaker.reason)
+    elif breaker.state == Breaker.State.PROBING:
+        yield _service_note(
+            service, "probed", f"task {breaker.probe_task_id} was started as a probe"
+        )
     elif old == Breaker.State.PROBING:
-        yield _of(service, "held", "the trial task ended too")
+        yield _service_note(service, "held", "the probe task did not keep running")
     else:
-        yield _of(service, "held", breakers.cause(one))
+        yield _service_note(service, "held", breakers.cause(breaker))
 
 
 def describe_backup(change: Any) -> Iterable[Note]:
-    """A note on each backup, whether the first or a later one."""
+    """Yield a note for each backup."""
     if not isinstance(change, Deleted):
         yield Note("backed up", node_id=change.object.node_id)
 
 
-def _service_changed(new: api.Service, old: api.Service) -> Iterable[Note]:
+def _describe_service_update(new: api.Service, old: api.Service) -> Iterable[Note]:
     if new.spec_version != old.spec_version or new.spec != old.spec:
-        back = services.rolling_back(new) and not services.rolling_back(old)
-        word = "rolled back" if back else "updated"
-        yield _of(new, word, _to_version(new, old))
+        is_rollback = services.rolling_back(new) and not services.rolling_back(old)
+        action = "rolled back" if is_rollback else "updated"
+        yield _service_note(new, action, _describe_version(new, old))
     message = new.update_status.message
     if runs.has_schedule(new):
         if message != old.update_status.message and message.startswith(runs.RUN):
-            yield _of(new, "run", message.removeprefix(runs.RUN))
+            yield _service_note(new, "run", message.removeprefix(runs.RUN))
         return
     state = new.update_status.state
     if state != old.update_status.state and message:
-        yield _of(new, "update", message)
+        yield _service_note(new, "update", message)
 
 
-def _to_version(new: api.Service, old: api.Service) -> str:
-    what = describe_changes(new.spec, old.spec)
-    return f"to version {new.spec_version.index}{f': {what}' if what else ''}"
+def _describe_version(new: api.Service, old: api.Service) -> str:
+    summary = describe_changes(new.spec, old.spec)
+    return f"to version {new.spec_version.index}{f': {summary}' if summary else ''}"
 
 
-def _size(service: api.Service) -> str:
+def _describe_mode(service: api.Service) -> str:
     if services.is_replicated(service):
         return f"with {counted(service.spec.replicated.replicas, 'replica')}"
     return services.mode(service).replace("_", " ")
 
 
-def _of(service: api.Service, what: str, why: str) -> Note:
+def _service_note(service: api.Service, action: str, reason: str) -> Note:
     name = service.spec.annotations.name
-    return Note(what, why, service_id=service.id, service_name=name)
+    return Note(action, reason, service_id=service.id, service_name=name)

@@ -1,6 +1,6 @@
-"""Notes that are alike become one entry (pure).
+"""Merging of identical notes into journal entries.
 
-Ten thousand tasks that are placed at once are one line to a reader, and one row in the store.
+Placing ten thousand tasks at once produces one line of output and one row in the store.
 """
 
 from collections.abc import Iterable
@@ -9,20 +9,20 @@ from typing import Final, NamedTuple
 from swarmd.api import times
 from swarmd.api.protos.journal_pb2 import JournalEntry
 
-MAX_LISTED_TASKS: Final = 50  # tasks of an entry; of more, the count is kept
-MAX_ENTRIES_PER_OWNER: Final = 100  # entries of one owner in one go; what is beyond shares one
+MAX_LISTED_TASKS: Final = 50  # per entry; further tasks are only counted
+MAX_ENTRIES_PER_OWNER: Final = 100  # per flush; further reasons are merged
 MAX_REASON_LENGTH: Final = 300
 VARIOUS: Final = "for various reasons"
 
 
 class Note(NamedTuple):
-    """One decision; about a task, or else about its service or its node itself."""
+    """One decision about a task, service or node."""
 
     what: str
     why: str = ""
     service_id: str = ""
     service_name: str = ""
-    node_id: str = ""  # of a task too, where the node is the reason
+    node_id: str = ""  # also set for a task if its node caused the decision
     task_id: str = ""
     slot: int = 0
     task_node_id: str = ""
@@ -30,7 +30,7 @@ class Note(NamedTuple):
 
     @property
     def owner_id(self) -> str:
-        """Whose entries these are."""
+        """The ID of the service or node whose pages store this note."""
         return self.service_id or self.node_id or self.task_node_id
 
 
@@ -38,7 +38,7 @@ Key = tuple[str, str, str, str]
 
 
 class EntryBuffer:
-    """What was noted since the last time it was taken; of bounded size, whatever happens."""
+    """A bounded buffer of entries that have not been written yet."""
 
     def __init__(self) -> None:
         self._entries: dict[str, dict[Key, JournalEntry]] = {}
@@ -51,18 +51,18 @@ class EntryBuffer:
             self._add(note, now)
 
     def drain(self) -> dict[str, list[JournalEntry]]:
-        """The entries by owner, in the order of their first notes; it is empty then."""
-        taken, self._entries = self._entries, {}
-        return {owner: list(entries.values()) for owner, entries in taken.items()}
+        """Empty the buffer and return its entries by owner, oldest first."""
+        drained, self._entries = self._entries, {}
+        return {owner: list(entries.values()) for owner, entries in drained.items()}
 
     def _add(self, note: Note, now: float) -> None:
-        mine = self._entries.setdefault(note.owner_id, {})
+        entries = self._entries.setdefault(note.owner_id, {})
         key = (note.what, note.why, note.service_id, note.node_id)
-        if key not in mine and len(mine) >= MAX_ENTRIES_PER_OWNER:
+        if key not in entries and len(entries) >= MAX_ENTRIES_PER_OWNER:
             key = (note.what, VARIOUS, note.service_id, "")
-        entry = mine.get(key)
+        entry = entries.get(key)
         if entry is None:
-            entry = mine[key] = _entry(note, key, now)
+            entry = entries[key] = _new_entry(note, key, now)
         if note.task_id:
             entry.task_count += 1
             if entry.task_count <= MAX_LISTED_TASKS:
@@ -74,7 +74,7 @@ class EntryBuffer:
                 )
 
 
-def _entry(note: Note, key: Key, now: float) -> JournalEntry:
+def _new_entry(note: Note, key: Key, now: float) -> JournalEntry:
     what, why, service_id, node_id = key
     return JournalEntry(
         at=times.timestamp(now),

@@ -1,4 +1,4 @@
-"""Journal.run: watches what is decided, gathers it for a moment, and writes it down."""
+"""The component that turns store events into journal pages."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
@@ -26,28 +26,28 @@ Change = Callable[[WriteTx], JournalPage]
 
 
 class Journal:
-    """The leader's: it alone writes pages."""
+    """The only writer of journal pages. It runs on the leader."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self._store = store
         self._clock = clock
-        self._random = random
-        self._backoff = Backoff(FLUSH_SECONDS, 10.0, random)
-        self._gathering = EntryBuffer()
-        self._some = asyncio.Event()
-        self._ledger = PageIndex(())
+        self._rng = rng
+        self._backoff = Backoff(FLUSH_SECONDS, 10.0, rng)
+        self._buffer = EntryBuffer()
+        self._has_entries = asyncio.Event()
+        self._index = PageIndex(())
 
     async def run(self) -> None:
-        """Write down what is decided, until cancelled."""
-        self._ledger = PageIndex(self._store.view().journal.find())
+        """Record decisions until cancelled."""
+        self._index = PageIndex(self._store.view().journal.find())
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._write_for_ever())
+            group.create_task(self._flush_loop())
             while True:
                 try:
                     await self._follow()
                 except WatchOverflowError:
                     log.warning("the journal fell behind: some entries are missing")
-                    self._note([LOST])
+                    self._record([LOST])
 
     async def _follow(self) -> None:
         async with self._store.watch(
@@ -58,49 +58,49 @@ class Journal:
             Select(LastBackup),
         ) as watcher:
             async for events in watcher:
-                self._note(derive_notes(events, self._store.view()))
+                self._record(derive_notes(events, self._store.view()))
 
-    def _note(self, notes: Iterable[Note]) -> None:
-        self._gathering.add(notes, self._clock.now())
-        if self._gathering:
-            self._some.set()
+    def _record(self, notes: Iterable[Note]) -> None:
+        self._buffer.add(notes, self._clock.now())
+        if self._buffer:
+            self._has_entries.set()
 
-    async def _write_for_ever(self) -> None:
+    async def _flush_loop(self) -> None:
         while True:
-            await self._some.wait()
+            await self._has_entries.wait()
             await self._clock.sleep(FLUSH_SECONDS)
-            self._some.clear()
-            await self._write(self._gathering.drain())
+            self._has_entries.clear()
+            await self._write(self._buffer.drain())
 
-    async def _write(self, gathered: dict[str, list[JournalEntry]]) -> None:
-        """Add these entries; what is refused is tried again until it is written."""
-        left = [
+    async def _write(self, by_owner: dict[str, list[JournalEntry]]) -> None:
+        """Write entries, retrying until all are stored, then evict old pages."""
+        pending = [
             (owner, chunk, number == 0)
-            for owner, entries in gathered.items()
+            for owner, entries in by_owner.items()
             for number, chunk in enumerate(split(entries))
         ]
-        while left:
-            results = await self._store.batch([self._added(*one) for one in left])
-            self._count(results)
-            left = [
-                one
-                for one, result in zip(left, results, strict=True)
+        while pending:
+            results = await self._store.batch([self._plan_write(*item) for item in pending])
+            self._index_pages(results)
+            pending = [
+                item
+                for item, result in zip(pending, results, strict=True)
                 if isinstance(result, SwarmError)
             ]
-            if left:
-                await self._wait(results)
+            if pending:
+                await self._back_off(results)
         self._backoff.reset()
-        await self._forget(self._ledger.evict(gathered))
+        await self._delete_pages(self._index.evict(by_owner))
 
-    def _count(self, results: Iterable[JournalPage | SwarmError]) -> None:
+    def _index_pages(self, results: Iterable[JournalPage | SwarmError]) -> None:
         for result in results:
             if not isinstance(result, SwarmError):
-                self._ledger.put(result)
+                self._index.put(result)
 
-    def _added(self, owner_id: str, entries: Sequence[JournalEntry], goes_on: bool) -> Change:
-        """A new page with these entries, or the owner's last one, if it has room and `goes_on`."""
-        last = self._ledger.appendable_page(owner_id) if goes_on else None
-        new_id = ids.new_id(self._random)
+    def _plan_write(self, owner_id: str, entries: Sequence[JournalEntry], append: bool) -> Change:
+        """Return a change that creates a page or, with `append`, extends one that has space."""
+        last = self._index.appendable_page(owner_id) if append else None
+        new_id = ids.new_id(self._rng)
 
         def change(tx: WriteTx) -> JournalPage:
             if last is not None and tx.journal.get(last) is not None:
@@ -111,29 +111,31 @@ class Journal:
 
         return change
 
-    async def _forget(self, page_ids: Iterable[str]) -> None:
-        results = await self._store.batch([partial(delete_page, page_id=one) for one in page_ids])
-        refused = [result for result in results if isinstance(result, SwarmError)]
-        if refused:  # they are counted again by the next leader
-            log.warning("cannot delete old journal pages", extra=fields(reason=refused[0]))
+    async def _delete_pages(self, page_ids: Iterable[str]) -> None:
+        results = await self._store.batch(
+            [partial(delete_page, page_id=page_id) for page_id in page_ids]
+        )
+        errors = [result for result in results if isinstance(result, SwarmError)]
+        if errors:  # the next leader will index and evict them
+            log.warning("cannot delete old journal pages", extra=fields(reason=errors[0]))
 
-    async def _wait(self, results: Iterable[JournalPage | SwarmError]) -> None:
+    async def _back_off(self, results: Iterable[JournalPage | SwarmError]) -> None:
         seconds = self._backoff.next()
-        reason = next(one for one in results if isinstance(one, SwarmError))
+        reason = next(result for result in results if isinstance(result, SwarmError))
         details = fields(reason=reason, retry_seconds=seconds)
-        log.warning("cannot write the journal yet", extra=details)
+        log.warning("failed to write the journal; retrying", extra=details)
         await self._clock.sleep(seconds)
 
 
 def derive_notes(events: Iterable[Event], tx: ReadTx) -> Iterable[Note]:
-    """What these events say; those of one transaction are read together."""
-    of_tasks: list[Any] = []
+    """Yield the notes for store events. Task events are interpreted per transaction."""
+    task_events: list[Any] = []
     for event in events:
         if isinstance(event, Committed):
-            yield from task_notes.describe_transaction(of_tasks, tx)
-            of_tasks = []
+            yield from task_notes.describe_transaction(task_events, tx)
+            task_events = []
         elif isinstance(event.object, api.Task):
-            of_tasks.append(event)
+            task_events.append(event)
         elif isinstance(event.object, api.Service):
             yield from cluster_notes.describe_service(event)
         elif isinstance(event.object, api.Node):
@@ -145,6 +147,6 @@ def derive_notes(events: Iterable[Event], tx: ReadTx) -> Iterable[Note]:
 
 
 def delete_page(tx: WriteTx, page_id: str) -> None:
-    """Delete the page, if it is there still."""
+    """Delete a page if it exists."""
     if tx.journal.get(page_id) is not None:
         tx.journal.delete(page_id)

@@ -1,4 +1,4 @@
-"""The entries about one subject, the oldest first (pure over a view)."""
+"""Journal queries by service, node or task. Results are ordered oldest first."""
 
 from collections.abc import Iterable, Sequence
 
@@ -9,14 +9,14 @@ from swarmd.store import ReadTx, by
 
 
 def service_entries(tx: ReadTx, service_id: str) -> list[JournalEntry]:
-    """All that its pages hold, whether or not it is there still."""
+    """Return the entries of a service, even if it was removed."""
     return sort_entries(tx.journal.find(by.owner(service_id)))
 
 
 def node_entries(tx: ReadTx, node_id: str) -> list[JournalEntry]:
-    """About the node itself, and about tasks that were there."""
-    found = sort_entries(tx.journal.find(by.any_of(by.owner(node_id), by.node(node_id))))
-    return [entry for entry in found if involves_node(entry, node_id)]
+    """Return the entries about a node and its tasks."""
+    entries = sort_entries(tx.journal.find(by.any_of(by.owner(node_id), by.node(node_id))))
+    return [entry for entry in entries if involves_node(entry, node_id)]
 
 
 def involves_node(entry: JournalEntry, node_id: str) -> bool:
@@ -26,37 +26,37 @@ def involves_node(entry: JournalEntry, node_id: str) -> bool:
 def task_entries(
     entries: Sequence[JournalEntry], task_id: str, task: api.Task | None
 ) -> list[JournalEntry]:
-    """About the task, and those before and after it in its place.
+    """Return the entries about a task, its predecessors and its successors.
 
-    `entries` are those of its service, in order. What was decided about the service counts too,
-    from the task's creation on, and so do groups too large to name all of their tasks.
+    `entries` are the sorted entries of its service. The result also includes those written since
+    the task was created that concern the whole service or too many tasks to list.
     """
-    family = _family(entries, task_id)
+    lineage = _find_lineage(entries, task_id)
     since = 0.0 if task is None else times.seconds(task.meta.created_at)
-    return [entry for entry in entries if _concerns(entry, family, task, since)]
+    return [entry for entry in entries if _concerns(entry, lineage, task, since)]
 
 
 def sort_entries(pages: Iterable[JournalPage]) -> list[JournalEntry]:
-    found = [entry for page in pages for entry in page.entries]
-    return sorted(found, key=lambda entry: (entry.at.seconds, entry.at.nanos))
+    entries = [entry for page in pages for entry in page.entries]
+    return sorted(entries, key=lambda entry: (entry.at.seconds, entry.at.nanos))
 
 
-def _family(entries: Sequence[JournalEntry], task_id: str) -> set[str]:
-    """The ids of the tasks that had its place before, itself, and those after."""
-    family = {task_id}
+def _find_lineage(entries: Sequence[JournalEntry], task_id: str) -> set[str]:
+    """Return the IDs of the task and of all its predecessors and successors."""
+    lineage = {task_id}
     for entry in reversed(entries):
-        family.update(task.id for task in entry.tasks if task.successor_id in family)
+        lineage.update(task.id for task in entry.tasks if task.successor_id in lineage)
     for entry in entries:
-        family.update(task.successor_id for task in entry.tasks if task.id in family)
-    return family - {""}
+        lineage.update(task.successor_id for task in entry.tasks if task.id in lineage)
+    return lineage - {""}
 
 
-def _concerns(entry: JournalEntry, family: set[str], task: api.Task | None, since: float) -> bool:
-    if any(one.id in family or one.successor_id in family for one in entry.tasks):
+def _concerns(entry: JournalEntry, lineage: set[str], task: api.Task | None, since: float) -> bool:
+    if any(listed.id in lineage or listed.successor_id in lineage for listed in entry.tasks):
         return True
     if task is None or times.seconds(entry.at) < since:
         return False
     if not entry.task_count:
         return True
-    unnamed = entry.task_count > len(entry.tasks)
-    return unnamed and entry.node_id in ("", task.node_id)
+    is_truncated = entry.task_count > len(entry.tasks)
+    return is_truncated and entry.node_id in ("", task.node_id)

@@ -1,4 +1,4 @@
-"""The Journal service: lists entries, and lets them be watched."""
+"""The Journal gRPC service."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -22,17 +22,17 @@ MAX_LIMIT: Final = 1_000
 
 
 class JournalApi(JournalServicer):
-    """Answers from the store's pages."""
+    """Handlers that list and watch journal entries."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
 
     async def ListJournal(self, request: ListJournalRequest, context: Any) -> ListJournalResponse:
         if sum(map(bool, (request.service_id, request.node_id, request.task_id))) > 1:
-            raise InvalidArgumentError("give a service, a node or a task, not several of them")
-        found = await self._found(request)
+            raise InvalidArgumentError("specify only one of service_id, node_id and task_id")
+        entries = await self._query(request)
         limit = min(request.limit or DEFAULT_LIMIT, MAX_LIMIT)
-        return ListJournalResponse(entries=found[-limit:], more=len(found) > limit)
+        return ListJournalResponse(entries=entries[-limit:], more=len(entries) > limit)
 
     async def WatchJournal(
         self, request: WatchJournalRequest, context: Any
@@ -42,10 +42,10 @@ class JournalApi(JournalServicer):
         async with self._store.watch(pages, resume_from=resume_from) as watcher:
             yield WatchJournalResponse(version=self._store.version)
             async for events in watcher:
-                for reply in build_responses(events, request):
-                    yield reply
+                for response in build_responses(events, request):
+                    yield response
 
-    async def _found(self, request: ListJournalRequest) -> Sequence[JournalEntry]:
+    async def _query(self, request: ListJournalRequest) -> Sequence[JournalEntry]:
         tx = self._store.view()
         if request.service_id:
             return queries.service_entries(tx, request.service_id)
@@ -55,31 +55,31 @@ class JournalApi(JournalServicer):
         if task is not None and task.service_id:
             entries = queries.service_entries(tx, task.service_id)
             return queries.task_entries(entries, request.task_id, task)
-        # All there is: too long for the loop. What is stored never changes, so a thread may read.
-        everything = await asyncio.to_thread(queries.sort_entries, tx.journal.find())
+        # A full scan would block the event loop. Stored objects are immutable, so use a thread.
+        all_entries = await asyncio.to_thread(queries.sort_entries, tx.journal.find())
         if not request.task_id:
-            return everything
-        return await asyncio.to_thread(queries.task_entries, everything, request.task_id, None)
+            return all_entries
+        return await asyncio.to_thread(queries.task_entries, all_entries, request.task_id, None)
 
 
 def build_responses(
     events: Sequence[Event], request: WatchJournalRequest
 ) -> Iterator[WatchJournalResponse]:
-    """One for each transaction that wrote entries which were asked for."""
-    reply = WatchJournalResponse()
+    """Yield one response for each transaction that wrote matching entries."""
+    response = WatchJournalResponse()
     for event in events:
         if isinstance(event, Committed):
-            if reply.entries:
-                reply.version = event.version
-                yield reply
-            reply = WatchJournalResponse()
+            if response.entries:
+                response.version = event.version
+                yield response
+            response = WatchJournalResponse()
         else:
             known = len(event.old.entries) if isinstance(event, Updated) else 0
-            fresh = list(event.object.entries)[known:]
-            reply.entries.extend(one for one in fresh if _is_asked_for(one, request))
+            new_entries = list(event.object.entries)[known:]
+            response.entries.extend(entry for entry in new_entries if _matches(entry, request))
 
 
-def _is_asked_for(entry: JournalEntry, request: WatchJournalRequest) -> bool:
+def _matches(entry: JournalEntry, request: WatchJournalRequest) -> bool:
     if request.service_id and entry.service_id != request.service_id:
         return False
     return not request.node_id or queries.involves_node(entry, request.node_id)

@@ -1,7 +1,4 @@
-"""From the changes of one transaction to what they decided about tasks (pure over a view).
-
-`matters` is asked for every change of every task, so it looks at little.
-"""
+"""Journal notes inferred from the task changes in one transaction."""
 
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
@@ -20,14 +17,14 @@ _COMPLETE: Final = api.TaskState.COMPLETE
 _ORPHANED: Final = api.TaskState.ORPHANED
 _REMOVE: Final = api.TaskState.REMOVE
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
-_TOLD: Final = frozenset({_ASSIGNED, _ORPHANED})
-_CRASH_LOOPING: Final = 3  # quick failures
+_RECORDED_STATES: Final = frozenset({_ASSIGNED, _ORPHANED})
+_CRASH_LOOPING: Final = 3  # consecutive early failures
 
 SlotKey = tuple[str, int, str]
 
 
 def is_relevant(event: Any) -> bool:
-    """Whether this change of a task may have been a decision."""
+    """Return whether a task event may produce a note. This runs for every event: keep it cheap."""
     if not isinstance(event, Updated):
         return True
     new, old = event.object, event.old
@@ -37,39 +34,42 @@ def is_relevant(event: Any) -> bool:
     state = status.state
     if state >= _RUNNING and _new_local_restarts(new, old):
         return True
-    if state in _TOLD:
+    if state in _RECORDED_STATES:
         return bool(state != old.status.state)
     return bool(state == _PENDING and status.err and status.err != old.status.err)
 
 
 def describe_transaction(changes: Sequence[Any], tx: ReadTx) -> Iterable[Note]:
-    """What the changes of tasks in one transaction say together; `tx` is the store since then."""
-    made = {_place(one.object): one.object for one in changes if isinstance(one, Created)}
+    """Yield the notes for one transaction. `tx` is a view of the store after it."""
+    created = {
+        _slot_key(change.object): change.object for change in changes if isinstance(change, Created)
+    }
     for change in changes:
         if isinstance(change, Updated):
-            yield from _updated(change, made, tx)
+            yield from _describe_update(change, created, tx)
         elif isinstance(change, Deleted):
-            yield from _deleted(change.object, tx)
-    for task in made.values():  # those that take nobody's place
-        yield _note(task, "created", _why_made(task, tx.services.get(task.service_id)))
+            yield from _describe_deletion(change.object, tx)
+    for task in created.values():  # new tasks that replace no other task
+        yield _note(task, "created", _creation_reason(task, tx.services.get(task.service_id)))
 
 
-def _updated(
-    change: Updated[api.Task], made: dict[SlotKey, api.Task], tx: ReadTx
+def _describe_update(
+    change: Updated[api.Task], created: dict[SlotKey, api.Task], tx: ReadTx
 ) -> Iterable[Note]:
     new, old = change.object, change.old
     if count := _new_local_restarts(new, old):
         yield _note(new, "restarted", f"{counted(count, 'time')} by its node, without a manager")
     if new.desired_state > _COMPLETE >= old.desired_state:
-        successor = made.pop(_place(new), None) or made.pop((*_place(new)[:2], ""), None)
-        successor = successor or tx.tasks.get(
-            change.reason
-        )  # a replacement that was prepared first
-        yield _stopped(new, successor, tx)
+        successor = created.pop(_slot_key(new), None) or created.pop(
+            (*_slot_key(new)[:2], ""), None
+        )
+        # A replacement that was prepared in advance is named in the event.
+        successor = successor or tx.tasks.get(change.reason)
+        yield _describe_stop(new, successor, tx)
     elif new.status.state == _ASSIGNED > old.status.state:
         yield _note(new, "placed", change.reason)
     elif new.status.state == _ORPHANED > old.status.state:
-        yield _note(new, "orphaned", "its node is gone, or was silent for too long")
+        yield _note(new, "orphaned", "its node was removed or was down for too long")
     elif new.status.state == _PENDING and new.status.err not in ("", old.status.err):
         yield _note(new, "waits", new.status.err)
 
@@ -79,34 +79,34 @@ def _new_local_restarts(new: api.Task, old: api.Task) -> int:
     return max(0, count - restarts.local_restarts(old.status)) if count else 0
 
 
-def _stopped(task: api.Task, successor: api.Task | None, tx: ReadTx) -> Note:
+def _describe_stop(task: api.Task, successor: api.Task | None, tx: ReadTx) -> Note:
     service = tx.services.get(task.service_id)
-    lost = _node_lost(task, tx.nodes.get(task.node_id))
-    by_node = task.node_id if lost else ""
+    node_loss = _node_loss_reason(task, tx.nodes.get(task.node_id))
+    node_id = task.node_id if node_loss else ""
     if successor is not None and tasks.was_skipped(task):
-        return _note(task, "moved", _ended(task), successor=successor)
+        return _note(task, "moved", _exit_reason(task), successor=successor)
     if successor is None and tasks.was_stopped_by_shutdown(task):
-        return _note(task, "stopped", _ended(task), by_node)
+        return _note(task, "stopped", _exit_reason(task), node_id)
     if successor is not None and labels.UPDATE in successor.annotations.labels:
-        return _note(task, "replaced", _by_update(successor, service), successor=successor)
+        return _note(task, "replaced", _update_reason(successor, service), successor=successor)
     if successor is not None:
-        why = _ended(task) or lost or "it is to run no more"
-        return _note(task, "restarted", why + _pace(successor, tx), by_node, successor)
+        reason = _exit_reason(task) or node_loss or "it was shut down"
+        return _note(task, "restarted", reason + _restart_suffix(successor, tx), node_id, successor)
     if service is not None and task.desired_state != _REMOVE and tasks.is_terminal(task):
-        return _note(task, "given up", f"{_ended(task)}; {_no_restart(task)}")
-    return _note(task, "stopped", _no_longer_wanted(task, service, lost), by_node)
+        return _note(task, "given up", f"{_exit_reason(task)}; {_no_restart_reason(task)}")
+    return _note(task, "stopped", _stop_reason(task, service, node_loss), node_id)
 
 
-def _no_longer_wanted(task: api.Task, service: api.Service | None, lost: str) -> str:
+def _stop_reason(task: api.Task, service: api.Service | None, node_loss: str) -> str:
     if service is None:
         return "its service was removed"
     if task.desired_state == _REMOVE:
-        return _surplus(service)
-    return lost or _superseded(task, service)
+        return _removal_reason(service)
+    return node_loss or _superseded_reason(task, service)
 
 
-def _deleted(task: api.Task, tx: ReadTx) -> Iterable[Note]:
-    """History that is forgotten, and what was told to stop before, tells nothing new."""
+def _describe_deletion(task: api.Task, tx: ReadTx) -> Iterable[Note]:
+    """Yield a note for a deleted task, unless it had already exited or was being stopped."""
     if task.desired_state > _COMPLETE or tasks.is_terminal(task):
         return
     if tx.services.get(task.service_id) is None and task.service_id:
@@ -114,37 +114,37 @@ def _deleted(task: api.Task, tx: ReadTx) -> Iterable[Note]:
     elif task.node_id and tx.nodes.get(task.node_id) is None:
         yield _note(task, "removed", "its node was removed", task.node_id)
     else:
-        yield _note(task, "removed", "by command")
+        yield _note(task, "removed", "requested by user")
 
 
-def _why_made(task: api.Task, service: api.Service | None) -> str:
+def _creation_reason(task: api.Task, service: api.Service | None) -> str:
     if labels.UPDATE in task.annotations.labels:
-        return _by_update(task, service)
+        return _update_reason(task, service)
     if runs.is_failure_hook(task):
         return f"run {task.job_iteration.index} failed"
     if services.is_per_node(service):
-        return "its node lacks one"
+        return "its node has no task for this service"
     return "a slot is empty"
 
 
-def _by_update(task: api.Task, service: api.Service | None) -> str:
-    back = service is not None and services.rolling_back(service)
-    word = "rollback" if back else "update"
-    return f"{word} to version {task.spec_version.index}"
+def _update_reason(task: api.Task, service: api.Service | None) -> str:
+    is_rollback = service is not None and services.rolling_back(service)
+    operation = "rollback" if is_rollback else "update"
+    return f"{operation} to version {task.spec_version.index}"
 
 
-def _ended(task: api.Task) -> str:
+def _exit_reason(task: api.Task) -> str:
     status = task.status
     if tasks.was_stopped_by_shutdown(task):
         return "its node was shut down"
     if status.state in _FAILED:
-        word = tasks.state_name(status.state).lower()
-        told = status.err or f"exit code {status.container.exit_code}"
-        return f"{word}: {' '.join(told.split())}"
+        state = tasks.state_name(status.state).lower()
+        error = status.err or f"exit code {status.container.exit_code}"
+        return f"{state}: {' '.join(error.split())}"
     return "completed" if status.state == _COMPLETE else ""
 
 
-def _node_lost(task: api.Task, node: api.Node | None) -> str:
+def _node_loss_reason(task: api.Task, node: api.Node | None) -> str:
     if not task.node_id:
         return ""
     if node is None:
@@ -154,8 +154,8 @@ def _node_lost(task: api.Task, node: api.Node | None) -> str:
     return "its node is drained" if nodes.is_drained(node) else ""
 
 
-def _pace(successor: api.Task, tx: ReadTx) -> str:
-    """How the restart goes on. No numbers: alike notes are to stay alike."""
+def _restart_suffix(successor: api.Task, tx: ReadTx) -> str:
+    """Describe why a restart is delayed. Numbers are omitted so that notes can be merged."""
     breaker = tx.breakers.get(successor.service_id)
     if breaker is not None and breaker.state:
         return "; held"
@@ -163,39 +163,39 @@ def _pace(successor: api.Task, tx: ReadTx) -> str:
     return "; crash-looping" if failures >= _CRASH_LOOPING else ""
 
 
-def _surplus(service: api.Service) -> str:
+def _removal_reason(service: api.Service) -> str:
     if services.is_job(service):
         return "it belongs to an earlier run of the job"
     return f"the service was scaled down to {counted(service.spec.replicated.replicas, 'replica')}"
 
 
-def _no_restart(task: api.Task) -> str:
+def _no_restart_reason(task: api.Task) -> str:
     restart = task.spec.restart
     condition = defaults.restart_condition(task.spec)
     if restart.max_attempts and condition != api.RestartPolicy.RestartCondition.NONE:
-        return f"not restarted: it had {counted(restart.max_attempts, 'restart')}, the most"
+        return f"not restarted: reached the limit of {counted(restart.max_attempts, 'restart')}"
     name = enum_name(api.RestartPolicy.RestartCondition, condition).lower().replace("_", "-")
     return f"not restarted: the restart condition is {name}"
 
 
-def _superseded(task: api.Task, service: api.Service) -> str:
+def _superseded_reason(task: api.Task, service: api.Service) -> str:
     if task.spec_version.index != service.spec_version.index:
         return f"superseded by the update to version {service.spec_version.index}"
     if services.is_per_node(service):
-        return "its node no longer fits"
-    return "another task took its place"
+        return "its node is no longer eligible"
+    return "replaced by another task"
 
 
-def _place(task: api.Task) -> SlotKey:
+def _slot_key(task: api.Task) -> SlotKey:
     return task.service_id, task.slot, task.node_id
 
 
 def _note(
-    task: api.Task, what: str, why: str, node_id: str = "", successor: api.Task | None = None
+    task: api.Task, action: str, reason: str, node_id: str = "", successor: api.Task | None = None
 ) -> Note:
     return Note(
-        what=what,
-        why=why,
+        what=action,
+        why=reason,
         service_id=task.service_id,
         service_name=task.service_annotations.name,
         node_id=node_id,
