@@ -1,1 +1,1 @@
-"""The placement package."""
+"""Placement rules shared by the scheduler, the orchestrators and the enforcers."""

@@ -1,9 +1,9 @@
-"""Placement constraints: `node.role==manager`, `node.labels.rack!=r1`; all of them must hold.
+"""Evaluation of placement constraints such as `node.role==manager` or `node.labels.rack!=r1`.
 
-Keys are node.id, node.hostname, node.ip, node.role, node.platform.os, node.platform.arch,
-node.labels.NAME and engine.labels.NAME. Values are compared without case; a missing value is the
-empty one. The label prefixes are read without case too, the other keys and label names with it.
-A key that is none of these fits no node, whatever the operator.
+The keys are node.id, node.hostname, node.ip, node.role, node.platform.os, node.platform.arch,
+node.labels.NAME and engine.labels.NAME. Values and the two label prefixes are case-insensitive;
+other keys and label names are case-sensitive. A missing value is treated as empty. An unknown key
+matches no node, regardless of the operator.
 """
 
 import ipaddress
@@ -25,32 +25,32 @@ _Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
 def matches(constraints: Iterable[Constraint], node: api.Node) -> bool:
-    """Whether the node satisfies every constraint."""
+    """Return whether the node satisfies every constraint."""
     return all(_matches(constraint, node) for constraint in constraints)
 
 
 def label(name: str, node: api.Node) -> str | None:
-    """The value of node.labels.NAME or engine.labels.NAME, "" where unset; None for other names."""
-    prefixed = _label_of(name)
-    return None if prefixed is None else prefixed(node)
+    """Return the value of a node or engine label: "" if unset, or None for any other key."""
+    getter = _label_getter(name)
+    return None if getter is None else getter(node)
 
 
 def value(key: str, node: api.Node) -> str | None:
-    """What the node has for that key, as people read it; None for a key that nobody knows."""
+    """Return the node's value for a constraint key, or None if the key is unknown."""
     if key == "node.ip":
         return node.status.addr
-    value_of = _VALUES.get(key) or _label_of(key)
-    return None if value_of is None else value_of(node)
+    getter = _GETTERS.get(key) or _label_getter(key)
+    return None if getter is None else getter(node)
 
 
 def _matches(constraint: Constraint, node: api.Node) -> bool:
     if constraint.key == "node.ip":
         return _matches_ip(constraint, node.status.addr)
-    value_of = _VALUES.get(constraint.key) or _label_of(constraint.key)
-    return value_of is not None and constraint.holds(value_of(node))
+    getter = _GETTERS.get(constraint.key) or _label_getter(constraint.key)
+    return getter is not None and constraint.holds(getter(node))
 
 
-_VALUES: Final[dict[str, Callable[[api.Node], str]]] = {
+_GETTERS: Final[dict[str, Callable[[api.Node], str]]] = {
     "node.id": lambda node: node.id,
     "node.hostname": lambda node: node.description.hostname,
     "node.role": lambda node: enum_name(api.NodeRole, node.role),
@@ -59,7 +59,7 @@ _VALUES: Final[dict[str, Callable[[api.Node], str]]] = {
 }
 
 
-def _label_of(key: str) -> Callable[[api.Node], str] | None:
+def _label_getter(key: str) -> Callable[[api.Node], str] | None:
     lower = key.lower()
     if lower.startswith(NODE_LABELS) and len(key) > len(NODE_LABELS):
         name = key[len(NODE_LABELS) :]
@@ -71,19 +71,19 @@ def _label_of(key: str) -> Callable[[api.Node], str] | None:
 
 
 def _matches_ip(constraint: Constraint, addr: str) -> bool:
-    """A malformed value fits no node, not even with !=."""
-    node_ip, wanted = addresses.parse(addr), addresses.parse(constraint.value)
-    if wanted is not None:
-        return constraint.equal == (node_ip == wanted)
-    network = _network(constraint.value)
+    """Match an address or CIDR block. A malformed value matches no node, even with `!=`."""
+    node_ip, expected = addresses.parse(addr), addresses.parse(constraint.value)
+    if expected is not None:
+        return constraint.equal == (node_ip == expected)
+    network = _parse_cidr(constraint.value)
     if network is None:
         return False
     return constraint.equal == (node_ip is not None and node_ip in network)
 
 
-def _network(text: str) -> _Network | None:
+def _parse_cidr(text: str) -> _Network | None:
     _, _, prefix = text.partition("/")
-    if not _NUMBER.fullmatch(prefix):  # a written-out netmask is not CIDR
+    if not _NUMBER.fullmatch(prefix):  # reject dotted netmasks
         return None
     try:
         return ipaddress.ip_network(text, strict=False)

@@ -1,63 +1,63 @@
-"""Does a task still do what its service asks for? (pure)"""
+"""Detection of tasks that no longer match their service's spec."""
 
 from swarmd import api
 from workers.manager.placement import fit
 
 
 def is_dirty(service: api.Service, task: api.Task, node: api.Node | None) -> bool:
-    """An update must replace it.
+    """Return whether an update must replace the task.
 
-    Preferences, platforms and replicas per node, and constraints that its node satisfies still,
-    say where tasks go, not what they are. Nor does it matter how an image is pulled that is there.
+    Placement changes are ignored if the node still satisfies the constraints. Pull options are
+    ignored once the image has been pulled.
     """
-    both = service.HasField("spec_version") and task.HasField("spec_version")
-    if both and service.spec_version == task.spec_version:
+    has_versions = service.HasField("spec_version") and task.HasField("spec_version")
+    if has_versions and service.spec_version == task.spec_version:
         return False
-    wanted = api.TaskSpec()
-    wanted.CopyFrom(service.spec.task)
-    if _differs_in_placement_alone(wanted, task.spec) and node and fit.satisfies(wanted, node):
+    desired = api.TaskSpec()
+    desired.CopyFrom(service.spec.task)
+    if _differs_only_in_placement(desired, task.spec) and node and fit.satisfies(desired, node):
         return False
-    if _has_pulled(task) and _both_have_container(wanted, task.spec):
-        _take_pull_options(wanted, task.spec)
-    return wanted != task.spec or _endpoint_differs(service, task)
+    if _has_pulled(task) and _both_have_container(desired, task.spec):
+        _copy_pull_options(desired, task.spec)
+    return desired != task.spec or _endpoint_differs(service, task)
 
 
-def _differs_in_placement_alone(wanted: api.TaskSpec, spec: api.TaskSpec) -> bool:
-    if _same_placement(wanted, spec):
+def _differs_only_in_placement(desired: api.TaskSpec, spec: api.TaskSpec) -> bool:
+    if _same_placement(desired, spec):
         return False
-    moved = api.TaskSpec()
-    moved.CopyFrom(wanted)
-    moved.ClearField("placement")
+    comparable = api.TaskSpec()
+    comparable.CopyFrom(desired)
+    comparable.ClearField("placement")
     if spec.HasField("placement"):
-        moved.placement.CopyFrom(spec.placement)
-    return moved == spec
+        comparable.placement.CopyFrom(spec.placement)
+    return comparable == spec
 
 
-def _same_placement(one: api.TaskSpec, other: api.TaskSpec) -> bool:
-    return one.HasField("placement") == other.HasField("placement") and (
-        one.placement == other.placement
+def _same_placement(first: api.TaskSpec, second: api.TaskSpec) -> bool:
+    return first.HasField("placement") == second.HasField("placement") and (
+        first.placement == second.placement
     )
 
 
 def _has_pulled(task: api.Task) -> bool:
-    wanted = task.desired_state <= api.TaskState.RUNNING
-    return wanted and api.TaskState.READY <= task.status.state <= api.TaskState.RUNNING
+    desired = task.desired_state <= api.TaskState.RUNNING
+    return desired and api.TaskState.READY <= task.status.state <= api.TaskState.RUNNING
 
 
-def _both_have_container(wanted: api.TaskSpec, spec: api.TaskSpec) -> bool:
-    return wanted.HasField("container") and spec.HasField("container")
+def _both_have_container(desired: api.TaskSpec, spec: api.TaskSpec) -> bool:
+    return desired.HasField("container") and spec.HasField("container")
 
 
-def _take_pull_options(wanted: api.TaskSpec, spec: api.TaskSpec) -> None:
-    wanted.container.ClearField("pull_options")
+def _copy_pull_options(desired: api.TaskSpec, spec: api.TaskSpec) -> None:
+    desired.container.ClearField("pull_options")
     if spec.container.HasField("pull_options"):
-        wanted.container.pull_options.CopyFrom(spec.container.pull_options)
+        desired.container.pull_options.CopyFrom(spec.container.pull_options)
 
 
 def _endpoint_differs(service: api.Service, task: api.Task) -> bool:
     if not task.HasField("endpoint"):
         return False
-    asked, has = service.spec, task.endpoint
-    if asked.HasField("endpoint") != has.HasField("spec"):
+    spec, endpoint = service.spec, task.endpoint
+    if spec.HasField("endpoint") != endpoint.HasField("spec"):
         return True
-    return asked.endpoint != has.spec
+    return spec.endpoint != endpoint.spec

@@ -1,4 +1,4 @@
-"""May a node have the tasks of a service? (pure)"""
+"""Checks for whether a node is eligible for a service's tasks."""
 
 from swarmd import api
 from swarmd.api import nodes
@@ -6,7 +6,7 @@ from workers.manager.placement import constraints
 
 
 def satisfies(spec: api.TaskSpec, node: api.Node) -> bool:
-    """Whether the node meets the constraints; no node meets invalid ones."""
+    """Return whether the node satisfies the constraints. Invalid constraints match no node."""
     if not spec.placement.constraints:
         return True
     try:
@@ -16,7 +16,7 @@ def satisfies(spec: api.TaskSpec, node: api.Node) -> bool:
 
 
 def accepts_updates(spec: api.TaskSpec, node: api.Node | None) -> bool:
-    """Whether a task there may be created or replaced; a paused node keeps the tasks it has."""
+    """Return whether tasks may be created or replaced on the node, which must not be paused."""
     return (
         node is not None
         and nodes.can_keep_tasks(node)
