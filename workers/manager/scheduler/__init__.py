@@ -1,15 +1,10 @@
-"""Pending tasks get nodes: filter, rank, spread, commit.
+"""The scheduler, which assigns pending tasks to nodes.
 
-`Scheduler.run` keeps a picture of all nodes (`node_set`, `node_info`) from the store's events.
-Tasks of one service and spec version are alike, so they are placed as a group: the nodes are
-filtered once for all of them (`filters`), each fitting node has room for so many, and the tasks
-are dealt out by counting (`spread`, `placement`). `decisions` go in batches, each of them checked
-against the store as it is then. Tasks with cluster volumes go one by one, as each takes of what
-there is (`volumes`). What does not fit waits (`backlog`) until a node changes or a task
-ends, and its status says why. All of it is pure but `scheduler`, which watches and commits.
+It maintains an in-memory model of the nodes from store events. Tasks with the same service and spec
+version are scheduled as a group: the nodes are filtered once, and the tasks are spread over the
+eligible nodes within their capacity. Tasks with cluster volumes are placed one at a time.
 
-`explain_api` answers why a task waits, or a node has none: `verdicts` asks the same filters one by
-one, and says by what they decided.
-
-The leader's component list runs it. It imports the store, the messages and the constraints.
+Decisions are committed in batches, and each is revalidated against the store. A task that does not
+fit stays in the backlog, with the reason in its status, until a node changes or a task exits. The
+Explain API runs the same filters to report why a task is pending.
 """

@@ -1,4 +1,4 @@
-"""The tasks that wait for a node, in groups of alike ones."""
+"""The queue of pending tasks, grouped by service and spec version."""
 
 from collections.abc import Iterator, Sequence
 
@@ -7,48 +7,49 @@ from workers.manager.scheduler.node_info import GroupKey, group_key, is_desired
 
 
 class Backlog:
-    """Waiting tasks, and which of them are worth another try.
+    """Pending tasks, and the groups that are due for a scheduling attempt.
 
-    A group that did not fit is tried again when it changes, or when something is free that was
-    not: a node changed, a task ended.
+    A group that did not fit is retried when it changes, a node changes or a task exits.
     """
 
     def __init__(self) -> None:
         self._groups: dict[GroupKey, dict[str, api.Task]] = {}
-        self._kinds: dict[str, GroupKey] = {}
-        self._due: dict[GroupKey, None] = {}  # an ordered set: first come, first placed
+        self._keys: dict[str, GroupKey] = {}
+        self._due: dict[
+            GroupKey, None
+        ] = {}  # an ordered set, so groups are scheduled in FIFO order
 
     def __len__(self) -> int:
-        return len(self._kinds)
+        return len(self._keys)
 
     def put(self, task: api.Task) -> None:
-        """Let the task wait; its group is due unless only the task's status is new."""
-        kind = group_key(task)
-        group = self._groups.setdefault(kind, {})
+        """Add or update a task. Its group becomes due unless only the status changed."""
+        key = group_key(task)
+        group = self._groups.setdefault(key, {})
         before = group.get(task.id)
         group[task.id] = task
-        self._kinds[task.id] = kind
+        self._keys[task.id] = key
         if before is None or is_desired(before) != is_desired(task):
-            self._due[kind] = None
+            self._due[key] = None
 
     def drop(self, task_id: str) -> None:
-        """The task waits no longer."""
-        kind = self._kinds.pop(task_id, None)
-        if kind is None:
+        """Remove a task if it is present."""
+        key = self._keys.pop(task_id, None)
+        if key is None:
             return
-        group = self._groups[kind]
+        group = self._groups[key]
         del group[task_id]
         if not group:
-            del self._groups[kind]
-            self._due.pop(kind, None)
+            del self._groups[key]
+            self._due.pop(key, None)
 
     def retry_all(self) -> None:
-        """Something is free now: every group is due."""
+        """Mark every group as due."""
         self._due |= dict.fromkeys(self._groups)
 
     def take_due(self) -> Iterator[Sequence[api.Task]]:
-        """The groups that are due, each once; their tasks wait on until they are dropped."""
+        """Yield each due group once. Its tasks stay in the backlog until they are dropped."""
         due, self._due = self._due, {}
-        for kind in due:
-            if group := self._groups.get(kind):
+        for key in due:
+            if group := self._groups.get(key):
                 yield list(group.values())

@@ -1,4 +1,4 @@
-"""Decisions as changes to the store, each checked against the store as it is at the commit."""
+"""Scheduling decisions, expressed as store changes that are revalidated at commit time."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ _ASSIGNED: Final = api.TaskState.ASSIGNED
 
 
 class OutdatedError(SwarmError):
-    """The store moved on since the decision was made: it is to be made again."""
+    """The store changed after the decision was made, so the task must be rescheduled."""
 
     def __init__(self, task_id: str) -> None:
         super().__init__(f"the decision about task {task_id} is outdated")
@@ -27,51 +27,52 @@ class OutdatedError(SwarmError):
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """A change to one task, and the node that holds it meanwhile, if any."""
+    """A change to one task, and the node on which resources are reserved for it, if any."""
 
     task: api.Task
     change: Callable[[WriteTx], None]
     node: NodeInfo | None = None
 
 
-def assign(assignment: Assignment, elsewhere: str, now: float, book: AddressPool) -> Decision:
-    """The task goes to the node, unless either changed since, or a volume of it cannot be had.
+def assign(assignment: Assignment, exclusions: str, now: float, pool: AddressPool) -> Decision:
+    """Return a decision that assigns a task and attaches the node to the task's networks.
 
-    With it the node gets its own addresses on the task's networks; NoAddressError tells of none.
+    The change raises OutdatedError if the task or node has changed or a volume is unavailable, and
+    NoAddressError if the node cannot get an address.
 
-    `elsewhere` is why it is not on other nodes, for the journal: its status says what SwarmKit's
-    does.
+    `exclusions` explains why other nodes were rejected. It goes to the journal only, so that the
+    status message stays identical to SwarmKit's.
     """
     task, node, node_version, generic, volumes = assignment
 
     def change(tx: WriteTx) -> None:
-        current = _waiting(tx, task)
-        found = tx.nodes.get(node.id)
-        if found is None or not _is_as_seen(found, node, node_version):
+        current = _copy_pending(tx, task)
+        stored = tx.nodes.get(node.id)
+        if stored is None or not _is_unchanged(stored, node, node_version):
             raise OutdatedError(task.id)
-        if not (nodes.can_take_tasks(found) and is_desired(current)):
+        if not (nodes.can_take_tasks(stored) and is_desired(current)):
             raise OutdatedError(task.id)
-        if not all(_can_be_had(tx, each.id) for each in volumes):
+        if not all(_is_volume_available(tx, volume.id) for volume in volumes):
             raise OutdatedError(task.id)
-        current.status.CopyFrom(_assigned(bool(current.node_id), now))
+        current.status.CopyFrom(_assigned_status(bool(current.node_id), now))
         current.node_id = node.id
         current.assigned_generic_resources.extend(generic)
         current.volumes.extend(volumes)
         if current.networks:
-            book.attach(tx, node.id, [one.network for one in current.networks])
-        tx.tasks.update(current, reason=f"not on others: {elsewhere}" if elsewhere else "")
+            pool.attach(tx, node.id, [attachment.network for attachment in current.networks])
+        tx.tasks.update(current, reason=f"other nodes excluded: {exclusions}" if exclusions else "")
 
     return Decision(task, change, node)
 
 
-def explain(task: api.Task, sentence: str, now: float) -> Decision | None:
-    """The task's status says why it waits; None where it says so already."""
-    if task.status.err == sentence:
+def explain(task: api.Task, message: str, now: float) -> Decision | None:
+    """Return a decision that records why a task is pending, or None if it is already recorded."""
+    if task.status.err == message:
         return None
 
     def change(tx: WriteTx) -> None:
-        current = _waiting(tx, task)
-        current.status.err = sentence
+        current = _copy_pending(tx, task)
+        current.status.err = message
         current.status.timestamp.CopyFrom(times.timestamp(now))
         tx.tasks.update(current)
 
@@ -79,10 +80,10 @@ def explain(task: api.Task, sentence: str, now: float) -> Decision | None:
 
 
 def shut_down(task: api.Task, now: float) -> Decision:
-    """The task is wanted no more, and no node ever had it: it has ended."""
+    """Return a decision that shuts down an unassigned task that should no longer run."""
 
     def change(tx: WriteTx) -> None:
-        current = _waiting(tx, task)
+        current = _copy_pending(tx, task)
         if is_desired(current):
             raise OutdatedError(task.id)
         current.status.state = api.TaskState.SHUTDOWN
@@ -93,26 +94,26 @@ def shut_down(task: api.Task, now: float) -> Decision:
     return Decision(task, change)
 
 
-def _waiting(tx: WriteTx, task: api.Task) -> api.Task:
-    """A copy of the task, which still waits as it did."""
+def _copy_pending(tx: WriteTx, task: api.Task) -> api.Task:
+    """Return a mutable copy of the task, or raise OutdatedError if it is no longer pending."""
     current = tx.tasks.copy(task.id)
     if current.status.state != _PENDING or current.node_id != task.node_id:
         raise OutdatedError(task.id)
     return current
 
 
-def _is_as_seen(found: api.Node, node: NodeInfo, version: int) -> bool:
-    """Whether the node is unchanged since the decision, except for addresses of its networks."""
-    if found.meta.version.index == version:
+def _is_unchanged(stored: api.Node, node: NodeInfo, version: int) -> bool:
+    """Return whether the node is unchanged since the decision, ignoring network attachments."""
+    if stored.meta.version.index == version:
         return True
-    seen = node.node
-    return seen.meta.version.index == version and (
-        (found.spec, found.status, found.role) == (seen.spec, seen.status, seen.role)
-        and found.description == seen.description
+    cached = node.node
+    return cached.meta.version.index == version and (
+        (stored.spec, stored.status, stored.role) == (cached.spec, cached.status, cached.role)
+        and stored.description == cached.description
     )
 
 
-def _can_be_had(tx: WriteTx, volume_id: str) -> bool:
+def _is_volume_available(tx: WriteTx, volume_id: str) -> bool:
     volume = tx.volumes.get(volume_id)
     is_active = api.VolumeSpec.VolumeAvailability.ACTIVE
     return (
@@ -120,6 +121,6 @@ def _can_be_had(tx: WriteTx, volume_id: str) -> bool:
     )
 
 
-def _assigned(preassigned: bool, now: float) -> api.TaskStatus:
+def _assigned_status(preassigned: bool, now: float) -> api.TaskStatus:
     message = CONFIRMED_MESSAGE if preassigned else ASSIGNED_MESSAGE
     return api.TaskStatus(state=_ASSIGNED, timestamp=times.timestamp(now), message=message)

@@ -1,7 +1,8 @@
-"""The Explain service: why a task has no node, or a node no tasks.
+"""The Explain gRPC service, which reports why a task is pending or a node gets no tasks.
 
-The picture that it asks is made for the call, in a thread: what is stored never changes, and with
-many tasks it would hold up the loop. So it answers whether or not this manager leads.
+Each request builds its own model of the cluster, so it works on any manager, not just the leader.
+This is slow in a large cluster and runs in a thread, which is safe because stored objects are
+immutable.
 """
 
 import asyncio
@@ -39,7 +40,7 @@ _PENDING: Final = api.TaskState.PENDING
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """What the store holds at one moment; made in its loop, read in a thread."""
+    """Store contents that are captured on the event loop and read in a thread."""
 
     nodes: Sequence[api.Node]
     tasks: Sequence[api.Task]
@@ -52,128 +53,138 @@ class Snapshot:
         pins = {pin.id: pin.node_id for pin in tx.pins.find()}
         return cls(tx.nodes.find(), tx.tasks.find(), tx.services.find(), tx.volumes.find(), pins)
 
-    def build_node_set(self, besides: str = "") -> NodeSet:
-        return verdicts.build_node_set(self.nodes, self.tasks, self.volumes, besides)
+    def build_node_set(self, exclude: str = "") -> NodeSet:
+        return verdicts.build_node_set(self.nodes, self.tasks, self.volumes, exclude)
 
     def service_name(self, service_id: str) -> str:
-        names = (one.spec.annotations.name for one in self.services if one.id == service_id)
+        names = (
+            service.spec.annotations.name for service in self.services if service.id == service_id
+        )
         return next(names, service_id or "no service")
 
 
 class ExplainApi(ExplainServicer):
-    """Answers from the store."""
+    """Handlers that explain placement from the current contents of the store."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
 
     async def ExplainTask(self, request: ExplainTaskRequest, context: Any) -> ExplainTaskResponse:
         tx = self._store.view()
-        task = _required(tx.tasks, "task", request.task_id)
-        found = await asyncio.to_thread(
-            explain_task, Snapshot.capture(tx), task, _most(request.max_nodes)
+        task = _get_required(tx.tasks, "task", request.task_id)
+        placement = await asyncio.to_thread(
+            explain_task, Snapshot.capture(tx), task, _node_limit(request.max_nodes)
         )
-        return ExplainTaskResponse(placement=found, waits=_waits(task))
+        return ExplainTaskResponse(placement=placement, waits=_is_pending(task))
 
     async def ExplainService(
         self, request: ExplainServiceRequest, context: Any
     ) -> ExplainServiceResponse:
         tx = self._store.view()
-        _required(tx.services, "service", request.service_id)
-        mine = tx.tasks.find(by.service(request.service_id))
-        most = _most(request.max_nodes)
-        return await asyncio.to_thread(explain_service, Snapshot.capture(tx), mine, most)
+        _get_required(tx.services, "service", request.service_id)
+        service_tasks = tx.tasks.find(by.service(request.service_id))
+        limit = _node_limit(request.max_nodes)
+        return await asyncio.to_thread(explain_service, Snapshot.capture(tx), service_tasks, limit)
 
     async def ExplainNode(self, request: ExplainNodeRequest, context: Any) -> ExplainNodeResponse:
         tx = self._store.view()
-        node = _required(tx.nodes, "node", request.node_id)
+        node = _get_required(tx.nodes, "node", request.node_id)
         return await asyncio.to_thread(explain_node, Snapshot.capture(tx), node)
 
 
-def explain_task(view: Snapshot, task: api.Task, most: int) -> Placement:
-    """The verdicts on all nodes; on its own alone, where it came with one."""
-    return _placement(view, view.build_node_set(besides=task.id), [task], most)
+def explain_task(snapshot: Snapshot, task: api.Task, limit: int) -> Placement:
+    """Evaluate a task against every node, or only against its own node if it has one."""
+    return _explain_group(snapshot, snapshot.build_node_set(exclude=task.id), [task], limit)
 
 
-def explain_service(view: Snapshot, mine: Sequence[api.Task], most: int) -> ExplainServiceResponse:
-    """The service's task counts, and the verdicts for each kind of waiting task."""
-    counts = Counter((task.status.state, task.desired_state) for task in mine)
-    reply = ExplainServiceResponse()
+def explain_service(
+    snapshot: Snapshot, service_tasks: Sequence[api.Task], limit: int
+) -> ExplainServiceResponse:
+    """Return a service's task counts and the verdicts for each group of pending tasks."""
+    counts = Counter((task.status.state, task.desired_state) for task in service_tasks)
+    response = ExplainServiceResponse()
     for (state, desired_state), count in sorted(counts.items()):
-        reply.counts.add(state=state, desired_state=desired_state, count=count)
-    picture = view.build_node_set()
-    for group in _kinds(mine):
-        reply.waiting.append(_placement(view, picture, group, most))
-    return reply
+        response.counts.add(state=state, desired_state=desired_state, count=count)
+    node_set = snapshot.build_node_set()
+    for group in _pending_groups(service_tasks):
+        response.waiting.append(_explain_group(snapshot, node_set, group, limit))
+    return response
 
 
-def explain_node(view: Snapshot, node: api.Node) -> ExplainNodeResponse:
-    """The node's resources, the tasks that hold them, and waiting tasks it could not take."""
-    picture = view.build_node_set()
-    info = picture.get(node.id)
-    assert info is not None, "the view has every node"
-    offered = node.description.resources
+def explain_node(snapshot: Snapshot, node: api.Node) -> ExplainNodeResponse:
+    """Return a node's resources, their use by service, and the pending tasks that it rejects."""
+    node_set = snapshot.build_node_set()
+    info = node_set.get(node.id)
+    assert info is not None, "the snapshot contains every node"
+    total = node.description.resources
     return ExplainNodeResponse(
         closed=nodes.why_unavailable(node),
-        nano_cpus=offered.nano_cpus,
+        nano_cpus=total.nano_cpus,
         free_nano_cpus=info.free_cpus,
-        memory_bytes=offered.memory_bytes,
+        memory_bytes=total.memory_bytes,
         free_memory_bytes=info.free_memory,
         tasks=len(info.tasks),
-        shares=_shares(view, info),
+        shares=_shares(snapshot, info),
         host_ports=[verdicts.port_name(port) for port in sorted(info.ports)],
         waiting=[
-            found
-            for group in _kinds(one for one in view.tasks if one.node_id in ("", node.id))
-            if not (found := _on(view, picture, group, [info], 1)).fitting_count
+            placement
+            for group in _pending_groups(
+                task for task in snapshot.tasks if task.node_id in ("", node.id)
+            )
+            if not (
+                placement := _explain_candidates(snapshot, node_set, group, [info], 1)
+            ).fitting_count
         ],
     )
 
 
-def _placement(view: Snapshot, picture: NodeSet, group: Sequence[api.Task], most: int) -> Placement:
-    candidates = list(picture)
-    if group[0].node_id:  # a task of a global service has nowhere else to go
+def _explain_group(
+    snapshot: Snapshot, node_set: NodeSet, group: Sequence[api.Task], limit: int
+) -> Placement:
+    candidates = list(node_set)
+    if group[0].node_id:  # a global task can only run on its own node
         node_ids = dict.fromkeys(task.node_id for task in group)
-        candidates = list(filter(None, map(picture.get, node_ids)))
-    return _on(view, picture, group, candidates, most)
+        candidates = list(filter(None, map(node_set.get, node_ids)))
+    return _explain_candidates(snapshot, node_set, group, candidates, limit)
 
 
-def _on(
-    view: Snapshot,
-    picture: NodeSet,
+def _explain_candidates(
+    snapshot: Snapshot,
+    node_set: NodeSet,
     group: Sequence[api.Task],
     candidates: Sequence[NodeInfo],
-    most: int,
+    limit: int,
 ) -> Placement:
-    pinned_to = view.pins.get(affinity.pin_id(group[0]), "")
-    question = Query(group[0], picture.demand(group[0]), picture, view.service_name, pinned_to)
-    found = verdicts.explain_placement(question, candidates, most)
-    found.alike = len(group)
-    return found
+    pinned_to = snapshot.pins.get(affinity.pin_id(group[0]), "")
+    query = Query(group[0], node_set.demand(group[0]), node_set, snapshot.service_name, pinned_to)
+    placement = verdicts.explain_placement(query, candidates, limit)
+    placement.alike = len(group)
+    return placement
 
 
-def _kinds(found: Iterable[api.Task]) -> list[list[api.Task]]:
-    """The waiting tasks, grouped by kind, the largest groups first."""
+def _pending_groups(all_tasks: Iterable[api.Task]) -> list[list[api.Task]]:
+    """Return the groups of pending tasks, largest first."""
     groups: defaultdict[tuple[GroupKey, str], list[api.Task]] = defaultdict(list)
-    for task in filter(_waits, found):
+    for task in filter(_is_pending, all_tasks):
         groups[group_key(task), _pin_message(task)].append(task)
     return sorted(groups.values(), key=len, reverse=True)[:MAX_GROUPS]
 
 
-def _shares(view: Snapshot, info: NodeInfo) -> list[ExplainNodeResponse.Share]:
-    found: dict[str, ExplainNodeResponse.Share] = {}
-    for held in info.tasks.values():
-        service_id = held.demand.group.service_id
-        share = found.setdefault(service_id, ExplainNodeResponse.Share(service_id=service_id))
+def _shares(snapshot: Snapshot, info: NodeInfo) -> list[ExplainNodeResponse.Share]:
+    shares: dict[str, ExplainNodeResponse.Share] = {}
+    for reservation in info.tasks.values():
+        service_id = reservation.demand.group.service_id
+        share = shares.setdefault(service_id, ExplainNodeResponse.Share(service_id=service_id))
         share.tasks += 1
-        share.nano_cpus += held.demand.nano_cpus
-        share.memory_bytes += held.demand.memory_bytes
-    for share in found.values():
-        share.service_name = view.service_name(share.service_id)
-    ordered = sorted(found.values(), key=lambda share: (-share.tasks, share.service_name))
+        share.nano_cpus += reservation.demand.nano_cpus
+        share.memory_bytes += reservation.demand.memory_bytes
+    for share in shares.values():
+        share.service_name = snapshot.service_name(share.service_id)
+    ordered = sorted(shares.values(), key=lambda share: (-share.tasks, share.service_name))
     return ordered[:MAX_SHARES]
 
 
-def _waits(task: api.Task) -> bool:
+def _is_pending(task: api.Task) -> bool:
     return (task.status.state == _PENDING or bool(_pin_message(task))) and is_desired(task)
 
 
@@ -181,14 +192,14 @@ def _pin_message(task: api.Task) -> str:
     return task.status.err if task.status.err.startswith(tasks.PINNED_TO) else ""
 
 
-def _most(asked: int) -> int:
-    return min(asked or DEFAULT_NODES, MAX_NODES)
+def _node_limit(requested: int) -> int:
+    return min(requested or DEFAULT_NODES, MAX_NODES)
 
 
-def _required(table: Any, kind: str, object_id: str) -> Any:
+def _get_required(table: Any, kind: str, object_id: str) -> Any:
     if not object_id:
-        raise InvalidArgumentError(f"{kind}_id must be given")
-    found = table.get(object_id)
-    if found is None:
+        raise InvalidArgumentError(f"{kind}_id is required")
+    obj = table.get(object_id)
+    if obj is None:
         raise NotFoundError(kind, object_id)
-    return found
+    return obj

@@ -1,8 +1,8 @@
-"""May a task run on a node, and if not, why not?
+"""Filters that decide whether a task can run on a node.
 
-`filters_for` gives the questions that matter for a task, in order. A node is rejected by the first
-that it fails; a rejection is told by filter and number of nodes. Standing filters ask about the
-node alone, the others about what it holds at the moment.
+Filters are applied in order, and a rejected node is counted against the first filter that it fails.
+A filter that depends only on the node object, not on its tasks, has a `cache_key` so that its
+result can be reused.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
@@ -18,22 +18,22 @@ from workers.manager.placement import constraints
 from workers.manager.scheduler.node_info import Demand, NodeInfo
 from workers.manager.scheduler.volumes import VolumeSet, cluster_mounts
 
-_SAME_ARCHITECTURE: Final = {"x86_64": "amd64", "aarch64": "arm64"}
+_ARCHITECTURE_ALIASES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """A question to a node, and the words for those that fail it."""
+    """A node predicate and the message that describes the nodes it rejects."""
 
     passes: Callable[[NodeInfo], bool]
-    message: str  # {} stands for "1 node" or "3 nodes"
-    cache_key: Hashable = None  # a name for the question, where the answer is the node's alone
+    message: str  # {} is replaced with "1 node" or "3 nodes"
+    cache_key: Hashable = None  # set if the result depends only on the node object
 
     def explain(self, count: int) -> str:
         return self.message.format("1 node" if count == 1 else f"{count} nodes")
 
 
-Rejected = tuple[Filter, int]  # … and the number of nodes that it rejected
+Rejected = tuple[Filter, int]  # a filter and the number of nodes that it rejected
 
 
 def filters_for(
@@ -42,7 +42,7 @@ def filters_for(
     volumes: VolumeSet,
     full_networks: AbstractSet[str] = frozenset(),
 ) -> list[Filter]:
-    """What to ask of a node, for this task and all that are alike."""
+    """Return the filters that apply to a task and the rest of its group."""
     return list(named_filters(task, demand, volumes, full_networks).values())
 
 
@@ -52,8 +52,8 @@ def named_filters(
     volumes: VolumeSet,
     full_networks: AbstractSet[str] = frozenset(),
 ) -> dict[str, Filter]:
-    """The filters under the names that people know, in order."""
-    found = {
+    """Return the applicable filters in order, by the names that `swarmctl explain` shows."""
+    candidates = {
         "ready": _READY,
         "resources": _resources(demand),
         "plugin": _plugins(task),
@@ -64,33 +64,35 @@ def named_filters(
         "host port": _host_ports(demand),
         "max replicas": _max_replicas(demand),
         "volume": _cluster_volumes(task, volumes),
-        "network": _room_on_networks(task, full_networks),
+        "network": _network_addresses(task, full_networks),
         "encryption": _encryption(task),
     }
-    return {name: each for name, each in found.items() if each is not None}
+    return {
+        name: node_filter for name, node_filter in candidates.items() if node_filter is not None
+    }
 
 
 def apply_filters(
     nodes: Sequence[NodeInfo], filters: Iterable[Filter]
 ) -> tuple[Sequence[NodeInfo], list[Rejected]]:
-    """The nodes that pass all of the filters, and how many each of the others rejected."""
+    """Return the nodes that pass every filter, and the number that each filter rejected."""
     rejected: list[Rejected] = []
-    for each in filters:
-        passes = each.passes
+    for node_filter in filters:
+        passes = node_filter.passes
         kept = [node for node in nodes if passes(node)]
         if len(kept) < len(nodes):
-            rejected.append((each, len(nodes) - len(kept)))
+            rejected.append((node_filter, len(nodes) - len(kept)))
         nodes = kept
     return nodes, rejected
 
 
 def explain(rejected: Iterable[Rejected]) -> str:
-    """Why no node is left: the filter that rejected most comes first."""
+    """Summarize the rejections, most frequent first."""
     ordered = sorted(rejected, key=lambda entry: -entry[1])
-    return "; ".join(each.explain(count) for each, count in ordered)
+    return "; ".join(node_filter.explain(count) for node_filter, count in ordered)
 
 
-_WHOSE: Final = {networks.NODES: "swarmd's nodes", networks.OVERLAY: "Docker Engines"}
+_PROVIDER_NAMES: Final = {networks.NODES: "swarmd nodes", networks.OVERLAY: "Docker Engines"}
 _READY: Final = Filter(lambda node: node.ready, "{} not available for new tasks", "ready")
 _NEEDS_HOST: Final = Filter(
     lambda node: EngineKind.SUPERVISOR in node.engines,
@@ -105,52 +107,56 @@ _NEEDS_DOCKER: Final = Filter(
 
 
 def _resources(demand: Demand) -> Filter | None:
-    words = "insufficient resources on {}"
+    message = "insufficient resources on {}"
     cpus, memory = demand.nano_cpus, demand.memory_bytes
     if demand.generic:
-        return Filter(lambda node: node.resource_capacity(demand) > 0, words)
+        return Filter(lambda node: node.resource_capacity(demand) > 0, message)
     if not cpus and not memory:
         return None
-    # The common case asks the fields themselves: this runs for each node and each group.
-    return Filter(lambda node: node.free_cpus >= cpus and node.free_memory >= memory, words)
+    # Compare the fields directly in the common case, which runs for every node and group.
+    return Filter(lambda node: node.free_cpus >= cpus and node.free_memory >= memory, message)
 
 
 def _plugins(task: api.Task) -> Filter | None:
-    wanted = required_plugins(task)
+    required = required_plugins(task)
     log_driver = task.spec.log_driver.name
-    if not wanted and log_driver in ("", "none"):
+    if not required and log_driver in ("", "none"):
         return None
 
     def passes(node: NodeInfo) -> bool:
         if not node.node.description.HasField("engine"):
-            return True  # it has no engine, so it does not know what plugins are
-        have = {(plugin.type, plugin.name) for plugin in node.node.description.engine.plugins}
-        if not all(_has(have, kind, name) for kind, name in wanted):
+            return True  # a node without an engine description reports no plugins
+        installed = {(plugin.type, plugin.name) for plugin in node.node.description.engine.plugins}
+        if not all(_has_plugin(installed, kind, name) for kind, name in required):
             return False
         # A node that lists no log driver at all is too old to list them.
-        silent = log_driver in ("", "none") or not any(kind == "Log" for kind, _ in have)
-        return silent or _has(have, "Log", log_driver)
+        skip_log_check = log_driver in ("", "none") or not any(
+            kind == "Log" for kind, _ in installed
+        )
+        return skip_log_check or _has_plugin(installed, "Log", log_driver)
 
-    return Filter(passes, f"missing plugin on {{}}{_carriers(task)}", (*wanted, log_driver))
+    return Filter(
+        passes, f"missing plugin on {{}}{_describe_providers(task)}", (*required, log_driver)
+    )
 
 
-def _carriers(task: api.Task) -> str:
-    """Whose its networks are: where both kinds of nodes are named, none can have the task."""
-    told = [
-        f"network {one.network.spec.annotations.name} is carried by {whose}"
-        for one in task.networks
-        if (whose := _WHOSE.get(one.network.driver_state.name))
+def _describe_providers(task: api.Task) -> str:
+    """Describe the type of node that each network requires. No node can satisfy both types."""
+    parts = [
+        f"network {attachment.network.spec.annotations.name} requires {provider}"
+        for attachment in task.networks
+        if (provider := _PROVIDER_NAMES.get(attachment.network.driver_state.name))
     ]
-    return f" ({', '.join(told)})" if told else ""
+    return f" ({', '.join(parts)})" if parts else ""
 
 
 def required_plugins(task: api.Task) -> list[tuple[str, str]]:
-    """The plugins that it names, as type and name; its log driver is another matter."""
+    """Return the (type, name) of each volume and network plugin that the task requires."""
     return [*_volume_plugins(task), *_network_plugins(task)]
 
 
-def _has(have: set[tuple[str, str]], kind: str, name: str) -> bool:
-    return (kind, name) in have or (kind, f"{name}:latest") in have
+def _has_plugin(installed: set[tuple[str, str]], kind: str, name: str) -> bool:
+    return (kind, name) in installed or (kind, f"{name}:latest") in installed
 
 
 def _volume_plugins(task: api.Task) -> Iterable[tuple[str, str]]:
@@ -164,32 +170,47 @@ def _network_plugins(task: api.Task) -> Iterable[tuple[str, str]]:
     for attachment in task.networks:
         if name := attachment.network.driver_state.name:
             yield "Network", name
-        if networks.is_local(attachment.network):  # swarmd's own nodes make none
+        if networks.is_local(attachment.network):  # only Docker Engines create local networks
             yield "Network", networks.OVERLAY
 
 
-def _room_on_networks(task: api.Task, full: AbstractSet[str]) -> Filter | None:
-    """A node needs an address of its own on each: where none is left, those do that have one."""
-    needed = {one.network.id for one in task.networks if one.network.id in full} if full else ()
+def _network_addresses(task: api.Task, full: AbstractSet[str]) -> Filter | None:
+    """Reject nodes that would need a new address on a full network."""
+    needed = (
+        {attachment.network.id for attachment in task.networks if attachment.network.id in full}
+        if full
+        else ()
+    )
     if not needed:
         return None
-    names = sorted(o.network.spec.annotations.name for o in task.networks if o.network.id in needed)
-    words = f"no free address on network {', '.join(names)} for {{}}"
-    return Filter(lambda node: needed <= {one.network.id for one in node.node.attachments}, words)
+    names = sorted(
+        attachment.network.spec.annotations.name
+        for attachment in task.networks
+        if attachment.network.id in needed
+    )
+    message = f"no free address on network {', '.join(names)} for {{}}"
+    return Filter(
+        lambda node: needed <= {attachment.network.id for attachment in node.node.attachments},
+        message,
+    )
 
 
 def _encryption(task: api.Task) -> Filter | None:
-    """A node without WireGuard would be alone on the network, or send what nobody may read."""
-    secret = [one.network for one in task.networks if networks.needs_wireguard(one.network)]
-    if not secret:
+    """Reject nodes without WireGuard, which would be isolated or send unencrypted traffic."""
+    encrypted = [
+        attachment.network
+        for attachment in task.networks
+        if networks.needs_wireguard(attachment.network)
+    ]
+    if not encrypted:
         return None
-    names = ", ".join(sorted(one.spec.annotations.name for one in secret))
-    words = (
+    names = ", ".join(sorted(network.spec.annotations.name for network in encrypted))
+    message = (
         f"no WireGuard on {{}} for encrypted network {names}: install wireguard-tools and"
         " wireguard-go there"
     )
     return Filter(
-        lambda node: bool(networks.wireguard_key(node.node)), words, (networks.WIREGUARD, names)
+        lambda node: bool(networks.wireguard_key(node.node)), message, (networks.WIREGUARD, names)
     )
 
 
@@ -218,14 +239,14 @@ def _constraints(task: api.Task) -> Filter | None:
     expressions = tuple(task.spec.placement.constraints)
     if not expressions:
         return None
-    parsed = _parsed(expressions)
-    words = "scheduling constraints not satisfied on {}"
-    return Filter(lambda node: constraints.matches(parsed, node.node), words, expressions)
+    parsed = _parse_constraints(expressions)
+    message = "scheduling constraints not satisfied on {}"
+    return Filter(lambda node: constraints.matches(parsed, node.node), message, expressions)
 
 
 @lru_cache(maxsize=1024)
-def _parsed(expressions: Sequence[str]) -> Sequence[constraints.Constraint]:
-    """The control API refuses bad ones; one that is there all the same holds nothing up."""
+def _parse_constraints(expressions: Sequence[str]) -> Sequence[constraints.Constraint]:
+    """Parse constraints. Invalid ones are ignored here; the control API rejects them."""
     try:
         return constraints.parse(expressions)
     except constraints.InvalidConstraintError:
@@ -233,44 +254,46 @@ def _parsed(expressions: Sequence[str]) -> Sequence[constraints.Constraint]:
 
 
 def _platform(task: api.Task) -> Filter | None:
-    wanted = frozenset(_platform_key(each) for each in task.spec.placement.platforms)
-    if not wanted:
+    required = frozenset(_platform_key(platform) for platform in task.spec.placement.platforms)
+    if not required:
         return None
 
     def passes(node: NodeInfo) -> bool:
         if not node.node.description.HasField("platform"):
             return False
         arch, os = _platform_key(node.node.description.platform)
-        # A platform may leave either part open.
-        return not wanted.isdisjoint({(arch, os), (arch, ""), ("", os), ("", "")})
+        # An empty architecture or OS is a wildcard.
+        return not required.isdisjoint({(arch, os), (arch, ""), ("", os), ("", "")})
 
-    return Filter(passes, "unsupported platform on {}", wanted)
+    return Filter(passes, "unsupported platform on {}", required)
 
 
 def _platform_key(platform: api.Platform) -> tuple[str, str]:
     arch = platform.architecture
-    return _SAME_ARCHITECTURE.get(arch, arch), platform.os
+    return _ARCHITECTURE_ALIASES.get(arch, arch), platform.os
 
 
 def _host_ports(demand: Demand) -> Filter | None:
     ports = demand.ports
     if not ports:
         return None
-    words = "host-mode port already in use on {}"
-    return Filter(lambda node: node.ports.keys().isdisjoint(ports), words)
+    message = "host-mode port already in use on {}"
+    return Filter(lambda node: node.ports.keys().isdisjoint(ports), message)
 
 
 def _max_replicas(demand: Demand) -> Filter | None:
-    most, service_id = demand.max_replicas, demand.group.service_id
-    if not most:
+    limit, service_id = demand.max_replicas, demand.group.service_id
+    if not limit:
         return None
-    words = "max replicas per node limit exceed"  # SwarmKit's wording, which counts no nodes
-    return Filter(lambda node: node.by_service.get(service_id, 0) < most, words)
+    message = "max replicas per node limit exceed"  # SwarmKit's message, verbatim
+    return Filter(lambda node: node.by_service.get(service_id, 0) < limit, message)
 
 
 def _cluster_volumes(task: api.Task, volumes: VolumeSet) -> Filter | None:
     if not cluster_mounts(task):
         return None
-    why = volumes.explain(task).replace("{", "{{").replace("}", "}}")  # names hold what users like
-    words = "cannot fulfill requested CSI volume mounts on {}" + (f" ({why})" if why else "")
-    return Filter(lambda node: volumes.choose(task, node) is not None, words)
+    reason = volumes.explain(task).replace("{", "{{").replace("}", "}}")  # names may contain braces
+    message = "cannot fulfill requested CSI volume mounts on {}" + (
+        f" ({reason})" if reason else ""
+    )
+    return Filter(lambda node: volumes.choose(task, node) is not None, message)

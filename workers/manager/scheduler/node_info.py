@@ -1,4 +1,4 @@
-"""One node as the scheduler sees it: what is free there, what runs there, what failed there."""
+"""The scheduler's model of a node: its tasks, free resources and recent failures."""
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
@@ -15,22 +15,22 @@ UNLIMITED: Final = 1 << 62
 FAILURE_WINDOW_SECONDS: Final = 5 * 60.0
 MAX_FAILURES: Final = 5
 
-_COMPLETE: Final = api.TaskState.COMPLETE  # looked up once: each look costs as much as a message
+_COMPLETE: Final = api.TaskState.COMPLETE  # cached because protobuf enum lookups are slow
 
 Port = tuple[int, int]  # protocol and number
 
 
 class GroupKey(NamedTuple):
-    """Tasks of one kind are alike: same service, same version of its spec."""
+    """The key shared by interchangeable tasks: their service and spec version."""
 
     service_id: str
     spec_version: int
-    task_id: str = ""  # set where a task has no spec version: it is alike to no other
+    task_id: str = ""  # set for a task without a spec version, which forms its own group
 
 
 @dataclass(frozen=True, slots=True)
 class Demand:
-    """What each task of a kind takes from its node."""
+    """The resources that each task of a group needs."""
 
     group: GroupKey
     nano_cpus: int = 0
@@ -41,22 +41,22 @@ class Demand:
 
 
 class Reservation(NamedTuple):
-    """One task on a node."""
+    """The resources that one task holds on a node."""
 
     demand: Demand
-    desired: bool  # False once it is to stop: it still takes resources, but spreads no more
+    desired: bool  # a stopping task holds resources but is not counted for spreading
     generic: Sequence[api.GenericResource]
 
 
 def group_key(task: api.Task) -> GroupKey:
-    """The key of the group in which the task is placed."""
+    """Return the key of the group in which the task is scheduled."""
     if task.HasField("spec_version"):
         return GroupKey(task.service_id, task.spec_version.index)
     return GroupKey(task.service_id, 0, task.id)
 
 
 def task_demand(task: api.Task) -> Demand:
-    """What the task takes from its node."""
+    """Return the resources that the task needs."""
     reservations = task.spec.resources.reservations
     return Demand(
         group=group_key(task),
@@ -69,12 +69,12 @@ def task_demand(task: api.Task) -> Demand:
 
 
 def is_desired(task: api.Task) -> bool:
-    """Whether it is to run, or to complete."""
+    """Return whether the task should run, as opposed to being shut down or removed."""
     return task.desired_state <= _COMPLETE
 
 
 class NodeInfo:
-    """A node with the tasks it holds; its free resources are exact at any time."""
+    """A node, its tasks and its remaining resources."""
 
     __slots__ = (
         "by_service",
@@ -102,84 +102,86 @@ class NodeInfo:
         self.update(node)
 
     def update(self, node: api.Node) -> None:
-        """The node changed: what it offers now, less what its tasks take."""
+        """Replace the node object and recompute the free resources."""
         self.node = node
         self.version = node.meta.version.index
         self.ready = nodes.can_take_tasks(node)
         self.engines = _engines(node)
-        offered = node.description.resources
-        self.free_cpus, self.free_memory = offered.nano_cpus, offered.memory_bytes
-        self.generic = GenericPool(offered.generic)
-        for held in self.tasks.values():
-            self._reserve(held.demand, 1)
-            self.generic.take(held.generic)
+        total = node.description.resources
+        self.free_cpus, self.free_memory = total.nano_cpus, total.memory_bytes
+        self.generic = GenericPool(total.generic)
+        for reservation in self.tasks.values():
+            self._reserve(reservation.demand, 1)
+            self.generic.take(reservation.generic)
 
-    def add_task(self, task_id: str, held: Reservation) -> None:
-        """Count the task in, or what is new about it; asking again changes nothing."""
+    def add_task(self, task_id: str, reservation: Reservation) -> None:
+        """Add a task or update its `desired` flag. This is idempotent."""
         before = self.tasks.get(task_id)
-        if before is not None and before.desired == held.desired:
+        if before is not None and before.desired == reservation.desired:
             return
-        self.tasks[task_id] = held if before is None else before._replace(desired=held.desired)
+        self.tasks[task_id] = (
+            reservation if before is None else before._replace(desired=reservation.desired)
+        )
         if before is None:
-            self._take(held.demand, 1)
-            self.generic.take(held.generic)
-        change = held.desired - (before is not None and before.desired)
-        self._count(held.demand.group.service_id, change)
+            self._adjust_usage(reservation.demand, 1)
+            self.generic.take(reservation.generic)
+        delta = reservation.desired - (before is not None and before.desired)
+        self._adjust_task_count(reservation.demand.group.service_id, delta)
 
     def add_new_tasks(self, task_ids: Sequence[str], demand: Demand) -> None:
-        """Count in tasks that are not here yet, all alike and without generic resources."""
+        """Add new tasks of one group in bulk. They must not use generic resources."""
         self.tasks.update(dict.fromkeys(task_ids, Reservation(demand, desired=True, generic=())))
-        self._take(demand, len(task_ids))
-        self._count(demand.group.service_id, len(task_ids))
+        self._adjust_usage(demand, len(task_ids))
+        self._adjust_task_count(demand.group.service_id, len(task_ids))
 
     def remove_task(self, task_id: str) -> bool:
-        """Count the task out; False where it was not here."""
-        held = self.tasks.pop(task_id, None)
-        if held is None:
+        """Remove a task and return whether it was present."""
+        reservation = self.tasks.pop(task_id, None)
+        if reservation is None:
             return False
-        self._take(held.demand, -1)
-        self.generic.release(held.generic)
-        self._count(held.demand.group.service_id, -held.desired)
+        self._adjust_usage(reservation.demand, -1)
+        self.generic.release(reservation.generic)
+        self._adjust_task_count(reservation.demand.group.service_id, -reservation.desired)
         return True
 
     def capacity(self, demand: Demand) -> int:
-        """How many more tasks with this demand the node can hold."""
-        room = self.resource_capacity(demand)
+        """Return how many more tasks with this demand fit on the node."""
+        capacity = self.resource_capacity(demand)
         if demand.ports:
-            room = min(room, 1)  # the second would want the same ports
+            capacity = min(capacity, 1)  # a second task would need the same ports
         if demand.max_replicas:
             count = self.by_service.get(demand.group.service_id, 0)
-            room = min(room, demand.max_replicas - count)
-        return max(room, 0)
+            capacity = min(capacity, demand.max_replicas - count)
+        return max(capacity, 0)
 
     def resource_capacity(self, demand: Demand) -> int:
-        """As `room`, but asking for resources alone."""
-        room = UNLIMITED
+        """Return the capacity based on CPU, memory and generic resources only."""
+        capacity = UNLIMITED
         if demand.nano_cpus:
-            room = self.free_cpus // demand.nano_cpus
+            capacity = self.free_cpus // demand.nano_cpus
         if demand.memory_bytes:
-            room = min(room, self.free_memory // demand.memory_bytes)
-        if demand.generic and room > 0:
-            room = min(room, self.generic.capacity(demand.generic, room))
-        return room
+            capacity = min(capacity, self.free_memory // demand.memory_bytes)
+        if demand.generic and capacity > 0:
+            capacity = min(capacity, self.generic.capacity(demand.generic, capacity))
+        return capacity
 
-    def record_failure(self, kind: GroupKey, now: float, weight: int = 1) -> int:
-        """A task of this kind failed here; gives how many did so lately."""
-        self.failures.setdefault(kind, deque()).extend([now] * weight)
+    def record_failure(self, group: GroupKey, now: float, weight: int = 1) -> int:
+        """Record a task failure and return the group's number of recent failures."""
+        self.failures.setdefault(group, deque()).extend([now] * weight)
         for old in [old for old in self.failures if not self.recent_failures(old, now)]:
             del self.failures[old]
-        return self.recent_failures(kind, now)
+        return self.recent_failures(group, now)
 
-    def recent_failures(self, kind: GroupKey, now: float) -> int:
-        """How many tasks of this kind failed here in the last five minutes."""
-        recent = self.failures.get(kind)
+    def recent_failures(self, group: GroupKey, now: float) -> int:
+        """Return how many tasks of the group failed on this node within the failure window."""
+        recent = self.failures.get(group)
         if recent is None:
             return 0
         while recent and recent[0] <= now - FAILURE_WINDOW_SECONDS:
             recent.popleft()
         return len(recent)
 
-    def _take(self, demand: Demand, count: int) -> None:
+    def _adjust_usage(self, demand: Demand, count: int) -> None:
         self._reserve(demand, count)
         for port in demand.ports:
             self.ports[port] = self.ports.get(port, 0) + count
@@ -190,17 +192,17 @@ class NodeInfo:
         self.free_cpus -= demand.nano_cpus * count
         self.free_memory -= demand.memory_bytes * count
 
-    def _count(self, service_id: str, change: int) -> None:
-        if not change:
+    def _adjust_task_count(self, service_id: str, delta: int) -> None:
+        if not delta:
             return
-        self.desired_tasks += change
-        self.by_service[service_id] = self.by_service.get(service_id, 0) + change
+        self.desired_tasks += delta
+        self.by_service[service_id] = self.by_service.get(service_id, 0) + delta
         if not self.by_service[service_id]:
             del self.by_service[service_id]
 
 
 def _engines(node: api.Node) -> frozenset[str]:
-    """What the node says it has; stock agents say nothing of it, and have Docker."""
+    """Return the node's engines. SwarmKit agents report none and always have Docker."""
     names = _engine_names(node.description.engine.plugins)
     return names or frozenset({EngineKind.DOCKER})
 

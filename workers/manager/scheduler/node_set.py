@@ -1,4 +1,4 @@
-"""The nodes, and which task is on which of them."""
+"""The scheduler's model of all nodes and their tasks."""
 
 from collections.abc import Hashable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
@@ -18,20 +18,18 @@ from workers.manager.scheduler.node_info import (
 )
 from workers.manager.scheduler.volumes import VolumeSet
 
-_REMEMBERED: Final = (
-    64  # sets of standing filters; each may hold as many entries as there are nodes
-)
+_MAX_CACHED_RESULTS: Final = 64  # each result may list every node
 
 
 class NodeSet:
-    """Every node of the store, with the tasks that it holds, and the volumes that these use."""
+    """All nodes, the tasks assigned to them, and the volumes that those tasks use."""
 
     def __init__(self, full_networks: AbstractSet[str] = frozenset()) -> None:
         self.volumes = VolumeSet()
         self.full_networks = full_networks
         self._nodes: dict[str, NodeInfo] = {}
         self._demands: dict[GroupKey, Demand] = {}
-        self._standing: dict[Hashable, tuple[Sequence[NodeInfo], list[Rejected]]] = {}
+        self._filter_cache: dict[Hashable, tuple[Sequence[NodeInfo], list[Rejected]]] = {}
 
     def __iter__(self) -> Iterator[NodeInfo]:
         return iter(self._nodes.values())
@@ -43,25 +41,25 @@ class NodeSet:
         return self._nodes.get(node_id)
 
     def find_eligible(self, filters: Sequence[Filter]) -> tuple[Sequence[NodeInfo], list[Rejected]]:
-        """The nodes that pass all of the filters, and how many each of the others rejected.
+        """Return the nodes that pass every filter, and the number that each filter rejected.
 
-        What standing filters say is remembered.
+        The results of cacheable filters are reused until a node changes.
         """
-        standing = [each for each in filters if each.cache_key is not None]
-        names = tuple(each.cache_key for each in standing)
-        known = self._standing.get(names)
-        if known is None:
-            if len(self._standing) >= _REMEMBERED:
-                self._standing.clear()
-            known = self._standing[names] = apply_filters(list(self), standing)
-        fitting, rejected = apply_filters(
-            known[0], [each for each in filters if each.cache_key is None]
+        cacheable = [node_filter for node_filter in filters if node_filter.cache_key is not None]
+        key = tuple(node_filter.cache_key for node_filter in cacheable)
+        cached = self._filter_cache.get(key)
+        if cached is None:
+            if len(self._filter_cache) >= _MAX_CACHED_RESULTS:
+                self._filter_cache.clear()
+            cached = self._filter_cache[key] = apply_filters(list(self), cacheable)
+        eligible, rejected = apply_filters(
+            cached[0], [node_filter for node_filter in filters if node_filter.cache_key is None]
         )
-        return fitting, known[1] + rejected
+        return eligible, cached[1] + rejected
 
     def put(self, node: api.Node) -> bool:
-        """The node as it is now; True where it is a new one, whose tasks are not counted yet."""
-        self._standing.clear()
+        """Add or update a node. Return True if it is new, so its tasks still need to be added."""
+        self._filter_cache.clear()
         info = self._nodes.get(node.id)
         if info is not None:
             info.update(node)
@@ -70,11 +68,11 @@ class NodeSet:
         return True
 
     def drop(self, node_id: str) -> None:
-        self._standing.clear()
+        self._filter_cache.clear()
         self._nodes.pop(node_id, None)
 
     def add_task(self, task: api.Task) -> None:
-        """Count the task in on its node; a node that is not there holds volumes alone."""
+        """Add a task to its node. If the node is unknown, only the volumes are reserved."""
         self.volumes.add_task(task)
         info = self._nodes.get(task.node_id)
         if info is not None:
@@ -86,7 +84,7 @@ class NodeSet:
         return info is not None and task.id in info.tasks
 
     def remove_task(self, task_id: str, node_id: str) -> bool:
-        """Count the task out; False where that node did not hold it."""
+        """Remove a task and return whether that freed any resources or volumes."""
         frees_volumes = self.volumes.remove_task(task_id)
         info = self._nodes.get(node_id)
         return (info is not None and info.remove_task(task_id)) or frees_volumes
@@ -95,27 +93,27 @@ class NodeSet:
     def without(self, node_id: str, task_id: str) -> Iterator[None]:
         """Treat the ports and reservations of a task as free for the duration of the block."""
         info = self._nodes.get(node_id)
-        held = info.tasks.get(task_id) if info is not None else None
-        if info is None or held is None:
+        reservation = info.tasks.get(task_id) if info is not None else None
+        if info is None or reservation is None:
             yield
             return
         info.remove_task(task_id)
         try:
             yield
         finally:
-            info.add_task(task_id, held)
+            info.add_task(task_id, reservation)
 
     def demand(self, task: api.Task) -> Demand:
-        """What the task takes: worked out once for all that are alike."""
-        kind = group_key(task)
-        demand = self._demands.get(kind)
+        """Return the task's demand, cached per group."""
+        group = group_key(task)
+        demand = self._demands.get(group)
         if demand is None:
             demand = task_demand(task)
-            if not kind.task_id:
-                self._demands[kind] = demand
+            if not group.task_id:
+                self._demands[group] = demand
         return demand
 
     def evict_service(self, service_id: str) -> None:
-        """The service is gone: nothing of its kind comes again."""
-        for kind in [kind for kind in self._demands if kind.service_id == service_id]:
-            del self._demands[kind]
+        """Discard the cached demands of a removed service."""
+        for group in [group for group in self._demands if group.service_id == service_id]:
+            del self._demands[group]

@@ -1,6 +1,6 @@
-"""Which task goes to which node: alike tasks at once, dealt out by counting.
+"""Assignment of a group of identical tasks to nodes.
 
-`place` also counts the tasks in on the nodes it chose, so that the next call knows of them.
+Placing a task also reserves its resources in the NodeSet, so later calls account for it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -25,7 +25,7 @@ from workers.manager.scheduler.volumes import VolumeSet, cluster_mounts
 
 
 class Assignment(NamedTuple):
-    """A task, the node it is to run on as the decision saw it, and what it gets there."""
+    """A task, its chosen node and that node's version, and the resources assigned to it."""
 
     task: api.Task
     node: NodeInfo
@@ -36,18 +36,18 @@ class Assignment(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Placement:
-    """What came of a group of alike tasks."""
+    """The result of placing a group of tasks."""
 
     assigned: list[Assignment] = field(default_factory=list)
     unassigned: Sequence[api.Task] = ()
-    reason: str = ""  # why those were left, by filter and number of nodes
-    exclusions: str = ""  # why the assigned ones are not on the nodes that did not fit, likewise
+    reason: str = ""  # why the unassigned tasks did not fit
+    exclusions: str = ""  # why other nodes were rejected for the assigned tasks
 
 
 def place(
     nodes: NodeSet, tasks: Sequence[api.Task], now: float, skipped: frozenset[str] = frozenset()
 ) -> Placement:
-    """Nodes for as many of these alike tasks as fit, spread as their spec prefers.
+    """Assign as many of the tasks as fit, following their placement preferences.
 
     The `skipped` nodes are used only if no other node fits.
     """
@@ -59,16 +59,16 @@ def place(
 def _place_one_by_one(
     nodes: NodeSet, tasks: Sequence[api.Task], now: float, skipped: frozenset[str]
 ) -> Placement:
-    """What volumes one task gets decides which are left for the next."""
+    """Place tasks individually, because each one changes which volumes are available."""
     assigned: list[Assignment] = []
-    elsewhere = ""
-    for number, task in enumerate(tasks):
+    exclusions = ""
+    for index, task in enumerate(tasks):
         placed = _place(nodes, [task], now, skipped)
         if not placed.assigned:
-            return Placement(assigned, tasks[number:], placed.reason, elsewhere)
+            return Placement(assigned, tasks[index:], placed.reason, exclusions)
         assigned += placed.assigned
-        elsewhere = placed.exclusions
-    return Placement(assigned, exclusions=elsewhere)
+        exclusions = placed.exclusions
+    return Placement(assigned, exclusions=exclusions)
 
 
 def _place(
@@ -76,24 +76,27 @@ def _place(
 ) -> Placement:
     task, demand = tasks[0], nodes.demand(tasks[0])
     filters = filters_for(task, demand, nodes.volumes, nodes.full_networks)
-    deal = partial(_deal, demand=demand, now=now)
-    (fitting, rejected), preferences = nodes.find_eligible(filters), task.spec.placement.preferences
+    distribute = partial(_distribute, demand=demand, now=now)
+    (eligible, rejected), preferences = (
+        nodes.find_eligible(filters),
+        task.spec.placement.preferences,
+    )
     if skipped:
-        fitting = [node for node in fitting if node.id not in skipped] or fitting
+        eligible = [node for node in eligible if node.id not in skipped] or eligible
     if preferences:
-        room = {node.id: node.capacity(demand) for node in fitting}
-        dealt = build_tree(nodes, room, demand.group.service_id, preferences).distribute(
-            len(tasks), deal
+        capacity = {node.id: node.capacity(demand) for node in eligible}
+        shares = build_tree(nodes, capacity, demand.group.service_id, preferences).distribute(
+            len(tasks), distribute
         )
     else:
-        dealt = deal(fitting, len(tasks))
-    elsewhere = explain(rejected)
-    assigned = _assign(dealt, tasks, demand, nodes.volumes)
+        shares = distribute(eligible, len(tasks))
+    exclusions = explain(rejected)
+    assigned = _assign(shares, tasks, demand, nodes.volumes)
     if len(assigned) == len(tasks):
-        return Placement(assigned, exclusions=elsewhere)
-    # Nodes that fitted are full now: asked again, they say of what.
+        return Placement(assigned, exclusions=exclusions)
+    # The eligible nodes are now full. Filter again to find out which resource ran out.
     _, rejected = apply_filters(list(nodes), filters)
-    return Placement(assigned, tasks[len(assigned) :], explain(rejected), elsewhere)
+    return Placement(assigned, tasks[len(assigned) :], explain(rejected), exclusions)
 
 
 def place_on_node(nodes: NodeSet, task: api.Task, node_id: str = "") -> Placement:
@@ -105,43 +108,43 @@ def place_on_node(nodes: NodeSet, task: api.Task, node_id: str = "") -> Placemen
     filters = filters_for(task, demand, nodes.volumes, nodes.full_networks)
     # The task it replaces stops before this one starts, so the two never compete.
     with nodes.without(node.id, task.annotations.labels.get(labels.REPLACES, "")):
-        fitting, rejected = apply_filters([node], filters)
-    if not fitting:
+        eligible, rejected = apply_filters([node], filters)
+    if not eligible:
         return Placement(unassigned=[task], reason=explain(rejected))
     return Placement(_assign([(node, 1)], [task], demand, nodes.volumes))
 
 
-def _deal(fitting: Sequence[NodeInfo], n: int, demand: Demand, now: float) -> list[Share]:
-    """Share tasks among the nodes with the fewest of the service, then the fewest in all."""
+def _distribute(eligible: Sequence[NodeInfo], n: int, demand: Demand, now: float) -> list[Share]:
+    """Distribute tasks, preferring nodes with the fewest of this service, then the fewest total."""
     service_id = demand.group.service_id
-    dealt: list[Share] = []
-    for tier in group_by_failures(fitting, demand.group, now):
+    shares: list[Share] = []
+    for tier in group_by_failures(eligible, demand.group, now):
         nodes = least_loaded(tier, service_id, n)
         counts = [node.by_service.get(service_id, 0) for node in nodes]
-        room = [node.capacity(demand) for node in nodes]
-        given = split_evenly(counts, room, n, [node.desired_tasks for node in nodes])
-        dealt += [(node, part) for node, part in zip(nodes, given, strict=True) if part]
-        n -= sum(given)
+        capacity = [node.capacity(demand) for node in nodes]
+        parts = split_evenly(counts, capacity, n, [node.desired_tasks for node in nodes])
+        shares += [(node, part) for node, part in zip(nodes, parts, strict=True) if part]
+        n -= sum(parts)
         if not n:
             break
-    return dealt
+    return shares
 
 
 def _assign(
-    dealt: Sequence[Share], tasks: Sequence[api.Task], demand: Demand, volumes: VolumeSet
+    shares: Sequence[Share], tasks: Sequence[api.Task], demand: Demand, volumes: VolumeSet
 ) -> list[Assignment]:
     queue = iter(tasks)
     assigned: list[Assignment] = []
-    for node, count in dealt:
-        some = list(islice(queue, count))
+    for node, count in shares:
+        batch = list(islice(queue, count))
         version = node.version
         if demand.generic:
-            assigned += [_claim(node, task, demand, demand.generic) for task in some]
+            assigned += [_claim(node, task, demand, demand.generic) for task in batch]
         else:
-            node.add_new_tasks([task.id for task in some], demand)
-            assigned += [Assignment(task, node, version, ()) for task in some]
+            node.add_new_tasks([task.id for task in batch], demand)
+            assigned += [Assignment(task, node, version, ()) for task in batch]
     return (
-        [_with_volumes(each, volumes) for each in assigned]
+        [_with_volumes(assignment, volumes) for assignment in assigned]
         if cluster_mounts(tasks[0])
         else assigned
     )
@@ -151,7 +154,7 @@ def _with_volumes(assignment: Assignment, volumes: VolumeSet) -> Assignment:
     """Add the task's volumes; the node was chosen because it can use them."""
     task, node = assignment.task, assignment.node
     chosen = volumes.choose(task, node)
-    assert chosen is not None, "a filter asked the same"
+    assert chosen is not None, "the volume filter accepted this node"
     volumes.reserve(task, node.id, chosen)
     return assignment._replace(volumes=chosen)
 

@@ -1,8 +1,8 @@
-"""Dealing out tasks evenly: over places by counting, over labels as a tree.
+"""Even distribution of tasks over nodes and label values.
 
-A placement preference splits the nodes by the value of a label (nodes without it are one branch),
-the next preference splits each branch, and so on. At each level the branches get tasks so that
-their counts end as even as their room allows; at the leaves the nodes do.
+Placement preferences form a tree. The first preference splits the nodes by the value of a label,
+the next splits each branch, and so on. Nodes without the label share a branch. At each level, tasks
+are distributed as evenly as capacity allows.
 """
 
 from collections import Counter
@@ -19,100 +19,100 @@ Distributor = Callable[[Sequence[NodeInfo], int], list[Share]]
 
 
 def split_evenly(
-    counts: Sequence[int], room: Sequence[int], n: int, ties: Sequence[int]
+    counts: Sequence[int], capacity: Sequence[int], n: int, ties: Sequence[int]
 ) -> list[int]:
-    """How many of n each place gets, so that the counts end as even as their room allows.
+    """Split n items over buckets so that their counts become as even as capacity allows.
 
-    Same as giving one at a time to the place with the lowest count that has room; of several,
-    to the one with the lowest tie, which grows by what it is given.
+    This is equivalent to adding one item at a time to the non-full bucket with the lowest count. A
+    tie goes to the bucket with the lowest sum of its `ties` value and the items added so far.
     """
-    n = min(n, sum(room))
+    n = min(n, sum(capacity))
     if n <= 0:
         return [0] * len(counts)
-    room = [min(r, n) for r in room]
-    level = _level(counts, room, n)
-    given = [min(r, max(0, level - c)) for c, r in zip(counts, room, strict=True)]
-    left = n - sum(given)
-    if left:
-        at_level = [i for i, c in enumerate(counts) if c <= level and room[i] > given[i]]
-        at_level.sort(key=lambda i: ties[i] + given[i])
-        for i in at_level[:left]:
-            given[i] += 1
-    return given
+    capacity = [min(r, n) for r in capacity]
+    level = _fill_level(counts, capacity, n)
+    shares = [min(r, max(0, level - c)) for c, r in zip(counts, capacity, strict=True)]
+    remaining = n - sum(shares)
+    if remaining:
+        at_level = [i for i, c in enumerate(counts) if c <= level and capacity[i] > shares[i]]
+        at_level.sort(key=lambda i: ties[i] + shares[i])
+        for i in at_level[:remaining]:
+            shares[i] += 1
+    return shares
 
 
 def group_by_failures(
-    nodes: Sequence[NodeInfo], kind: GroupKey, now: float
+    nodes: Sequence[NodeInfo], group: GroupKey, now: float
 ) -> Iterable[Sequence[NodeInfo]]:
-    """The nodes in tiers: first those where tasks of this kind fare well, then by failures."""
+    """Group nodes into tiers: healthy nodes first, then by number of recent failures."""
     failing = [node for node in nodes if node.failures]
     if not failing:
         return [nodes]
     tiers: dict[int, list[NodeInfo]] = {}
     for node in nodes:
-        failures = node.recent_failures(kind, now)
+        failures = node.recent_failures(group, now)
         tiers.setdefault(failures if failures >= MAX_FAILURES else 0, []).append(node)
     return [tiers[failures] for failures in sorted(tiers)]
 
 
 def least_loaded(nodes: Sequence[NodeInfo], service_id: str, n: int) -> Sequence[NodeInfo]:
-    """The n nodes (which all have room) to which n tasks can go at all, when dealt evenly."""
+    """Return the n least loaded nodes. Every node passed in must have spare capacity."""
     if n >= len(nodes):
         return nodes
-    # One number a node, so that they are compared as fast as can be.
+    # Pack both sort keys into one integer, which compares faster than a tuple.
     ranks = [(node.by_service.get(service_id, 0) << 40) + node.desired_tasks for node in nodes]
     last = sorted(ranks)[n - 1]
     first = [node for node, rank in zip(nodes, ranks, strict=True) if rank < last]
-    even = (node for node, rank in zip(nodes, ranks, strict=True) if rank == last)
-    return [*first, *islice(even, n - len(first))]
+    tied = (node for node, rank in zip(nodes, ranks, strict=True) if rank == last)
+    return [*first, *islice(tied, n - len(first))]
 
 
-def _level(counts: Sequence[int], room: Sequence[int], n: int) -> int:
-    """The highest count up to which every place can be filled with n or fewer."""
-    alike = Counter(zip(counts, room, strict=True))
+def _fill_level(counts: Sequence[int], capacity: Sequence[int], n: int) -> int:
+    """Return the highest count to which every bucket can be filled with at most n items."""
+    buckets = Counter(zip(counts, capacity, strict=True))
     low, high = min(counts), max(counts) + n
     while low < high:
         middle = (low + high + 1) // 2
-        needed = sum(min(r, middle - c) * times for (c, r), times in alike.items() if c < middle)
+        needed = sum(min(r, middle - c) * times for (c, r), times in buckets.items() if c < middle)
         low, high = (middle, high) if needed <= n else (low, middle - 1)
     return low
 
 
 @dataclass(slots=True)
 class Branch:
-    """The nodes that share their labels' values so far."""
+    """A subtree of nodes that have the same values for the labels above it."""
 
-    tasks: int = 0  # of the service, on these nodes, fitting or not
+    tasks: int = 0  # the service's tasks, including those on ineligible nodes
     capacity: int = 0
-    nodes: list[NodeInfo] = field(default_factory=list)  # that fit; at leaves only
+    nodes: list[NodeInfo] = field(default_factory=list)  # eligible nodes; only set on leaves
     branches: dict[str, "Branch"] = field(default_factory=dict)
 
-    def distribute(self, n: int, deal: Distributor) -> list[Share]:
-        """Share out up to n tasks; `deal` does it for the nodes of a leaf."""
+    def distribute(self, n: int, distribute_leaf: Distributor) -> list[Share]:
+        """Distribute up to n tasks, calling `distribute_leaf` for the nodes of each leaf."""
         if not self.branches:
-            return deal(self.nodes, n)
+            return distribute_leaf(self.nodes, n)
         children = list(self.branches.values())
         counts = [child.tasks for child in children]
-        given = split_evenly(counts, [child.capacity for child in children], n, counts)
-        dealt = (
-            child.distribute(part, deal)
-            for child, part in zip(children, given, strict=True)
+        shares = split_evenly(counts, [child.capacity for child in children], n, counts)
+        results = (
+            child.distribute(part, distribute_leaf)
+            for child, part in zip(children, shares, strict=True)
             if part
         )
-        return [share for part in dealt for share in part]
+        return [share for part in results for share in part]
 
 
 def build_tree(
     nodes: Iterable[NodeInfo],
-    room: Mapping[str, int],
+    capacity: Mapping[str, int],
     service_id: str,
     preferences: Sequence[api.PlacementPreference],
 ) -> Branch:
-    """All nodes by their labels' values; `room` has those that fit, by id."""
+    """Build the preference tree. `capacity` contains the eligible nodes, by ID."""
     names = _label_names(preferences)
     root = Branch()
     for node in nodes:
-        tasks, free = node.by_service.get(service_id, 0), room.get(node.id, 0)
+        tasks, free = node.by_service.get(service_id, 0), capacity.get(node.id, 0)
         branch = root
         branch.tasks += tasks
         branch.capacity += free
@@ -127,6 +127,6 @@ def build_tree(
 
 
 def _label_names(preferences: Iterable[api.PlacementPreference]) -> list[str]:
-    """Only labels can be spread over; a preference for something else has no effect."""
+    """Return the labels to spread over. Preferences for other keys are ignored."""
     names = [preference.spread.spread_descriptor for preference in preferences]
     return [name for name in names if constraints.label(name, api.Node()) is not None]

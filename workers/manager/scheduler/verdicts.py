@@ -1,7 +1,7 @@
-"""What each filter says of each node for one task, in numbers and names (pure).
+"""Per-node explanations of the scheduler's filters for one task.
 
-The filters are the scheduler's own, asked one by one and on past the first that refuses. What is
-added here is words alone: a filter decides, `_DETAILS` says by what.
+The scheduler's own filters make every decision here, but all of them are evaluated instead of
+stopping at the first failure. `_DETAILS` adds the values that caused each failure.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -25,87 +25,91 @@ _MEBIBYTE: Final = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """One task, what it takes, and where it might go."""
+    """A task to explain, with its demand and the nodes of the cluster."""
 
     task: api.Task
     demand: Demand
     nodes: NodeSet
-    service_name: Callable[[str], str]  # of a service, by its id
+    service_name: Callable[[str], str]  # maps a service ID to its name
     pinned_to: str = ""  # a node ID
 
 
 def build_node_set(
-    found: Iterable[api.Node],
-    running: Iterable[api.Task],
+    all_nodes: Iterable[api.Node],
+    all_tasks: Iterable[api.Task],
     volumes: Iterable[api.Volume],
-    besides: str = "",
+    exclude: str = "",
 ) -> NodeSet:
-    """The cluster as the scheduler counts it, without that one task."""
-    made = NodeSet()
-    for node in found:
-        made.put(node)
+    """Build the scheduler's model of the cluster, without the task whose ID is `exclude`."""
+    node_set = NodeSet()
+    for node in all_nodes:
+        node_set.put(node)
     for volume in volumes:
-        made.volumes.put(volume)
-    for task in running:
-        if tasks.is_assigned(task) and task.id != besides:
-            made.add_task(task)
-    return made
+        node_set.volumes.put(volume)
+    for task in all_tasks:
+        if tasks.is_assigned(task) and task.id != exclude:
+            node_set.add_task(task)
+    return node_set
 
 
-def explain_placement(question: Query, candidates: Sequence[NodeInfo], most: int) -> Placement:
-    """The verdicts on these nodes, those that come closest first, and the sentence over all."""
-    asked = filters.named_filters(question.task, question.demand, question.nodes.volumes)
-    if question.pinned_to:
-        asked["pin"] = Filter(lambda node: node.id == question.pinned_to, "{} excluded by the pin")
-    fitting, rejected = filters.apply_filters(candidates, asked.values())
-    refusals = {node.id: _refusing(asked, node) for node in candidates}
-    closest = sorted(candidates, key=lambda node: (len(refusals[node.id]), _hostname(node)))
-    error = question.task.status.err
+def explain_placement(query: Query, candidates: Sequence[NodeInfo], limit: int) -> Placement:
+    """Return a summary and the verdicts for up to `limit` nodes, fewest failed filters first."""
+    by_name = filters.named_filters(query.task, query.demand, query.nodes.volumes)
+    if query.pinned_to:
+        by_name["pin"] = Filter(lambda node: node.id == query.pinned_to, "{} excluded by the pin")
+    eligible, rejected = filters.apply_filters(candidates, by_name.values())
+    failures = {node.id: _failed_filters(by_name, node) for node in candidates}
+    closest = sorted(candidates, key=lambda node: (len(failures[node.id]), _hostname(node)))
+    error = query.task.status.err
     reason = error if error.startswith(tasks.PINNED_TO) else filters.explain(rejected)
     return Placement(
-        task_id=question.task.id,
+        task_id=query.task.id,
         alike=1,
-        spec_version=question.task.spec_version.index,
-        said=question.task.status.err,
-        reason="" if fitting else reason,
-        nodes=[_of_node(question, asked, node, refusals[node.id]) for node in closest[:most]],
+        spec_version=query.task.spec_version.index,
+        said=query.task.status.err,
+        reason="" if eligible else reason,
+        nodes=[_node_verdict(query, by_name, node, failures[node.id]) for node in closest[:limit]],
         node_count=len(candidates),
-        fitting_count=len(fitting),
+        fitting_count=len(eligible),
     )
 
 
-def _refusing(asked: Mapping[str, Filter], node: NodeInfo) -> Collection[str]:
-    return [name for name, each in asked.items() if not each.passes(node)]
+def _failed_filters(by_name: Mapping[str, Filter], node: NodeInfo) -> Collection[str]:
+    return [name for name, node_filter in by_name.items() if not node_filter.passes(node)]
 
 
-def _of_node(
-    question: Query, asked: Mapping[str, Filter], node: NodeInfo, refusing: Collection[str]
+def _node_verdict(
+    query: Query, by_name: Mapping[str, Filter], node: NodeInfo, failed: Collection[str]
 ) -> NodeVerdict:
     verdicts = [
         FilterVerdict(
             filter=name,
-            passes=name not in refusing,
-            detail=_DETAILS[name](question, node) if name in refusing else "",
+            passes=name not in failed,
+            detail=_DETAILS[name](query, node) if name in failed else "",
         )
-        for name in asked
+        for name in by_name
     ]
-    return NodeVerdict(
-        node_id=node.id, hostname=_hostname(node), fits=not refusing, filters=verdicts
-    )
+    return NodeVerdict(node_id=node.id, hostname=_hostname(node), fits=not failed, filters=verdicts)
 
 
 def _hostname(node: NodeInfo) -> str:
     return node.node.description.hostname or node.id
 
 
-def _resources(question: Query, node: NodeInfo) -> str:
-    demand, offered = question.demand, node.node.description.resources
+def _explain_resources(query: Query, node: NodeInfo) -> str:
+    demand, total = query.demand, node.node.description.resources
     parts = []
     if demand.nano_cpus > node.free_cpus:
-        parts.append(_lack("CPU", demand.nano_cpus, node.free_cpus, offered.nano_cpus, _cpus))
+        parts.append(
+            _describe_shortage(
+                "CPU", demand.nano_cpus, node.free_cpus, total.nano_cpus, _format_cpus
+            )
+        )
     if demand.memory_bytes > node.free_memory:
         parts.append(
-            _lack("memory", demand.memory_bytes, node.free_memory, offered.memory_bytes, _memory)
+            _describe_shortage(
+                "memory", demand.memory_bytes, node.free_memory, total.memory_bytes, _format_memory
+            )
         )
     for kind, count in (demand.generic or {}).items():
         free = node.generic.free(kind)
@@ -114,102 +118,110 @@ def _resources(question: Query, node: NodeInfo) -> str:
     return "; ".join(parts)
 
 
-def _lack(what: str, asked: int, free: int, offered: int, show: Callable[[int], str]) -> str:
-    return f"needs {show(asked)} {what}, {show(max(0, free))} of {show(offered)} free"
+def _describe_shortage(
+    resource: str, needed: int, free: int, total: int, formatter: Callable[[int], str]
+) -> str:
+    available = formatter(max(0, free))
+    return f"needs {formatter(needed)} {resource}, {available} of {formatter(total)} free"
 
 
-def _cpus(nano: int) -> str:
+def _format_cpus(nano: int) -> str:
     return f"{nano / _NANO:g}"
 
 
-def _memory(size: int) -> str:
+def _format_memory(size: int) -> str:
     return f"{size / _MEBIBYTE:g} MiB"
 
 
-def _plugins(question: Query, node: NodeInfo) -> str:
-    have = {(each.type, each.name) for each in node.node.description.engine.plugins}
-    wanted = [*filters.required_plugins(question.task), ("Log", question.task.spec.log_driver.name)]
-    lacks = [
+def _explain_plugins(query: Query, node: NodeInfo) -> str:
+    installed = {(plugin.type, plugin.name) for plugin in node.node.description.engine.plugins}
+    required = [*filters.required_plugins(query.task), ("Log", query.task.spec.log_driver.name)]
+    missing = [
         f"{kind} {name}"
-        for kind, name in wanted
-        if name not in ("", "none") and not {(kind, name), (kind, f"{name}:latest")} & have
+        for kind, name in required
+        if name not in ("", "none") and not {(kind, name), (kind, f"{name}:latest")} & installed
     ]
-    return f"lacks {', '.join(lacks)}"
+    return f"missing {', '.join(missing)}"
 
 
-def _engine(question: Query, node: NodeInfo) -> str:
-    return f"needs {engine_of(question.task)}, has {', '.join(sorted(node.engines))}"
+def _explain_engine(query: Query, node: NodeInfo) -> str:
+    return f"needs {engine_of(query.task)}, has {', '.join(sorted(node.engines))}"
 
 
-def _version(question: Query, node: NodeInfo) -> str:
+def _explain_version(query: Query, node: NodeInfo) -> str:
     return "; ".join(
         f"{option.label} requires swarmd {kinds.SINCE[option.feature]}"
-        for option in options.node_requirements(question.task)
+        for option in options.node_requirements(query.task)
         if not options.is_supported(option, node.node)
     )
 
 
-def _constraints(question: Query, node: NodeInfo) -> str:
+def _explain_constraints(query: Query, node: NodeInfo) -> str:
     parts = []
-    for expression in question.task.spec.placement.constraints:
-        for one in constraints.parse([expression]):
-            if not constraints.matches([one], node.node):
-                found = constraints.value(one.key, node.node)
-                known = "nobody knows this key" if found is None else f"is {found or 'not set'}"
-                parts.append(f"{expression} ({known})")
+    for expression in query.task.spec.placement.constraints:
+        for constraint in constraints.parse([expression]):
+            if not constraints.matches([constraint], node.node):
+                value = constraints.value(constraint.key, node.node)
+                actual = "unknown key" if value is None else f"is {value or 'not set'}"
+                parts.append(f"{expression} ({actual})")
     return "; ".join(parts)
 
 
-def _platform(question: Query, node: NodeInfo) -> str:
-    wanted = " or ".join(_platform_name(each) for each in question.task.spec.placement.platforms)
-    return f"needs {wanted}, is {_platform_name(node.node.description.platform)}"
+def _explain_platform(query: Query, node: NodeInfo) -> str:
+    required = " or ".join(
+        _platform_name(platform) for platform in query.task.spec.placement.platforms
+    )
+    return f"needs {required}, is {_platform_name(node.node.description.platform)}"
 
 
 def _platform_name(platform: api.Platform) -> str:
     return f"{platform.os or 'any'}/{platform.architecture or 'any'}"
 
 
-def _host_ports(question: Query, node: NodeInfo) -> str:
-    taken = [port for port in question.demand.ports if port in node.ports]
+def _explain_host_ports(query: Query, node: NodeInfo) -> str:
+    taken = [port for port in query.demand.ports if port in node.ports]
     holders = {
-        port: f"{question.service_name(held.demand.group.service_id)}, task {task_id}"
-        for task_id, held in node.tasks.items()
-        for port in held.demand.ports
+        port: f"{query.service_name(reservation.demand.group.service_id)}, task {task_id}"
+        for task_id, reservation in node.tasks.items()
+        for port in reservation.demand.ports
         if port in taken
     }
-    return "; ".join(f"{port_name(port)} is held by {holders.get(port, '?')}" for port in taken)
+    return "; ".join(f"{port_name(port)} is in use by {holders.get(port, '?')}" for port in taken)
 
 
 def port_name(port: tuple[int, int]) -> str:
-    """8080/tcp."""
+    """Format a (protocol, number) pair, for example as "8080/tcp"."""
     protocol = enum_name(api.PortConfig.Protocol, api.PortConfig.Protocol.ValueType(port[0]))
     return f"{port[1]}/{protocol.lower()}"
 
 
-def _max_replicas(question: Query, node: NodeInfo) -> str:
-    count = node.by_service.get(question.demand.group.service_id, 0)
-    return f"has {count} of at most {question.demand.max_replicas}"
+def _explain_max_replicas(query: Query, node: NodeInfo) -> str:
+    count = node.by_service.get(query.demand.group.service_id, 0)
+    return f"has {count} of at most {query.demand.max_replicas}"
 
 
-def _volume(question: Query, _: NodeInfo) -> str:
-    return question.nodes.volumes.explain(question.task) or "none of them is available here"
+def _explain_volume(query: Query, _: NodeInfo) -> str:
+    return query.nodes.volumes.explain(query.task) or "no matching volume is available on this node"
 
 
-def _encryption(_: Query, node: NodeInfo) -> str:
-    return networks.why_no_wireguard(node.node) or "its swarmd encrypts no networks: upgrade it"
+def _explain_encryption(_: Query, node: NodeInfo) -> str:
+    return (
+        networks.why_no_wireguard(node.node)
+        or "swarmd is too old for encrypted networks: upgrade it"
+    )
 
 
 _DETAILS: Final[Mapping[str, Callable[[Query, NodeInfo], str]]] = {
     "ready": lambda _, node: nodes.why_unavailable(node.node),
     "pin": lambda _question, _node: "the replica is pinned to another node",
-    "resources": _resources,
-    "plugin": _plugins,
-    "engine": _engine,
-    "version": _version,
-    "constraint": _constraints,
-    "platform": _platform,
-    "host port": _host_ports,
-    "max replicas": _max_replicas,
-    "volume": _volume,
-    "encryption": _encryption,
+    "resources": _explain_resources,
+    "plugin": _explain_plugins,
+    "engine": _explain_engine,
+    "version": _explain_version,
+    "constraint": _explain_constraints,
+    "platform": _explain_platform,
+    "host port": _explain_host_ports,
+    "max replicas": _explain_max_replicas,
+    "volume": _explain_volume,
+    "encryption": _explain_encryption,
 }

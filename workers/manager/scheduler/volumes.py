@@ -1,9 +1,11 @@
-"""Which cluster volumes a task gets on a node; which tasks use which volume.
+"""Selection and tracking of cluster volumes.
 
-A mount names a volume, or a group of which any will do: `group:NAME`. Whether a volume can be had
-depends on the volume (made, active, not to be deleted), on the node (its plugin is there, and the
-volume can be reached from it) and on the tasks that use it: its scope says whether they may be on
-several nodes, its sharing whether there may be several of them, and which of them may write.
+A mount names one volume, or any volume of a group with `group:NAME`. A volume can be used if:
+
+- it has been created, is active and is not being deleted;
+- the node has its CSI plugin and is within its topology;
+- its access mode allows it, given the tasks that already use it. The scope limits the number of
+  nodes, and the sharing mode limits the number of tasks and writers.
 """
 
 from collections.abc import Iterable, Sequence
@@ -29,17 +31,17 @@ class Use(NamedTuple):
 
 
 class VolumeSet:
-    """Every volume of the store, and the tasks that use it."""
+    """All cluster volumes and the tasks that use them."""
 
     def __init__(self) -> None:
         self._volumes: dict[str, api.Volume] = {}
         self._by_name: dict[str, str] = {}
         self._by_group: dict[str, dict[str, None]] = {}
         self._uses: dict[str, list[Use]] = {}
-        self._of_task: dict[str, tuple[str, ...]] = {}
+        self._by_task: dict[str, tuple[str, ...]] = {}
 
     def put(self, volume: api.Volume) -> None:
-        """The volume as it is now; its name and group never change."""
+        """Add or update a volume. Its name and group are immutable."""
         self._volumes[volume.id] = volume
         self._by_name[volume.spec.annotations.name] = volume.id
         self._by_group.setdefault(volume.spec.group, {})[volume.id] = None
@@ -52,19 +54,21 @@ class VolumeSet:
             del self._by_name[volume.spec.annotations.name]
 
     def add_task(self, task: api.Task) -> None:
-        """The task uses what it was given; asking again changes nothing."""
-        if task.volumes and task.id not in self._of_task:
+        """Record the volumes of an assigned task. This is idempotent."""
+        if task.volumes and task.id not in self._by_task:
             self.reserve(task, task.node_id, task.volumes)
 
-    def reserve(self, task: api.Task, node_id: str, given: Sequence[api.VolumeAttachment]) -> None:
-        """The task is going to use these on that node."""
-        self._of_task[task.id] = tuple(one.id for one in given)
-        for mount, one in zip(cluster_mounts(task), given, strict=False):
-            self._uses.setdefault(one.id, []).append(Use(task.id, node_id, mount.readonly))
+    def reserve(
+        self, task: api.Task, node_id: str, attachments: Sequence[api.VolumeAttachment]
+    ) -> None:
+        """Reserve volumes for a task on a node."""
+        self._by_task[task.id] = tuple(attachment.id for attachment in attachments)
+        for mount, attachment in zip(cluster_mounts(task), attachments, strict=False):
+            self._uses.setdefault(attachment.id, []).append(Use(task.id, node_id, mount.readonly))
 
     def remove_task(self, task_id: str) -> bool:
-        """The task uses them no more; False where it used none."""
-        volume_ids = self._of_task.pop(task_id, ())
+        """Release a task's volumes and return whether it had any."""
+        volume_ids = self._by_task.pop(task_id, ())
         for volume_id in volume_ids:
             uses = [use for use in self._uses.get(volume_id, ()) if use.task_id != task_id]
             self._uses[volume_id] = uses
@@ -73,36 +77,36 @@ class VolumeSet:
         return bool(volume_ids)
 
     def choose(self, task: api.Task, node: NodeInfo) -> list[api.VolumeAttachment] | None:
-        """One for each of the task's mounts, in their order; None where one cannot be had."""
-        more: dict[str, list[Use]] = {}  # what its own mounts before this one take
-        found = []
+        """Choose a volume for each of the task's mounts, or return None if any is unavailable."""
+        tentative: dict[str, list[Use]] = {}  # chosen for this task's earlier mounts
+        attachments = []
         for mount in cluster_mounts(task):
-            chosen = self._choose(mount, node, more)
+            chosen = self._choose(mount, node, tentative)
             if chosen is None:
                 return None
             use = Use(task.id, node.id, mount.readonly)
-            more.setdefault(chosen.id, []).append(use)
-            found.append(
+            tentative.setdefault(chosen.id, []).append(use)
+            attachments.append(
                 api.VolumeAttachment(id=chosen.id, source=mount.source, target=mount.target)
             )
-        return found
+        return attachments
 
     def explain(self, task: api.Task) -> str:
-        """What is wrong with the volumes themselves, wherever the task would run; may be empty."""
-        reasons = (self._why(mount) for mount in cluster_mounts(task))
+        """Return why a volume of the task is unavailable on every node, or ""."""
+        reasons = (self._explain_mount(mount) for mount in cluster_mounts(task))
         return next(filter(None, reasons), "")
 
     def _choose(
-        self, mount: api.Mount, node: NodeInfo, more: dict[str, list[Use]]
+        self, mount: api.Mount, node: NodeInfo, tentative: dict[str, list[Use]]
     ) -> api.Volume | None:
-        fitting = [
+        eligible = [
             volume
-            for volume in self._named(mount.source)
-            if self._can_have(volume, mount, node, more.get(volume.id, []))
+            for volume in self._resolve(mount.source)
+            if self._can_mount(volume, mount, node, tentative.get(volume.id, []))
         ]
-        # The least used, and of those one that is on the node already.
+        # Prefer the least used volume, then one that is already published on the node.
         return min(
-            fitting,
+            eligible,
             key=lambda volume: (
                 len(self._uses.get(volume.id, ())),
                 all(status.node_id != node.id for status in volume.publish_status),
@@ -111,73 +115,75 @@ class VolumeSet:
             default=None,
         )
 
-    def _named(self, source: str) -> list[api.Volume]:
+    def _resolve(self, source: str) -> list[api.Volume]:
         if source.startswith(_GROUP):
             ids: Iterable[str] = self._by_group.get(source.removeprefix(_GROUP), ())
         else:
             ids = [self._by_name[source]] if source in self._by_name else ()
-        return [self._volumes[each] for each in ids]
+        return [self._volumes[volume_id] for volume_id in ids]
 
-    def _can_have(
-        self, volume: api.Volume, mount: api.Mount, node: NodeInfo, more: list[Use]
+    def _can_mount(
+        self, volume: api.Volume, mount: api.Mount, node: NodeInfo, tentative: list[Use]
     ) -> bool:
-        uses = [*self._uses.get(volume.id, ()), *more]
+        uses = [*self._uses.get(volume.id, ()), *tentative]
         return (
             not unavailable_reason(volume, mount, uses)
             and (
                 volume.spec.access_mode.scope != _SINGLE_NODE
                 or all(use.node_id == node.id for use in uses)
             )
-            and self._is_reached(volume, node)
+            and self._is_accessible(volume, node)
         )
 
-    def _is_reached(self, volume: api.Volume, node: NodeInfo) -> bool:
-        infos = {one.plugin_name: one for one in node.node.description.csi_info}
+    def _is_accessible(self, volume: api.Volume, node: NodeInfo) -> bool:
+        infos = {plugin.plugin_name: plugin for plugin in node.node.description.csi_info}
         info = infos.get(volume.spec.driver.name)
         if info is None or not is_in_topology(info, volume.volume_info.accessible_topology):
             return False
-        return not info.max_volumes_per_node or self._is_room(volume, node, info)
+        return not info.max_volumes_per_node or self._is_within_limit(volume, node, info)
 
-    def _is_room(self, volume: api.Volume, node: NodeInfo, info: api.NodeCSIInfo) -> bool:
-        there = {
+    def _is_within_limit(self, volume: api.Volume, node: NodeInfo, info: api.NodeCSIInfo) -> bool:
+        on_node = {
             volume_id
             for volume_id, uses in self._uses.items()
             if volume_id in self._volumes
             and self._volumes[volume_id].spec.driver.name == info.plugin_name
             and any(use.node_id == node.id for use in uses)
         }
-        return len(there | {volume.id}) <= info.max_volumes_per_node
+        return len(on_node | {volume.id}) <= info.max_volumes_per_node
 
-    def _why(self, mount: api.Mount) -> str:
-        volumes = self._named(mount.source)
+    def _explain_mount(self, mount: api.Mount) -> str:
+        volumes = self._resolve(mount.source)
         if not volumes:
-            return f"there is no volume {mount.source}"
-        reasons = [unavailable_reason(each, mount, self._uses.get(each.id, ())) for each in volumes]
+            return f"volume {mount.source} not found"
+        reasons = [
+            unavailable_reason(volume, mount, self._uses.get(volume.id, ())) for volume in volumes
+        ]
         if not all(reasons):
             return ""
         if len(volumes) == 1:
             return f"volume {volumes[0].spec.annotations.name} {reasons[0]}"
-        return f"none of the {len(volumes)} volumes of {mount.source}: one {reasons[0]}"
+        return f"none of the {len(volumes)} volumes in {mount.source} is usable: one {reasons[0]}"
 
 
 def cluster_mounts(task: api.Task) -> list[api.Mount]:
-    """The task's mounts of cluster volumes."""
+    """Return the task's mounts of cluster volumes."""
     return [mount for mount in task.spec.container.mounts if mount.type == _CLUSTER]
 
 
 def unavailable_reason(volume: api.Volume, mount: api.Mount, uses: Sequence[Use]) -> str:
-    """What keeps the volume from this mount on any node, or from a further node; may be empty."""
+    """Return why the volume cannot satisfy the mount regardless of the node, or ""."""
     if volume.pending_delete:
         return "is being removed"
     if not volume.volume_info.volume_id:
-        return "is not made yet"
+        return "has not been created yet"
     if volume.spec.availability != _ACTIVE:
         availability = enum_name(api.VolumeSpec.VolumeAvailability, volume.spec.availability)
         return f"has availability {availability.lower()}"
-    return _why_not_shared(volume.spec.access_mode.sharing, mount, uses)
+    return _sharing_conflict(volume.spec.access_mode.sharing, mount, uses)
 
 
-def _why_not_shared(
+def _sharing_conflict(
     sharing: api.VolumeAccessMode.Sharing.ValueType, mount: api.Mount, uses: Sequence[Use]
 ) -> str:
     if sharing == _Sharing.NONE and uses:
@@ -185,15 +191,15 @@ def _why_not_shared(
     if sharing == _Sharing.READ_ONLY and not mount.readonly:
         return "can only be mounted read-only"
     writes = not mount.readonly and any(not use.readonly for use in uses)
-    return "has a writer already" if sharing == _Sharing.ONE_WRITER and writes else ""
+    return "already has a writer" if sharing == _Sharing.ONE_WRITER and writes else ""
 
 
 def is_in_topology(info: api.NodeCSIInfo, accessible: Sequence[api.Topology]) -> bool:
-    """Whether a node there can reach what is accessible from these; from none said, it can."""
+    """Return whether the node is in one of the topologies. An unset topology always matches."""
     if not accessible or not info.HasField("accessible_topology"):
         return True
     segments = info.accessible_topology.segments
     return any(
-        all(segments.get(domain) == value for domain, value in one.segments.items())
-        for one in accessible
+        all(segments.get(domain) == value for domain, value in topology.segments.items())
+        for topology in accessible
     )
