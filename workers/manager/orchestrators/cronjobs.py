@@ -1,7 +1,8 @@
-"""Runs services written for swarm-cronjob: replicated with 0 replicas, or global, and its labels.
+"""Built-in support for services that are labelled for swarm-cronjob.
 
-A run is what it would do: an update that starts the tasks anew, with as many replicas as a label
-says. Where swarm-cronjob itself runs in the cluster, it does so, and this loop looks on.
+Such a service is global, or replicated with 0 replicas. As in swarm-cronjob, a run is a forced
+update that sets the replica count from a label. If swarm-cronjob itself is deployed in the cluster,
+this loop starts no runs.
 """
 
 from collections.abc import Iterable, Sequence
@@ -21,23 +22,27 @@ from workers.manager.orchestrators import event_filters
 from workers.manager.orchestrators.loop import TimedLoop
 
 log = get_logger(__name__)
-_ITSELF: Final = "crazymax/swarm-cronjob"
+_SWARM_CRONJOB_IMAGE: Final = "crazymax/swarm-cronjob"
 
 
 class CronJobs(TimedLoop):
-    """Looks at each such service when it changed, and at its times."""
+    """The loop that triggers swarm-cronjob services on their schedules."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
-        super().__init__(store, clock, random)
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        super().__init__(store, clock, rng)
         self._wake_at: dict[str, float] = {}
-        self._dealt_with: dict[str, tuple[str, float]] = {}  # of which schedule, until when
+        self._last_checked: dict[str, tuple[str, float]] = {}  # schedule text and time, by service
 
     def selects(self) -> Sequence[Select[Any]]:
-        return (Select(api.Service, where=_matters),)
+        return (Select(api.Service, where=_is_relevant),)
 
     async def resync(self) -> None:
-        mine = (one.id for one in self.store.view().services.find() if is_for_swarm_cronjob(one))
-        self._wake_at = dict.fromkeys(mine, 0.0)
+        service_ids = (
+            service.id
+            for service in self.store.view().services.find()
+            if is_for_swarm_cronjob(service)
+        )
+        self._wake_at = dict.fromkeys(service_ids, 0.0)
 
     def handle_event(self, event: Event) -> None:
         if isinstance(event, Created | Updated | Deleted):
@@ -49,68 +54,72 @@ class CronJobs(TimedLoop):
     async def reconcile(self) -> None:
         now = self.clock.now()
         to_run = []
-        set_by = self.detect_clock_jump()
-        for service_id in [one for one, at in self._wake_at.items() if at <= now or set_by]:
+        clock_jump = self.detect_clock_jump()
+        for service_id in [key for key, at in self._wake_at.items() if at <= now or clock_jump]:
             service = self.store.view().services.get(service_id)
-            schedule = _schedule_of(service)
+            schedule = _read_schedule(service)
             if service is None or schedule is None:
                 del self._wake_at[service_id]
-                self._dealt_with.pop(service_id, None)
+                self._last_checked.pop(service_id, None)
                 continue
             if self._is_due(service, schedule, now):
                 to_run.append(
                     partial(trigger_run, service_id=service_id, replicas=schedule.replicas)
                 )
-            self._dealt_with[service_id] = schedule.text, now
-            following = schedule.next_after(now)
-            self._wake_at[service_id] = float("inf") if following is None else following
+            self._last_checked[service_id] = schedule.text, now
+            next_run = schedule.next_after(now)
+            self._wake_at[service_id] = float("inf") if next_run is None else next_run
         await self.commit(to_run)
 
     def _is_due(self, service: api.Service, schedule: Schedule, now: float) -> bool:
-        """What was missed for longer than a change of leaders takes is not made up for."""
-        text, known = self._dealt_with.get(service.id, ("", 0.0))
+        """Return whether a run is due. Runs missed by more than a leader change are skipped."""
+        text, checked_at = self._last_checked.get(service.id, ("", 0.0))
         if text != schedule.text:
-            known = times.seconds(service.meta.updated_at)
-        due = schedule.next_after(max(known, now - LATE_SECONDS))
+            checked_at = times.seconds(service.meta.updated_at)
+        due = schedule.next_after(max(checked_at, now - LATE_SECONDS))
         if due is None or due > now or is_swarm_cronjob_deployed(self.store.view().services.find()):
             return False
-        found = self.store.view().tasks.find(by.service(service.id))
-        at_work = any(tasks.is_wanted(one) and not tasks.is_terminal(one) for one in found)
-        return not (at_work and schedule.overlap is Overlap.SKIP)
+        service_tasks = self.store.view().tasks.find(by.service(service.id))
+        is_running = any(
+            tasks.is_wanted(task) and not tasks.is_terminal(task) for task in service_tasks
+        )
+        return not (is_running and schedule.overlap is Overlap.SKIP)
 
 
-def is_swarm_cronjob_deployed(found: Iterable[api.Service]) -> bool:
-    """Whether swarm-cronjob is among these services."""
+def is_swarm_cronjob_deployed(all_services: Iterable[api.Service]) -> bool:
+    """Return whether one of the services runs swarm-cronjob."""
     return any(
-        (name := images.image_name(one.spec.task.container.image)) is not None
-        and name.path == _ITSELF
-        and (services.is_global(one) or one.spec.replicated.replicas > 0)
-        for one in found
+        (name := images.image_name(service.spec.task.container.image)) is not None
+        and name.path == _SWARM_CRONJOB_IMAGE
+        and (services.is_global(service) or service.spec.replicated.replicas > 0)
+        for service in all_services
     )
 
 
 def trigger_run(tx: WriteTx, service_id: str, replicas: int) -> api.Service | None:
-    """Update it so that its tasks start anew; the spec to roll back to stays its owner's."""
+    """Force an update of the service, without changing the spec that a rollback restores."""
     if not is_for_swarm_cronjob(tx.services.get(service_id)):
         return None
-    own = tx.services.copy(service_id)
-    if services.is_replicated(own):
-        own.spec.replicated.replicas = replicas
-    own.spec.task.force_update += 1
-    own.spec_version.CopyFrom(own.meta.version)
-    own.ClearField("update_status")
-    return tx.services.update(own)
+    service = tx.services.copy(service_id)
+    if services.is_replicated(service):
+        service.spec.replicated.replicas = replicas
+    service.spec.task.force_update += 1
+    service.spec_version.CopyFrom(service.meta.version)
+    service.ClearField("update_status")
+    return tx.services.update(service)
 
 
-def _schedule_of(service: api.Service | None) -> Schedule | None:
+def _read_schedule(service: api.Service | None) -> Schedule | None:
     if service is None or not is_for_swarm_cronjob(service):
         return None
     try:
         return schedules.read(service.spec)
     except InvalidArgumentError as error:
-        log.warning("a service cannot run", extra=fields(service=service.id, reason=error))
+        log.warning(
+            "service has an invalid schedule", extra=fields(service=service.id, reason=error)
+        )
         return None
 
 
-def _matters(event: Any) -> bool:
+def _is_relevant(event: Any) -> bool:
     return is_for_swarm_cronjob(event.object) and event_filters.is_service_change(event)

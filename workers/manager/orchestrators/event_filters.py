@@ -1,4 +1,4 @@
-"""Which changes are worth a look (pure): asked for each change in the store, so cheap."""
+"""Event predicates for the orchestrators. They run for every store change and must be cheap."""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -12,7 +12,7 @@ _RUNNING: Final = api.TaskState.RUNNING
 
 
 def is_service_change(event: Any) -> bool:
-    """A service came, went, or is asked for something else than before."""
+    """Return whether a service was created or removed, or its spec or status changed."""
     if not isinstance(event, Updated):
         return True
     new, old = event.object, event.old
@@ -24,25 +24,25 @@ def is_service_change(event: Any) -> bool:
     )
 
 
-def service_filter(is_mine: Callable[[api.Service], bool]) -> Callable[[Any], bool]:
-    """`is_service_news` of those of one mode, which no service changes."""
-    return lambda event: is_mine(event.object) and is_service_change(event)
+def service_filter(has_mode: Callable[[api.Service], bool]) -> Callable[[Any], bool]:
+    """Return `is_service_change` restricted to one service mode, which is immutable."""
+    return lambda event: has_mode(event.object) and is_service_change(event)
 
 
 def may_need_restart(event: Any) -> bool:
-    """A cheap first look at a task's change: most of them are of no interest here."""
+    """Return whether a task event might require a restart. Most do not."""
     task: api.Task = event.object
     if not tasks.is_wanted(task):
         return False
     state = task.status.state
-    # A node may go down while the scheduler has a task on the way to it.
+    # A node may go down just as the scheduler assigns a task to it.
     return state > _RUNNING or state == _ASSIGNED or _just_started(event)
 
 
 def is_job_task_exit(event: Any) -> bool:
-    """Any end of a job's task: it may make room for another, or need a restart.
+    """Return whether a job task exited or was deleted, which may require a new task.
 
-    One that was told to stop may leave a node that can take another by now.
+    Tasks that were shut down count too, because their node may have become eligible again.
     """
     task: api.Task = event.object
     if not tasks.is_of_job(task):
@@ -53,7 +53,7 @@ def is_job_task_exit(event: Any) -> bool:
 
 
 def is_node_lost(event: Any) -> bool:
-    """Whether the node of this update went down with it."""
+    """Return whether the update marked the node as down."""
     return nodes.is_down(event.object) and not nodes.is_down(event.old)
 
 
@@ -62,7 +62,7 @@ def _just_started(event: Any) -> bool:
 
 
 def is_node_change(event: Any) -> bool:
-    """Whether a node came, went, or may have other tasks now; a heartbeat alone changes nothing."""
+    """Return whether a node was added or removed, or changed in a way that affects placement."""
     if not isinstance(event, Updated):
         return True
     new, old = event.object, event.old

@@ -1,7 +1,7 @@
-"""What a job with a schedule runs once when a run of it has failed: `swarmd.cron.on-failure`.
+"""The `swarmd.cron.on-failure` hook, which runs once after a scheduled run fails.
 
-It is a task like those of the run, on the node where one of them ended last, but for its command,
-and it is never restarted. Its variable SWARMD_FAILURE says what happened.
+The hook is a copy of the job's task with a different command. It runs on the node where a task of
+the run last exited and is never restarted. SWARMD_FAILURE contains the reason for the failure.
 """
 
 from collections.abc import Sequence
@@ -14,32 +14,32 @@ from swarmd.store import WriteTx, by, get_cluster
 from workers.manager.orchestrators import new_task
 from workers.manager.orchestrators.updater import shut_down
 
-FAILURE: Final = "SWARMD_FAILURE"
+FAILURE_VARIABLE: Final = "SWARMD_FAILURE"
 
 
-def start(tx: WriteTx, service: api.Service, command: str, now: float, random: Random) -> None:
-    """Run the command, in place of one that an earlier failure left running."""
-    found = tx.tasks.find(by.service(service.id))
-    for one in found:
-        if runs.is_failure_hook(one) and not tasks.is_terminal(one):
-            shut_down(tx, one.id)
-    made = new_task.template(service, get_cluster(tx), now)
-    made.annotations.labels[labels.FAILURE_HOOK] = "true"
-    container = made.spec.container
+def start(tx: WriteTx, service: api.Service, command: str, now: float, rng: Random) -> None:
+    """Create the hook task, and stop any hook that is still running from an earlier failure."""
+    service_tasks = tx.tasks.find(by.service(service.id))
+    for task in service_tasks:
+        if runs.is_failure_hook(task) and not tasks.is_terminal(task):
+            shut_down(tx, task.id)
+    template = new_task.template(service, get_cluster(tx), now)
+    template.annotations.labels[labels.FAILURE_HOOK] = "true"
+    container = template.spec.container
     container.ClearField("args")
     container.ClearField("healthcheck")
     container.command[:] = ["sh", "-c", command]
-    container.env.append(f"{FAILURE}={service.update_status.message.replace('{{', '{ {')}")
+    container.env.append(f"{FAILURE_VARIABLE}={service.update_status.message.replace('{{', '{ {')}")
     slot = 0 if services.is_per_node(service) else service.spec.replicated_job.total_completions
-    new_task.create(tx, made, ids.new_id(random), slot, _place(tx, service, found))
+    new_task.create(tx, template, ids.new_id(rng), slot, _choose_node(tx, service, service_tasks))
 
 
-def _place(tx: WriteTx, service: api.Service, found: Sequence[api.Task]) -> str:
-    """The node to run on; empty where the scheduler is to choose one."""
+def _choose_node(tx: WriteTx, service: api.Service, service_tasks: Sequence[api.Task]) -> str:
+    """Return the ID of the node for the hook, or "" to let the scheduler choose."""
     run = services.job_iteration(service)
-    of_run = [one for one in found if one.job_iteration.index == run and one.node_id]
-    for one in sorted(of_run, key=tasks.since, reverse=True):
-        node = tx.nodes.get(one.node_id)
+    run_tasks = [task for task in service_tasks if task.job_iteration.index == run and task.node_id]
+    for task in sorted(run_tasks, key=tasks.since, reverse=True):
+        node = tx.nodes.get(task.node_id)
         if node is not None and nodes.can_take_tasks(node):
-            return one.node_id
+            return task.node_id
     return ""

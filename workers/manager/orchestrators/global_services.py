@@ -1,4 +1,4 @@
-"""Global services: one task on each node that meets the constraints and may have tasks."""
+"""The orchestrator for global services, which run one task on every eligible node."""
 
 from collections.abc import Collection, Sequence
 from functools import partial
@@ -37,23 +37,21 @@ from workers.manager.placement.dirty import is_dirty
 
 
 class GlobalServices(Loop):
-    """Gives each node what it lacks, shuts down what it may not have, replaces what ended."""
+    """The loop that creates, restarts and evicts the tasks of global services."""
 
-    def __init__(
-        self, store: Store, clock: Clock, random: Random, updates: updater.Updater
-    ) -> None:
-        super().__init__(store, clock, random)
+    def __init__(self, store: Store, clock: Clock, rng: Random, updates: updater.Updater) -> None:
+        super().__init__(store, clock, rng)
         self._updates = updates
-        self._global: dict[str, None] = {}  # so that a node that joins costs no look at the others
+        self._global: dict[str, None] = {}  # avoids scanning all services when a node joins
         self._to_restart: dict[str, None] = {}
-        self._services: dict[str, None] = {}  # to look at on all nodes
-        self._nodes: dict[str, None] = {}  # to look at for all services
-        self._gone: dict[str, None] = {}  # tasks of nodes that were removed
+        self._services: dict[str, None] = {}  # to reconcile on every node
+        self._nodes: dict[str, None] = {}  # to reconcile for every service
+        self._orphaned: dict[str, None] = {}  # tasks of nodes that were removed
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
             Select(api.Service, where=event_filters.service_filter(services.is_global)),
-            Select(api.Task, where=self._matters),
+            Select(api.Task, where=self._is_relevant),
             Select(api.Node, where=event_filters.is_node_change),
         )
 
@@ -61,40 +59,40 @@ class GlobalServices(Loop):
         tx = self.store.view()
         unfinished = await recovery.find_missed_restarts(tx, services.is_global)
         self._to_restart.update(dict.fromkeys(task.id for task in unfinished))
-        mine = [service.id for service in tx.services.find() if services.is_global(service)]
-        self._global = dict.fromkeys(mine)
+        service_ids = [service.id for service in tx.services.find() if services.is_global(service)]
+        self._global = dict.fromkeys(service_ids)
         self._services.update(self._global)
 
     def handle_event(self, event: Event) -> None:
         if not isinstance(event, Created | Updated | Deleted):
             return
-        one = event.object
-        if isinstance(one, api.Service):
-            self._services[one.id] = self._global[one.id] = None
+        obj = event.object
+        if isinstance(obj, api.Service):
+            self._services[obj.id] = self._global[obj.id] = None
             if isinstance(event, Deleted):
-                del self._global[one.id]
-        elif isinstance(one, api.Task) and isinstance(event, Deleted):
-            self._services[one.service_id] = None
-        elif isinstance(one, api.Task):
-            self._to_restart[one.id] = None
+                del self._global[obj.id]
+        elif isinstance(obj, api.Task) and isinstance(event, Deleted):
+            self._services[obj.service_id] = None
+        elif isinstance(obj, api.Task):
+            self._to_restart[obj.id] = None
         elif isinstance(event, Deleted):
-            left = self.store.view().tasks.find(by.node(one.id))
-            self._gone.update(dict.fromkeys(task.id for task in left))
+            orphans = self.store.view().tasks.find(by.node(obj.id))
+            self._orphaned.update(dict.fromkeys(task.id for task in orphans))
         else:
-            self._nodes[one.id] = None
+            self._nodes[obj.id] = None
 
     async def reconcile(self) -> None:
-        noted = (self._to_restart, self._services, self._nodes, self._gone)
-        self._to_restart, self._services, self._nodes, self._gone = {}, {}, {}, {}
-        to_restart, all_services, all_nodes, gone = noted
-        await self.commit([partial(delete, task_id=task_id) for task_id in gone])
-        change = partial(restart_global, now=self.clock.now(), random=self.rng)
+        pending = (self._to_restart, self._services, self._nodes, self._orphaned)
+        self._to_restart, self._services, self._nodes, self._orphaned = {}, {}, {}, {}
+        to_restart, all_services, all_nodes, orphaned = pending
+        await self.commit([partial(delete, task_id=task_id) for task_id in orphaned])
+        change = partial(restart_global, now=self.clock.now(), rng=self.rng)
         await self.commit([partial(change, task_id=task_id) for task_id in to_restart])
         await self._reconcile_nodes(all_nodes)
         async for service_id in iter_cooperatively(all_services, 1):
-            await self._reconcile(service_id)
+            await self._reconcile_service(service_id)
 
-    async def _reconcile(self, service_id: str) -> None:
+    async def _reconcile_service(self, service_id: str) -> None:
         tx = self.store.view()
         service = tx.services.get(service_id)
         if service is not None and not services.is_global(service):
@@ -105,60 +103,62 @@ class GlobalServices(Loop):
 
     async def _reconcile_nodes(self, node_ids: Collection[str]) -> None:
         if not node_ids:
-            return  # every service is looked at below
+            return  # avoid loading every global service
         tx = self.store.view()
-        found = list(filter(None, map(tx.services.get, self._global)))
+        global_services = list(filter(None, map(tx.services.get, self._global)))
         changes: list[Change] = []
         for node in filter(None, map(tx.nodes.get, node_ids)):
-            changes += plan_node(tx, node, found, self.clock.now(), self.rng)
+            changes += plan_node(tx, node, global_services, self.clock.now(), self.rng)
         await self.commit(changes)
-        for service in found:
+        for service in global_services:
             if options.of_service(service.spec).depends_on:  # it may have resumed an old version
                 self._updates.request(service.id)
 
-    def _matters(self, event: Any) -> bool:
+    def _is_relevant(self, event: Any) -> bool:
         if isinstance(event, Deleted):
             return tasks.is_wanted(event.object)
         return event_filters.may_need_restart(event)
 
 
-def plan_service(tx: ReadTx, service: api.Service, now: float, random: Random) -> list[Change]:
-    """What this service needs on every node; what is there but outdated, the updater replaces."""
+def plan_service(tx: ReadTx, service: api.Service, now: float, rng: Random) -> list[Change]:
+    """Return the changes that a service needs on all nodes. The updater handles outdated tasks."""
     grouped = slots.by_node(tx.tasks.find(by.service(service.id)))
     template = new_task.template(service, get_cluster(tx), now)
     changes: list[Change] = []
     for node in tx.nodes.find():
-        there = grouped.pop(node.id, [])
-        slot = restart_policy.occupants(there, service)
+        node_tasks = grouped.pop(node.id, [])
+        slot = restart_policy.occupants(node_tasks, service)
         if not nodes.can_keep_tasks(node) or not fit.satisfies(service.spec.task, node):
             changes += [partial(_evict, task_id=task.id) for task in slots.desired(slot)]
         elif not slot and fit.accepts_updates(service.spec.task, node):
-            changes.append(_add(tx, template, node, there, random))
-    for left in grouped.values():
-        changes += _shut_down(left)
+            changes.append(_plan_task(tx, template, node, node_tasks, rng))
+    for orphans in grouped.values():
+        changes += _plan_shutdown(orphans)
     return changes
 
 
 def plan_node(
-    tx: ReadTx, node: api.Node, found: Collection[api.Service], now: float, random: Random
+    tx: ReadTx, node: api.Node, global_services: Collection[api.Service], now: float, rng: Random
 ) -> list[Change]:
-    """What the node needs of these services.
+    """Return the changes that one node needs for the given services.
 
-    What is outdated there is replaced at once: this is no rolling update, and tells of none. What
-    it no longer may have by its labels, the constraint enforcer rejects.
+    Outdated tasks are replaced immediately, without a rolling update or an update status. The
+    constraint enforcer handles tasks whose constraints the node no longer satisfies.
     """
-    there = tx.tasks.find(by.node(node.id))
+    node_tasks = tx.tasks.find(by.node(node.id))
     changes: list[Change] = []
-    for service in found:
-        slot = [task for task in there if task.service_id == service.id]
+    for service in global_services:
+        slot = [task for task in node_tasks if task.service_id == service.id]
         if not nodes.can_keep_tasks(node):
             changes += [partial(_evict, task_id=task.id) for task in slots.desired(slot)]
         elif fit.accepts_updates(service.spec.task, node):
-            clean, superseded = _sort(tx, restart_policy.occupants(slot, service), service, node)
-            changes += _shut_down(superseded)
+            clean, superseded = _partition(
+                tx, restart_policy.occupants(slot, service), service, node
+            )
+            changes += _plan_shutdown(superseded)
             if not clean:
                 template = new_task.template(service, get_cluster(tx), now)
-                add = _add(tx, template, node, slot, random)
+                add = _plan_task(tx, template, node, slot, rng)
                 known = frozenset(task.id for task in slot)
                 changes.append(
                     partial(add_unless_replaced, add=add, template=template, node=node, known=known)
@@ -169,16 +169,16 @@ def plan_node(
 def add_unless_replaced(
     tx: WriteTx, add: Change, template: api.Task, node: api.Node, known: Collection[str]
 ) -> Any:
-    """Add the task, unless the updater put one of its own there meanwhile."""
-    there = tx.tasks.find(by.node(node.id))
-    mine = [task for task in there if task.service_id == template.service_id]
-    if any(tasks.is_wanted(task) and task.id not in known for task in mine):
+    """Add the task, unless the updater has created one on the node in the meantime."""
+    node_tasks = tx.tasks.find(by.node(node.id))
+    slot = [task for task in node_tasks if task.service_id == template.service_id]
+    if any(tasks.is_wanted(task) and task.id not in known for task in slot):
         return None
     return add(tx)
 
 
-def restart_global(tx: WriteTx, task_id: str, now: float, random: Random) -> api.Task | None:
-    """Restart the task of a global service; on a node that may not have it, shut it down."""
+def restart_global(tx: WriteTx, task_id: str, now: float, rng: Random) -> api.Task | None:
+    """Restart a global task, or shut it down if its node is no longer eligible."""
     task = tx.tasks.get(task_id)
     service = tx.services.get(task.service_id) if task is not None else None
     if task is None or service is None or not services.is_global(service):
@@ -187,38 +187,42 @@ def restart_global(tx: WriteTx, task_id: str, now: float, random: Random) -> api
         return None
     if not fit.accepts_updates(service.spec.task, tx.nodes.get(task.node_id)):
         return updater.shut_down(tx, task_id)
-    return restarts.restart(tx, task_id, now, random)
+    return restarts.restart(tx, task_id, now, rng)
 
 
 def delete(tx: WriteTx, task_id: str) -> None:
-    """Forget a global service's task: its node is gone, and no other can have it."""
+    """Delete a global task whose node was removed."""
     task = tx.tasks.get(task_id)
     if task is not None and services.is_global(tx.services.get(task.service_id)):
         tx.tasks.delete(task_id)
 
 
-def _sort(tx: ReadTx, filling: Slot, service: api.Service, node: api.Node) -> tuple[Slot, Slot]:
-    """The task that may stay, if any, and those that it, or a new one, supersedes."""
+def _partition(
+    tx: ReadTx, occupants: Slot, service: api.Service, node: api.Node
+) -> tuple[Slot, Slot]:
+    """Split a slot into the up-to-date task to keep, if any, and the tasks to shut down."""
     dirty = [
         task
-        for task in filling
+        for task in occupants
         if is_dirty(service, task, node) and not start_order.keeps_version(tx, service, task)
     ]
-    clean = [task for task in filling if task not in dirty]
+    clean = [task for task in occupants if task not in dirty]
     # An old task that runs until its replacement is prepared is stopped by DelayedStarts.
     replaced_id = clean[0].annotations.labels.get(labels.REPLACES) if clean else None
     return clean[:1], [task for task in dirty if task.id != replaced_id] + clean[1:]
 
 
-def _add(tx: ReadTx, template: api.Task, node: api.Node, before: Slot, random: Random) -> Change:
-    """A task for the node, which waits for those that were there before it."""
+def _plan_task(
+    tx: ReadTx, template: api.Task, node: api.Node, history: Slot, rng: Random
+) -> Change:
+    """Return a change that creates a task on the node, to start after its predecessors stop."""
     return partial(
         new_task.create,
         template=template,
-        task_id=ids.new_id(random),
+        task_id=ids.new_id(rng),
         node_id=node.id,
-        waits=restarts.any_stopping(tx, before),
-        history=before,
+        waits=restarts.any_stopping(tx, history),
+        history=history,
     )
 
 
@@ -228,5 +232,5 @@ def _evict(tx: WriteTx, task_id: str) -> None:
         updater.shut_down(tx, task_id)
 
 
-def _shut_down(slot: Collection[api.Task]) -> list[Change]:
+def _plan_shutdown(slot: Collection[api.Task]) -> list[Change]:
     return [partial(updater.shut_down, task_id=task.id) for task in slot if tasks.is_wanted(task)]

@@ -1,8 +1,8 @@
-"""What a job lacks in its present iteration (pure).
+"""Planning for the current iteration of a job.
 
-Each completion has a slot of its own, from 0 on: a failed one is restarted there, and in the end
-every slot has one completed task. A slot whose task is not to be restarted is given up. A task
-whose node is lost is replaced like a failed one.
+Each completion has its own slot, numbered from 0. A task that fails or loses its node is restarted
+in the same slot, so a successful job has one completed task per slot. A slot is abandoned if the
+restart policy allows no further attempt.
 """
 
 from collections.abc import Iterable, Sequence
@@ -24,7 +24,7 @@ _OUTCOMES: Final = frozenset({api.TaskState.COMPLETE, api.TaskState.FAILED, api.
 
 @dataclass(slots=True)
 class JobPlan:
-    """What to do for it, by slot or by node."""
+    """The tasks to create, restart, remove and shut down for a job."""
 
     new_slots: list[int] = field(default_factory=list)
     new_nodes: list[str] = field(default_factory=list)
@@ -34,40 +34,41 @@ class JobPlan:
 
 
 def plan_replicated(
-    service: api.Service, found: Sequence[api.Task], there: ReadTable[api.Node]
+    service: api.Service, job_tasks: Sequence[api.Task], node_table: ReadTable[api.Node]
 ) -> JobPlan:
     """Plan up to max_concurrent tasks at once, until there are total_completions."""
-    current, plan = _current(service, found)
+    current, plan = _split_iterations(service, job_tasks)
     plan.remove = [task for task in plan.remove if not tasks.is_terminal(task)]
     grouped = slots.by_number(current)
-    ended = [task for task in current if _has_failed(task) or _is_stranded(task, there)]
-    plan.restart = ended
-    given_up = [
-        task for task in ended if not restart_policy.should_restart(task, grouped[task.slot])
+    failed = [task for task in current if _has_failed(task) or _is_stranded(task, node_table)]
+    plan.restart = failed
+    exhausted = [
+        task for task in failed if not restart_policy.should_restart(task, grouped[task.slot])
     ]
-    at_work = sum(map(_is_at_work, current)) - len(given_up)
+    active = sum(map(_is_active, current)) - len(exhausted)
     spec = service.spec.replicated_job
     free = (number for number in range(spec.total_completions) if number not in grouped)
-    at_once = min(spec.max_concurrent, spec.total_completions)
-    if at_once <= services.MAX_TASKS:  # an older release accepted more: such a job gets no tasks
-        plan.new_slots = list(islice(free, max(0, at_once - at_work)))
+    concurrency = min(spec.max_concurrent, spec.total_completions)
+    # Older releases accepted jobs above the limit. Such a job gets no tasks.
+    if concurrency <= services.MAX_TASKS:
+        plan.new_slots = list(islice(free, max(0, concurrency - active)))
     return plan
 
 
 def plan_global(
-    service: api.Service, found: Sequence[api.Task], all_nodes: Iterable[api.Node]
+    service: api.Service, job_tasks: Sequence[api.Task], all_nodes: Iterable[api.Node]
 ) -> JobPlan:
     """Plan one run on each node that can take tasks and meets the constraints."""
-    current, plan = _current(service, found)
+    current, plan = _split_iterations(service, job_tasks)
     grouped = slots.by_node(current)
     plan.restart = [task for task in current if _has_failed(task)]
     for node in all_nodes:
         if not fit.satisfies(service.spec.task, node):
             continue
-        if nodes.can_take_tasks(node) and not _is_taken(grouped.get(node.id, [])):
+        if nodes.can_take_tasks(node) and not _is_occupied(grouped.get(node.id, [])):
             plan.new_nodes.append(node.id)
         if not nodes.can_keep_tasks(node) and not _resumes_on(node):
-            _leave(plan, grouped.get(node.id, []))
+            _shut_down_slot(plan, grouped.get(node.id, []))
     return plan
 
 
@@ -76,46 +77,50 @@ def _resumes_on(node: api.Node | None) -> bool:
     return nodes.announced_shutdown(node) and not nodes.is_drained(node)
 
 
-def is_stalled(service: api.Service, found: Sequence[api.Task], there: ReadTable[api.Node]) -> bool:
+def is_stalled(
+    service: api.Service, job_tasks: Sequence[api.Task], node_table: ReadTable[api.Node]
+) -> bool:
     """Return whether all that is left of a global job waits for nodes that were shut down."""
     if not services.is_per_node(service):
         return False
-    current, _ = _current(service, found)
+    current, _ = _split_iterations(service, job_tasks)
     slots_by_node = slots.by_node(current)
 
     def waits(task: api.Task) -> bool:
-        node = there.get(task.node_id)
+        node = node_table.get(task.node_id)
         if tasks.is_assigned(task):
             return nodes.is_down(node)
         interrupted = any(map(tasks.was_stopped_by_shutdown, slots_by_node[task.node_id]))
         return _resumes_on(node) or (interrupted and not nodes.can_take_tasks(node))
 
-    unfinished = list(filter(_is_at_work, current))
+    unfinished = list(filter(_is_active, current))
     return bool(unfinished) and all(map(waits, unfinished))
 
 
-def plan(service: api.Service, found: Sequence[api.Task], there: ReadTable[api.Node]) -> JobPlan:
-    """What a job of either kind lacks."""
+def plan(
+    service: api.Service, job_tasks: Sequence[api.Task], node_table: ReadTable[api.Node]
+) -> JobPlan:
+    """Plan the next changes for a replicated or global job."""
     if services.is_replicated_job(service):
-        return plan_replicated(service, found, there)
-    return plan_global(service, found, there.find())
+        return plan_replicated(service, job_tasks, node_table)
+    return plan_global(service, job_tasks, node_table.find())
 
 
-def result(service: api.Service, found: Sequence[api.Task], lacks: JobPlan) -> str | None:
-    """How the present iteration ended: "" for well, else why it failed; None: it goes on still."""
-    current, _ = _current(service, found)
-    if lacks.new_slots or lacks.new_nodes or lacks.restart or any(map(_is_at_work, current)):
+def result(service: api.Service, job_tasks: Sequence[api.Task], pending: JobPlan) -> str | None:
+    """Return None while the iteration runs, "" if it succeeded, or the reason why it failed."""
+    current, _ = _split_iterations(service, job_tasks)
+    if pending.new_slots or pending.new_nodes or pending.restart or any(map(_is_active, current)):
         return None
     grouped = slots.by_node(current) if services.is_per_node(service) else slots.by_number(current)
     unfinished = [slot for slot in grouped.values() if not _is_done(slot)]
-    return next(filter(None, map(_failure, unfinished)), "")
+    return next(filter(None, map(_failure_reason, unfinished)), "")
 
 
 def _is_done(slot: Slot) -> bool:
     return any(tasks.has_completed(task) for task in slot)
 
 
-def _failure(slot: Slot) -> str:
+def _failure_reason(slot: Slot) -> str:
     task = slots.newest(slot)
     if task.status.state in _OUTCOMES:
         exit_code = task.status.container.exit_code
@@ -123,33 +128,34 @@ def _failure(slot: Slot) -> str:
         return f"exit code {exit_code}" if exit_code else error or "no reason given"
     if any(map(tasks.was_stopped_by_shutdown, slot)):
         return INTERRUPTED
-    # What a drained node was to run once is nobody's failure.
+    # A task that was stopped by a node drain does not count as a failure.
     return "" if tasks.is_terminal(task) else "its node is lost"
 
 
-def _current(service: api.Service, found: Sequence[api.Task]) -> tuple[Slot, JobPlan]:
+def _split_iterations(service: api.Service, job_tasks: Sequence[api.Task]) -> tuple[Slot, JobPlan]:
     iteration = services.job_iteration(service)
-    mine = [task for task in found if tasks.is_of_job(task) and not runs.is_failure_hook(task)]
-    old = [task for task in mine if task.job_iteration.index != iteration]
-    current = [task for task in mine if task.job_iteration.index == iteration]
-    if runs.has_schedule(service):  # its earlier runs are kept for a while: the reaper knows
-        return current, JobPlan(shut_down=[task for task in old if _has_not_ended(task)])
-    return current, JobPlan(remove=[one for one in old if one.desired_state < api.TaskState.REMOVE])
+    run_tasks = [
+        task for task in job_tasks if tasks.is_of_job(task) and not runs.is_failure_hook(task)
+    ]
+    old = [task for task in run_tasks if task.job_iteration.index != iteration]
+    current = [task for task in run_tasks if task.job_iteration.index == iteration]
+    if runs.has_schedule(service):  # the reaper limits how many earlier runs are kept
+        return current, JobPlan(shut_down=[task for task in old if _is_live(task)])
+    return current, JobPlan(
+        remove=[task for task in old if task.desired_state < api.TaskState.REMOVE]
+    )
 
 
-def _leave(plan: JobPlan, slot: Slot) -> None:
-    plan.shut_down += [task for task in slot if _has_not_ended(task)]
+def _shut_down_slot(plan: JobPlan, slot: Slot) -> None:
+    plan.shut_down += [task for task in slot if _is_live(task)]
 
 
-def _has_not_ended(task: api.Task) -> bool:
+def _is_live(task: api.Task) -> bool:
     return tasks.is_wanted_job(task) and not tasks.is_terminal(task)
 
 
-def _is_taken(slot: Slot) -> bool:
-    """Whether a task there works, is done, or failed for good.
-
-    A task that was only told to stop does not count.
-    """
+def _is_occupied(slot: Slot) -> bool:
+    """Return whether a task in the slot is active, completed or failed, not just shut down."""
     return any(tasks.is_wanted_job(task) or task.status.state in _OUTCOMES for task in slot)
 
 
@@ -157,9 +163,9 @@ def _has_failed(task: api.Task) -> bool:
     return tasks.is_wanted_job(task) and task.status.state > api.TaskState.COMPLETE
 
 
-def _is_stranded(task: api.Task, there: ReadTable[api.Node]) -> bool:
-    return _is_at_work(task) and nodes.is_down(there.get(task.node_id))
+def _is_stranded(task: api.Task, node_table: ReadTable[api.Node]) -> bool:
+    return _is_active(task) and nodes.is_down(node_table.get(task.node_id))
 
 
-def _is_at_work(task: api.Task) -> bool:
+def _is_active(task: api.Task) -> bool:
     return tasks.is_wanted_job(task) and task.status.state != api.TaskState.COMPLETE

@@ -1,8 +1,8 @@
-"""Jobs: services whose tasks run to completion, a number of times, or once on each node.
+"""The orchestrator for replicated and global jobs.
 
-A job is looked at when it changes, when one of its tasks ends, and when one loses its node. A node
-that joins later gets no task of a global job; and a node that is drained keeps a running one of a
-replicated job. One that has a schedule runs nothing between its runs; schedules.py begins them.
+A job is reconciled when it changes, or when one of its tasks exits or loses its node. A node
+joining does not trigger a global job, and draining a node does not stop a running task of a
+replicated job. A scheduled job is idle between runs, which the `schedules` module starts.
 """
 
 from collections.abc import Iterator, Sequence
@@ -29,10 +29,10 @@ from workers.manager.orchestrators.removals import remove
 
 
 class Jobs(BatchLoop):
-    """Both kinds of jobs: makes the tasks that lack, restarts the failed, clears old iterations."""
+    """The loop that creates and restarts job tasks and removes those of old iterations."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
-        super().__init__(store, clock, random)
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        super().__init__(store, clock, rng)
         self._to_reconcile: dict[str, None] = {}
 
     def selects(self) -> Sequence[Select[Any]]:
@@ -43,20 +43,20 @@ class Jobs(BatchLoop):
         )
 
     async def resync(self) -> None:
-        mine = [
+        jobs = [
             service for service in self.store.view().services.find() if services.is_job(service)
         ]
-        self._to_reconcile.update(dict.fromkeys(service.id for service in mine))
+        self._to_reconcile.update(dict.fromkeys(service.id for service in jobs))
 
     def handle_event(self, event: Event) -> None:
         if not isinstance(event, Created | Updated | Deleted):
             return
-        one = event.object
-        if isinstance(one, api.Node):
-            there = self.store.view().tasks.find(by.node(one.id))
-            self._to_reconcile.update((task.service_id, None) for task in there)
+        obj = event.object
+        if isinstance(obj, api.Node):
+            node_tasks = self.store.view().tasks.find(by.node(obj.id))
+            self._to_reconcile.update((task.service_id, None) for task in node_tasks)
         else:
-            self._to_reconcile[one.id if isinstance(one, api.Service) else one.service_id] = None
+            self._to_reconcile[obj.id if isinstance(obj, api.Service) else obj.service_id] = None
 
     async def reconcile(self) -> None:
         to_reconcile, self._to_reconcile = self._to_reconcile, {}
@@ -68,17 +68,21 @@ class Jobs(BatchLoop):
         await self.commit_batches()
 
 
-def plan_changes(tx: ReadTx, service: api.Service, now: float, random: Random) -> Iterator[Change]:
-    """What brings the job on."""
-    found = tx.tasks.find(by.service(service.id))
+def plan_changes(tx: ReadTx, service: api.Service, now: float, rng: Random) -> Iterator[Change]:
+    """Yield the changes that advance a job."""
+    job_tasks = tx.tasks.find(by.service(service.id))
     if runs.is_idle(service):
-        left = (one for one in found if tasks.is_wanted_job(one) and not runs.is_failure_hook(one))
-        yield from map(_shut_down, left)
+        remaining = (
+            task
+            for task in job_tasks
+            if tasks.is_wanted_job(task) and not runs.is_failure_hook(task)
+        )
+        yield from map(_shut_down, remaining)
         return
-    plan = job_plan.plan(service, found, tx.nodes)
+    plan = job_plan.plan(service, job_tasks, tx.nodes)
     template = new_task.template(service, get_cluster(tx), now)
-    restart = partial(restarts.restart, now=now, random=random)
-    yield from _new(tx, plan, template, found, random)
+    restart = partial(restarts.restart, now=now, rng=rng)
+    yield from _plan_new_tasks(tx, plan, template, job_tasks, rng)
     yield from map(_shut_down, plan.shut_down)
     yield from (partial(restart, task_id=task.id) for task in plan.restart)
     yield from (partial(remove, task_id=task.id) for task in plan.remove)
@@ -88,29 +92,29 @@ def _shut_down(task: api.Task) -> Change:
     return partial(updater.shut_down, task_id=task.id)
 
 
-def _new(
-    tx: ReadTx, plan: JobPlan, template: api.Task, found: Sequence[api.Task], random: Random
+def _plan_new_tasks(
+    tx: ReadTx, plan: JobPlan, template: api.Task, job_tasks: Sequence[api.Task], rng: Random
 ) -> Iterator[Change]:
-    """The new tasks; each waits for those that were in its place before it.
+    """Yield changes that create tasks, each to start after its slot's earlier tasks stop.
 
-    Those of an earlier iteration are in no way, but for a job with a schedule.
+    Tasks of an earlier iteration block new ones only if the job is scheduled.
     """
     scheduled = labels.CRON in template.service_annotations.labels
-    numbered, on_node = slots.by_number(found), slots.by_node(found)
+    numbered, on_node = slots.by_number(job_tasks), slots.by_node(job_tasks)
 
-    def make(before: slots.Slot, **place: Any) -> Change:
+    def plan_task(history: slots.Slot, **location: Any) -> Change:
         blocking = (
-            task for task in before if scheduled or task.job_iteration == template.job_iteration
+            task for task in history if scheduled or task.job_iteration == template.job_iteration
         )
         waits = restarts.any_stopping(tx, blocking)
         return partial(
             new_task.create,
             template=template,
-            task_id=ids.new_id(random),
+            task_id=ids.new_id(rng),
             waits=waits,
-            history=before,
-            **place,
+            history=history,
+            **location,
         )
 
-    yield from (make(numbered.get(number, []), slot=number) for number in plan.new_slots)
-    yield from (make(on_node.get(node_id, []), node_id=node_id) for node_id in plan.new_nodes)
+    yield from (plan_task(numbered.get(number, []), slot=number) for number in plan.new_slots)
+    yield from (plan_task(on_node.get(node_id, []), node_id=node_id) for node_id in plan.new_nodes)

@@ -1,13 +1,8 @@
-"""What the orchestrators have in common: look at everything once, then at what changed.
+"""Base classes for reconciliation loops.
 
-    class Replicated(Loop):
-        selects()    what to watch
-        look()       note all that is to be done, from the store: a new leader starts so
-        note(event)  note what this change asks for
-        act()        do what is noted, in batches, through `commit`
-
-Between look and the first event nothing is lost. An overrun of the queue begins it again, and so
-does a change that was refused: what is left to do is then read from the store, after a back-off.
+A loop calls `resync` to queue work from the whole store, `handle_event` to queue work for each
+later change, and `reconcile` to perform the queued work. No event is lost between the resync and
+the watch. The loop resyncs if the watch queue overflows, and after a backoff if a commit fails.
 """
 
 import asyncio
@@ -25,89 +20,89 @@ from swarmd.store import Event, Select, Store, Watcher, WriteTx
 log = get_logger(__name__)
 Change = Callable[[WriteTx], Any]
 _FIRST_RETRY_SECONDS: Final = 0.1
-_RETRY_CEILING_SECONDS: Final = 10.0
-_SET_SECONDS: Final = 1.0
-_LOOK_SECONDS: Final = 20.0  # so soon it is seen that the clock was set
+_MAX_RETRY_SECONDS: Final = 10.0
+_MIN_CLOCK_JUMP_SECONDS: Final = 1.0
+_MAX_SLEEP_SECONDS: Final = 20.0  # bounds the time to detect a clock jump
 
 
 class Loop(ABC):
-    """One level-triggered loop over the store."""
+    """A level-triggered reconciliation loop over the store."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
         self.store = store
         self.clock = clock
-        self.rng = random
-        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _RETRY_CEILING_SECONDS, random)
-        self._again = False
+        self.rng = rng
+        self._backoff = Backoff(_FIRST_RETRY_SECONDS, _MAX_RETRY_SECONDS, rng)
+        self._woken = False
 
     async def run(self) -> None:
-        """Keep the store as it should be, until cancelled."""
-        await self.store.follow(self._look_and_serve, *self.selects())
+        """Watch the store and reconcile until cancelled."""
+        await self.store.follow(self._resync_and_serve, *self.selects())
 
-    async def _look_and_serve(self, watcher: Watcher) -> None:
+    async def _resync_and_serve(self, watcher: Watcher) -> None:
         await self.resync()
         await self.serve(watcher)
 
     async def serve(self, watcher: Watcher) -> None:
         self.wake()
         while True:
-            if watcher.has_pending or not self._again:
+            if watcher.has_pending or not self._woken:
                 for event in await watcher.next():
                     self.handle_event(event)
-            self._again = False
+            self._woken = False
             await self.reconcile()
 
     async def commit(self, changes: Sequence[Change]) -> list[Any]:
-        """Make the changes; what is refused is tried again once the back-off ran."""
+        """Commit changes and return their results. If any fails, back off and resync."""
         results = await self.store.batch(changes) if changes else []
-        refused = [result for result in results if isinstance(result, SwarmError)]
-        if not refused:
+        errors = [result for result in results if isinstance(result, SwarmError)]
+        if not errors:
             self._backoff.reset()
             return results
         seconds = self._backoff.next()
-        details = fields(loop=self, changes=len(refused), reason=refused[0], retry_seconds=seconds)
-        log.warning("the store refused changes", extra=details)
+        details = fields(loop=self, changes=len(errors), reason=errors[0], retry_seconds=seconds)
+        log.warning("failed to commit changes; retrying", extra=details)
         await self.clock.sleep(seconds)
         await self.resync()
         self.wake()
         return results
 
     def wake(self) -> None:
-        """Act once more, without waiting for a change."""
-        self._again = True
+        """Request another reconciliation without waiting for an event."""
+        self._woken = True
 
     @abstractmethod
     def selects(self) -> Sequence[Select[Any]]:
-        """What to watch."""
+        """Return the selectors for the events to watch."""
 
     @abstractmethod
     async def resync(self) -> None:
-        """Note all that is to be done, from the store as it is; what changes meanwhile is news."""
+        """Queue all outstanding work from the store. Concurrent changes arrive as events."""
 
     @abstractmethod
     def handle_event(self, event: Event) -> None:
-        """Note what this change asks for."""
+        """Queue the work that an event requires."""
 
     @abstractmethod
     async def reconcile(self) -> None:
-        """Do what is noted."""
+        """Perform the queued work."""
 
     def __str__(self) -> str:
         return type(self).__name__
 
 
 class TimedLoop(Loop):
-    """A loop that acts at certain times too."""
+    """A loop that also reconciles at scheduled times."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
-        super().__init__(store, clock, random)
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        super().__init__(store, clock, rng)
         self.due = asyncio.Event()
-        self._ahead = clock.now() - clock.monotonic()
+        self._clock_offset = clock.now() - clock.monotonic()
 
     async def run(self) -> None:
-        """Keep the store as it should be, until cancelled."""
+        """Reconcile on events and timers until cancelled."""
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._keep_time())
+            group.create_task(self._run_timer())
             await super().run()
 
     async def serve(self, watcher: Watcher) -> None:
@@ -118,25 +113,25 @@ class TimedLoop(Loop):
             self.wake()
 
     def wake(self) -> None:
-        """Act once more, without waiting for a change."""
+        """Request another reconciliation without waiting for an event."""
         self.due.set()
 
     async def wait_until(self, moment: float | None) -> None:
-        """Return when `due` is set, or about when the clock says so, which may be set meanwhile."""
+        """Wait until `due` is set or the given wall-clock time. This may return early."""
         if moment is not None:
-            moment = min(max(0.0, moment - self.clock.now()), _LOOK_SECONDS)
+            moment = min(max(0.0, moment - self.clock.now()), _MAX_SLEEP_SECONDS)
         await wait_event(self.due, self.clock, moment)
 
     def detect_clock_jump(self) -> float:
-        """So many seconds since this was asked last; 0 where it just went on.
+        """Return how many seconds the wall clock jumped since the last call, or 0.
 
-        After that, moments that were noted before may be far off.
+        After a jump, previously computed deadlines are unreliable.
         """
-        before, self._ahead = self._ahead, self.clock.now() - self.clock.monotonic()
-        moved = abs(self._ahead - before)
-        return moved if moved > _SET_SECONDS else 0.0
+        before, self._clock_offset = self._clock_offset, self.clock.now() - self.clock.monotonic()
+        jump = abs(self._clock_offset - before)
+        return jump if jump > _MIN_CLOCK_JUMP_SECONDS else 0.0
 
-    async def _keep_time(self) -> None:
+    async def _run_timer(self) -> None:
         while True:
             await self.wait_due()
             self.due.clear()
@@ -144,4 +139,4 @@ class TimedLoop(Loop):
 
     @abstractmethod
     async def wait_due(self) -> None:
-        """Return when `due` is set, or when it is time to act."""
+        """Wait until `due` is set or the next deadline arrives."""

@@ -1,7 +1,7 @@
-"""A task from a service (pure).
+"""Creation of tasks from a service.
 
-Besides what SwarmKit writes, a task bears labels of ours, from which another leader knows what it
-is: the update that made it, and the restart that did, with its delay.
+In addition to SwarmKit's fields, a task has labels that record the update or restart that created
+it, so that a new leader can continue the operation.
 """
 
 from collections.abc import Sequence
@@ -15,11 +15,11 @@ from workers.manager.placement import affinity
 
 UPDATE_LABEL: Final = labels.UPDATE
 CREATED: Final = "created"
-PLACEABLE: Final = "pending task scheduling"  # the allocator's words for the same state
+PENDING_MESSAGE: Final = "pending task scheduling"  # the same message that the allocator sets
 
 
 def template(service: api.Service, cluster: api.Cluster | None, now: float) -> api.Task:
-    """A task of this service in all but id and slot: made once, then copied for each."""
+    """Build a task without an ID or slot, to be copied for each replica."""
     spec = service.spec
     task = api.Task(
         service_id=service.id,
@@ -39,10 +39,12 @@ def template(service: api.Service, cluster: api.Cluster | None, now: float) -> a
     return task
 
 
-def from_template(made: api.Task, task_id: str, *, slot: int = 0, node_id: str = "") -> api.Task:
-    """The task for that slot; only those of global services and jobs bear a node from the first."""
+def from_template(
+    template: api.Task, task_id: str, *, slot: int = 0, node_id: str = ""
+) -> api.Task:
+    """Copy a template for one slot. Only tasks of global services and jobs start with a node."""
     task = api.Task()
-    task.CopyFrom(made)
+    task.CopyFrom(template)
     task.id = task_id
     task.slot = slot
     task.node_id = node_id
@@ -59,20 +61,20 @@ def create(
     waits: bool = False,
     history: Sequence[api.Task] = (),
 ) -> api.Task | None:
-    """Make the task, unless its service is gone by now.
+    """Create a task, unless its service has been removed.
 
-    It waits in READY where its slot is not free yet, and while a breaker holds its service.
-    `history` has the earlier tasks of the slot.
+    The task gets desired state READY if `waits` is set or the circuit breaker has suspended the
+    service. `history` contains the earlier tasks of the slot.
     """
     service = tx.services.get(template.service_id)
     if service is None:
         return None
-    made = from_template(template, task_id, slot=slot, node_id=node_id)
+    task = from_template(template, task_id, slot=slot, node_id=node_id)
     if history:
-        inherit(tx, made, _predecessor(tx, service, history), service)
+        inherit(tx, task, _predecessor(tx, service, history), service)
     if waits or breakers.suspends(tx.breakers.get(service.id), service):
-        made.desired_state = api.TaskState.READY
-    return put(tx, made, service)
+        task.desired_state = api.TaskState.READY
+    return put(tx, task, service)
 
 
 def _predecessor(tx: ReadTx, service: api.Service, history: Sequence[api.Task]) -> api.Task:
@@ -95,39 +97,39 @@ def inherit(tx: ReadTx, task: api.Task, previous: api.Task, service: api.Service
     start_order.mark_start_reason(task, previous, service)
 
 
-def put(tx: WriteTx, made: api.Task, service: api.Service) -> api.Task:
-    """Make the task; one that needs nothing of the allocator goes on to PENDING at once.
+def put(tx: WriteTx, task: api.Task, service: api.Service) -> api.Task:
+    """Store a new task, and move it directly to PENDING if it needs no allocation.
 
-    Watchers see both states, as ever; the store writes one row in one commit, and not two. It waits
-    in READY for those that its service depends on.
+    Watchers still see both states, but the store writes only one row. A task with unmet
+    dependencies gets desired state READY.
     """
-    if start_order.blocking_dependencies(tx, service, made):
-        made.desired_state = api.TaskState.READY
-    task = tx.tasks.create(made)
+    if start_order.blocking_dependencies(tx, service, task):
+        task.desired_state = api.TaskState.READY
+    stored = tx.tasks.create(task)
     if services.needs_allocation(service):
-        return task
-    own = tx.tasks.copy(task.id)
-    own.status.state = api.TaskState.PENDING
-    own.status.message = own.status.message.replace(CREATED, PLACEABLE, 1)
-    return tx.tasks.update(own)
+        return stored
+    pending = tx.tasks.copy(stored.id)
+    pending.status.state = api.TaskState.PENDING
+    pending.status.message = pending.status.message.replace(CREATED, PENDING_MESSAGE, 1)
+    return tx.tasks.update(pending)
 
 
 def target_state(service: api.Service) -> api.TaskState.ValueType:
-    """What its tasks are to reach in the end."""
+    """Return the desired state of the service's tasks once they are allowed to start."""
     return api.TaskState.COMPLETE if services.is_job(service) else api.TaskState.RUNNING
 
 
 def mark_update(task: api.Task, service: api.Service) -> None:
-    """Say that the update to the service's version made it: its failure counts against that."""
+    """Label a task as part of the current update, so that its failure counts against it."""
     task.annotations.labels[UPDATE_LABEL] = str(service.spec_version.index)
 
 
 def belongs_to_update(task: api.Task, service: api.Service) -> bool:
-    """The service's update, the one of its update status, made it."""
+    """Return whether the service's current update created the task."""
     if task.annotations.labels.get(UPDATE_LABEL) != str(service.spec_version.index):
         return False
-    begun = service.update_status.started_at
-    return times.seconds(task.meta.created_at) >= times.seconds(begun)
+    started_at = service.update_status.started_at
+    return times.seconds(task.meta.created_at) >= times.seconds(started_at)
 
 
 def _log_driver(spec: api.TaskSpec, cluster: api.Cluster | None) -> api.Driver | None:

@@ -20,26 +20,26 @@ from workers.manager.orchestrators.updater import Updater
 
 
 class Orchestrator:
-    """Keeps the tasks in the store as the services ask for them."""
+    """The leader component that keeps tasks in line with their service specs."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
-        updater = Updater(store, clock, random)
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        updater = Updater(store, clock, rng)
         self._loops: list[Loop] = [
-            Removals(store, clock, random),
-            DelayedStarts(store, clock, random),
-            RestartGovernor(store, clock, random),
-            Pins(store, clock, random),
-            DependencyLabels(store, clock, random),
+            Removals(store, clock, rng),
+            DelayedStarts(store, clock, rng),
+            RestartGovernor(store, clock, rng),
+            Pins(store, clock, rng),
+            DependencyLabels(store, clock, rng),
             updater,
-            Replicated(store, clock, random, updater),
-            GlobalServices(store, clock, random, updater),
-            Jobs(store, clock, random),
-            Schedules(store, clock, random),
-            CronJobs(store, clock, random),
+            Replicated(store, clock, rng, updater),
+            GlobalServices(store, clock, rng, updater),
+            Jobs(store, clock, rng),
+            Schedules(store, clock, rng),
+            CronJobs(store, clock, rng),
         ]
 
     async def run(self) -> None:
-        """Take up what is in the store, and go on until cancelled."""
+        """Run all reconciliation loops until cancelled."""
         async with asyncio.TaskGroup() as group:
             for loop in self._loops:
                 group.create_task(loop.run(), name=str(loop))

@@ -20,8 +20,8 @@ _LABEL: Final = options.OPTIONS["pin"].label
 class Pins(Loop):
     """Pins a replica when it starts, and deletes pins with the option or the service."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
-        super().__init__(store, clock, random)
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        super().__init__(store, clock, rng)
         self._changes: list[Change] = []
 
     def selects(self) -> Sequence[Select[Any]]:
@@ -32,7 +32,7 @@ class Pins(Loop):
         )
 
     async def resync(self) -> None:
-        self._reconcile_all()
+        self._plan_all()
 
     def handle_event(self, event: Event) -> None:
         if not isinstance(event, Created | Updated | Deleted):
@@ -41,21 +41,21 @@ class Pins(Loop):
             self._changes.append(partial(_store_pin, task=event.object))
             self._changes.append(partial(_sync_label, task_id=event.object.id))
         elif isinstance(event.object, api.Service):
-            self._reconcile(event.object.id)
+            self._plan_service(event.object.id)
         else:
-            self._reconcile_all()
+            self._plan_all()
 
     async def reconcile(self) -> None:
         changes, self._changes = self._changes, []
         await self.commit(changes)
 
-    def _reconcile_all(self) -> None:
+    def _plan_all(self) -> None:
         tx = self.store.view()
         service_ids = {service.id for service in tx.services.find() if affinity.has_pins(service)}
         for service_id in sorted(service_ids | {pin.service_id for pin in tx.pins.find()}):
-            self._reconcile(service_id)
+            self._plan_service(service_id)
 
-    def _reconcile(self, service_id: str) -> None:
+    def _plan_service(self, service_id: str) -> None:
         tx = self.store.view()
         history = sorted(tx.tasks.find(by.service(service_id)), key=tasks.created)
         self._changes += [partial(_sync_label, task_id=task.id) for task in history]

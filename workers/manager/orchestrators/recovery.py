@@ -1,8 +1,8 @@
-"""What a leader before us left undone (over a view, in turns).
+"""Detection of work that a previous leader left unfinished.
 
-A leader can end between any two commits. What it would have done next is read from the tasks:
-those whose service is gone, those that ended and were not replaced, those whose node is lost.
-Starts that were delayed are found by restarts.py, updates under way by updater.py.
+A leader can fail between any two commits. This module finds tasks whose service was removed and
+tasks that should have been restarted. The `restarts` module recovers delayed starts, and `updater`
+recovers updates in progress.
 """
 
 from collections.abc import Callable
@@ -16,7 +16,7 @@ ServiceFilter = Callable[[api.Service | None], bool]
 
 
 async def find_abandoned(tx: ReadTx) -> list[api.Task]:
-    """Tasks of services that were removed, which nobody has told to go."""
+    """Return the tasks of removed services that are not yet marked for removal."""
     return [
         task
         async for task in iter_cooperatively(tx.tasks.find())
@@ -26,18 +26,18 @@ async def find_abandoned(tx: ReadTx) -> list[api.Task]:
     ]
 
 
-async def find_missed_restarts(tx: ReadTx, owns: ServiceFilter) -> list[api.Task]:
-    """Tasks of those services that are wanted still, and ended or lost their node."""
-    known = {service.id for service in tx.services.find() if owns(service)}
+async def find_missed_restarts(tx: ReadTx, matches: ServiceFilter) -> list[api.Task]:
+    """Return the tasks of matching services that need a restart."""
+    service_ids = {service.id for service in tx.services.find() if matches(service)}
     return [
         task
-        async for task in iter_cooperatively(tx.tasks.find() if known else ())
-        if task.service_id in known and needs_restart(tx, task)
+        async for task in iter_cooperatively(tx.tasks.find() if service_ids else ())
+        if task.service_id in service_ids and needs_restart(tx, task)
     ]
 
 
 def needs_restart(tx: ReadTx, task: api.Task) -> bool:
-    """Whether the task should run, but has ended or lost its node."""
+    """Return whether the task should run, but has exited or lost its node."""
     if not tasks.is_wanted(task):
         return False
     if tasks.is_terminal(task):

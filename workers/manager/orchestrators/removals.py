@@ -1,4 +1,4 @@
-"""Tasks whose service was removed are told to go; the reaper forgets them once they have."""
+"""Shutdown of the tasks of removed services. The reaper deletes them once they stop."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -13,10 +13,10 @@ from workers.manager.orchestrators.loop import Loop
 
 
 class Removals(Loop):
-    """Sets the desired state REMOVE, whatever the mode of the service was."""
+    """The loop that sets the desired state of a removed service's tasks to REMOVE."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
-        super().__init__(store, clock, random)
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        super().__init__(store, clock, rng)
         self._to_remove: dict[str, None] = {}
 
     def selects(self) -> Sequence[Select[Any]]:
@@ -28,8 +28,8 @@ class Removals(Loop):
 
     def handle_event(self, event: Event) -> None:
         if isinstance(event, Deleted):
-            left = self.store.view().tasks.find(by.service(event.object.id))
-            self._to_remove.update(dict.fromkeys(task.id for task in left))
+            remaining = self.store.view().tasks.find(by.service(event.object.id))
+            self._to_remove.update(dict.fromkeys(task.id for task in remaining))
 
     async def reconcile(self) -> None:
         to_remove, self._to_remove = self._to_remove, {}
@@ -37,10 +37,10 @@ class Removals(Loop):
 
 
 def remove(tx: WriteTx, task_id: str) -> api.Task | None:
-    """Have the agent stop and remove the task; None if that was requested before."""
+    """Mark a task for removal. Return None if it is missing or already marked."""
     task = tx.tasks.get(task_id)
     if task is None or task.desired_state >= api.TaskState.REMOVE:
         return None
-    own = tx.tasks.copy(task_id)
-    own.desired_state = api.TaskState.REMOVE
-    return tx.tasks.update(own)
+    updated = tx.tasks.copy(task_id)
+    updated.desired_state = api.TaskState.REMOVE
+    return tx.tasks.update(updated)

@@ -1,4 +1,4 @@
-"""Replicated services: as many slots filled as the spec says, each with one task."""
+"""The orchestrator for replicated services, which run one task in each numbered slot."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
@@ -40,10 +40,10 @@ log = get_logger(__name__)
 
 
 class Replicated(BatchLoop):
-    """Fills missing slots, empties surplus ones, and replaces what ended or lost its node."""
+    """The loop that scales replicated services and restarts their tasks."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random, updater: Updater) -> None:
-        super().__init__(store, clock, random)
+    def __init__(self, store: Store, clock: Clock, rng: Random, updater: Updater) -> None:
+        super().__init__(store, clock, rng)
         self._updater = updater
         self._to_restart: dict[str, None] = {}
         self._to_reconcile: dict[str, None] = {}
@@ -52,7 +52,7 @@ class Replicated(BatchLoop):
     def selects(self) -> Sequence[Select[Any]]:
         return (
             Select(api.Service, where=event_filters.service_filter(services.is_replicated)),
-            Select(api.Task, where=self._matters),
+            Select(api.Task, where=self._is_relevant),
             Select(api.Node, where=_affects_tasks),
         )
 
@@ -60,44 +60,46 @@ class Replicated(BatchLoop):
         tx = self.store.view()
         unfinished = await recovery.find_missed_restarts(tx, services.is_replicated)
         self._to_restart.update(dict.fromkeys(task.id for task in unfinished))
-        mine = [service.id for service in tx.services.find() if services.is_replicated(service)]
-        self._to_reconcile.update(dict.fromkeys(mine))
+        service_ids = [
+            service.id for service in tx.services.find() if services.is_replicated(service)
+        ]
+        self._to_reconcile.update(dict.fromkeys(service_ids))
 
     def handle_event(self, event: Event) -> None:
         if not isinstance(event, Created | Updated | Deleted):
             return
-        one = event.object
-        if not isinstance(one, api.Task):  # a changed service or node may release them
+        obj = event.object
+        if not isinstance(obj, api.Task):  # a changed service or node may release them
             self._to_restart.update(self._pinned)
             self._pinned.clear()
-        if isinstance(one, api.Service):
-            self._to_reconcile[one.id] = None
-        elif isinstance(one, api.Node):
-            self._note_node(self.store.view(), one.id)
+        if isinstance(obj, api.Service):
+            self._to_reconcile[obj.id] = None
+        elif isinstance(obj, api.Node):
+            self._handle_node(self.store.view(), obj.id)
         elif isinstance(event, Deleted):
-            self._to_reconcile[one.service_id] = None
-        elif recovery.needs_restart(self.store.view(), one):
-            self._to_restart[one.id] = None
+            self._to_reconcile[obj.service_id] = None
+        elif recovery.needs_restart(self.store.view(), obj):
+            self._to_restart[obj.id] = None
 
     async def reconcile(self) -> None:
         await self._restart()
         to_reconcile, self._to_reconcile = self._to_reconcile, {}
         async for service_id in iter_cooperatively(to_reconcile, 1):
-            await self._reconcile(service_id)
+            await self._reconcile_service(service_id)
         await self.commit_batches()
 
     async def _restart(self) -> None:
         to_restart, self._to_restart = self._to_restart, {}
         if to_restart:
             now = self.clock.now()
-            change = partial(restart_replicated, now=now, random=self.rng)
+            change = partial(restart_replicated, now=now, rng=self.rng)
             await self.commit([partial(change, task_id=task_id) for task_id in to_restart])
             tx = self.store.view()
             for task in filter(None, map(tx.tasks.get, to_restart)):
                 if tasks.is_wanted(task) and tasks.is_unreachable(task):
                     self._pinned[task.id] = None
 
-    async def _reconcile(self, service_id: str) -> None:
+    async def _reconcile_service(self, service_id: str) -> None:
         tx = self.store.view()
         service = tx.services.get(service_id)
         if service is None:
@@ -106,21 +108,21 @@ class Replicated(BatchLoop):
             if service.spec.replicated.replicas > services.MAX_TASKS:
                 details = fields(service=service.id, limit=services.MAX_TASKS)
                 log.warning("service has too many tasks: scale it down", extra=details)
-            there = await _sort(tx.tasks.find(by.service(service.id)), service)
-            self.plan(service_id, plan(tx, service, there, self.clock.now(), self.rng))
+            service_slots = await _classify_slots(tx.tasks.find(by.service(service.id)), service)
+            self.plan(service_id, plan(tx, service, service_slots, self.clock.now(), self.rng))
 
     def on_plan_finished(self, service_id: str) -> None:
-        """The service has all its slots: the updater takes care of the tasks in them."""
+        """Hand the service to the updater now that it has the right number of slots."""
         self._updater.request(service_id)
 
-    def _note_node(self, tx: ReadTx, node_id: str) -> None:
+    def _handle_node(self, tx: ReadTx, node_id: str) -> None:
         if nodes.can_keep_tasks(tx.nodes.get(node_id)):
             return
         for task in tx.tasks.find(by.node(node_id)):
             if recovery.needs_restart(tx, task):
                 self._to_restart[task.id] = None
 
-    def _matters(self, event: Any) -> bool:
+    def _is_relevant(self, event: Any) -> bool:
         if isinstance(event, Deleted):
             return tasks.is_wanted(event.object)
         return event_filters.may_need_restart(event)
@@ -131,29 +133,29 @@ class ServiceSlots(NamedTuple):
 
     all: dict[int, Slot]
     filled: dict[int, Slot]
-    """By what fills them."""
+    """The current occupants of each occupied slot."""
     vacant: dict[int, Slot]
-    """Of the past."""
+    """The slots that contain only task history."""
 
 
 def plan(
-    tx: ReadTx, service: api.Service, there: ServiceSlots, now: float, random: Random
+    tx: ReadTx, service: api.Service, service_slots: ServiceSlots, now: float, rng: Random
 ) -> Iterator[Change]:
-    """What fills the slots that are missing and empties those that are too many.
+    """Yield the changes that scale a service to its replica count.
 
-    One that asks for more than a cluster can hold, as was once taken, keeps what it has.
+    A service whose count exceeds the task limit, which older releases accepted, gets no new tasks.
     """
-    _, filled, dead = there
+    _, filled, vacant = service_slots
     replicas = service.spec.replicated.replicas
-    lacks = replicas - len(filled) if replicas <= services.MAX_TASKS else 0
-    missing = slots.free_numbers(filled, max(0, lacks))
-    # The new task continues the slot, and its history.
-    continued = {number: dead.pop(number, []) for number in missing}
-    yield from _add(tx, service, continued, now, random)
+    shortfall = replicas - len(filled) if replicas <= services.MAX_TASKS else 0
+    missing = slots.free_numbers(filled, max(0, shortfall))
+    # A new task inherits the history of its slot.
+    continued = {number: vacant.pop(number, []) for number in missing}
+    yield from _plan_new_tasks(tx, service, continued, now, rng)
     for slot in _surplus(service, filled):
-        # Its past goes too: an ended task that is not restarted would fill the slot again.
-        yield from (partial(remove, task_id=task.id) for task in there.all[slot[0].slot])
-    for slot in dead.values():
+        # Remove the history too, or an exited task that is not restarted would occupy the slot.
+        yield from (partial(remove, task_id=task.id) for task in service_slots.all[slot[0].slot])
+    for slot in vacant.values():
         yield from (partial(delete_when_stopped, task_id=task.id) for task in slot)
 
 
@@ -168,18 +170,18 @@ def _surplus(service: api.Service, filled: Mapping[int, Slot]) -> list[Slot]:
     return slots.surplus(list(filled.values()), replicas)
 
 
-def restart_replicated(tx: WriteTx, task_id: str, now: float, random: Random) -> Any:
-    """Restart the task if a replicated service has it."""
+def restart_replicated(tx: WriteTx, task_id: str, now: float, rng: Random) -> Any:
+    """Restart a task if it belongs to a replicated service and still needs a restart."""
     task = tx.tasks.get(task_id)
     if task is None or not services.is_replicated(tx.services.get(task.service_id)):
         return None
     if not recovery.needs_restart(tx, task) or affinity.keep_for_node(tx, task):
         return None
-    return restarts.restart(tx, task_id, now, random)
+    return restarts.restart(tx, task_id, now, rng)
 
 
 def delete_when_stopped(tx: WriteTx, task_id: str) -> None:
-    """Delete what is left of a slot that is no more; first it must have stopped."""
+    """Delete a task of a vacant slot, or mark it for removal if it may still be running."""
     task = tx.tasks.get(task_id)
     if task is None:
         return
@@ -193,27 +195,27 @@ def _affects_tasks(event: Any) -> bool:
     return event_filters.is_node_change(event) or not nodes.can_keep_tasks(event.object)
 
 
-async def _sort(found: Sequence[api.Task], service: api.Service) -> ServiceSlots:
-    there = ServiceSlots(slots.by_number(found), {}, {})
-    async for number, slot in iter_cooperatively(there.all.items()):
-        filling = restart_policy.occupants(slot, service)
-        if filling:
-            there.filled[number] = filling
+async def _classify_slots(service_tasks: Sequence[api.Task], service: api.Service) -> ServiceSlots:
+    service_slots = ServiceSlots(slots.by_number(service_tasks), {}, {})
+    async for number, slot in iter_cooperatively(service_slots.all.items()):
+        occupants = restart_policy.occupants(slot, service)
+        if occupants:
+            service_slots.filled[number] = occupants
         else:
-            there.vacant[number] = slot
-    return there
+            service_slots.vacant[number] = slot
+    return service_slots
 
 
-def _add(
-    tx: ReadTx, service: api.Service, missing: Mapping[int, Slot], now: float, random: Random
+def _plan_new_tasks(
+    tx: ReadTx, service: api.Service, missing: Mapping[int, Slot], now: float, rng: Random
 ) -> Iterator[Change]:
     template = new_task.template(service, get_cluster(tx), now)
-    for number, before in missing.items():
+    for number, history in missing.items():
         yield partial(
             new_task.create,
             template=template,
-            task_id=ids.new_id(random),
+            task_id=ids.new_id(rng),
             slot=number,
-            waits=restarts.any_stopping(tx, before),
-            history=before,
+            waits=restarts.any_stopping(tx, history),
+            history=history,
         )

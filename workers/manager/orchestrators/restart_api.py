@@ -1,4 +1,4 @@
-"""The governor's API: which services are held, and let one go."""
+"""The Governor gRPC service, which lists and resets circuit breakers."""
 
 from collections.abc import Iterable
 from functools import partial
@@ -19,11 +19,11 @@ from swarmd.errors import InvalidArgumentError, NotFoundError
 from swarmd.store import ReadTx, Store, WriteTx, by
 from workers.manager.orchestrators import restarts
 
-RESUMED: Final = "resumed by command"
+RESUMED: Final = "resumed by user"
 
 
 class GovernorApi(GovernorServicer):
-    """Answers from the store, and changes it; the loops see what it changed."""
+    """Handlers that read and update the store. The orchestrators react to their changes."""
 
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store = store
@@ -33,17 +33,19 @@ class GovernorApi(GovernorServicer):
         self, request: ListBreakersRequest, context: Any
     ) -> ListBreakersResponse:
         tx = self._store.view()
-        found: Iterable[Breaker | None] = tx.breakers.find()
+        stored: Iterable[Breaker | None] = tx.breakers.find()
         if request.service_ids:
-            found = map(tx.breakers.get, request.service_ids)
-        held = [one for one in found if one is not None and breakers.is_open(one)]
-        return ListBreakersResponse(breakers=sorted(held, key=lambda one: one.id))
+            stored = map(tx.breakers.get, request.service_ids)
+        open_breakers = [
+            breaker for breaker in stored if breaker is not None and breakers.is_open(breaker)
+        ]
+        return ListBreakersResponse(breakers=sorted(open_breakers, key=lambda breaker: breaker.id))
 
     async def ResumeService(
         self, request: ResumeServiceRequest, context: Any
     ) -> ResumeServiceResponse:
         if not request.service_id:
-            raise InvalidArgumentError("service_id must be given")
+            raise InvalidArgumentError("service_id is required")
         was_held = await self._store.update(partial(release, service_id=request.service_id))
         now = self._clock.now()
         changes = [
@@ -51,32 +53,35 @@ class GovernorApi(GovernorServicer):
             for task_id in find_delayed_tasks(self._store.view(), request.service_id)
         ]
         started = await self._store.batch(changes)
-        count = sum(isinstance(one, api.Task) for one in started)
+        count = sum(isinstance(result, api.Task) for result in started)
         return ResumeServiceResponse(was_held=was_held, started=count)
 
 
 def release(tx: WriteTx, service_id: str) -> bool:
-    """Close its breaker; whether it was open. Raises NotFoundError for an unknown service."""
+    """Close a circuit breaker and return whether it was open.
+
+    Raises NotFoundError if the service does not exist.
+    """
     if tx.services.get(service_id) is None:
         raise NotFoundError("service", service_id)
     if not breakers.is_open(tx.breakers.get(service_id)):
         return False
-    own = tx.breakers.copy(service_id)
-    own.state = Breaker.State.CLOSED
-    own.reason = RESUMED
-    own.probe_task_id = ""
-    tx.breakers.update(own)
+    breaker = tx.breakers.copy(service_id)
+    breaker.state = Breaker.State.CLOSED
+    breaker.reason = RESUMED
+    breaker.probe_task_id = ""
+    tx.breakers.update(breaker)
     return True
 
 
 def find_delayed_tasks(tx: ReadTx, service_id: str) -> list[str]:
-    """The service's tasks that wait only for a delay or a breaker; the updater starts its own."""
+    """Return the tasks that wait only for a restart delay or circuit breaker, not an update."""
     service = tx.services.get(service_id)
     if service is None:
         return []
-    found = tx.tasks.find(by.all_of(by.desired_state(api.TaskState.READY), by.service(service_id)))
+    ready = tx.tasks.find(by.all_of(by.desired_state(api.TaskState.READY), by.service(service_id)))
     return [
         task.id
-        for task in found
+        for task in ready
         if labels.UPDATE not in task.annotations.labels and restarts.slot_is_free(tx, service, task)
     ]

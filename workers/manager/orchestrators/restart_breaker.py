@@ -1,16 +1,13 @@
-"""When a service is held because its tasks die everywhere in the same way (pure).
+"""Rules for the circuit breaker, which suspends a service whose tasks all fail the same way.
 
-             tripped               hold ran               ran long enough
-    CLOSED ──────────▶ OPEN ────────────────▶ PROBING ─────────────────────▶ CLOSED
-                        ▲ │                     │ │
-                        │ └─ runs well, let go ─│─┴─ let go ──▶ CLOSED
-                        └────── probe died ─────┘
+The breaker opens after FAILURE_THRESHOLD consecutive early failures with the same signature and
+spec version, if they affect `min_failing_slots` slots and no running task has outlived them. When
+the hold period expires, one task is started as a probe. The breaker closes if the probe keeps
+running and reopens otherwise. TRANSITIONS defines the state machine.
 
-It trips when at least TRIES tasks of one version of the spec died one after another, soon after
-their start and in the same way, in as many slots as `needed` says, while none of them runs that
-has outlived them. The hold begins short and doubles, so that a service which fails for a passing
-reason is back soon. Off for jobs, for a policy that restarts nothing or counts its attempts, and
-for a service with the label swarmd.breaker=off.
+The hold period starts short and doubles, so a service recovers quickly from a transient failure.
+The breaker is disabled for jobs, for restart policies that never restart or have a maximum number
+of attempts, and by the label `swarmd.breaker=off`.
 """
 
 import re
@@ -28,13 +25,13 @@ from swarmd.backoff import Backoff
 from workers.manager.orchestrators import restart_policy
 
 FAILURE_THRESHOLD: Final = 5
-WINDOW_SECONDS: Final = 900.0  # the tries have to fall within this time
+WINDOW_SECONDS: Final = 900.0  # the failures must fall within this window
 FIRST_HOLD_SECONDS: Final = 20.0
-# A task that runs this long, and twice as long as the failed ones, proves the service.
+# A service has recovered once a task runs this long, and twice as long as the failed tasks.
 PROOF_SECONDS: Final = 5.0
-_FEW: Final = 3
-_SHARE: Final = 10  # one slot in ten has to fail, where there are many
-_VARYING: Final = re.compile(r"[0-9a-z]{12,}|\d+")  # ids, ports, addresses in an error
+_MIN_FAILING_SLOTS: Final = 3
+_SLOTS_PER_FAILURE: Final = 10  # in a large service, one slot in ten must fail
+_VARYING: Final = re.compile(r"[0-9a-z]{12,}|\d+")  # IDs, ports and addresses in an error
 _FAILED: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 
 State = Breaker.State
@@ -42,7 +39,7 @@ SlotKey = int | str
 
 
 class Event(Enum):
-    """What moves a breaker."""
+    """An input to the circuit breaker's state machine."""
 
     TRIPPED = auto()
     HOLD_EXPIRED = auto()
@@ -67,10 +64,8 @@ TRANSITIONS: Final[Mapping[State.ValueType, Mapping[Event, State.ValueType]]] = 
 
 
 def next_state(state: State.ValueType, event: Event) -> State.ValueType:
-    """The state that follows; an AssertionError for a move that is impossible."""
-    assert event in TRANSITIONS[state], (
-        f"a breaker that is {State.Name(state)} cannot be {event.name}"
-    )
+    """Return the state after an event. An invalid transition raises AssertionError."""
+    assert event in TRANSITIONS[state], f"invalid event {event.name} in state {State.Name(state)}"
     return TRANSITIONS[state][event]
 
 
@@ -80,14 +75,14 @@ class Failure:
 
     slot: SlotKey
     node_id: str
-    signature: str  # deaths of one way are alike
+    signature: str  # see failure_signature
     at: float
     uptime: float
 
 
 @dataclass(slots=True)
 class Streak:
-    """The deaths of late, all alike, of one version of a service's spec."""
+    """Consecutive failures with the same signature, for one spec version of a service."""
 
     spec_version: int
     signature: str = ""
@@ -97,19 +92,19 @@ class Streak:
     nodes: set[str] = field(default_factory=set)
     _times: deque[float] = field(default_factory=lambda: deque(maxlen=FAILURE_THRESHOLD))
 
-    def add(self, death: Failure) -> None:
-        """One more; one of another way begins anew."""
-        if death.signature != self.signature:
+    def add(self, failure: Failure) -> None:
+        """Add a failure. A different signature starts a new streak."""
+        if failure.signature != self.signature:
             self.reset()
-            self.signature = death.signature
+            self.signature = failure.signature
         self.count += 1
-        self.longest_seconds = max(self.longest_seconds, death.uptime)
-        self.slots.add(death.slot)
-        self.nodes.add(death.node_id)
-        self._times.append(death.at)
+        self.longest_seconds = max(self.longest_seconds, failure.uptime)
+        self.slots.add(failure.slot)
+        self.nodes.add(failure.node_id)
+        self._times.append(failure.at)
 
     def reset(self) -> None:
-        """A task ran well."""
+        """Discard all recorded failures."""
         self.signature, self.count, self.longest_seconds = "", 0, 0.0
         self.slots.clear()
         self.nodes.clear()
@@ -117,30 +112,30 @@ class Streak:
 
     @property
     def reached_threshold(self) -> bool:
-        """Worth a look at all of the service's tasks."""
+        """Whether enough failures occurred within the window."""
         return (
             len(self._times) == FAILURE_THRESHOLD
             and self._times[-1] - self._times[0] <= WINDOW_SECONDS
         )
 
     def should_trip(self, slot_count: int, oldest_seconds: float) -> bool:
-        """Whether tasks fail in enough of `places` slots, and none has run for long."""
-        everywhere = len(self.slots) >= min_failing_slots(slot_count)
-        return self.reached_threshold and everywhere and oldest_seconds <= self.longest_seconds
+        """Return whether enough slots are failing and no running task has outlived the failures."""
+        is_widespread = len(self.slots) >= min_failing_slots(slot_count)
+        return self.reached_threshold and is_widespread and oldest_seconds <= self.longest_seconds
 
     @property
     def proof_seconds(self) -> float:
-        """How long a task has to run to count as well."""
+        """The uptime after which a task shows that the service has recovered."""
         return min(restarts.STABLE_SECONDS, max(PROOF_SECONDS, 2 * self.longest_seconds))
 
 
-def min_failing_slots(places: int) -> int:
-    """The number of slots, out of `places`, in which tasks have to fail."""
-    return min(places, max(_FEW, places // _SHARE))
+def min_failing_slots(slot_count: int) -> int:
+    """Return how many slots must fail before the circuit breaker opens."""
+    return min(slot_count, max(_MIN_FAILING_SLOTS, slot_count // _SLOTS_PER_FAILURE))
 
 
 def is_exempt(service: api.Service) -> bool:
-    """Whether the spec limits restarts itself, or turns the breaker off."""
+    """Return whether the spec limits restarts itself or disables the circuit breaker."""
     spec = service.spec.task
     return (
         services.is_job(service)
@@ -151,9 +146,10 @@ def is_exempt(service: api.Service) -> bool:
 
 
 def counts_as_failure(task: api.Task, service: api.Service) -> bool:
-    """Whether the agent reported a failure of the current spec that no update has to judge.
+    """Return whether an agent reported a failure of the current spec outside an update.
 
-    What died with its host or its engine does not count: neither is a fault of the service.
+    Tasks that were lost with their host or engine do not count, because the service is not at
+    fault.
     """
     return (
         task.status.state in _FAILED
@@ -166,12 +162,12 @@ def counts_as_failure(task: api.Task, service: api.Service) -> bool:
 
 
 def early_failure(task: api.Task, service: api.Service) -> Failure | None:
-    """The death of a task that `counts`; None where it ran well before."""
-    lived = tasks.lived_seconds(task)
-    if restarts.was_stable(task, lived, restart_policy.read_restart(task).delay_seconds):
+    """Return the Failure for a failed task, or None if the task had been stable."""
+    uptime = tasks.lived_seconds(task)
+    if restarts.was_stable(task, uptime, restart_policy.read_restart(task).delay_seconds):
         return None
-    way = failure_signature(task.status)
-    return Failure(slot_key(task, service), task.node_id, way, tasks.since(task), lived)
+    signature = failure_signature(task.status)
+    return Failure(slot_key(task, service), task.node_id, signature, tasks.since(task), uptime)
 
 
 def slot_key(task: api.Task, service: api.Service) -> SlotKey:
@@ -179,31 +175,33 @@ def slot_key(task: api.Task, service: api.Service) -> SlotKey:
 
 
 def failure_signature(status: api.TaskStatus) -> str:
-    """How it died, in words that are the same for deaths that are alike."""
+    """Describe a failure without the details that vary between tasks."""
     if status.container.exit_code:
         return f"exit code {status.container.exit_code}"
     return _VARYING.sub("…", " ".join(status.err.split()))[:200] or "no reason given"
 
 
-def rebuild_streak(service: api.Service, found: Iterable[api.Task]) -> Streak:
-    """The streak as these tasks, what is kept of the past, tell it: for a new leader."""
+def rebuild_streak(service: api.Service, history: Iterable[api.Task]) -> Streak:
+    """Rebuild a streak from the task history after a leader change."""
     streak = Streak(service.spec_version.index)
-    for task in sorted((one for one in found if counts_as_failure(one, service)), key=tasks.since):
+    for task in sorted(
+        (task for task in history if counts_as_failure(task, service)), key=tasks.since
+    ):
         record_failure(streak, task, service)
     return streak
 
 
 def record_failure(streak: Streak, task: api.Task, service: api.Service) -> None:
-    """Count a task that `counts`."""
-    death = early_failure(task, service)
-    if death is None:
+    """Extend the streak with an early failure, or reset it if the task had been stable."""
+    failure = early_failure(task, service)
+    if failure is None:
         streak.reset()
     else:
-        streak.add(death)
+        streak.add(failure)
 
 
-def hold_seconds(times_opened: int, random: Random) -> float:
-    """How long it stays open when it was opened so often in a row."""
-    backoff = Backoff(FIRST_HOLD_SECONDS, restarts.MAX_BACKOFF_SECONDS, random)
+def hold_seconds(times_opened: int, rng: Random) -> float:
+    """Return the hold period of a breaker that has opened `times_opened` times in a row."""
+    backoff = Backoff(FIRST_HOLD_SECONDS, restarts.MAX_BACKOFF_SECONDS, rng)
     backoff.failures = times_opened - 1
     return backoff.next()

@@ -1,6 +1,6 @@
-"""Applies the rules of swarmd.api.restarts to the history of a slot (pure).
+"""Application of the rules in `swarmd.api.restarts` to the history of a slot.
 
-Attempts and failures are stored in labels of the replacement, where a new leader reads them.
+Attempts and failures are stored in labels of the replacement, where a new leader can read them.
 """
 
 from collections.abc import Sequence
@@ -19,10 +19,10 @@ DELAY_LABEL: Final = labels.RESTART_DELAY
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """How a task came to be: the nothing of it is a task that replaced none."""
+    """The restart that created a task. The defaults describe a task that replaced no other."""
 
-    attempt: int = 0  # which restart it is, in its slot and of its spec version
-    failures: int = 0  # how many tasks in a row failed soon after their start before it
+    attempt: int = 0  # counted per slot and spec version
+    failures: int = 0  # consecutive early failures before this task
     delay_seconds: float = 0.0
 
     def __str__(self) -> str:
@@ -32,27 +32,33 @@ class Restart:
 
 
 def read_restart(task: api.Task) -> Restart:
-    """The restart that made this task."""
-    told = task.annotations.labels
-    if ATTEMPT_LABEL not in told:
+    """Read the restart details from a task's labels."""
+    task_labels = task.annotations.labels
+    if ATTEMPT_LABEL not in task_labels:
         return Restart()
-    return Restart(int(told[ATTEMPT_LABEL]), int(told[FAILURES_LABEL]), float(told[DELAY_LABEL]))
+    return Restart(
+        int(task_labels[ATTEMPT_LABEL]),
+        int(task_labels[FAILURES_LABEL]),
+        float(task_labels[DELAY_LABEL]),
+    )
 
 
 def mark(task: api.Task, restart: Restart) -> None:
-    """Write it into the replacement, for people and for the next leader."""
-    told = task.annotations.labels
-    told[ATTEMPT_LABEL] = str(restart.attempt)
-    told[FAILURES_LABEL] = str(restart.failures)
-    told[DELAY_LABEL] = f"{restart.delay_seconds:.3f}"
+    """Record the restart details in a replacement task's labels and status."""
+    task_labels = task.annotations.labels
+    task_labels[ATTEMPT_LABEL] = str(restart.attempt)
+    task_labels[FAILURES_LABEL] = str(restart.failures)
+    task_labels[DELAY_LABEL] = f"{restart.delay_seconds:.3f}"
     annotate_status(task, restart)
 
 
-def annotate_status(task: api.Task, restart: Restart, held: str = "") -> None:
-    """Say in its status that the slot is crash-looping, and so is started late, or is held."""
-    if held or str(restart):
-        told = task.status.message.partition(": restart ")[0]
-        task.status.message = f"{told}: restart held ({held})" if held else f"{told}: {restart}"
+def annotate_status(task: api.Task, restart: Restart, hold_reason: str = "") -> None:
+    """Add a crash loop or circuit breaker notice to the task's status message."""
+    if hold_reason or str(restart):
+        prefix = task.status.message.partition(": restart ")[0]
+        task.status.message = (
+            f"{prefix}: restart held ({hold_reason})" if hold_reason else f"{prefix}: {restart}"
+        )
 
 
 def should_restart(task: api.Task, slot: Sequence[api.Task]) -> bool:
@@ -61,7 +67,7 @@ def should_restart(task: api.Task, slot: Sequence[api.Task]) -> bool:
 
 
 def next_restart(
-    task: api.Task, successor: api.Service | api.Task, node: api.Node | None, random: Random
+    task: api.Task, successor: api.Service | api.Task, node: api.Node | None, rng: Random
 ) -> Restart:
     """Return the restart that replaces this task, without a delay if its node is lost.
 
@@ -75,27 +81,28 @@ def next_restart(
         task, before.failures, uptime, read_restart(task).delay_seconds
     )
     lost = nodes.is_drained(node) or nodes.is_down(node) or (node is None and task.node_id != "")
-    delay = 0.0 if lost else restarts.delay(task, failures, uptime, random)
+    delay = 0.0 if lost else restarts.delay(task, failures, uptime, rng)
     return Restart(attempts + (not tasks.is_excused(task)), failures, delay)
 
 
 def occupants(slot: Sequence[api.Task], service: api.Service) -> slots.Slot:
-    """What fills the slot: those wanted, or else one that ended and is not to be restarted.
+    """Return the tasks that occupy a slot. An empty result means that it needs a new task.
 
-    Empty means that a task is missing here. What ended counts as filling, so that a service whose
-    tasks are not restarted is not filled up again; but an update replaces it. A rollback fills
-    such slots too, since it must end with every slot on the old spec.
+    These are the tasks that should run or, if there are none, an exited task that the policy does
+    not restart. Counting that task prevents the orchestrator from refilling the slot, although an
+    update still replaces it. A rollback refills such slots, because it must leave every slot on the
+    old spec.
     """
-    wanted = slots.desired(slot)
+    desired = slots.desired(slot)
     kept = [task for task in slot if task.desired_state != api.TaskState.REMOVE]
-    if wanted or not kept or services.rolling_back(service):
-        return wanted
+    if desired or not kept or services.rolling_back(service):
+        return desired
     last = slots.newest(kept)
     return [] if should_restart(last, kept) else [last]
 
 
 def mark_held(task: api.Task, now: float) -> None:
-    """Write into a task that starts now how much later that is than it was to be."""
+    """Record in a label how long after its planned time the task is starting."""
     held = now - tasks.start_time(task)
     if held >= 1:
         task.annotations.labels[labels.RESTART_HELD] = f"{held:.3f}"

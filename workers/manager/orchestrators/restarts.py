@@ -1,7 +1,7 @@
-"""What ended is replaced in its slot, and the replacement starts once its delay ran.
+"""Task restarts and delayed starts.
 
-A replacement is there at once, in desired state READY: it is placed and prepared while it waits,
-for its delay and for the task before it to stop.
+A replacement is created immediately in desired state READY. It is scheduled and prepared while it
+waits for the restart delay to pass and for the previous task to stop.
 """
 
 import heapq
@@ -33,23 +33,27 @@ from workers.manager.orchestrators.loop import Change, TimedLoop
 from workers.manager.placement import affinity
 from workers.manager.placement.dirty import is_dirty
 
-OLD_TASK_SECONDS: Final = 60.0  # so long after its grace period, what does not stop is in no way
+STOP_TIMEOUT_SECONDS: Final = 60.0  # how long to wait for an old task after its grace period
 _READY: Final = api.TaskState.READY
 SlotKey = tuple[str, int]
 
 
 def slot_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
-    """All tasks of the task's slot, itself and what is kept of the past among them."""
+    """Return all tasks in the task's slot, including the task itself and the history."""
     if services.is_per_node(service):
-        return [one for one in tx.tasks.find(by.node(task.node_id)) if one.service_id == service.id]
+        return [
+            other
+            for other in tx.tasks.find(by.node(task.node_id))
+            if other.service_id == service.id
+        ]
     return tx.tasks.find(by.slot(service.id, task.slot))
 
 
-def restart(tx: WriteTx, task_id: str, now: float, random: Random) -> api.Task | None:
-    """Shut the task down and, where its policy says so, put another into its slot.
+def restart(tx: WriteTx, task_id: str, now: float, rng: Random) -> api.Task | None:
+    """Shut down a task and, if its restart policy allows, create a replacement.
 
-    Nothing happens to one that is shut down already, or waits for its own start still: it would be
-    restarted in a tight loop.
+    Tasks that are already shut down are ignored. So are tasks in desired state READY, which would
+    otherwise be restarted in a tight loop.
     """
     task = tx.tasks.get(task_id)
     service = tx.services.get(task.service_id) if task is not None else None
@@ -59,26 +63,31 @@ def restart(tx: WriteTx, task_id: str, now: float, random: Random) -> api.Task |
         return None
     node = tx.nodes.get(task.node_id)
     slot = slot_tasks(tx, service, task)
-    if not restart_policy.should_restart(task, slot) or _is_left(task, service, slot):
-        _give_up(tx, task, None, "")
+    if not restart_policy.should_restart(task, slot) or _is_superseded(task, service, slot):
+        _retire(tx, task, None, "")
         return None
-    made = build_replacement(tx, task, service, now, random)
-    how = restart_policy.next_restart(task, made, node, random)
+    replacement = build_replacement(tx, task, service, now, rng)
+    details = restart_policy.next_restart(task, replacement, node, rng)
     breaker = tx.breakers.get(service.id)
-    held = breaker.reason if breaker and breakers.suspends(breaker, service) else ""
-    _give_up(tx, task, how, held)
+    hold_reason = breaker.reason if breaker and breakers.suspends(breaker, service) else ""
+    _retire(tx, task, details, hold_reason)
     if tasks.was_skipped(task) and new_task.belongs_to_update(task, service):
-        new_task.mark_update(made, service)
+        new_task.mark_update(replacement, service)
     if (old := _still_to_replace(tx, task)) is not None:
-        made.annotations.labels[labels.REPLACES] = old.id
-        made.desired_state = _READY
-    restart_policy.mark(made, how)
-    if how.delay_seconds or held or _stops_still(task, tx) or stopping_tasks(tx, service, made):
-        made.desired_state = _READY
-    return new_task.put(tx, made, service)
+        replacement.annotations.labels[labels.REPLACES] = old.id
+        replacement.desired_state = _READY
+    restart_policy.mark(replacement, details)
+    if (
+        details.delay_seconds
+        or hold_reason
+        or _may_be_running(task, tx)
+        or stopping_tasks(tx, service, replacement)
+    ):
+        replacement.desired_state = _READY
+    return new_task.put(tx, replacement, service)
 
 
-def _is_left(task: api.Task, service: api.Service, slot: Iterable[api.Task]) -> bool:
+def _is_superseded(task: api.Task, service: api.Service, slot: Iterable[api.Task]) -> bool:
     """Return whether another task fills the slot: its replacement, or any in a paused update."""
     others = [other for other in slot if other.id != task.id and tasks.is_wanted(other)]
     if any(other.annotations.labels.get(labels.REPLACES) == task.id for other in others):
@@ -110,34 +119,39 @@ def _cannot_start(tx: ReadTx, task: api.Task) -> bool:
     return recovery.needs_restart(tx, task) and not affinity.waits_for_node(tx, task)
 
 
-def _give_up(tx: WriteTx, task: api.Task, how: restart_policy.Restart | None, held: str) -> None:
+def _retire(
+    tx: WriteTx, task: api.Task, details: restart_policy.Restart | None, hold_reason: str
+) -> None:
     old = tx.tasks.copy(task.id)
     old.desired_state = api.TaskState.SHUTDOWN
     if old.status.err.startswith(tasks.PINNED_TO):
         old.status.err = ""
-    if how is not None:
-        restart_policy.annotate_status(old, how, held)  # the replacement's own is soon overwritten
+    if details is not None:
+        # Annotate the old task too, because the new task's status is soon overwritten.
+        restart_policy.annotate_status(old, details, hold_reason)
     tx.tasks.update(old)
 
 
 def build_replacement(
-    tx: ReadTx, task: api.Task, service: api.Service, now: float, random: Random
+    tx: ReadTx, task: api.Task, service: api.Service, now: float, rng: Random
 ) -> api.Task:
-    """A task of the service as it is now, for the slot of that one."""
-    made = new_task.template(service, get_cluster(tx), now)
+    """Build the next task for the given task's slot."""
+    replacement = new_task.template(service, get_cluster(tx), now)
     node_id = task.node_id if services.is_per_node(service) else ""
-    made = new_task.from_template(made, ids.new_id(random), slot=task.slot, node_id=node_id)
-    new_task.inherit(tx, made, task, service)
-    return made
+    replacement = new_task.from_template(
+        replacement, ids.new_id(rng), slot=task.slot, node_id=node_id
+    )
+    new_task.inherit(tx, replacement, task, service)
+    return replacement
 
 
 def any_stopping(tx: ReadTx, slot: Iterable[api.Task]) -> bool:
-    """Whether a new task in this slot, whose tasks nobody wants any more, has to wait for one."""
-    return any(_stops_still(task, tx) for task in slot)
+    """Return whether a new task must wait for one of the slot's old tasks to stop."""
+    return any(_may_be_running(task, tx) for task in slot)
 
 
-def _stops_still(task: api.Task, tx: ReadTx) -> bool:
-    """Something of it may run yet, on a node that would tell us when it stops."""
+def _may_be_running(task: api.Task, tx: ReadTx) -> bool:
+    """Return whether the task may be running on a node that can report its exit."""
     if tasks.is_terminal(task) or task.status.state < api.TaskState.ASSIGNED:
         return False
     node = tx.nodes.get(task.node_id)
@@ -145,31 +159,31 @@ def _stops_still(task: api.Task, tx: ReadTx) -> bool:
 
 
 class DelayedStarts(TimedLoop):
-    """Starts each task in desired state READY when its delay ran and its slot is free."""
+    """The loop that starts READY tasks once their delay has passed and their slot is free."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
-        super().__init__(store, clock, random)
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        super().__init__(store, clock, rng)
         self._to_check: set[str] = set()
         self._delayed: list[tuple[float, str]] = []
-        self._held: dict[str, float] = {}  # tasks that wait for another one to stop, and until when
-        self._held_at: defaultdict[SlotKey, set[str]] = defaultdict(set)  # … and where
-        self._waits_for: defaultdict[str, set[str]] = defaultdict(set)  # tasks, by a dependency
+        self._blocked_until: dict[str, float] = {}  # deadlines for old tasks to stop, by new task
+        self._blocked_by_slot: defaultdict[SlotKey, set[str]] = defaultdict(set)
+        self._dependents: defaultdict[str, set[str]] = defaultdict(set)  # tasks by dependency
         self._replacing: dict[str, str] = {}  # waiting tasks, by the running task they replace
         self._prepared: list[str] = []
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
-            Select(api.Task, where=self._matters),
+            Select(api.Task, where=self._is_relevant),
             Select(api.Node, actions={Updated, Deleted}, where=self._is_lost),
             Select(Breaker, actions={Updated, Deleted}),
-            Select(api.Service, actions={Updated, Deleted}, where=self._is_waited_for),
+            Select(api.Service, actions={Updated, Deleted}, where=self._affects_waiting_tasks),
         )
 
     async def resync(self) -> None:
         self._delayed.clear()
-        self._held.clear()
-        self._held_at.clear()
-        self._waits_for.clear()
+        self._blocked_until.clear()
+        self._blocked_by_slot.clear()
+        self._dependents.clear()
         self._replacing.clear()
         self._to_check = {
             task.id for task in self.store.view().tasks.find(by.desired_state(_READY))
@@ -179,33 +193,35 @@ class DelayedStarts(TimedLoop):
         if not isinstance(event, Created | Updated | Deleted):
             return
         if isinstance(event.object, Breaker):
-            self._to_check.update(_waiting(self.store.view(), event.object.id))
+            self._to_check.update(_ready_task_ids(self.store.view(), event.object.id))
         elif isinstance(event.object, api.Node):
-            self._to_check.update(self._held, self._replacing.values(), *self._waits_for.values())
+            self._to_check.update(
+                self._blocked_until, self._replacing.values(), *self._dependents.values()
+            )
         elif isinstance(event.object, api.Service):
-            self._to_check.update(self._waits_for.pop(event.object.spec.annotations.name, ()))
-            self._to_check.update(_waiting(self.store.view(), event.object.id))
+            self._to_check.update(self._dependents.pop(event.object.spec.annotations.name, ()))
+            self._to_check.update(_ready_task_ids(self.store.view(), event.object.id))
         else:
-            self._note_task(event.object)
+            self._handle_task(event.object)
 
-    def _note_task(self, task: api.Task) -> None:
-        self._to_check.update(self._waits_for.pop(task.service_annotations.name, ()))
+    def _handle_task(self, task: api.Task) -> None:
+        self._to_check.update(self._dependents.pop(task.service_annotations.name, ()))
         if task.id in self._replacing:
             self._to_check.add(self._replacing.pop(task.id))
         if task.desired_state == _READY:
             self._to_check.add(task.id)
         else:
-            self._to_check.update(self._held_at.get(_place(task), ()))
+            self._to_check.update(self._blocked_by_slot.get(_slot_key(task), ()))
 
     async def wait_due(self) -> None:
         await self.wait_until(self._delayed[0][0] if self._delayed else None)
 
     async def reconcile(self) -> None:
         now = self.clock.now()
-        if self.detect_clock_jump():  # all waits anew, for no longer than was asked for
+        if self.detect_clock_jump():  # recompute all deadlines
             self._to_check.update(task_id for _, task_id in self._delayed)
             self._delayed.clear()
-            self._held.clear()
+            self._blocked_until.clear()
         while self._delayed and self._delayed[0][0] <= now:
             self._to_check.add(heapq.heappop(self._delayed)[1])
         checked, self._to_check = self._to_check, set()
@@ -216,18 +232,18 @@ class DelayedStarts(TimedLoop):
         if changes:
             await self.commit(changes)
 
-    def _matters(self, event: Any) -> bool:
+    def _is_relevant(self, event: Any) -> bool:
         task: api.Task = event.object
-        if task.service_annotations.name in self._waits_for or task.id in self._replacing:
+        if task.service_annotations.name in self._dependents or task.id in self._replacing:
             return True
         if task.desired_state == _READY:
             is_new = not (isinstance(event, Updated) and event.old.desired_state == _READY)
             return is_new or task.status.state >= _READY
-        return bool(self._held) and _place(task) in self._held_at
+        return bool(self._blocked_until) and _slot_key(task) in self._blocked_by_slot
 
-    def _is_waited_for(self, event: Any) -> bool:
+    def _affects_waiting_tasks(self, event: Any) -> bool:
         """Return whether others wait for the service, or its own waiting tasks are affected."""
-        if event.object.spec.annotations.name in self._waits_for:
+        if event.object.spec.annotations.name in self._dependents:
             return True
         return isinstance(event, Updated) and event.object.spec != event.old.spec
 
@@ -239,10 +255,10 @@ class DelayedStarts(TimedLoop):
         task = tx.tasks.get(task_id)
         service = tx.services.get(task.service_id) if task is not None else None
         if task is None or service is None or task.desired_state != _READY:
-            self._held.pop(task_id, None)
+            self._blocked_until.pop(task_id, None)
             return False
         if breakers.suspends(tx.breakers.get(service.id), service):
-            return False  # looked at again when the breaker changes
+            return False  # rechecked when the breaker changes
         resumes_elsewhere = labels.START_REASON in task.annotations.labels and _cannot_start(
             tx, task
         )
@@ -250,14 +266,17 @@ class DelayedStarts(TimedLoop):
             unmet := start_order.blocking_dependencies(tx, service, task)
         ):
             for name in unmet:
-                self._waits_for[name].add(task_id)
-            return False  # looked at again when one of these changes
-        # A leader whose clock is behind the one before it waits no longer than was asked for, and
-        # one whose clock was set back by more than any delay not at all.
-        delay, left = restart_policy.read_restart(task).delay_seconds, tasks.start_time(task) - now
-        waits = min(left, delay)
-        if waits > 0 and left <= delay + MAX_BACKOFF_SECONDS:
-            heapq.heappush(self._delayed, (now + waits, task_id))
+                self._dependents[name].add(task_id)
+            return False  # rechecked when a dependency changes
+        # Cap the wait at the restart delay, in case this leader's clock is behind the last one's.
+        # If the clock was set back by more than any possible delay, do not wait at all.
+        delay, remaining = (
+            restart_policy.read_restart(task).delay_seconds,
+            tasks.start_time(task) - now,
+        )
+        wait_seconds = min(remaining, delay)
+        if wait_seconds > 0 and remaining <= delay + MAX_BACKOFF_SECONDS:
+            heapq.heappush(self._delayed, (now + wait_seconds, task_id))
             return False
         return self._slot_is_free(tx, service, task, now)
 
@@ -269,66 +288,66 @@ class DelayedStarts(TimedLoop):
                 self._prepared.append(task.id)
             return False
         stopping = stopping_tasks(tx, service, task)
-        if not stopping or self._held_long_enough(task, stopping, now):
-            self._held.pop(task.id, None)
-            self._held_at[_place(task)].discard(task.id)
+        if not stopping or self._stop_timed_out(task, stopping, now):
+            self._blocked_until.pop(task.id, None)
+            self._blocked_by_slot[_slot_key(task)].discard(task.id)
             return True
         return False
 
-    def _held_long_enough(self, task: api.Task, before: Iterable[api.Task], now: float) -> bool:
-        if task.id not in self._held:
-            grace = max(defaults.stop_grace(one.spec) for one in before)
-            self._held[task.id] = now + grace + OLD_TASK_SECONDS
-            self._held_at[_place(task)].add(task.id)
-            heapq.heappush(self._delayed, (self._held[task.id], task.id))
-        return self._held[task.id] <= now
+    def _stop_timed_out(self, task: api.Task, stopping: Iterable[api.Task], now: float) -> bool:
+        if task.id not in self._blocked_until:
+            grace = max(defaults.stop_grace(other.spec) for other in stopping)
+            self._blocked_until[task.id] = now + grace + STOP_TIMEOUT_SECONDS
+            self._blocked_by_slot[_slot_key(task)].add(task.id)
+            heapq.heappush(self._delayed, (self._blocked_until[task.id], task.id))
+        return self._blocked_until[task.id] <= now
 
 
-def _waiting(tx: ReadTx, service_id: str) -> list[str]:
-    found = tx.tasks.find(by.all_of(by.desired_state(_READY), by.service(service_id)))
-    return [task.id for task in found]
+def _ready_task_ids(tx: ReadTx, service_id: str) -> list[str]:
+    ready = tx.tasks.find(by.all_of(by.desired_state(_READY), by.service(service_id)))
+    return [task.id for task in ready]
 
 
-def _place(task: api.Task) -> SlotKey:
+def _slot_key(task: api.Task) -> SlotKey:
     return task.service_id, task.slot
 
 
 def slot_is_free(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
-    """Whether every task that this one replaces has stopped."""
+    """Return whether every task that this one replaces has stopped."""
     return _still_to_replace(tx, task) is None and not stopping_tasks(tx, service, task)
 
 
 def stopping_tasks(tx: ReadTx, service: api.Service, task: api.Task) -> list[api.Task]:
-    """The earlier tasks in this task's slot that may still run.
+    """Return the earlier tasks in this task's slot that have not stopped yet.
 
-    A neighbour that is still wanted is no obstacle: an update that starts first stops it later.
+    Tasks that should still run are excluded, because a start-first update stops them later.
     """
     return [
-        one
-        for one in slot_tasks(tx, service, task)
-        if one.id != task.id
-        and not tasks.is_wanted_job(one)
-        and (one.job_iteration == task.job_iteration or runs.has_schedule(service))
-        and _stops_still(one, tx)
+        other
+        for other in slot_tasks(tx, service, task)
+        if other.id != task.id
+        and not tasks.is_wanted_job(other)
+        and (other.job_iteration == task.job_iteration or runs.has_schedule(service))
+        and _may_be_running(other, tx)
     ]
 
 
 def start_unless_held(tx: WriteTx, task_id: str, now: float) -> api.Task | None:
-    """As `start`, unless a breaker holds the service since that was decided."""
+    """Start a task, unless the service's circuit breaker has opened in the meantime."""
     task = tx.tasks.get(task_id)
     service = tx.services.get(task.service_id) if task is not None else None
     if service is not None and breakers.suspends(tx.breakers.get(service.id), service):
-        return None  # looked at again when the breaker changes
+        return None  # rechecked when the breaker changes
     return start(tx, task_id, now)
 
 
 def start(tx: WriteTx, task_id: str, now: float) -> api.Task | None:
-    """Let the task run that waited; None where it waits no more."""
+    """Allow a READY task to start. Return None if it is no longer waiting."""
     task = tx.tasks.get(task_id)
     service = tx.services.get(task.service_id) if task is not None else None
     if task is None or service is None or task.desired_state != _READY:
         return None
-    own = tx.tasks.copy(task_id)
-    own.desired_state = new_task.target_state(service)
-    restart_policy.mark_held(own, now)
-    return tx.tasks.update(own)
+    updated = tx.tasks.copy(task_id)
+    updated.desired_state = new_task.target_state(service)
+    restart_policy.mark_held(updated, now)
+    return tx.tasks.update(updated)

@@ -1,11 +1,8 @@
-"""What becomes of a job that runs by the clock: a run begins, ends, or has to wait (pure).
+"""State transitions of a scheduled job.
 
-    next one due    nothing at work     begin it
-                    a run at work       skip it, queue it, or replace the one at work
-    nothing due     its tasks ended     the run ended, well or not
-                    it takes too long   the run failed
-
-All of it is read from the service: another leader finds the same.
+When a run is due, it starts if the job is idle. Otherwise the overlap policy skips it, queues it or
+replaces the active run. A run ends when its tasks finish, and fails if it times out. All state is
+stored in the service, so a new leader reaches the same decisions.
 """
 
 from swarmd import api
@@ -17,30 +14,31 @@ from swarmd.api.schedules import Overlap, Schedule
 def step(
     service: api.Service, schedule: Schedule, result: str | None, now: float
 ) -> api.Service | None:
-    """The service as it is to be from now on; None where nothing is to be done.
+    """Return an updated copy of the service, or None if nothing needs to change.
 
-    `result` is what its tasks say of the run at work: why it failed, "" for well, None for not yet.
+    `result` is the outcome of the active run: None if it is unfinished, "" if it succeeded, or the
+    reason why it failed.
     """
-    own = api.Service()
-    own.CopyFrom(service)
+    updated = api.Service()
+    updated.CopyFrom(service)
     if runs.is_ahead(service, schedule, now):
-        runs.reset_schedule(own, now)
-        return own
+        runs.reset_schedule(updated, now)
+        return updated
     if runs.is_running(service):
-        failure = result or _too_long(service, schedule, now)
+        failure = result or _timeout_error(service, schedule, now)
         if failure or result is not None:
-            runs.end(own, now, failure)
-            return own
+            runs.end(updated, now, failure)
+            return updated
     due = runs.next_at(service, schedule, now)
     if due is None or due > now:
         return None
     if not runs.is_running(service):
-        runs.begin(own, now, BY_SCHEDULE)
+        runs.begin(updated, now, BY_SCHEDULE)
     elif schedule.overlap is Overlap.REPLACE:
-        runs.begin(own, now, f"{BY_SCHEDULE}, in place of the one before")
-    elif not runs.report_overlap(own, schedule):
+        runs.begin(updated, now, f"{BY_SCHEDULE}, replacing the previous run")
+    elif not runs.report_overlap(updated, schedule):
         return None
-    return own
+    return updated
 
 
 def fail_if_next_is_due(
@@ -50,24 +48,27 @@ def fail_if_next_is_due(
     due = runs.next_at(service, schedule, now)
     if due is None or due > now:
         return None
-    own = api.Service()
-    own.CopyFrom(service)
-    overlapped = not runs.report_overlap(own, schedule)
+    updated = api.Service()
+    updated.CopyFrom(service)
+    overlapped = not runs.report_overlap(updated, schedule)
     # A run that was idle when the next one became due ends before that, or it would be skipped.
-    runs.end(own, now if overlapped else due - 0.001, reason)
-    return own
+    runs.end(updated, now if overlapped else due - 0.001, reason)
+    return updated
 
 
 def wake_at(service: api.Service, schedule: Schedule, now: float) -> float | None:
-    """When to look again, if nothing happens before."""
-    moments = [runs.next_at(service, schedule, now)]
+    """Return the time of the next run or timeout, if any."""
+    deadlines = [runs.next_at(service, schedule, now)]
     if runs.is_running(service) and schedule.timeout_seconds is not None:
-        moments.append(runs.started_at(service) + schedule.timeout_seconds)
-    return min((one for one in moments if one is not None and one > now), default=None)
+        deadlines.append(runs.started_at(service) + schedule.timeout_seconds)
+    return min(
+        (deadline for deadline in deadlines if deadline is not None and deadline > now),
+        default=None,
+    )
 
 
-def _too_long(service: api.Service, schedule: Schedule, now: float) -> str:
-    most = schedule.timeout_seconds
-    if most is None or now < runs.started_at(service) + most:
+def _timeout_error(service: api.Service, schedule: Schedule, now: float) -> str:
+    timeout = schedule.timeout_seconds
+    if timeout is None or now < runs.started_at(service) + timeout:
         return ""
-    return f"it took longer than {times.format_duration(most)}"
+    return f"timed out after {times.format_duration(timeout)}"

@@ -1,4 +1,4 @@
-"""Begins the runs of jobs that have a schedule, and notes how they ended."""
+"""The loop that starts the runs of scheduled jobs and records their results."""
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -18,86 +18,90 @@ log = get_logger(__name__)
 
 
 class Schedules(TimedLoop):
-    """Looks at each job with a schedule when it changed, when a task of it ended, and in time."""
+    """A loop that checks a scheduled job when it changes, a task exits or a deadline arrives."""
 
-    def __init__(self, store: Store, clock: Clock, random: Random) -> None:
-        super().__init__(store, clock, random)
+    def __init__(self, store: Store, clock: Clock, rng: Random) -> None:
+        super().__init__(store, clock, rng)
         self._wake_at: dict[str, float] = {}
 
     def selects(self) -> Sequence[Select[Any]]:
         return (
-            Select(api.Service, where=_may_matter),
-            Select(api.Task, where=self._may_end),
+            Select(api.Service, where=_is_relevant),
+            Select(api.Task, where=self._may_end_run),
         )
 
     async def resync(self) -> None:
-        mine = [one.id for one in self.store.view().services.find() if runs.has_schedule(one)]
-        self._wake_at = dict.fromkeys(mine, 0.0)
+        service_ids = [
+            service.id
+            for service in self.store.view().services.find()
+            if runs.has_schedule(service)
+        ]
+        self._wake_at = dict.fromkeys(service_ids, 0.0)
 
     def handle_event(self, event: Event) -> None:
         if isinstance(event, Created | Updated | Deleted):
-            one = event.object
-            self._wake_at[one.id if isinstance(one, api.Service) else one.service_id] = 0.0
+            obj = event.object
+            self._wake_at[obj.id if isinstance(obj, api.Service) else obj.service_id] = 0.0
 
     async def wait_due(self) -> None:
         await self.wait_until(min(self._wake_at.values(), default=None))
 
     async def reconcile(self) -> None:
         now = self.clock.now()
-        change: Callable[..., Any] = partial(advance, random=self.rng)
-        set_by = self.detect_clock_jump()
-        due = [service_id for service_id, at in self._wake_at.items() if at <= now or set_by]
-        if set_by > runs.CLOCK_JUMP_SECONDS:
+        change: Callable[..., Any] = partial(advance, rng=self.rng)
+        clock_jump = self.detect_clock_jump()
+        due = [service_id for service_id, at in self._wake_at.items() if at <= now or clock_jump]
+        if clock_jump > runs.CLOCK_JUMP_SECONDS:
             change = reset_schedule
         else:
-            due = [service_id for service_id in due if self._lacks(service_id, now)]
+            due = [service_id for service_id in due if self._needs_change(service_id, now)]
         await self.commit([partial(change, service_id=service_id, now=now) for service_id in due])
 
-    def _lacks(self, service_id: str, now: float) -> bool:
-        """Whether something is to be done for it now; if not, notes when to look again."""
+    def _needs_change(self, service_id: str, now: float) -> bool:
+        """Return whether the job needs a change now. If not, schedule its next check."""
         tx = self.store.view()
         service = tx.services.get(service_id)
-        schedule = _schedule_of(service)
+        schedule = _read_schedule(service)
         if service is None or schedule is None:
             del self._wake_at[service_id]
             return False
         if _next_step(tx, service, schedule, now) is not None:
             return True
-        moment = run_plan.wake_at(service, schedule, now)
-        self._wake_at[service_id] = moment if moment is not None else float("inf")
+        wake_at = run_plan.wake_at(service, schedule, now)
+        self._wake_at[service_id] = wake_at if wake_at is not None else float("inf")
         return False
 
-    def _may_end(self, event: Any) -> bool:
-        """A run ends with its last task, or when that is given up with its node.
+    def _may_end_run(self, event: Any) -> bool:
+        """Return whether a task of a scheduled job exited, was shut down or was deleted.
 
-        The task may be older than the schedule, and know nothing of it.
+        The task's own labels are not used, because it may predate the schedule.
         """
         task: api.Task = event.object
         is_over = tasks.is_terminal(task) or not tasks.is_wanted_job(task)
         return task.service_id in self._wake_at and (is_over or isinstance(event, Deleted))
 
 
-def advance(tx: WriteTx, service_id: str, now: float, random: Random) -> api.Service | None:
-    """Begin or end a run, in one change with all that tells of it."""
+def advance(tx: WriteTx, service_id: str, now: float, rng: Random) -> api.Service | None:
+    """Start or end a run, and start the failure hook in the same transaction if needed."""
     service = tx.services.get(service_id)
-    schedule = _schedule_of(service)
+    schedule = _read_schedule(service)
     if service is None or schedule is None:
         return None
     changed = _next_step(tx, service, schedule, now)
     if changed is None:
         return None
     if schedule.on_failure and runs.is_running(service) and runs.has_failed(changed):
-        failure_hook.start(tx, changed, schedule.on_failure, now, random)
+        failure_hook.start(tx, changed, schedule.on_failure, now, rng)
     return tx.services.update(changed)
 
 
 def reset_schedule(tx: WriteTx, service_id: str, now: float) -> api.Service | None:
-    """The clock was set: what was due in between is nobody's concern."""
+    """Restart the schedule after a clock jump, skipping the runs in between."""
     if not runs.has_schedule(tx.services.get(service_id)):
         return None
-    own = tx.services.copy(service_id)
-    runs.reset_schedule(own, now)
-    return tx.services.update(own)
+    service = tx.services.copy(service_id)
+    runs.reset_schedule(service, now)
+    return tx.services.update(service)
 
 
 def _next_step(
@@ -105,25 +109,25 @@ def _next_step(
 ) -> api.Service | None:
     result = None
     if runs.is_running(service):
-        found = tx.tasks.find(by.service(service.id))
-        result = job_plan.result(service, found, job_plan.plan(service, found, tx.nodes))
-        if job_plan.is_stalled(service, found, tx.nodes):
+        job_tasks = tx.tasks.find(by.service(service.id))
+        result = job_plan.result(service, job_tasks, job_plan.plan(service, job_tasks, tx.nodes))
+        if job_plan.is_stalled(service, job_tasks, tx.nodes):
             ended = run_plan.fail_if_next_is_due(service, schedule, job_plan.INTERRUPTED, now)
             if ended is not None:
                 return ended
     return run_plan.step(service, schedule, result, now)
 
 
-def _schedule_of(service: api.Service | None) -> schedules.Schedule | None:
-    """What a job's labels say; a manager of before may have let something unreadable pass."""
+def _read_schedule(service: api.Service | None) -> schedules.Schedule | None:
+    """Parse a job's schedule. Return None if it is invalid, as older managers allowed."""
     if service is None or not runs.has_schedule(service):
         return None
     try:
         return schedules.read(service.spec)
     except InvalidArgumentError as error:
-        log.warning("a job cannot run", extra=fields(service=service.id, reason=error))
+        log.warning("job has an invalid schedule", extra=fields(service=service.id, reason=error))
         return None
 
 
-def _may_matter(event: Any) -> bool:
+def _is_relevant(event: Any) -> bool:
     return runs.has_schedule(event.object) and event_filters.is_service_change(event)

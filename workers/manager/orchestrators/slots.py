@@ -1,8 +1,8 @@
-"""Tasks grouped by slot, and what a slot needs (pure).
+"""Grouping of tasks by slot.
 
-A slot is a place for one task of a service: a number for a replicated one, a node for a global
-one. It keeps the tasks that were there before, for their history; during an update that starts
-first and stops then, two of them run.
+A slot is the position of one replica: a number for a replicated service, or a node for a global
+service. It also contains the replica's earlier tasks as history. During a start-first update, two
+of its tasks run at the same time.
 """
 
 from collections import defaultdict
@@ -15,22 +15,22 @@ from swarmd.api import tasks
 Slot = list[api.Task]
 
 
-def by_number(found: Iterable[api.Task]) -> dict[int, Slot]:
+def by_number(all_tasks: Iterable[api.Task]) -> dict[int, Slot]:
     grouped: defaultdict[int, Slot] = defaultdict(list)
-    for task in found:
+    for task in all_tasks:
         grouped[task.slot].append(task)
     return dict(grouped)
 
 
-def by_node(found: Iterable[api.Task]) -> dict[str, Slot]:
+def by_node(all_tasks: Iterable[api.Task]) -> dict[str, Slot]:
     grouped: defaultdict[str, Slot] = defaultdict(list)
-    for task in found:
+    for task in all_tasks:
         grouped[task.node_id].append(task)
     return dict(grouped)
 
 
 def desired(slot: Sequence[api.Task]) -> Slot:
-    """The slot's tasks that should run; with start-first updates there are two for a while."""
+    """Return the slot's tasks that should run. A start-first update briefly has two."""
     return [task for task in slot if tasks.is_wanted(task)]
 
 
@@ -38,17 +38,17 @@ def newest(slot: Sequence[api.Task]) -> api.Task:
     return max(slot, key=lambda task: (tasks.created(task), tasks.since(task)))
 
 
-def free_numbers(taken: Mapping[int, object], wanted_count: int, first: int = 1) -> list[int]:
-    """The lowest free slot numbers, `wanted_count` of them."""
-    return list(islice((number for number in count(first) if number not in taken), wanted_count))
+def free_numbers(taken: Mapping[int, object], limit: int, first: int = 1) -> list[int]:
+    """Return the `limit` lowest free slot numbers."""
+    return list(islice((number for number in count(first) if number not in taken), limit))
 
 
 def surplus(filled: Sequence[Slot], keep: int) -> list[Slot]:
-    """The slots to give up when only `keep` may stay.
+    """Return the slots to remove when scaling down to `keep`.
 
-    First those of no single node, then from the nodes with most of them, so that the rest is
-    spread evenly; on a node those first that do not run, then those with the highest number: the
-    first of a stateful service is often its primary.
+    Slots that are not on exactly one node go first, then slots on the busiest nodes, so that the
+    rest stay evenly spread. Within a node, slots that are not running go first, then the highest
+    numbers, because the first replica of a stateful service is often its primary.
     """
     if len(filled) <= keep:
         return []

@@ -1,4 +1,4 @@
-"""Which dependencies of a service its tasks wait for: `swarmd.depends-on`, asked of the store."""
+"""Start and update ordering for services with `swarmd.depends-on`."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -14,12 +14,12 @@ _RESUME: Final = "resume"
 
 
 def unmet_dependencies(tx: ReadTx, service: api.Service) -> dict[str, Condition]:
-    """Those that are not yet as the service needs them, before a task of it starts."""
+    """Return the dependencies whose conditions are not met, by service name."""
     return {
         name: condition
         for name, condition in dependencies.read(service.spec).items()
-        if (one := _named(tx, name)) is not None
-        and not dependencies.is_met(condition, one, tx.tasks.find(by.service(one.id)))
+        if (dependency := _find_service(tx, name)) is not None
+        and not dependencies.is_met(condition, dependency, tx.tasks.find(by.service(dependency.id)))
     }
 
 
@@ -56,10 +56,10 @@ def may_update(tx: ReadTx, service: api.Service, replaced: Iterable[api.Task]) -
     names = dependencies.read(service.spec)
     if not names or _returns_to_older_version(service):
         return True
-    others = [other for name in names if (other := _named(tx, name)) is not None]
+    others = [other for name in names if (other := _find_service(tx, name)) is not None]
     if unmet_dependencies(tx, service):
         return all(_is_forced_restart(service, task) for task in replaced)
-    return not any(_is_updated(tx, other) for other in others)
+    return not any(_is_updating(tx, other) for other in others)
 
 
 def keeps_version(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
@@ -117,7 +117,7 @@ def _returns_to_older_version(service: api.Service) -> bool:
 
 
 def _is_starting(tx: ReadTx, name: str) -> bool:
-    service = _named(tx, name)
+    service = _find_service(tx, name)
     return service is not None and any(
         tasks.is_wanted_job(task)
         and (tasks.was_interrupted(task) or not _is_stuck(task))
@@ -137,17 +137,17 @@ def _is_blocked(tx: ReadTx, service: api.Service, task: api.Task) -> bool:
     return task.desired_state == api.TaskState.READY and bool(unmet_dependencies(tx, service))
 
 
-def _named(tx: ReadTx, name: str) -> api.Service | None:
+def _find_service(tx: ReadTx, name: str) -> api.Service | None:
     return next(iter(tx.services.find(by.name(name))), None)
 
 
-def _is_updated(tx: ReadTx, one: api.Service) -> bool:
-    """An update of it goes on, or is to begin; one that is paused waits for people."""
-    if services.is_job(one) or services.update_paused(one):
+def _is_updating(tx: ReadTx, service: api.Service) -> bool:
+    """Return whether an update is in progress or about to start. A paused one does not count."""
+    if services.is_job(service) or services.update_paused(service):
         return False
-    return services.update_under_way(one) or any(
+    return services.update_under_way(service) or any(
         task.desired_state <= api.TaskState.RUNNING
         and not tasks.is_unreachable(task)
-        and dirty.is_dirty(one, task, tx.nodes.get(task.node_id))
-        for task in tx.tasks.find(by.service(one.id))
+        and dirty.is_dirty(service, task, tx.nodes.get(task.node_id))
+        for task in tx.tasks.find(by.service(service.id))
     )

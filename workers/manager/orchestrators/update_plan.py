@@ -1,17 +1,14 @@
-"""The next slots of an update, and when it pauses, rolls back or is complete (pure).
+"""Planning for rolling updates and rollbacks.
 
-A slot is dirty until a task of the new spec was put into it; under way until that task runs or
-has ended; then it has arrived, and after the delay makes room for the next. All of this is read
-from the tasks, so a rollout can be made anew at any time: by another leader, or after a change.
+A slot is dirty until it gets a task with the new spec, in progress until that task runs or exits,
+and settled after that. The next dirty slot is updated when the update delay has passed. These
+states are derived from the tasks, so a new leader can continue an update.
 
-    dirty ──replace──▶ under way ──runs or ended──▶ arrived ──delay──▶ the next dirty one's turn
+If the service has no update config, the first batch is monitored before the others follow. A bad
+version then affects only one task, and the remaining batches proceed at full speed.
 
-Where the service says nothing of its updates, the first batch is watched for the monitor period
-before the others follow: a bad version costs one task then, and the rest goes as fast as ever.
-
-Its tasks' failures count while they are under way and, after they ran, in a monitor period or
-until the delay is over.
-MOVES has the whole of the update status; out of a state that is not in it, only the user leads.
+A task failure counts against the update if it occurs during startup, the monitor period or the
+update delay. TRANSITIONS lists all automatic status changes; only a user can leave other states.
 """
 
 import ctypes
@@ -27,19 +24,19 @@ from workers.manager.orchestrators.new_task import belongs_to_update
 from workers.manager.orchestrators.slots import Slot
 from workers.manager.placement.dirty import is_dirty
 
-Key = int | str  # a slot by its number, or by its node
+Key = int | str  # a slot number or node ID
 NodeLookup = Callable[[str], api.Node | None]
 UpdateState = api.UpdateStatus.UpdateState
 Action = api.UpdateConfig.FailureAction
 
 
 class Event(Enum):
-    """What moves an update's status."""
+    """An input to the update status state machine."""
 
     STARTED = auto()
     DONE = auto()
     FAILED = auto()
-    ROLLBACK_REQUIRED = auto()  # its spec says to roll it back
+    ROLLBACK_REQUIRED = auto()  # failed with the failure action "rollback"
 
 
 TRANSITIONS: Final[Mapping[UpdateState.ValueType, Mapping[Event, UpdateState.ValueType]]] = {
@@ -59,7 +56,7 @@ TRANSITIONS: Final[Mapping[UpdateState.ValueType, Mapping[Event, UpdateState.Val
         Event.ROLLBACK_REQUIRED: UpdateState.ROLLBACK_PAUSED,  # a rollback is never rolled back
     },
 }
-_WORDS: Final = {
+_MESSAGES: Final = {
     UpdateState.UPDATING: "update in progress",
     UpdateState.COMPLETED: "update completed",
     UpdateState.PAUSED: "update paused",
@@ -72,196 +69,199 @@ _FAILURES: Final = frozenset({api.TaskState.FAILED, api.TaskState.REJECTED})
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What the service's update status is to become."""
+    """A new update status for the service."""
 
     state: UpdateState.ValueType
     message: str
 
     @property
     def rolls_back(self) -> bool:
-        """The service gets its previous spec back as well."""
+        """Whether the previous spec must be restored as well."""
         return self.state == UpdateState.ROLLBACK_STARTED
 
 
 @dataclass(slots=True)
 class Step:
-    """What to do now; each slot is the list of the tasks that the decision rests on."""
+    """The next actions of an update. Each slot lists the tasks that the decision is based on."""
 
     replace: list[Slot] = field(default_factory=list)
     shut_down: list[api.Task] = field(default_factory=list)
     verdict: Verdict | None = None
-    wake_at: float | None = None  # look again then, if nothing happens before
+    wake_at: float | None = None  # when to check again if no event arrives
 
 
 class Rollout:
-    """One update or rollback of one service, at its present version and update status.
+    """The state of one update or rollback, for a fixed spec version and update status.
 
-    What happened before `heard_since` may not have been told yet: the leader is new.
+    After a leader change, agents may not yet have reported failures from before `observing_since`.
     """
 
     def __init__(
-        self, service: api.Service, before: "Rollout | None" = None, observing_since: float = 0.0
+        self, service: api.Service, previous: "Rollout | None" = None, observing_since: float = 0.0
     ) -> None:
         self.service = service
-        self._heard_since = observing_since
+        self._observing_since = observing_since
         self._config = active_config(service)
         self._delay = times.seconds(self._config.delay)
         self._monitor = defaults.monitor(self._config)
-        # A task that fails before the next one's turn counts, however short the monitor period is.
-        self._counts_seconds = max(self._monitor, self._delay)
+        # A failure before the next batch counts, even if the monitor period is shorter.
+        self._failure_window = max(self._monitor, self._delay)
         self._dirty: dict[Key, Slot] = {}
         self._surplus: dict[Key, Slot] = {}
-        self._under_way: set[Key] = set()
-        self._node_of: NodeLookup = lambda _: None
-        self._arrived: dict[Key, float] = {}
-        # The tasks as they ran, which they no longer tell once they ended; None: not yet.
+        self._in_progress: set[Key] = set()
+        self._get_node: NodeLookup = lambda _: None
+        self._settled: dict[Key, float] = {}
+        # Each task as last seen running, since an exit overwrites its start time. None if starting.
         self.last_running: dict[str, api.Task | None] = (
-            {} if before is None else before.last_running
+            {} if previous is None else previous.last_running
         )
-        # Slots whose last task had ended with 0 when their turn came; it is forgotten soon.
-        self.completed_slots: set[Key] = set() if before is None else before.completed_slots
+        # Slots whose task had exited with 0 before the update. That task may be reaped soon.
+        self.completed_slots: set[Key] = set() if previous is None else previous.completed_slots
         self._failed: dict[str, None] = {}  # in the order in which they failed
 
-    def observe(self, key: Key, slot: Sequence[api.Task], node_of: NodeLookup) -> None:
-        """Take note of the slot as it is now; all of its tasks, or none when it is gone."""
-        self._forget(key)
-        self._node_of = node_of
-        made = [task for task in slot if belongs_to_update(task, self.service)]
-        for task in made:
-            self._see_made(key, task, slot)
-        filling = restart_policy.occupants(slot, self.service)
-        clean = [task for task in filling if not self._is_dirty(task, node_of)]
-        # A slot whose new task failed gets no second turn.
-        needs_turn = bool(filling) and not clean and all(map(_was_cancelled, made))
-        if made and not needs_turn:
-            self._place(key, max(made, key=tasks.created))
-        if needs_turn:
-            self._dirty[key] = filling
-            ended_well = all(one.status.state == api.TaskState.COMPLETE for one in filling)
-            (self.completed_slots.add if ended_well else self.completed_slots.discard)(key)
-        elif clean and len(filling) > 1:
-            self._see_surplus(key, filling, clean)
+    def observe(self, key: Key, slot: Sequence[api.Task], get_node: NodeLookup) -> None:
+        """Record the current tasks of a slot. Pass an empty list if the slot was removed."""
+        self._clear(key)
+        self._get_node = get_node
+        new_tasks = [task for task in slot if belongs_to_update(task, self.service)]
+        for task in new_tasks:
+            self._observe_new_task(key, task, slot)
+        occupants = restart_policy.occupants(slot, self.service)
+        clean = [task for task in occupants if not self._is_dirty(task, get_node)]
+        # A slot whose new task failed is not attempted again.
+        needs_update = bool(occupants) and not clean and all(map(_was_cancelled, new_tasks))
+        if new_tasks and not needs_update:
+            self._track_progress(key, max(new_tasks, key=tasks.created))
+        if needs_update:
+            self._dirty[key] = occupants
+            completed = all(task.status.state == api.TaskState.COMPLETE for task in occupants)
+            (self.completed_slots.add if completed else self.completed_slots.discard)(key)
+        elif clean and len(occupants) > 1:
+            self._observe_surplus(key, occupants, clean)
 
     def step(self, now: float) -> Step:
-        """What is to be done now."""
-        # A clock that was set back makes nothing wait for longer than it was to be watched.
-        self._arrived = {key: min(since, now) for key, since in self._arrived.items()}
-        self._heard_since = min(self._heard_since, now)
+        """Return the actions to take now."""
+        # Clamp timestamps so that setting the clock back cannot extend a wait.
+        self._settled = {key: min(since, now) for key, since in self._settled.items()}
+        self._observing_since = min(self._observing_since, now)
         step = Step(shut_down=[task for slot in self._surplus.values() for task in slot])
         if services.update_paused(self.service):
             return step
-        step.verdict = self._judge()
+        step.verdict = self._check_failures()
         if step.verdict is None and self._dirty:
-            self._choose(step, now)
-        elif step.verdict is None and not self._under_way and not self._surplus:
+            self._choose_batch(step, now)
+        elif step.verdict is None and not self._in_progress and not self._surplus:
             self._complete(step, now)
         return step
 
     @property
     def is_finished(self) -> bool:
         """Whether nothing is left to do until the service or its slots change."""
-        if self._surplus or self._under_way:
+        if self._surplus or self._in_progress:
             return False
         if services.update_paused(self.service):
             return True
         return not self._dirty and not services.update_under_way(self.service)
 
-    def _forget(self, key: Key) -> None:
+    def _clear(self, key: Key) -> None:
         self._dirty.pop(key, None)
         self._surplus.pop(key, None)
-        self._under_way.discard(key)
-        self._arrived.pop(key, None)
+        self._in_progress.discard(key)
+        self._settled.pop(key, None)
 
-    def _is_dirty(self, task: api.Task, node_of: NodeLookup) -> bool:
-        return is_dirty(self.service, task, node_of(task.node_id))
+    def _is_dirty(self, task: api.Task, get_node: NodeLookup) -> bool:
+        return is_dirty(self.service, task, get_node(task.node_id))
 
-    def _see_made(self, key: Key, task: api.Task, slot: Sequence[api.Task]) -> None:
+    def _observe_new_task(self, key: Key, task: api.Task, slot: Sequence[api.Task]) -> None:
         if tasks.is_running(task):
             self.last_running[task.id] = task
         elif not tasks.is_terminal(task):
             self.last_running[task.id] = None
-        elif self._has_failed(key, task, slot) and self._ended_soon(task):
+        elif self._has_failed(key, task, slot) and self._exited_early(task):
             self._failed[task.id] = None
 
     def _has_failed(self, key: Key, task: api.Task, slot: Sequence[api.Task]) -> bool:
-        """Whether the task ended unexpectedly; one that ended well and need not restart did not.
+        """Return whether the task exited unexpectedly.
 
-        So did what has only so many attempts, if it ended well before the update too.
+        Exiting with 0 is expected if the policy does not restart the task, or if restarts are
+        limited and the slot's task also exited with 0 before the update.
         """
         if task.status.state == api.TaskState.COMPLETE:
-            ends = task.spec.restart.max_attempts and key in self.completed_slots
-            return not ends and restart_policy.should_restart(task, slot)
+            is_expected = task.spec.restart.max_attempts and key in self.completed_slots
+            return not is_expected and restart_policy.should_restart(task, slot)
         return task.status.state in _FAILURES and not tasks.is_excused(task)
 
-    def _ended_soon(self, task: api.Task) -> bool:
+    def _exited_early(self, task: api.Task) -> bool:
         if task.id not in self.last_running:
-            # Of one that we never saw alive only its creation is known: the leader changed.
-            return tasks.since(task) - tasks.created(task) <= self._counts_seconds
-        ran = self.last_running[task.id]
-        return ran is None or _seconds_between(ran, task) <= self._counts_seconds
+            # The task ran under a previous leader, so measure from its creation time.
+            return tasks.since(task) - tasks.created(task) <= self._failure_window
+        running = self.last_running[task.id]
+        return running is None or _seconds_between(running, task) <= self._failure_window
 
-    def _place(self, key: Key, made: api.Task) -> None:
-        if made.status.state >= api.TaskState.RUNNING and not tasks.was_skipped(made):
-            self._arrived[key] = tasks.since(self.last_running.get(made.id) or made)
-        elif tasks.is_wanted(made):
-            self._under_way.add(key)
+    def _track_progress(self, key: Key, task: api.Task) -> None:
+        if task.status.state >= api.TaskState.RUNNING and not tasks.was_skipped(task):
+            self._settled[key] = tasks.since(self.last_running.get(task.id) or task)
+        elif tasks.is_wanted(task):
+            self._in_progress.add(key)
         else:
-            self._arrived[key] = 0.0  # given up before it ran: the slot is free again
+            self._settled[key] = 0.0  # shut down before it ran, so no delay applies
 
-    def _see_surplus(self, key: Key, filling: Slot, clean: Slot) -> None:
+    def _observe_surplus(self, key: Key, occupants: Slot, clean: Slot) -> None:
         kept = max(clean, key=lambda task: (tasks.is_running(task), task.desired_state))
         replaced_id = kept.annotations.labels.get(labels.REPLACES)
-        if not tasks.is_running(kept) and any(task.id == replaced_id for task in filling):
+        if not tasks.is_running(kept) and any(task.id == replaced_id for task in occupants):
             return  # DelayedStarts stops the old task once this one is prepared
         if tasks.is_running(kept) or not _starts_first(self._config):
-            self._surplus[key] = [task for task in filling if task is not kept]
+            self._surplus[key] = [task for task in occupants if task is not kept]
         else:
-            # It may be a restart's, not the update's own: the old one goes once this one runs.
-            self._arrived.pop(key, None)
-            self._under_way.add(key)
+            # The new task may come from a restart. Either way, the old one stops once it runs.
+            self._settled.pop(key, None)
+            self._in_progress.add(key)
 
-    def _judge(self) -> Verdict | None:
-        involved = len(self._dirty.keys() | self._under_way | self._arrived.keys())
+    def _check_failures(self) -> Verdict | None:
+        involved = len(self._dirty.keys() | self._in_progress | self._settled.keys())
         action = self._config.failure_action
         if action == Action.CONTINUE or not self._failed or services.update_ended(self.service):
             return None
         if not _exceeds(len(self._failed), involved, self._config.max_failure_ratio):
             return None
-        return _after_failure(self.service, action, next(reversed(self._failed)))
+        return _failure_verdict(self.service, action, next(reversed(self._failed)))
 
-    def _choose(self, step: Step, now: float) -> None:
+    def _choose_batch(self, step: Step, now: float) -> None:
         if not self.service.HasField("update_status"):
             step.verdict = _verdict(self.service, Event.STARTED)
-        free_at = sorted(since + self._delay for since in self._arrived.values())
-        resting = [moment for moment in free_at if moment > now]
-        watched = self._first_watched_until()
-        if watched > now:
-            step.wake_at = watched
-            step.verdict = step.verdict or self._say(self._watching())
+        free_at = sorted(since + self._delay for since in self._settled.values())
+        delayed = [deadline for deadline in free_at if deadline > now]
+        monitor_until = self._first_batch_deadline()
+        if monitor_until > now:
+            step.wake_at = monitor_until
+            step.verdict = step.verdict or self._progress_verdict(self._monitoring_message())
             return
         if services.WATCHING in self.service.update_status.message:
-            step.verdict = step.verdict or self._say(_WORDS[UpdateState.UPDATING])
-        allowed = self._config.parallelism or len(self._dirty) + len(self._arrived)
-        room = allowed - len(self._under_way) - len(resting)
-        step.replace = list(self._dirty.values())[: max(0, room)]
-        if resting and len(step.replace) < len(self._dirty):
-            step.wake_at = resting[0]
+            step.verdict = step.verdict or self._progress_verdict(_MESSAGES[UpdateState.UPDATING])
+        allowed = self._config.parallelism or len(self._dirty) + len(self._settled)
+        capacity = allowed - len(self._in_progress) - len(delayed)
+        step.replace = list(self._dirty.values())[: max(0, capacity)]
+        if delayed and len(step.replace) < len(self._dirty):
+            step.wake_at = delayed[0]
 
-    def _first_watched_until(self) -> float:
-        """0 where nothing of the update runs yet, or its spec says how it is to go on."""
-        spoken = self.service.spec.HasField("update") or services.rolling_back(self.service)
-        ran = [since for since in self._arrived.values() if since]
-        return 0.0 if spoken or not ran else min(ran) + self._monitor
+    def _first_batch_deadline(self) -> float:
+        """Return when monitoring of the first batch ends, or 0 if it does not apply."""
+        is_configured = self.service.spec.HasField("update") or services.rolling_back(self.service)
+        settled_times = [since for since in self._settled.values() if since]
+        return 0.0 if is_configured or not settled_times else min(settled_times) + self._monitor
 
-    def _watching(self) -> str:
-        _, first = min((since, key) for key, since in self._arrived.items() if since)
+    def _monitoring_message(self) -> str:
+        _, first = min((since, key) for key, since in self._settled.items() if since)
         name = self.service.spec.annotations.name
-        node = self._node_of(first) if isinstance(first, str) else None
-        what = f"{name}.{first}" if node is None else f"{name} on {node.description.hostname}"
-        return f"{_WORDS[UpdateState.UPDATING]}{services.WATCHING}{what} for {self._monitor:g} s"
+        node = self._get_node(first) if isinstance(first, str) else None
+        subject = f"{name}.{first}" if node is None else f"{name} on {node.description.hostname}"
+        return (
+            f"{_MESSAGES[UpdateState.UPDATING]}{services.WATCHING}{subject} for {self._monitor:g} s"
+        )
 
-    def _say(self, message: str) -> Verdict | None:
-        """The update goes on, and says this of itself from now on."""
+    def _progress_verdict(self, message: str) -> Verdict | None:
+        """Return a verdict that changes only the status message, or None if none is needed."""
         status = self.service.update_status
         if status.state != UpdateState.UPDATING or status.message == message:
             return None
@@ -270,8 +270,8 @@ class Rollout:
     def _complete(self, step: Step, now: float) -> None:
         if not services.update_under_way(self.service):
             return
-        last = max(self._arrived.values(), default=None)
-        done_at = 0.0 if last is None else max(last, self._heard_since) + self._monitor
+        last = max(self._settled.values(), default=None)
+        done_at = 0.0 if last is None else max(last, self._observing_since) + self._monitor
         if done_at > now:
             step.wake_at = done_at
         else:
@@ -279,7 +279,7 @@ class Rollout:
 
 
 def active_config(service: api.Service) -> api.UpdateConfig:
-    """How the update that goes on is to go on: a rollback has a config of its own."""
+    """Return the rollback config during a rollback, and the update config otherwise."""
     spec = service.spec
     if services.rolling_back(service):
         return spec.rollback if spec.HasField("rollback") else defaults.update_config()
@@ -287,12 +287,12 @@ def active_config(service: api.Service) -> api.UpdateConfig:
 
 
 def starts_first(service: api.Service) -> bool:
-    """The new task runs before the old one stops."""
+    """Return whether the new task starts before the old one stops."""
     return _starts_first(active_config(service))
 
 
 def sort_keys(keys: Iterable[Key]) -> list[Key]:
-    """Slots by number, or nodes by id, so that an update goes the same way each time."""
+    """Sort slot numbers or node IDs so that the update order is deterministic."""
     return sorted(keys, key=lambda key: (isinstance(key, str), key))
 
 
@@ -306,19 +306,20 @@ def _starts_first(config: api.UpdateConfig) -> bool:
     return config.order == api.UpdateConfig.UpdateOrder.START_FIRST
 
 
-def _seconds_between(ran: api.Task, ended: api.Task) -> float:
-    """How long the task ran, by its host's clock or the manager's, which may hear of it late."""
-    heard = tasks.since(ended) - tasks.since(ran)
-    own = times.seconds(ended.status.timestamp) - times.seconds(ran.status.timestamp)
-    return min(heard, own) if own > 0 else heard  # a host's clock can be set back
+def _seconds_between(running: api.Task, exited: api.Task) -> float:
+    """Return a task's uptime, using the host's clock if the manager received the exit late."""
+    manager_seconds = tasks.since(exited) - tasks.since(running)
+    host_seconds = times.seconds(exited.status.timestamp) - times.seconds(running.status.timestamp)
+    # A host's clock can be set back.
+    return min(manager_seconds, host_seconds) if host_seconds > 0 else manager_seconds
 
 
 def _exceeds(failed: int, involved: int, ratio: float) -> bool:
-    # The ratio came as 32 bits. In 64, seven failures of ten would exceed an allowed 0.7.
+    # The ratio is a 32-bit float. Compared in 64 bits, 7 failures of 10 would exceed 0.7.
     return ctypes.c_float(failed / max(1, involved)).value > ratio
 
 
-def _after_failure(service: api.Service, action: Action.ValueType, task_id: str) -> Verdict:
+def _failure_verdict(service: api.Service, action: Action.ValueType, task_id: str) -> Verdict:
     reason = f" due to failure or early termination of task {task_id}"
     if action != Action.ROLLBACK:
         return _verdict(service, Event.FAILED, reason)
@@ -329,4 +330,4 @@ def _after_failure(service: api.Service, action: Action.ValueType, task_id: str)
 
 def _verdict(service: api.Service, event: Event, reason: str = "") -> Verdict:
     state = TRANSITIONS[service.update_status.state][event]
-    return Verdict(state, _WORDS[state] + reason)
+    return Verdict(state, _MESSAGES[state] + reason)
